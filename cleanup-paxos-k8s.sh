@@ -56,6 +56,9 @@ remove_all_but_volumes() {
     for role in client learner acceptor proposer; do
         delete deployments -l "role=$role"
     done
+    # Their pods use volumes, even when they have ended.
+    delete cronjobs --all
+    delete jobs --all
     delete services --all
     delete poddisruptionbudgets --all
     delete networkpolicies --all

@@ -170,7 +170,11 @@ fn assert_is_understood(page: &str, command: &str, arguments: &[&str]) {
         assert!(paxosd(&[flag]).status.success(), "{page}: `{command}` fails");
         return;
     }
-    let is_order = |word: &&&str| ORDERS.contains(word) && arguments.first() == Some(&"dev");
+    let is_order = |word: &&&str| match arguments.first() {
+        Some(&"dev") => ORDERS.contains(word),
+        Some(&"keys") => true,
+        _ => false,
+    };
     let verb: Vec<&str> = arguments
         .iter()
         .take(1)

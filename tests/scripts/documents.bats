@@ -1,8 +1,10 @@
 #!/usr/bin/env bats
 # Runs the commands that the documents show, in their order, in a copy of the repository with a
-# cluster of ten nodes. A command that needs more than this machine is in ELSEWHERE.
+# cluster of ten nodes. A command that needs more than this machine is in ELSEWHERE, or is for
+# Kubernetes: tests/kubernetes runs those.
 
 load common
+load blocks
 
 # Pairs: a pattern of commands, and what runs them, or what they need.
 # shellcheck disable=SC2016 # The patterns are for commands as the documents show them.
@@ -14,24 +16,15 @@ ELSEWHERE=(
     'rustup component add llvm-tools' '.ci/run'
     'scripts/optimize.sh' '.ci/run'
     'target/optimized/release/paxosd *' '.ci/run'
-    'sudo apt *' 'tests/package/run.sh, on three containers'
-    'sudo systemctl *' 'tests/package/run.sh starts and restarts nodes with it'
-    'tar -xzf paxosd-*' 'tests/package/run.sh unpacks the archive'
+    'sudo *' 'tests/package/run.sh, on three containers with systemd'
+    'journalctl *' 'the same'
+    'tar -xzf paxosd-*' 'the same'
     'cd paxosd-*' 'the same'
-    'sudo *' 'root, and a machine that has the package'
-    'journalctl *' 'systemd'
     'docker *' 'tests/containers builds the image, and starts and stops compose.yaml'
     './paxos-client.sh --target compose *' 'containers.bats'
     './setup-kubernetes-wsl.sh' 'setup.bats'
-    './deploy-paxos-k8s.sh*' 'deploy.bats'
-    'minikube *' 'Minikube'
-    'eval "$(minikube *' 'Minikube'
-    'curl *$(minikube ip)*' 'Minikube'
     'curl */requests/*' 'the name of a write in another cluster; tests/e2e/api.rs asks for its own'
     'curl */members[?]*' 'tests/e2e/members.rs'
-    'kubectl [!e]*' 'the next test; tests/manifests checks what they apply. `kubectl exec` runs here'
-    'for node in $(kubectl *' 'Kubernetes'
-    'for key in tls/*' 'Kubernetes'
     'paxosd members [ar]*' 'the last test of this file'
 )
 
@@ -86,31 +79,6 @@ teardown() {
     "$PAXOSD_BIN" dev stop --data "$COPY/data" >/dev/null 2>&1 || true
 }
 
-# blocks PAGE: its blocks of commands, with a record separator after each.
-blocks() {
-    awk '/^ *```/ {
-        if (is_shell) printf "\036"
-        is_shell = !inside && /```bash$/
-        inside = !inside
-        next
-    }
-    is_shell { sub(/^ +/, ""); print }' "$ROOT/$1"
-}
-
-# split BLOCK: sets `commands` to its commands, each complete, however many lines it has.
-split() {
-    local line command=
-    commands=()
-    while IFS= read -r line; do
-        command+=${command:+$'\n'}$line
-        if [[ $line != *\\ ]] && bash -n <<<"$command" 2>/dev/null; then
-            commands+=("$command")
-            command=
-        fi
-    done <<<"$1"
-    [[ -z $command ]]
-}
-
 # is_elsewhere COMMAND: the first pattern that fits is in use.
 is_elsewhere() {
     local i
@@ -154,10 +122,11 @@ runs() { "$PAXOSD_BIN" dev status --data data >/dev/null 2>&1; }
 
 # run_block PAGE BLOCK: runs what can run here, in one shell, which ends at the first error.
 run_block() {
-    local command script=
+    local command commands script=
     split "$2" || return
     for command in "${commands[@]}"; do
-        [[ -z $command || $command == '#'* ]] || is_elsewhere "$command" ||
+        [[ -z $command || $command == '#'* ]] || is_for_kubernetes "$command" ||
+            is_elsewhere "$command" ||
             script+=$(as_here "$command")$'\n'
     done
     [[ -n $script ]] || return 0
@@ -170,15 +139,14 @@ run_block() {
 @test "every command of the documents runs" {
     local page block value i failed=()
     local -A seen=() used=()
-    for page in "$ROOT"/{README,README.pt-BR,CONTRIBUTING,docs/*,docs/pt-BR/*}.md; do
-        page=${page#"$ROOT/"}
+    for page in $(cd "$ROOT" && pages); do
         # Two pages make the same tokens.
         rm -f tokens.yaml
         while IFS= read -r -d $'\036' block <&4; do
             [[ -z ${seen[$block]:-} ]] || continue
             seen[$block]=yes
             run_block "$page" "$block" || failed+=("$page: $block")
-        done 4< <(blocks "$page")
+        done 4< <(blocks "$ROOT/$page")
     done
     for ((i = 0; i < ${#ELSEWHERE[@]}; i += 2)); do
         [[ -n ${used[$i]:-} ]] || {
@@ -194,28 +162,6 @@ run_block() {
     for value in '"invoice 17"' '"pedido 18"' '{"order": 3}'; do
         [ "$(paxosd read --all | grep -cxF -- "$value")" -eq 1 ]
     done
-}
-
-# There is no Kubernetes here. But the real kubectl says whether it knows a command and its options.
-@test "kubectl knows every command of the documents" {
-    local page block command count=0 failed=()
-    [[ -x ${KUBECTL:-} ]] || skip 'KUBECTL names no kubectl; tests/manifests/schemas.sh fetches one'
-    for page in "$ROOT"/{docs/*,docs/pt-BR/*}.md; do
-        while IFS= read -r -d $'\036' block <&4; do
-            split "$block"
-            for command in "${commands[@]}"; do
-                [[ $command == kubectl\ [!e]* ]] || continue
-                count=$((count + 1))
-                bash -c "kubectl() { '$KUBECTL' \"\$@\" --help >help; }; $command" ||
-                    failed+=("$command")
-            done
-        done 4< <(blocks "${page#"$ROOT/"}")
-    done
-    ((count > 20))
-    ((${#failed[@]} == 0)) || {
-        printf 'kubectl does not know: %s\n' "${failed[@]}"
-        return 1
-    }
 }
 
 # shown COMMAND: runs a command of the page about operations. No file lists the new acceptors here, so

@@ -1,0 +1,225 @@
+#!/usr/bin/env bash
+# Runs the commands that the documents show for Kubernetes, on a real one with three machines. It is
+# skipped where cluster.sh cannot start one. It replaces the image paxos-node:latest, and deletes it at
+# the end.
+#
+#   tests/kubernetes/run.sh      PAXOSD_BIN: the paxosd to test; default the release build
+set -euo pipefail
+
+root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.." && pwd)
+if [[ -z ${KUBERNETES:-} ]]; then
+    export KUBERNETES=$root/tests/kubernetes
+    missing=$("$KUBERNETES/cluster.sh" missing)
+    if [[ -n $missing ]]; then
+        printf 'kubernetes: SKIPPED, NOTHING WAS TESTED: %s\n' "$missing"
+        exit
+    fi
+    "$root/tests/containers/base.sh"
+    TOOLS=$("$KUBERNETES/tools.sh")
+    export TOOLS
+    # In a network of its own, the commands can open any port, and reach nobody else.
+    exec unshare --net "$KUBERNETES/run.sh"
+fi
+# shellcheck source=tests/scripts/blocks.bash
+source "$root/tests/scripts/blocks.bash"
+
+copy=$(mktemp -d)
+program=$(realpath -- "${PAXOSD_BIN:-$root/target/release/paxosd}")
+ran=
+images=(paxos-node:{latest,0.1.0} registry.example.com/team/paxos-node:0.1.0)
+
+say() { printf '\nkubernetes, after %s s:\n%s\n' "$SECONDS" "$1"; }
+
+fail() {
+    printf 'kubernetes: FAILED: %s\n' "$1" >&2
+    exit 1
+}
+
+clean_up() {
+    local result=$?
+    if ((result != 0)) && [[ -e $TOOLS/cluster ]]; then
+        kubectl get pods -n paxos -o wide || true
+        kubectl get events -n paxos --sort-by=.lastTimestamp | tail -n 20 || true
+        tail -n 3 "$TOOLS"/cluster/*/{output,run/log/*} || true
+    fi >&2
+    "$KUBERNETES/cluster.sh" stop
+    docker image rm "${images[@]}" >/dev/null 2>&1 || true
+    rm -rf -- "$copy"
+}
+
+# repository: a new copy of it, with a program that is built already.
+repository() {
+    rm -rf -- "${copy:?}"/*
+    mkdir "$copy"/{bin,dist}
+    ln -s "$root"/*.sh "$root/scripts" "$copy/"
+    cp -r "$root"/{k8s,config,.dockerignore} "$copy/"
+    ln -s "$program" "$copy/bin/paxosd"
+    cp "$program" "$copy/dist/paxosd"
+    # Nobody can pull the usual base images here.
+    sed 's/^ARG RUST_IMAGE=.*/ARG RUST_IMAGE=paxosd-test-debian/
+        s/^ARG RUNTIME_IMAGE=.*/ARG RUNTIME_IMAGE=paxosd-test-bare/' \
+        "$root/Dockerfile" >"$copy/Dockerfile"
+    # A slow machine must not depose a leader.
+    sed -i 's/^  heartbeat_ms: .*/  heartbeat_ms: 200/; s/^  timeout_ms: 300 .*/  timeout_ms: 2000/' \
+        "$copy/config/cluster.yaml"
+    "$copy/k8s/configmap.sh"
+    # Nobody calls while nodes stop, so they need not wait for callers.
+    sed -i 's/paxosd, sleep, "3"/paxosd, sleep, "0"/' "$copy"/k8s/base/*.yaml
+}
+
+# find_block LINE: sets `block` to the first block of the documents that has this line.
+find_block() {
+    local page
+    for page in "${pages[@]}"; do
+        while IFS= read -r -d $'\036' block <&4; do
+            [[ $'\n'$block == *$'\n'"$1"$'\n'* ]] || continue
+            say "$block"
+            ran+=$'\n'$block
+            return
+        done 4< <(blocks "$root/$page")
+    done
+    fail "no page shows: $1"
+}
+
+# shown LINE: runs that block, in one shell, and sets `output`.
+shown() {
+    local block
+    find_block "$1"
+    output=$(timeout 300 bash -euo pipefail -c "$block" 2>&1) || fail "$output"
+}
+
+# paxosd_in NODE ARGUMENT...: as the documents call it.
+paxosd_in() { kubectl exec -n paxos "deploy/$1" -- /usr/local/bin/paxosd "${@:2}"; }
+
+# soon TEXT COMMAND...: repeats the command until it prints this text, and sets `output`.
+soon() {
+    local deadline=$((SECONDS + 60))
+    until output=$("${@:2}" 2>&1) && [[ $output == *"$1"* ]]; do
+        ((SECONDS < deadline)) || fail "\"$1\" is never in what ${*:2} prints: $output"
+        sleep 0.2
+    done
+}
+
+all_well() { soon '10 of 10 nodes healthy' paxosd_in client1 status; }
+
+# expect TEXT: the last output has it.
+expect() { [[ $output == *"$1"* ]] || fail "\"$1\" is not in: $output"; }
+
+# expect_values VALUE...: the cluster has these, and no others.
+expect_values() {
+    all_well
+    output=$(paxosd_in client2 read)
+    [[ $output == "$(printf '"%s"\n' "$@")" ]] || fail "the values are: $output"
+}
+
+remove_everything() {
+    say './cleanup-paxos-k8s.sh --yes'
+    output=$(./cleanup-paxos-k8s.sh --yes 2>&1) || fail "$output"
+    repository
+}
+
+# every_command_ran: all that the documents show for Kubernetes.
+every_command_ran() {
+    local page block command commands
+    for page in "${pages[@]}"; do
+        while IFS= read -r -d $'\036' block <&4; do
+            split "$block"
+            for command in "${commands[@]}"; do
+                ! is_for_kubernetes "$command" || [[ $ran == *$'\n'"$command"$'\n'* ]] ||
+                    fail "$page shows a command that this test does not run: $command"
+            done
+        done 4< <(blocks "$root/$page")
+    done
+}
+
+ip link set lo up
+cd -- "$root"
+mapfile -t pages < <(pages)
+trap clean_up EXIT
+cd -- "$copy"
+export HOME=$copy MINIKUBE_HOME=$copy/minikube KUBECONFIG=$TOOLS/cluster/kubeconfig
+export PATH=$copy/bin:$KUBERNETES/bin:$TOOLS/bin:$PATH
+# An HTTP error is an error.
+printf 'fail\n' >.curlrc
+repository
+
+# shellcheck disable=SC2016 # These are lines of the documents.
+{
+    shown './deploy-paxos-k8s.sh'
+    shown 'kubectl apply -k k8s/overlays/minikube'
+    shown 'kubectl exec -n paxos deploy/client1 -- /usr/local/bin/paxosd send "hello"'
+    expect '10 of 10 nodes healthy'
+    expect_values hello
+    shown 'curl -s "http://$(minikube ip)/client1/read"'
+    expect '"values":["hello"]'
+
+    # This one goes on until somebody stops it.
+    find_block 'kubectl port-forward -n paxos service/client1 6001:6001'
+    $block >/dev/null &
+    soon '"values":["hello"]' curl -s http://127.0.0.1:6001/read
+    kill "$!"
+
+    shown 'kubectl get events -n paxos --sort-by=.lastTimestamp'
+    expect 'Started container paxosd'
+
+    shown 'kubectl scale deployment acceptor1 -n paxos --replicas=0'
+    expect_values hello 'with one acceptor missing'
+
+    ! paxosd_in client1 logs client1 | grep config-applied || fail 'the configuration is new already'
+    sed -i 's/^  level: info /  level: debug /' config/cluster.yaml
+    shown 'k8s/configmap.sh'
+    soon config-applied paxosd_in client1 logs client1
+
+    shown 'kubectl apply -f k8s/more/acceptor4.yaml'
+    entry=$(grep '^  - {name: acceptor4, ' "$root/docs/kubernetes.md")
+    sed -i "s/^  - {name: acceptor3, .*/$entry/" config/cluster.yaml
+    shown 'k8s/configmap.sh'
+    soon 'that you can delete: acceptor3' paxosd_in proposer1 members
+    shown 'kubectl exec -n paxos deploy/proposer1 -- /usr/local/bin/paxosd members'
+    expect 'acceptors that vote: acceptor1, acceptor2, acceptor4'
+    shown 'kubectl delete deployment,service,pvc -n paxos -l app=acceptor3'
+    all_well
+    # The page says this in words.
+    cp k8s/more/acceptor4.yaml k8s/overlays/minikube/
+    sed -i 's/^resources:$/&\n  - acceptor4.yaml/' k8s/overlays/minikube/kustomization.yaml
+    awk 'BEGIN { RS = ORS = "---\n" } !/\n  name: acceptor3/' "$root/k8s/base/03-acceptors.yaml" \
+        >k8s/base/03-acceptors.yaml
+
+    shown 'kubectl create job -n paxos --from=cronjob/backup backup-now'
+    expect 'is complete: 2 values'
+    paxosd_in client1 send 'after the backup'
+    shown 'kubectl apply -f k8s/more/restore.yaml'
+    expect_values hello 'with one acceptor missing'
+    shown '# copy the five volumes here'
+    expect_values hello 'with one acceptor missing'
+
+    shown './deploy-paxos-k8s.sh --without learner2'
+    all_well
+    remove_everything
+
+    shown 'paxosd token > node.key'
+    all_well
+    PAXOSD_TOKEN=$(<token)
+    export PAXOSD_TOKEN
+    shown 'curl -s --cacert tls/ca.crt -H "Authorization: Bearer $PAXOSD_TOKEN" "https://$(minikube ip):30601/read"'
+    expect '"ok":true'
+    remove_everything
+
+    shown './deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.1.0 --overlay production'
+    all_well
+    output=$(kubectl get pods -n paxos -l role=acceptor -o 'jsonpath={.items[*].spec.nodeName}')
+    [[ $(tr ' ' '\n' <<<"$output" | sort -u | wc -l) == 3 ]] || fail "acceptors share machines: $output"
+    # The page says that this fails without the Prometheus Operator, and what it applies all the same.
+    sed -i 's#newName: .*#newName: registry.example.com/team/paxos-node#' \
+        k8s/overlays/production/kustomization.yaml
+    find_block 'kubectl apply -k k8s/overlays/production'
+    ! output=$($block 2>&1) || fail 'somebody knows a ServiceMonitor'
+    [[ $(grep -c 'no matches for kind' <<<"$output") == 2 ]] || fail "$output"
+    expect 'deployment.apps/client2 unchanged'
+    docker tag paxos-node:latest paxos-node:0.1.0
+    minikube image load paxos-node:0.1.0
+    shown 'for node in $(kubectl get deployments -n paxos -o name); do'
+    all_well
+}
+every_command_ran
+say 'every command works'
