@@ -38,9 +38,10 @@ if [[ ${1:-} == picture ]]; then
     shift
 fi
 cd -- "$here"
-# Also the scripts that are written in Python.
-"$venv/bin/ruff" check --no-cache --config pyproject.toml . "$root/scripts"
-"$venv/bin/ruff" format --no-cache --config pyproject.toml --check . "$root/scripts"
-"$venv/bin/mypy" --cache-dir "$PICTURES/mypy" . "$root"/scripts/*.py
+# Also the other programs in Python.
+others=("$root"/scripts/*.py "$root"/tests/patroni/*.py)
+"$venv/bin/ruff" check --no-cache --config pyproject.toml . "${others[@]}"
+"$venv/bin/ruff" format --no-cache --config pyproject.toml --check . "${others[@]}"
+"$venv/bin/mypy" --cache-dir "$PICTURES/mypy" . "${others[@]}"
 "$venv/bin/pytest" "$@"
 [[ -z $picture ]] || cp "$PICTURES/readme.png" "$root/docs/images/page.png"
