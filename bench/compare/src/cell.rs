@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::report::grouped;
+
 /// Bytes of a value, before any encoding.
 pub(crate) const VALUE_BYTES: usize = 128;
 
@@ -22,6 +24,8 @@ pub(crate) enum Work {
     Learner,
     /// Many values in a request, all or none.
     Bulk,
+    /// Many who hear of each change, while one writes.
+    Watch,
 }
 
 impl Work {
@@ -32,6 +36,7 @@ impl Work {
             Self::Stale => "stale",
             Self::Learner => "learner",
             Self::Bulk => "bulk",
+            Self::Watch => "watch",
         }
     }
 
@@ -39,7 +44,7 @@ impl Work {
     pub(crate) const fn of_peer(self) -> Self {
         match self {
             Self::Learner => Self::Stale,
-            Self::Write | Self::Read | Self::Stale | Self::Bulk => self,
+            Self::Write | Self::Read | Self::Stale | Self::Bulk | Self::Watch => self,
         }
     }
 
@@ -47,7 +52,7 @@ impl Work {
     pub(crate) const fn values(self) -> u64 {
         match self {
             Self::Bulk => BULK_VALUES,
-            Self::Write | Self::Read | Self::Stale | Self::Learner => 1,
+            Self::Write | Self::Read | Self::Stale | Self::Learner | Self::Watch => 1,
         }
     }
 }
@@ -85,6 +90,7 @@ impl Cell {
             Work::Read => "linearizable reads",
             Work::Stale => "stale reads",
             Work::Learner => "stale reads at the learner",
+            Work::Watch => return format!("events to {} watchers", grouped(clients.into())),
             Work::Bulk => return format!("values, {BULK_VALUES} a request, {clients} clients"),
         };
         let plural = if clients == 1 { "" } else { "s" };

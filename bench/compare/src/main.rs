@@ -2,10 +2,10 @@
 //!
 //! - `options`: the command line. `programs`: what is measured, and where it is.
 //! - `setup`: what a measurement begins with. `rounds`: loads in turn. `failover`: leaders that go.
-//!   `members`: voting members that change. `growth`: a long log.
+//!   `members`: voting members that change. `growth`: a long log. `keys`: the API of etcd.
 //! - `cell`, `value`: what is asked for. `systems`: who is asked. `wire`: how they are talked to.
 //! - `server`: their processes. `procfs`, `machine`: what the kernel says of them and of itself.
-//! - `load`, `tally`: the load, and what it saw.
+//! - `load`, `tally`: the load, and what it saw. `watch`: the same for watchers.
 //! - `results`: all figures. `report`, `chart`, `document`: how they are shown.
 #![expect(clippy::print_stdout, reason = "a command line tells on standard output")]
 
@@ -14,6 +14,7 @@ mod chart;
 mod document;
 mod failover;
 mod growth;
+mod keys;
 mod load;
 mod machine;
 mod members;
@@ -28,6 +29,7 @@ mod setup;
 mod systems;
 mod tally;
 mod value;
+mod watch;
 mod wire;
 
 use std::fs;
@@ -61,6 +63,11 @@ fn run(options: &Options) -> Result<()> {
         let target = Target::of(options, "members", "members.json")?;
         let changes = members::measure(options, runs)?;
         return target.show(&members::markdown(&changes), &changes);
+    }
+    if options.keys {
+        let target = Target::of(options, "keys", "keys.json")?;
+        let results = keys::measure(options)?;
+        return target.show(&keys::markdown(&results), &results);
     }
     match (options.failover, options.grown) {
         (Some(runs), _) => {

@@ -52,6 +52,9 @@ pub(crate) struct Options {
         conflicts_with_all = ["only", "cells", "rounds", "failover", "members", "from"]
     )]
     pub(crate) grown: Option<u64>,
+    /// Measures instead how fast the keys of paxosd are through the API of etcd, beside etcd.
+    #[arg(long, conflicts_with_all = ["failover", "members", "grown", "from"])]
+    pub(crate) keys: bool,
     /// Measures nothing, and renders this file of results again.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["only", "cells", "rounds", "seconds"])]
     pub(crate) from: Option<PathBuf>,

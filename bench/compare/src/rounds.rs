@@ -24,8 +24,17 @@ const SET_ASIDE_MAX: usize = 20;
 
 /// Measures what `options` name.
 pub(crate) fn measure(options: &Options) -> Result<Results> {
-    let cells = chosen(&options.cells)?;
-    let setup = Setup::new(options, &SYSTEMS)?;
+    measure_these(options, &SYSTEMS, &CELLS)
+}
+
+/// Measures these systems under the loads of `cells` that `options` name.
+pub(crate) fn measure_these(
+    options: &Options,
+    systems: &[System],
+    cells: &[Cell],
+) -> Result<Results> {
+    let cells = chosen(&options.cells, cells)?;
+    let setup = Setup::new(options, systems)?;
     let results = Results {
         date: setup.date.clone(),
         machine: setup.machine.clone(),
@@ -40,17 +49,17 @@ pub(crate) fn measure(options: &Options) -> Result<Results> {
     Ok(rounds.results)
 }
 
-/// The cells with these `names`, or else all.
-fn chosen(names: &[String]) -> Result<Vec<Cell>> {
+/// Those of `cells` with these `names`, or else all.
+fn chosen(names: &[String], cells: &[Cell]) -> Result<Vec<Cell>> {
     let is_named =
         |cell: &Cell| names.iter().any(|name| *name == cell.id() || name == cell.work.name());
-    let cells: Vec<Cell> =
-        CELLS.into_iter().filter(|cell| names.is_empty() || is_named(cell)).collect();
-    if cells.is_empty() {
-        let all: Vec<String> = CELLS.iter().map(|cell| cell.id()).collect();
+    let found: Vec<Cell> =
+        cells.iter().copied().filter(|cell| names.is_empty() || is_named(cell)).collect();
+    if found.is_empty() {
+        let all: Vec<String> = cells.iter().map(|cell| cell.id()).collect();
         bail!("no cell is called {}; there are {}", names.join(" or "), all.join(", "));
     }
-    Ok(cells)
+    Ok(found)
 }
 
 /// What is measured, and what was so far.
@@ -114,7 +123,7 @@ mod tests {
     fn cells_are_chosen_by_their_name_or_by_that_of_their_work() {
         let chosen = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-            chosen(&names).map(|cells| cells.into_iter().map(Cell::id).collect::<Vec<_>>())
+            chosen(&names, &CELLS).map(|cells| cells.into_iter().map(Cell::id).collect::<Vec<_>>())
         };
         assert_eq!(chosen(&[]).unwrap().len(), CELLS.len());
         assert_eq!(chosen(&["bulk", "write-64"]).unwrap(), ["write-64", "bulk-8"]);

@@ -21,6 +21,7 @@ use crate::options::Product;
 use crate::procfs;
 use crate::programs::Programs;
 use crate::server::Server;
+use crate::watch;
 use crate::wire::{self, Caller, Doors};
 
 pub(crate) use paxosd::Node;
@@ -39,9 +40,12 @@ pub(crate) enum System {
     EtcdHttp,
     EtcdGrpc,
     Zookeeper,
+    /// The keys of paxosd, over the API of etcd.
+    KeysHttp,
+    KeysGrpc,
 }
 
-/// All systems, in the order in which they take turns.
+/// The systems that are compared by default, in the order in which they take turns.
 pub(crate) const SYSTEMS: [System; 4] =
     [System::Paxosd, System::EtcdHttp, System::EtcdGrpc, System::Zookeeper];
 
@@ -53,6 +57,8 @@ impl System {
             Self::EtcdHttp => "etcd-http",
             Self::EtcdGrpc => "etcd-grpc",
             Self::Zookeeper => "zookeeper",
+            Self::KeysHttp => "keys-http",
+            Self::KeysGrpc => "keys-grpc",
         }
     }
 
@@ -63,12 +69,14 @@ impl System {
             Self::EtcdHttp => "etcd HTTP/JSON",
             Self::EtcdGrpc => "etcd gRPC",
             Self::Zookeeper => "ZooKeeper",
+            Self::KeysHttp => "paxosd HTTP/JSON",
+            Self::KeysGrpc => "paxosd gRPC",
         }
     }
 
     pub(crate) const fn product(self) -> Product {
         match self {
-            Self::Paxosd => Product::Paxosd,
+            Self::Paxosd | Self::KeysHttp | Self::KeysGrpc => Product::Paxosd,
             Self::EtcdHttp | Self::EtcdGrpc => Product::Etcd,
             Self::Zookeeper => Product::Zookeeper,
         }
@@ -76,7 +84,11 @@ impl System {
 
     /// Whether there is such work to ask it for.
     pub(crate) fn does(self, work: Work) -> bool {
-        self == Self::Paxosd || work != Work::Learner
+        match work {
+            Work::Learner => self == Self::Paxosd,
+            Work::Watch => matches!(self, Self::KeysGrpc | Self::EtcdGrpc),
+            Work::Write | Work::Read | Work::Stale | Work::Bulk => true,
+        }
     }
 }
 
@@ -182,8 +194,8 @@ impl Cluster {
     fn callers(&self, cell: Cell, doors: &[SocketAddr]) -> Vec<Caller> {
         match self.system {
             System::Paxosd => paxosd::callers(cell, doors),
-            System::EtcdHttp => etcd::http_callers(cell, doors, self.known),
-            System::EtcdGrpc => etcd::grpc_callers(cell, doors, self.known),
+            System::EtcdHttp | System::KeysHttp => etcd::http_callers(cell, doors, self.known),
+            System::EtcdGrpc | System::KeysGrpc => etcd::grpc_callers(cell, doors, self.known),
             System::Zookeeper => zookeeper::callers(cell, doors, self.known),
         }
     }
@@ -236,8 +248,14 @@ impl Cluster {
         cpu: impl Fn() -> Result<Duration>,
     ) -> Result<Borne> {
         let doors = if cell.work == Work::Learner { &self.learners } else { &self.doors };
-        load::run(self.callers(cell, doors), &self.next, counted, cpu)
-            .await
+        let borne = if cell.work == Work::Watch {
+            let writer = self.callers(Cell { clients: 1, ..cell }, doors).pop();
+            let writer = writer.context("one client is one caller")?;
+            watch::run((cell.clients, doors), writer, &self.next, counted, cpu).await
+        } else {
+            load::run(self.callers(cell, doors), &self.next, counted, cpu).await
+        };
+        borne
             .with_context(|| format!("measure {}; its logs:\n{}", self.system.title(), self.logs()))
     }
 

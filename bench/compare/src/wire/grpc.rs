@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{SendRequest, handshake};
-use h2::{RecvStream, client};
+use h2::{RecvStream, SendStream, client};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use http::{Method, Request, StatusCode, Uri};
 use prost::Message;
@@ -96,11 +96,37 @@ impl Channel {
         Ok(line.insert(Line { sender, driver }).sender.clone())
     }
 
+    /// Opens a stream, and sends the first message.
+    pub(crate) async fn open(&self, path: &str, first: Bytes) -> Result<Stream, Setback> {
+        let uri = format!("http://{}{path}", self.address);
+        let request = post(uri.parse().expect("an address and a path make a URL"));
+        let mut sender = self.sender().await?.ready().await.map_err(|_| BROKEN)?;
+        let (answer, mut requests) = sender.send_request(request, false).map_err(|_| BROKEN)?;
+        requests.send_data(first, false).map_err(|_| BROKEN)?;
+        let answer = answer.await.map_err(|_| BROKEN)?;
+        grant(answer.headers(), true)?;
+        Ok(Stream { answers: answer.into_body(), _requests: requests })
+    }
+
     fn hang_up(&self) {
         // Whoever has it locked is connecting anew.
         if let Ok(mut line) = self.line.try_lock() {
             *line = None;
         }
+    }
+}
+
+/// A stream whose answers go on.
+pub(crate) struct Stream {
+    answers: RecvStream,
+    /// Without it, the server would end the stream.
+    _requests: SendStream<Bytes>,
+}
+
+impl Stream {
+    /// The next bytes; `None` at the end.
+    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Setback> {
+        chunk(&mut self.answers).await
     }
 }
 
@@ -120,12 +146,7 @@ impl Caller {
     }
 
     pub(super) async fn ask(&mut self, number: u64) -> Result<(), Setback> {
-        let mut request = Request::new(());
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = self.uri.clone();
-        let headers = request.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        headers.insert(TE, HeaderValue::from_static("trailers"));
+        let request = post(self.uri.clone());
         let sender = self.channel.sender().await?;
         let mut sender = sender.ready().await.map_err(|_| BROKEN)?;
         let (answer, mut stream) = sender.send_request(request, false).map_err(|_| BROKEN)?;
@@ -138,6 +159,16 @@ impl Caller {
     pub(super) fn hang_up(&mut self) {
         self.channel.hang_up();
     }
+}
+
+fn post(uri: Uri) -> Request<()> {
+    let mut request = Request::new(());
+    *request.method_mut() = Method::POST;
+    *request.uri_mut() = uri;
+    let headers = request.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    headers.insert(TE, HeaderValue::from_static("trailers"));
+    request
 }
 
 /// The body of an answer whose trailers say that all is well.

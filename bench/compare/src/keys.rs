@@ -1,0 +1,78 @@
+//! The keys of paxosd beside those of etcd, through the same API and with the same client.
+
+use anyhow::Result;
+
+use crate::cell::{Cell, Work};
+use crate::options::Options;
+use crate::report::{Markdown, bewares, grouped, in_short, ms, rounded};
+use crate::results::{Results, Sample, Spread, as_f64};
+use crate::rounds;
+use crate::systems::System;
+
+/// Each way to talk to paxosd, and etcd beside it, in the order in which they take turns.
+const PAIRS: [(System, System); 2] =
+    [(System::KeysHttp, System::EtcdHttp), (System::KeysGrpc, System::EtcdGrpc)];
+
+const CELLS: [Cell; 5] = [
+    Cell { work: Work::Write, clients: 1 },
+    Cell { work: Work::Write, clients: 64 },
+    Cell { work: Work::Read, clients: 64 },
+    Cell { work: Work::Stale, clients: 64 },
+    Cell { work: Work::Watch, clients: 1000 },
+];
+
+pub(crate) fn measure(options: &Options) -> Result<Results> {
+    let systems = PAIRS.map(|(ours, theirs)| [ours, theirs]).concat();
+    rounds::measure_these(options, &systems, &CELLS)
+}
+
+/// All of it, as Markdown.
+pub(crate) fn markdown(results: &Results) -> String {
+    let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
+    let heads = ["load", "API", "paxosd", "etcd", "times as fast", "p50, p99 of paxosd", "of etcd"];
+    let mut table = Markdown::new(heads.map(str::to_owned));
+    for cell in CELLS {
+        for (ours, theirs) in PAIRS {
+            let speed = |it: &Sample| it.operations_per_second;
+            let median = |system, figure: fn(&Sample) -> f64| {
+                Spread::of(results.of(system, cell).into_iter().map(figure).collect())
+            };
+            let pairs = results.of(ours, cell).into_iter().zip(results.of(theirs, cell));
+            let ratios = pairs.map(|(ours, theirs)| speed(ours) / speed(theirs)).collect();
+            let (Some(ratio), Some(mine), Some(other)) =
+                (Spread::of(ratios), median(ours, speed), median(theirs, speed))
+            else {
+                continue;
+            };
+            let latency = |system| {
+                let p50 = median(system, |it| as_f64(it.p50_us));
+                let p99 = median(system, |it| as_f64(it.p99_us));
+                [p50, p99].into_iter().flatten().map(|it| ms(it.median)).collect::<Vec<_>>()
+            };
+            table.row([
+                cell.title(),
+                theirs.title().trim_start_matches("etcd ").to_owned(),
+                rounded(mine.median),
+                rounded(other.median),
+                format!("**{:.1}** ({:.1}–{:.1})", ratio.median, ratio.min, ratio.max),
+                latency(ours).join(", "),
+                latency(theirs).join(", "),
+            ]);
+        }
+    }
+    let failed: u64 = results.samples.iter().map(Sample::failures).sum();
+    format!(
+        "Measured on {} by `cargo compare --keys` in {} rounds ({}; {}). The same client sends the \
+         same requests to both. Speeds are operations per second. Keys have values of 128 bytes. All \
+         watchers see each of ten writes a second, and the latency of an event is the time since \
+         its write was sent. \
+         {} requests failed.{}\n\n{}",
+        results.date,
+        results.rounds,
+        in_short(&results.machine),
+        versions.join("; "),
+        grouped(failed),
+        bewares(&results.machine),
+        table.text,
+    )
+}
