@@ -71,9 +71,9 @@ deb() {
 
     install -D -m 0755 -t "$root/DEBIAN" packaging/debian/*
     install -D -m 0755 "$program" "$root/usr/bin/paxosd"
-    install -D -m 0644 -t "$root/usr/lib/systemd/system" packaging/paxosd@.service
+    install -D -m 0644 -t "$root/usr/lib/systemd/system" packaging/*.service
     install -D -m 0644 -t "$root/etc/paxosd" packaging/cluster.yaml
-    install -D -m 0644 -t "$root/usr/share/doc/paxosd/examples" config/cluster.yaml \
+    install -D -m 0644 -t "$root/usr/share/doc/paxosd/examples" config/{cluster,three}.yaml \
         k8s/monitoring/{alerts.yaml,dashboard.json}
     install -D -m 0644 LICENSE "$root/usr/share/doc/paxosd/copyright"
     install -D -m 0644 -t "$root/usr/share/doc/paxosd" CHANGELOG.md
@@ -120,7 +120,7 @@ archive() {
     texts "$program"
 
     mkdir "$work/$name"
-    cp -r "$program" "$work"/{man,completions} packaging/{cluster.yaml,paxosd@.service} \
+    cp -r "$program" "$work"/{man,completions} packaging/{cluster.yaml,*.service} \
         k8s/monitoring/{alerts.yaml,dashboard.json} \
         LICENSE CHANGELOG.md "$work/$name"
     tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner --mode=go=rX \

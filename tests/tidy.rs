@@ -21,7 +21,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("http", &["types", "paxos"]),
     ("survey", &["types", "config", "http"]),
     ("node", &["types", "paxos", "gossip", "config", "storage", "etcd", "http", "survey"]),
-    ("cli", &["types", "paxos", "gossip", "config", "storage", "http", "survey", "node"]),
+    ("cli", &["types", "paxos", "gossip", "config", "storage", "etcd", "http", "survey", "node"]),
 ];
 
 /// The floors without a clock, chance, tokio, files, sockets or hash maps, and the lint that says

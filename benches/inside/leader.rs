@@ -79,6 +79,7 @@ impl Leader {
             proposers: BTreeSet::new(),
             learners: learners(),
             gateways: GATEWAYS.map(node).into(),
+            near: BTreeSet::new(),
         };
         leader.step(Input::Peers(peers));
         for id in ACCEPTORS {

@@ -16,8 +16,8 @@ use paxosd::paxos::keys::{
 use paxosd::paxos::log::Outcome;
 use paxosd::paxos::message::{
     Accepted, Envelope, Identity, JournalPressure, Message, Notice, Page, Question, Reading,
-    Refusal, RejectReason, SnapshotPart, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer,
-    ToWitness, Vote,
+    Refusal, RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner,
+    ToProposer, ToWitness, Vote,
 };
 use paxosd::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey,
@@ -300,6 +300,9 @@ fn to_others() -> Vec<Message> {
     let notices = vec![Notice { id: name(), outcome, slot, ballot, keys: Bytes::new() }];
     let from = Some(Index::new(3));
     let reading = Reading { linearizable: true, after: Index::new(2), from, limit: 5 };
+    let lookup = Bytes::from_static(b"key");
+    let subjects = [Subject::Values(reading), Subject::Keys { linearizable: true, lookup }];
+    let questions = subjects.map(|subject| Question { number: 6, subject }).into();
     let part = SnapshotPart { slot, offset: 0 };
     let learners = [
         ToLearner::Vote(vote()),
@@ -322,7 +325,7 @@ fn to_others() -> Vec<Message> {
         ToLearner::AwaitStored { nonce: 8, slot },
         ToLearner::AskEpoch,
         ToLearner::Epoch(Some(later())),
-        ToLearner::Questions { gateway: node(9), questions: vec![Question { number: 6, reading }] },
+        ToLearner::Questions { gateway: node(9), questions },
     ];
     let body = Some(Bytes::from_static(b"{}"));
     let pages = vec![Page { number: 6, body }, Page { number: 7, body: None }];

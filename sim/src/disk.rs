@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use paxosd::paxos::journal::{Extent, Generation, Storage, StorageError};
-use paxosd::paxos::store::{Cut, Files};
+use paxosd::paxos::store::{Checkpoint, Cut, Decoder, Files};
 use paxosd::types::StorageId;
 use rand::RngExt;
 
@@ -34,7 +34,7 @@ enum Change {
         bytes: Vec<u8>,
     },
     /// The checkpoint was replaced: this is the old one.
-    Checkpoint(Option<Vec<u8>>),
+    Checkpoint(Option<Bytes>),
     /// Snapshots were written or deleted: these were there before.
     Snapshots(BTreeMap<Cut, Bytes>),
 }
@@ -45,7 +45,9 @@ pub struct Disk {
     /// The identity of the directory.
     pub(crate) id: StorageId,
     /// The learner's checkpoint, swapped as a whole.
-    pub(crate) checkpoint: Option<Vec<u8>>,
+    pub(crate) checkpoint: Option<Bytes>,
+    /// A checkpoint that is being written.
+    draft: Vec<u8>,
     /// The learner's snapshots, in the order of their slots.
     pub(crate) snapshots: BTreeMap<Cut, Bytes>,
     /// The next sync fails.
@@ -68,6 +70,7 @@ impl Disk {
         Self {
             id,
             checkpoint: None,
+            draft: Vec::new(),
             snapshots: BTreeMap::new(),
             is_failing: false,
             is_full: false,
@@ -199,22 +202,37 @@ fn tear_write(written: &mut [u8], old: &[u8], chance: &mut Chance) {
     }
 }
 
+/// Reads a checkpoint or a snapshot.
+pub(crate) fn read_checkpoint(bytes: &[u8]) -> Option<Checkpoint> {
+    let mut decoder = Decoder::default();
+    decoder.add(bytes).ok()?;
+    decoder.finish()
+}
+
 /// The port through which a journal sees a disk.
 #[derive(Debug, Clone)]
 pub struct SimStorage(pub Rc<RefCell<Disk>>);
 
 impl Files for SimStorage {
-    fn write_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        let disk = &mut *self.0.borrow_mut();
-        let old = disk.checkpoint.replace(bytes.to_vec());
-        disk.unsettled.push(Change::Checkpoint(old));
+    fn begin_checkpoint(&mut self) -> Result<(), StorageError> {
+        self.0.borrow_mut().draft.clear();
         Ok(())
     }
 
-    fn write_snapshot(&mut self, cut: Cut, bytes: &[u8]) -> Result<(), StorageError> {
+    fn add_to_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        self.0.borrow_mut().draft.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finish_checkpoint(&mut self, cut: Option<Cut>) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
-        disk.unsettled.push(Change::Snapshots(disk.snapshots.clone()));
-        disk.snapshots.insert(cut, Bytes::copy_from_slice(bytes));
+        let new = Bytes::from(std::mem::take(&mut disk.draft));
+        if let Some(cut) = cut {
+            disk.unsettled.push(Change::Snapshots(disk.snapshots.clone()));
+            disk.snapshots.insert(cut, new.clone());
+        }
+        let old = disk.checkpoint.replace(new);
+        disk.unsettled.push(Change::Checkpoint(old));
         Ok(())
     }
 

@@ -29,9 +29,9 @@ use paxosd::types::{
 };
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::disk::{Disk, SimStorage};
+use crate::disk::{Disk, SimStorage, read_checkpoint};
 use crate::oracle::OperationId;
-use crate::report::role_of;
+use crate::report::{place_in_role, role_of};
 
 /// A disk that outlives its node.
 pub(crate) type SharedDisk = Rc<RefCell<Disk>>;
@@ -62,7 +62,11 @@ impl Known {
 
     fn peers(self) -> Peers {
         let Self { acceptors, proposers, learners, clients: gateways } = self;
-        Peers { acceptors, proposers, learners, gateways }
+        // As if the first proposer, which does not know itself, shared a process with two others.
+        let is_first = proposers.first().is_none_or(|it| place_in_role(it.node()) > 0);
+        let last = [acceptors.last().map(|it| it.node()), learners.last().map(|it| it.node())];
+        let near = last.into_iter().flatten().filter(|_| is_first).collect();
+        Peers { acceptors, proposers, learners, gateways, near }
     }
 
     fn for_learner(self) -> learner::Input {
@@ -440,10 +444,10 @@ impl LearnerHost {
         (entries_bytes, retention): (usize, Retention),
         now: Instant,
     ) -> Result<Self, JournalError> {
-        let checkpoint = disk.borrow().checkpoint.clone();
+        let checkpoint = disk.borrow().checkpoint.as_deref().and_then(read_checkpoint);
         let cuts: Vec<Cut> = disk.borrow().snapshots.keys().copied().collect();
         let storage = SimStorage(Rc::clone(&disk));
-        let (store, kept) = Store::open(config.storage, storage, checkpoint.as_deref())?;
+        let (store, kept) = Store::open(config.storage, storage, checkpoint)?;
         let store = store.with_snapshots(&cuts);
         disk.borrow_mut().settle();
         let durable = store.slot();

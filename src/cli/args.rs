@@ -175,7 +175,7 @@ pub enum Verb {
         "paxosd members add acceptor4 acceptor5       # from three to five, at once"
     ))]
     Members(MembersArgs),
-    /// Check whether one node is healthy: exit code 0 or 1.
+    /// Check whether one node, or all nodes of a host, are healthy: exit code 0 or 1.
     #[command(after_help = example!(
         "paxosd health --name acceptor1   # a node of the local cluster"
         "paxosd health --url http://127.0.0.1:8001"
@@ -235,8 +235,11 @@ pub enum Verb {
         "paxosd certs tls --config config/cluster.yaml"
     ))]
     Certs(CertsArgs),
-    /// Run one node of a cluster until SIGTERM or SIGINT.
-    #[command(after_help = example!("paxosd run --config config/cluster.yaml --name acceptor1"))]
+    /// Run one node of a cluster, or all nodes of a machine, until SIGTERM or SIGINT.
+    #[command(after_help = example!(
+        "paxosd run --config config/cluster.yaml --name acceptor1"
+        "paxosd run --config /etc/paxosd/cluster.yaml --host machine1"
+    ))]
     Run(RunArgs),
     /// Print the completions of a shell, for it to load.
     #[command(after_help = example!(
@@ -306,17 +309,20 @@ pub enum MembersOrder {
     },
 }
 
-/// Which node to run.
+/// Which nodes to run.
 #[derive(Debug, Args)]
 pub struct RunArgs {
     /// The configuration file. The node follows its changes while it runs. Default:
     /// `PAXOSD_CONFIG`, or else config/cluster.yaml.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The name of this node in the configuration. Default: `PAXOSD_NAME`, `NODE_ID`, or `name` in
-    /// the file.
-    #[arg(long)]
-    pub name: Option<String>,
+    /// The name of this node in the configuration, or several names of one host. Default:
+    /// `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.
+    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
+    pub name: Vec<String>,
+    /// Run all nodes that have this `host` in the configuration.
+    #[arg(long, conflicts_with = "name")]
+    pub host: Option<String>,
     /// Stop when this process ends. `paxosd dev` sets it for its nodes.
     #[arg(long, value_name = "PID", hide = true)]
     pub parent: Option<u32>,
@@ -466,6 +472,24 @@ pub enum KeysOrder {
         #[command(flatten)]
         gateways: GatewayArgs,
     },
+    /// Copy the keys of an etcd, out of a file of `etcdctl snapshot save`.
+    Import(ImportArgs),
+}
+
+/// What to import.
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// The file.
+    pub file: PathBuf,
+    /// Replace keys that exist with another value. Without this, they stay as they are.
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Only read the file, and say what it contains.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The nodes to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
 }
 
 /// What to write.
@@ -649,6 +673,9 @@ pub struct HealthArgs {
     /// The name of the node. Default: `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.
     #[arg(long, conflicts_with = "url")]
     pub name: Option<String>,
+    /// Check all nodes of this host, as `paxosd run --host` runs them.
+    #[arg(long, conflicts_with_all = ["url", "name"])]
+    pub host: Option<String>,
 }
 
 /// The backup to write or to check.

@@ -1,4 +1,4 @@
-//! `paxosd run`: runs one node until it is told to stop.
+//! `paxosd run`: runs one or more nodes until it is told to stop.
 
 use std::thread;
 use std::time::Duration;
@@ -9,27 +9,27 @@ use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use super::args::RunArgs;
 use super::endpoint::config_file;
 use super::exit::{Exit, Failure};
-use crate::config::{Env, Origin};
-use crate::node::{self, Reloads};
+use crate::config::{Config, ConfigErrors, Env, NodeConfig, Origin};
+use crate::node;
 
 /// How long it may take to print why the node ended.
 const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs the node until it is told to stop.
+/// Runs the nodes until it is told to stop.
 pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     if let Some(parent) = args.parent {
         die_with(parent)?;
     }
     let file = config_file(args.config.as_deref(), env);
-    let origin = Origin::new(file, env.clone(), args.name.clone());
+    let origin = Origin::new(file, env.clone(), None);
     let config = origin.parse(origin.read()?)?;
-    let node = origin.identify(&config).map_err(|errors| {
+    let nodes = chosen(args, &origin, &config, env).map_err(|errors| {
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
     let (log, last_lines) = node::telemetry::init(&config.log).context("start the log")?;
     node::serve::files::raise_limit();
     let runtime = runtime().context("start the runtime")?;
-    let outcome = runtime.block_on(node::run(config, node, Reloads { origin, log }));
+    let outcome = runtime.block_on(node::run(config, nodes, log));
     // A read that hangs on a broken disk must not keep the process alive.
     runtime.shutdown_background();
     drop(last_lines);
@@ -38,6 +38,25 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
         end_soon(failure.exit);
         failure
     })
+}
+
+/// The nodes that `args` choose, each with what it needs to find itself in a changed file.
+fn chosen(
+    args: &RunArgs,
+    origin: &Origin,
+    config: &Config,
+    env: &Env,
+) -> Result<Vec<(NodeConfig, Origin)>, ConfigErrors> {
+    let nodes = match (&args.host, args.name.as_slice()) {
+        (Some(host), _) => config.on_host(host, env)?,
+        (None, names @ [_, _, ..]) => config.together(names, env)?,
+        (None, names) => {
+            let origin = origin.clone().named(names.first().cloned());
+            return Ok(vec![(origin.identify(config)?, origin)]);
+        }
+    };
+    let origin_of = |node: &NodeConfig| origin.clone().named(Some(node.name.clone()));
+    nodes.iter().map(|node| Ok((origin_of(node).identify(config)?, origin_of(node)))).collect()
 }
 
 /// Ends the process with `exit` in a moment. Usually it ends by itself before that. But if nobody

@@ -1,6 +1,6 @@
-//! `paxosd health`: tells people and the health checks of containers whether one node is healthy.
+//! `paxosd health`: tells people and the health checks of containers whether a node is healthy, or
+//! all nodes of a host.
 
-use std::slice;
 use std::time::Duration;
 
 use super::args::HealthArgs;
@@ -10,7 +10,7 @@ use super::endpoint::{Endpoint, check_ca, config_file, is_file_named, own_host, 
 use super::exit::{Exit, Failure};
 use super::output;
 use super::token::trusted;
-use crate::config::{Config, Env};
+use crate::config::{Config, Env, NodeConfig};
 use crate::http::{Address, Tls};
 use crate::survey::ailment;
 
@@ -20,27 +20,38 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Prints `healthy`, or fails. Every failure is an [`Exit::Error`], because Docker knows no other
 /// code.
 pub(super) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
-    let endpoint = match args.url.clone() {
-        Some(url) => url,
-        None => own_monitor(&args, env)?,
+    let endpoints = match args.url.clone() {
+        Some(url) => vec![url],
+        None => own_monitors(&args, env)?,
     };
-    check_ca(slice::from_ref(&endpoint), env)
-        .map_err(|failure| Failure { exit: Exit::Error, ..failure })?;
+    check_ca(&endpoints, env).map_err(|failure| Failure { exit: Exit::Error, ..failure })?;
+    for endpoint in &endpoints {
+        let unhealthy = match &endpoint.name {
+            Some(name) if endpoints.len() > 1 => format!("{name} is unhealthy"),
+            Some(_) | None => "unhealthy".to_owned(),
+        };
+        if let Some(ailment) = ailment_of(endpoint, env).await? {
+            return Err(Failure::new(Exit::Error, format!("{unhealthy}: {ailment}")));
+        }
+    }
+    output::line("healthy")
+}
+
+/// What is wrong with the node at `endpoint`, if anything is.
+async fn ailment_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Failure> {
     // Probes need no TLS, and a certificate is rarely valid for the address that they use.
     let tls = if endpoint.is_https { trusted(None, env)? } else { Tls::default() };
     let reply = anonymous_client(tls)
         .get(&endpoint.address, &endpoint.path("/health"), PATIENCE)
         .await
         .map_err(|error| Failure::new(Exit::Error, why(endpoint.name.as_deref(), &error)))?;
-    match ailment(&reply) {
-        None => output::line("healthy"),
-        Some(ailment) => Err(Failure::new(Exit::Error, format!("unhealthy: {ailment}"))),
-    }
+    Ok(ailment(&reply))
 }
 
-/// The monitor port of the node to check. `args` or the environment name it. If no configuration
-/// file is named, it belongs to the local cluster that runs here, or else to the usual file.
-fn own_monitor(args: &HealthArgs, env: &Env) -> Result<Endpoint, Failure> {
+/// The monitor ports of the nodes to check. `args` or the environment name them. If no
+/// configuration file is named, they belong to the local cluster that runs here, or else to the
+/// usual file.
+fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
     let flag = args.config.as_deref();
     let running = if is_file_named(flag, env) { None } else { dev::running_config() };
     let file = running.unwrap_or_else(|| config_file(flag, env));
@@ -50,26 +61,29 @@ fn own_monitor(args: &HealthArgs, env: &Env) -> Result<Endpoint, Failure> {
         _ => Config::load(&file, env),
     };
     let found = config.and_then(|config| {
-        let node = config.identify(args.name.as_deref(), env)?;
-        let host = own_host(&node, config.listen_address.as_deref());
-        Ok((node, host))
+        let nodes = match &args.host {
+            Some(host) => config.on_host(host, env)?,
+            None => vec![config.identify(args.name.as_deref(), env)?],
+        };
+        let host_of = |node: &NodeConfig| own_host(node, config.listen_address.as_deref());
+        Ok(nodes.into_iter().map(|node| (host_of(&node), node)).collect::<Vec<_>>())
     });
-    let (node, host) = found.map_err(|errors| {
+    let nodes = found.map_err(|errors| {
         let is_told = |name: &&str| env.get(*name).is_some_and(|value| !value.is_empty());
         let is_beside_a_node = ["PAXOSD_CONFIG", "PAXOSD_NAME", "NODE_ID"].iter().any(is_told);
-        if is_beside_a_node || args.config.is_some() || args.name.is_some() {
+        if is_beside_a_node || args.config.is_some() || args.name.is_some() || args.host.is_some() {
             return Failure::from(errors);
         }
         Failure::new(Exit::Error, "which node? No option and no variable names one")
             .hint("`paxosd status` shows all nodes")
             .also_hint("`paxosd health --name acceptor1` checks one of them")
     })?;
-    let address = Address::new(host, node.monitor_port);
-    Ok(Endpoint {
-        address,
+    let endpoint = |(host, node): (String, NodeConfig)| Endpoint {
+        address: Address::new(host, node.monitor_port),
         prefix: String::new(),
         name: Some(node.name),
         cluster: None,
         is_https: false,
-    })
+    };
+    Ok(nodes.into_iter().map(endpoint).collect())
 }

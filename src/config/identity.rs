@@ -138,6 +138,9 @@ const NODE_ID: &str = "NODE_ID";
 const NODE_ROLE: &str = "NODE_ROLE";
 const PORT: &str = "PORT";
 
+/// The variables that tell which node a process is.
+pub(super) const IDENTITY: [&str; 4] = [PAXOSD_NAME, NODE_ID, NODE_ROLE, PORT];
+
 /// Reads and parses the variable `name`. Adds an error if it is invalid.
 fn read<T>(
     env: &Env,
@@ -283,10 +286,13 @@ impl Config {
 
     /// The error for a `name` that is not in the file.
     fn unlisted(&self, says: Says, name: &str) -> ConfigError {
+        refusal(says.place(self), self.lists_no(name))
+    }
+
+    /// Says that no node is called `name`, and what they are called.
+    pub(super) fn lists_no(&self, name: &str) -> String {
         let listed = self.nodes.iter().map(|node| node.name.as_str());
-        let message =
-            format!("{} lists no node `{name}`{}", self.source.file, did_you_mean(name, listed));
-        refusal(says.place(self), message)
+        format!("{} lists no node `{name}`{}", self.source.file, did_you_mean(name, listed))
     }
 
     /// The error if no source tells which node this is.

@@ -6,7 +6,7 @@
 //! - `change`: what a running node does with a changed file.
 //! - `formed`: how the file differs from what the cluster was formed with.
 //! - `environment`: variables such as `PAXOSD__SECTION__KEY`. `identity`: which node this is, and
-//!   seeds.
+//!   seeds. `together`: which nodes share a process.
 //! - `locate`, `source`, `error`: the place of each value in the file, and the errors that show it.
 //! - `text`, `written`: other encodings and spellings that people use.
 
@@ -22,6 +22,7 @@ mod schema;
 mod shape;
 mod source;
 mod text;
+mod together;
 mod written;
 
 use std::collections::BTreeSet;

@@ -23,6 +23,13 @@ impl Origin {
         Self { path, env, name_flag }
     }
 
+    /// The same sources for the node that the command line calls `name`.
+    #[must_use]
+    pub fn named(mut self, name: Option<String>) -> Self {
+        self.name_flag = name;
+        self
+    }
+
     /// Reads the file again.
     ///
     /// # Errors

@@ -67,6 +67,10 @@ calls! {
     Defragment "/v3/maintenance/defragment" "/etcdserverpb.Maintenance/Defragment",
     /// Hashes the keys, to compare servers.
     HashKv "/v3/maintenance/hashkv" "/etcdserverpb.Maintenance/HashKV",
+    /// The same for all of them.
+    Hash "/v3/maintenance/hash" "/etcdserverpb.Maintenance/Hash",
+    /// Streams the keys as a file that etcd can restore.
+    Snapshot "/v3/maintenance/snapshot" "/etcdserverpb.Maintenance/Snapshot",
     /// Gives a token for a name and a password.
     Authenticate "/v3/auth/authenticate" "/etcdserverpb.Auth/Authenticate",
     /// Tells whether callers need a token.

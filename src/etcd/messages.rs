@@ -132,6 +132,16 @@ messages! {
         4 hash_revision: i64,
     }
 
+    HashRequest {}
+    HashResponse { 1 header: Option<ResponseHeader>, 2 hash: u32 }
+    SnapshotRequest {}
+    /// A part of the file.
+    SnapshotResponse {
+        1 header: Option<ResponseHeader>, 2 remaining_bytes: u64, 3 blob: Bytes, 4 version: String,
+    }
+    /// A lease in such a file.
+    StoredLease { 1 ID: i64, 2 TTL: i64, 3 RemainingTTL: i64 }
+
     AuthenticateRequest { 1 name: String, 2 password: String }
     AuthenticateResponse { 1 header: Option<ResponseHeader>, 2 token: String }
     AuthStatusRequest {}

@@ -5,10 +5,13 @@
 //! - `requests` translates requests for the keys, and `answers` the answers.
 //! - [`Rpc`] lists the calls, and [`Error`] is every error. [`Frames`] cuts a gRPC stream into its
 //!   messages.
+//! - [`Snapshot`] writes a file that etcd can restore, [`Saved`] reads one, and `bolt` has their
+//!   format.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod answers;
+pub mod bolt;
 mod calls;
 mod error;
 mod field;
@@ -16,9 +19,11 @@ mod frames;
 pub mod messages;
 mod requests;
 mod schema;
+mod snapshot;
 
 pub use self::answers::{Member, event, fragments};
 pub use self::calls::{Rpc, route_of};
 pub use self::error::{Code, Error};
 pub use self::frames::{Frames, frame};
 pub use self::requests::watch;
+pub use self::snapshot::{Saved, SavedError, Snapshot};

@@ -20,7 +20,7 @@ use hyper_util::rt::TokioTimer;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::debug;
+use tracing::{Instrument as _, debug};
 
 use super::body::BodyError;
 use super::places::{Answering, Seat, Wire};
@@ -203,7 +203,8 @@ where
 {
     fn execute(&self, request: F) {
         let ended = self.ended.clone();
-        self.tracker.spawn(async move { ended.run_until_cancelled(request).await });
+        let request = async move { ended.run_until_cancelled(request).await };
+        self.tracker.spawn(request.in_current_span());
     }
 }
 

@@ -23,7 +23,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{debug, warn};
+use tracing::{Instrument as _, debug, warn};
 
 use super::body::Body;
 use super::http2::{Http2, PREFACE};
@@ -169,7 +169,7 @@ pub async fn serve<S: Service>(
             place,
         };
         let is_refused = connection.place.is_none();
-        let task = tracker.spawn(connection.run(stream));
+        let task = tracker.spawn(connection.run(stream).in_current_span());
         if is_refused {
             refusals.add(task).await;
         }

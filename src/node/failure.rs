@@ -5,13 +5,26 @@ use tracing::debug;
 
 /// Reports a failure that must end the process. Only the first one counts.
 #[derive(Debug, Clone)]
-pub struct Failure(pub(super) mpsc::Sender<anyhow::Error>);
+pub struct Failure {
+    pub(super) to: mpsc::Sender<anyhow::Error>,
+    /// The name of the node, if the process runs several.
+    pub(super) node: Option<String>,
+}
 
 impl Failure {
     /// Ends the process with `error`.
     pub fn fail(&self, error: anyhow::Error) {
-        if self.0.try_send(error).is_err() {
+        let error = self.named(error);
+        if self.to.try_send(error).is_err() {
             debug!("an earlier failure is already ending the process");
+        }
+    }
+
+    /// Adds the name of the node to `error`.
+    pub(super) fn named(&self, error: anyhow::Error) -> anyhow::Error {
+        match &self.node {
+            Some(node) => error.context(node.clone()),
+            None => error,
         }
     }
 

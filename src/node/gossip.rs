@@ -427,7 +427,8 @@ impl Task {
     fn spread(&self) {
         let directory = directory_of(&self.prepared.gossip);
         let known = self.prepared.directory.borrow().clone();
-        for peer in directory.0.values() {
+        let is_remote = |peer: &&Peer| !self.shared.neighbours.has(peer.id);
+        for peer in directory.0.values().filter(is_remote) {
             self.shared.links.set_address(peer.id, peer.address.clone());
         }
         for gone in known.0.keys().filter(|id| !directory.0.contains_key(id)) {

@@ -10,11 +10,12 @@ use crate::http::link::{BadFrame, Deliver, LinkEvent, LinkId};
 use crate::http::room::{Place, Room};
 use crate::paxos::acceptor::Request;
 use crate::paxos::codec::frame;
-use crate::paxos::message::{Message, ToGateway, ToLearner, ToProposer, ToWitness};
-use crate::types::{EpochId, NodeId};
+use crate::paxos::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToWitness};
+use crate::types::{EpochId, NodeId, Role};
 
 use super::Shared;
 use super::acceptor::{AcceptorInbox, Caller, Turn};
+use super::neighbours::value_bytes;
 
 /// A message and its sender.
 #[derive(Debug, Clone)]
@@ -28,8 +29,9 @@ pub struct Received<T> {
 }
 
 /// Memory for messages that wait for the tasks of the roles. While it is full, the links wait, and
-/// so do the senders.
-static WAITING: Room = Room::new(64 << 20);
+/// so do the senders. The nodes of one role share it. Nodes of different roles do not, so that a
+/// learner with a slow disk does not delay the leader beside it.
+static WAITING: [Room; 4] = [const { Room::new(64 << 20) }; 4];
 
 /// Memory that a message takes besides its frame.
 const MESSAGE_BYTES: usize = 128;
@@ -70,8 +72,10 @@ pub enum Input<T, C> {
 }
 
 /// The inboxes of the roles of this node. Roles that it does not have are `None`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Inboxes {
+    /// Memory for what waits in them.
+    room: &'static Room,
     /// The acceptor's thread.
     pub acceptor: Option<AcceptorInbox>,
     /// The witness beside it.
@@ -85,6 +89,40 @@ pub struct Inboxes {
 }
 
 impl Inboxes {
+    /// Those of a node of `role`, without any yet.
+    #[must_use]
+    pub fn of(role: Role) -> Self {
+        let [proposers, acceptors, learners, clients] = &WAITING;
+        let room = match role {
+            Role::Proposer => proposers,
+            Role::Acceptor => acceptors,
+            Role::Learner => learners,
+            Role::Client => clients,
+        };
+        Self { room, acceptor: None, witness: None, proposer: None, learner: None, gateway: None }
+    }
+
+    /// Passes messages of one neighbour to their roles, without waiting. Returns how many found no
+    /// room. Those are dropped; their senders repeat them if they matter.
+    #[must_use]
+    pub fn take(&self, messages: Vec<Envelope>) -> usize {
+        let mut sorted = Sorted::default();
+        for envelope in messages {
+            let bytes = value_bytes(&envelope.message);
+            sorted.add(envelope, bytes);
+        }
+        let mut dropped = 0;
+        if !sorted.acceptor.is_empty() {
+            let count = sorted.acceptor.len();
+            let taken = self.acceptor.as_ref().is_some_and(|it| it.offer(sorted.acceptor).is_ok());
+            dropped += if taken { 0 } else { count };
+        }
+        dropped += sorted.witness.offer(self.witness.as_ref(), self.room);
+        dropped += sorted.proposer.offer(self.proposer.as_ref(), self.room);
+        dropped += sorted.learner.offer(self.learner.as_ref(), self.room);
+        dropped + sorted.gateway.offer(self.gateway.as_ref(), self.room)
+    }
+
     /// Tells every role that a link is up or down.
     pub async fn link(&self, node: NodeId, is_up: bool) {
         fn input<T, C>(node: NodeId, is_up: bool) -> Input<T, C> {
@@ -145,7 +183,7 @@ impl Deliver for Arc<Inboxes> {
             |role: &str| BadFrame(format!("a message for a {role}, but this node has none"));
         if !sorted.witness.is_empty() {
             let inbox = self.witness.as_ref().ok_or_else(|| missing("witness"))?;
-            forward(inbox, sorted.witness.input().await).await;
+            forward(inbox, sorted.witness.input(self.room).await).await;
         }
         if !sorted.acceptor.is_empty() {
             let inbox = self.acceptor.as_ref().ok_or_else(|| missing("acceptor"))?;
@@ -157,15 +195,15 @@ impl Deliver for Arc<Inboxes> {
         }
         if !sorted.proposer.is_empty() {
             let inbox = self.proposer.as_ref().ok_or_else(|| missing("proposer"))?;
-            forward(inbox, sorted.proposer.input().await).await;
+            forward(inbox, sorted.proposer.input(self.room).await).await;
         }
         if !sorted.learner.is_empty() {
             let inbox = self.learner.as_ref().ok_or_else(|| missing("learner"))?;
-            forward(inbox, sorted.learner.input().await).await;
+            forward(inbox, sorted.learner.input(self.room).await).await;
         }
         if !sorted.gateway.is_empty() {
             let inbox = self.gateway.as_ref().ok_or_else(|| missing("gateway"))?;
-            forward(inbox, sorted.gateway.input().await).await;
+            forward(inbox, sorted.gateway.input(self.room).await).await;
         }
         Ok(())
     }
@@ -210,12 +248,21 @@ impl<T> Sort<T> {
         self.messages.push(message);
     }
 
-    /// The input for the role, as soon as there is memory for it.
-    async fn input<C>(self) -> Input<T, C> {
-        self.input_within(&WAITING).await
+    /// Passes the messages to a role if it has room now. Returns how many were dropped.
+    fn offer<C>(self, inbox: Option<&mpsc::Sender<Input<T, C>>>, room: &'static Room) -> usize {
+        let count = self.messages.len();
+        if count == 0 {
+            return 0;
+        }
+        let is_taken = inbox.zip(room.try_take(self.bytes)).is_some_and(|(inbox, place)| {
+            let messages = Messages { messages: self.messages.into_iter(), _place: Some(place) };
+            inbox.try_send(Input::Messages(messages)).is_ok()
+        });
+        if is_taken { 0 } else { count }
     }
 
-    async fn input_within<C>(self, room: &'static Room) -> Input<T, C> {
+    /// The input for the role, as soon as there is memory for it.
+    async fn input<C>(self, room: &'static Room) -> Input<T, C> {
         let place = room.take(self.bytes).await;
         Input::Messages(Messages { messages: self.messages.into_iter(), _place: Some(place) })
     }
@@ -231,11 +278,16 @@ impl Sorted {
             if frame.len() <= COPY_BYTES_MAX { Bytes::copy_from_slice(&frame) } else { frame };
         let bytes = frame.len();
         let envelope = frame::decode(frame).map_err(|error| BadFrame(error.to_string()))?;
-        let (from, epoch) = (envelope.from, envelope.epoch);
+        let from = envelope.from;
         if from != link {
             return Err(BadFrame(format!("a message of node {from} over the link of node {link}")));
         }
-        match envelope.message {
+        self.add(envelope, bytes);
+        Ok(())
+    }
+
+    fn add(&mut self, Envelope { from, epoch, message }: Envelope, bytes: usize) {
+        match message {
             Message::Acceptor(message) => {
                 self.acceptor.push((Caller::Peer, Request { from, epoch, message }));
             }
@@ -252,7 +304,6 @@ impl Sorted {
                 self.gateway.push(Received { from, epoch, message }, bytes);
             }
         }
-        Ok(())
     }
 }
 
@@ -293,8 +344,8 @@ mod tests {
             sorted.push(Received { from: NodeId::new(1).unwrap(), epoch: None, message }, bytes);
             sorted
         };
-        let first: Input<_, ()> = sorted(8 << 20).input_within(room).await;
-        let mut second = Box::pin(sorted(1).input_within::<()>(room));
+        let first: Input<_, ()> = sorted(8 << 20).input(room).await;
+        let mut second = Box::pin(sorted(1).input::<()>(room));
         let soon = std::time::Duration::from_millis(20);
         assert!(tokio::time::timeout(soon, &mut second).await.is_err());
         let Input::Messages(messages) = first else { panic!("messages") };

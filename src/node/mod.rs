@@ -1,4 +1,4 @@
-//! Runs one node: the task of its role, gossip, links and HTTP.
+//! Runs nodes, each with the task of its role, gossip, links and HTTP.
 //!
 //! Each role has a folder with its task and its HTTP handlers. [`run`](mod@run) starts and stops
 //! everything, [`shared`] has what all parts use, and [`serve`] routes HTTP requests.
@@ -12,6 +12,7 @@ pub mod gossip;
 pub mod inbox;
 pub mod learner;
 pub mod metrics;
+pub mod neighbours;
 pub mod page;
 pub mod peers;
 pub mod proposer;
@@ -21,13 +22,13 @@ pub mod run;
 pub mod serve;
 pub mod shared;
 pub mod survey;
+pub mod tasks;
 pub mod telemetry;
 
 use tokio::sync::oneshot;
 use tracing::debug;
 
 pub use self::failure::Failure;
-pub use self::reload::Reloads;
 pub use self::run::{Roles, run};
 pub use self::shared::Shared;
 

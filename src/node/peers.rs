@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tracing::debug;
 
+use super::neighbours::Neighbours;
 use crate::http::Address;
 use crate::http::link::Links;
 use crate::paxos::codec::frame;
@@ -65,19 +66,30 @@ impl Directory {
 pub struct Peers {
     me: NodeId,
     links: Arc<Links>,
+    neighbours: Arc<Neighbours>,
     directory: watch::Receiver<Directory>,
 }
 
 impl Peers {
-    /// Sends messages as `me` over `links` to the nodes in `directory`.
+    /// Sends messages as `me` to the nodes in `directory`: to `neighbours` directly, and to all
+    /// others over `links`.
     #[must_use]
-    pub fn new(me: NodeId, links: Arc<Links>, directory: watch::Receiver<Directory>) -> Self {
-        Self { me, links, directory }
+    pub fn new(
+        me: NodeId,
+        links: Arc<Links>,
+        neighbours: Arc<Neighbours>,
+        directory: watch::Receiver<Directory>,
+    ) -> Self {
+        Self { me, links, neighbours, directory }
     }
 
     /// Sends a message. Drops it if there is no link: the protocol repeats every message that
     /// matters. Returns whether the link took it.
     pub fn send(&self, epoch: Option<EpochId>, outbound: Outbound) -> bool {
+        if self.neighbours.has(outbound.to()) {
+            let (to, message) = outbound.into_parts();
+            return self.neighbours.send(to, vec![Envelope::new(self.me, epoch, message)]) == 0;
+        }
         let Some((to, frame)) = self.frame(epoch, outbound) else { return false };
         let sent = self.links.send(to, frame);
         if let Err(error) = &sent {
@@ -89,24 +101,30 @@ impl Peers {
     /// Sends messages at once, without waking another task. Drops them as [`Peers::send`] does, and
     /// returns how many were dropped.
     pub fn send_now(&self, epoch: Option<EpochId>, outbounds: Vec<Outbound>) -> usize {
-        // In sending order. There are few nodes, so searching a list is fast enough.
         let mut by_node = Vec::<(NodeId, Vec<Bytes>)>::new();
+        let mut near = Vec::<(NodeId, Vec<Envelope>)>::new();
         let mut dropped = 0;
         for outbound in outbounds {
+            if self.neighbours.has(outbound.to()) {
+                let (to, message) = outbound.into_parts();
+                add(&mut near, to, Envelope::new(self.me, epoch, message));
+                continue;
+            }
             let Some((to, frame)) = self.frame(epoch, outbound) else {
                 dropped += 1;
                 continue;
             };
-            match by_node.iter_mut().find(|(node, _)| *node == to) {
-                Some((_, frames)) => frames.push(frame),
-                None => by_node.push((to, vec![frame])),
-            }
+            add(&mut by_node, to, frame);
         }
         for (to, frames) in by_node {
             for error in self.links.send_now(to, frames) {
                 debug!(%to, %error, "message dropped");
                 dropped += 1;
             }
+        }
+        // Last, because their work can begin at once, on this thread.
+        for (to, messages) in near {
+            dropped += self.neighbours.send(to, messages);
         }
         dropped
     }
@@ -133,18 +151,30 @@ impl Peers {
     /// The highest format version that the program of `node` reads, if there is a link to it.
     #[must_use]
     pub fn readable_by(&self, node: NodeId) -> Option<FormatVersion> {
+        if self.neighbours.has(node) {
+            return self.neighbours.is_up(node).then_some(FormatVersion::NEWEST);
+        }
         self.links.format_of(node)
     }
 
     /// Whether there is a link to `node` now.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.links.is_up(node)
+        self.links.is_up(node) || self.neighbours.is_up(node)
     }
 
     /// The known nodes, and every change of them.
     #[must_use]
     pub fn directory(&self) -> watch::Receiver<Directory> {
         self.directory.clone()
+    }
+}
+
+/// Adds a message to those for `to`, in sending order. There are few nodes, so searching a list is
+/// fast enough.
+fn add<T>(by_node: &mut Vec<(NodeId, Vec<T>)>, to: NodeId, message: T) {
+    match by_node.iter_mut().find(|(node, _)| *node == to) {
+        Some((_, messages)) => messages.push(message),
+        None => by_node.push((to, vec![message])),
     }
 }

@@ -17,11 +17,13 @@ use crate::config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
 
 /// What a node needs to follow its configuration file.
 #[derive(Debug)]
-pub struct Reloads {
+pub(super) struct Reloads {
     /// Where the configuration came from.
-    pub origin: Origin,
+    pub(super) origin: Origin,
     /// Changes the log level.
-    pub log: LogControl,
+    pub(super) log: Arc<LogControl>,
+    /// SIGHUP.
+    pub(super) hangup: Signal,
 }
 
 /// How often the file is read.
@@ -37,16 +39,15 @@ type Found = Result<String, ConfigErrors>;
 struct Watcher {
     shared: Arc<Shared>,
     reloads: Reloads,
-    hangup: Signal,
     /// The file as it was when it was last applied or refused.
     judged: Found,
 }
 
-/// Starts the task. `hangup` is SIGHUP.
-pub(super) fn start(shared: &Arc<Shared>, reloads: Reloads, hangup: Signal) {
+/// Starts the task.
+pub(super) fn start(shared: &Arc<Shared>, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let judged = Ok(shared.config().text().to_owned());
-    let watcher = Watcher { shared: shared.clone(), reloads, hangup, judged };
+    let watcher = Watcher { shared: shared.clone(), reloads, judged };
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
         stop.run_until_cancelled(watcher.run()).await;
@@ -59,7 +60,7 @@ impl Watcher {
         loop {
             tokio::select! {
                 biased;
-                Some(()) = self.hangup.recv() => {
+                Some(()) = self.reloads.hangup.recv() => {
                     info!("SIGHUP: reading the configuration again");
                     if let Some(found) = self.read().await {
                         self.judge(found).await;

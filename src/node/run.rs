@@ -1,4 +1,4 @@
-//! Starts and stops a node: its role, gossip, links and HTTP.
+//! Starts and stops the nodes of a process: their roles, gossip, links and HTTP.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -9,25 +9,30 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use rustix::process::Signal;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::sync::{Barrier, mpsc, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::info;
+use tracing::{Instrument as _, Span, error_span, info};
 
 use super::acceptor::{self, AcceptorHandle};
 use super::access::{self, Access};
 use super::clock::Clock;
-use super::gateway::{self, GatewayHandle};
+use super::gateway::{self, Feed, GatewayHandle};
 use super::inbox::{Inboxes, watch_links};
 use super::learner::{self, LearnerHandle};
 use super::metrics::Metrics;
+use super::neighbours::Neighbours;
 use super::peers::Peers;
 use super::proposer::{self, ProposerHandle};
+use super::reload::{self, Reloads};
 use super::ring::Ring;
 use super::shared::{Local, name_of};
-use super::{Failure, Reloads, Shared, gossip, reload, serve, survey};
-use crate::config::{Config, NodeConfig};
+use super::tasks::Tasks;
+use super::telemetry::LogControl;
+use super::{Failure, Shared, gossip, serve, survey};
+use crate::config::{Config, NodeConfig, Origin};
 use crate::http::link::{
     Identity, InboundConfig, InboundLinks, Links, LinksConfig, Listed, NodeNames,
 };
@@ -54,14 +59,18 @@ pub struct Roles {
     pub gateway: Option<GatewayHandle>,
 }
 
-/// Runs the node `me` of the cluster `config` until SIGTERM or SIGINT. Meanwhile, it applies
-/// changes of the configuration file.
+/// Runs `nodes` of the cluster `config` until SIGTERM or SIGINT. Meanwhile, each applies changes of
+/// the configuration file, which it finds with its `Origin`.
 ///
 /// # Errors
-/// When the node cannot start, or its disk fails.
-pub async fn run(config: Config, me: NodeConfig, reloads: Reloads) -> anyhow::Result<()> {
+/// When a node cannot start, or its disk fails. That ends all of them.
+pub async fn run(
+    config: Config,
+    nodes: Vec<(NodeConfig, Origin)>,
+    log: LogControl,
+) -> anyhow::Result<()> {
     // From here on, SIGHUP does not end the process.
-    let hangup = signal(SignalKind::hangup()).context("watch for SIGHUP")?;
+    let hangup = || signal(SignalKind::hangup()).context("watch for SIGHUP");
     let mut terminate = signal(SignalKind::terminate()).context("watch for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for SIGINT")?;
     // Without a handler, this signal would kill the process when a file reaches a size limit. With
@@ -69,13 +78,25 @@ pub async fn run(config: Config, me: NodeConfig, reloads: Reloads) -> anyhow::Re
     let _too_large =
         signal(SignalKind::from_raw(Signal::XFSZ.as_raw())).context("watch for SIGXFSZ")?;
     let (failed, mut failures) = mpsc::channel(1);
+    let log = Arc::new(log);
+    let neighbours = Arc::new(Neighbours::new(nodes.iter().map(|(me, _)| me.id).collect()));
+    let mut starting = Vec::new();
+    for (me, origin) in nodes {
+        let reloads = Reloads { origin, log: log.clone(), hangup: hangup()? };
+        let is_alone = neighbours.count() == 1;
+        let span = if is_alone { Span::none() } else { error_span!("node", name = %me.name) };
+        let node = (!is_alone).then(|| me.name.clone());
+        let failed = Failure { to: failed.clone(), node };
+        let node = start(config.clone(), me, neighbours.clone(), failed.clone(), reloads);
+        let node = async move { node.await.map_err(|error| failed.named(error)) };
+        starting.push(node.instrument(span));
+    }
     let started = tokio::select! {
-        started = start(config, me, Failure(failed)) => started?,
+        started = all(starting) => started?,
         // A long log may still be replaying. What is on disk stays as it is.
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     };
-    reload::start(&started.shared, reloads, hangup);
     let outcome = tokio::select! {
         _ = terminate.recv() => Ok("SIGTERM"),
         _ = interrupt.recv() => Ok("SIGINT"),
@@ -84,7 +105,12 @@ pub async fn run(config: Config, me: NodeConfig, reloads: Reloads) -> anyhow::Re
     match outcome {
         Ok(why) => {
             info!(why, "stopping");
-            started.stop().await;
+            let together = Arc::new(Barrier::new(neighbours.count()));
+            let stopping = started.into_iter().map(|node| {
+                let span = node.span.clone();
+                node.stop(together.clone()).instrument(span)
+            });
+            stopping.collect::<JoinSet<_>>().join_all().await;
             info!("stopped");
             Ok(())
         }
@@ -94,31 +120,48 @@ pub async fn run(config: Config, me: NodeConfig, reloads: Reloads) -> anyhow::Re
     }
 }
 
+/// Starts nodes at the same time. The first error ends it.
+async fn all(
+    starting: Vec<impl Future<Output = anyhow::Result<RunningNode>> + Send + 'static>,
+) -> anyhow::Result<Vec<RunningNode>> {
+    let mut starting: JoinSet<_> = starting.into_iter().collect();
+    let mut started = Vec::new();
+    while let Some(node) = starting.join_next().await {
+        started.push(node.context("start a node")??);
+    }
+    Ok(started)
+}
+
 struct RunningNode {
     shared: Arc<Shared>,
     roles: Roles,
     serving: TaskTracker,
     watcher: JoinHandle<()>,
+    /// What its log lines carry.
+    span: Span,
 }
 
 impl RunningNode {
-    /// Hands over leadership, lets running requests finish, and then ends all tasks.
-    async fn stop(self) {
+    /// Hands over leadership, lets running requests finish, and then ends all tasks. The nodes of a
+    /// process take these steps `together`: a leader that hands over still needs the acceptor
+    /// beside it, and the last requests need the learner.
+    async fn stop(self, together: Arc<Barrier>) {
         if let Some(proposer) = &self.roles.proposer {
             let drain = Duration::from_millis(self.shared.config().proposer.drain_ms);
-            let left = tokio::time::timeout(drain + STOP_TIMEOUT, proposer.leave()).await;
-            if left.is_err() {
+            if timeout(drain + STOP_TIMEOUT, proposer.leave()).await.is_err() {
                 info!("the proposer did not hand over leadership in time");
             }
         }
+        together.wait().await;
         self.shared.closing.cancel();
         self.serving.close();
-        if tokio::time::timeout(STOP_TIMEOUT, self.serving.wait()).await.is_err() {
+        if timeout(STOP_TIMEOUT, self.serving.wait()).await.is_err() {
             info!("some requests did not finish in time");
         }
+        together.wait().await;
         self.shared.stop.cancel();
         self.shared.tracker.close();
-        if tokio::time::timeout(STOP_TIMEOUT, self.shared.tracker.wait()).await.is_err() {
+        if timeout(STOP_TIMEOUT, self.shared.tracker.wait()).await.is_err() {
             info!("some tasks did not end in time");
         }
         // Links wait until their last events are received, so the receiver ends after them.
@@ -148,15 +191,26 @@ fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
     })
 }
 
-async fn start(config: Config, me: NodeConfig, failed: Failure) -> anyhow::Result<RunningNode> {
-    let clock = Clock::start();
+/// A random generator with a seed from the operating system.
+fn chance() -> ChaCha20Rng {
     let mut seed = [0; 32];
     for half in seed.chunks_mut(16) {
         half.copy_from_slice(uuid::Uuid::new_v4().as_bytes());
     }
-    let mut chance = ChaCha20Rng::from_seed(seed);
+    ChaCha20Rng::from_seed(seed)
+}
+
+async fn start(
+    config: Config,
+    me: NodeConfig,
+    neighbours: Arc<Neighbours>,
+    failed: Failure,
+    reloads: Reloads,
+) -> anyhow::Result<RunningNode> {
+    let clock = Clock::start();
+    let mut chance = chance();
     let stop = CancellationToken::new();
-    let tracker = TaskTracker::new();
+    let tracker = Tasks::new();
     let (link_events, events) = mpsc::channel(256);
     let mut gossip_seed = [0; 32];
     chance.fill_bytes(&mut gossip_seed);
@@ -187,13 +241,13 @@ async fn start(config: Config, me: NodeConfig, failed: Failure) -> anyhow::Resul
         },
         link_events.clone(),
         &stop,
-        tracker.clone(),
+        (*tracker).clone(),
     ));
     let cluster = ClusterId::new(&config.cluster.name);
     let shared = Arc::new(Shared {
         ring: Ring::new(clock, config.events.ring, config.events.slots_per_s_max),
         metrics: Metrics::new(&me),
-        peers: Peers::new(me.id, links.clone(), directory),
+        peers: Peers::new(me.id, links.clone(), neighbours.clone(), directory),
         links,
         http: HttpClient::with_tls(&client_limits(&config), access.tls())
             .showing(access.bearer())
@@ -202,6 +256,7 @@ async fn start(config: Config, me: NodeConfig, failed: Failure) -> anyhow::Resul
         cluster,
         settings,
         me,
+        neighbours,
         clock,
         closing: CancellationToken::new(),
         stop,
@@ -215,10 +270,11 @@ async fn start(config: Config, me: NodeConfig, failed: Failure) -> anyhow::Resul
     let listeners = serve::bind(&shared).await?;
     // This reads the whole log. It runs on a thread of its own, so that signals are still handled.
     let starting = shared.clone();
-    let starting = tokio::task::spawn_blocking(move || start_roles(&starting));
+    let starting = shared.tracker.spawn_blocking(move || start_roles(&starting));
     let (roles, inboxes) = starting.await.context("start the roles")??;
     let inboxes = Arc::new(inboxes);
-    let watcher = tokio::spawn(watch_links(shared.clone(), inboxes.clone(), events));
+    let watcher = watch_links(shared.clone(), inboxes.clone(), events).in_current_span();
+    let watcher = tokio::spawn(watcher);
     let inbound = InboundLinks::new(
         InboundConfig {
             me: identity,
@@ -227,18 +283,21 @@ async fn start(config: Config, me: NodeConfig, failed: Failure) -> anyhow::Resul
             tls: shared.access.tls(),
             frame_bytes_max: config.limits.frame_bytes_max,
         },
-        inboxes,
-        link_events,
+        inboxes.clone(),
+        link_events.clone(),
         shared.stop.clone(),
-        shared.tracker.clone(),
+        (*shared.tracker).clone(),
     );
+    shared.neighbours.start(shared.me.id, inboxes, link_events).await;
     access::start(&shared);
     gossip::start(&shared, prepared);
     gossip::start_publishing(&shared, &roles, &gossip);
     proposer::file::start(&shared, &roles, &gossip);
     let serving = TaskTracker::new();
     let live = survey::start(&shared, &gossip);
-    let app = serve::App { shared: shared.clone(), roles: roles.clone(), gossip, inbound, live };
+    let feed = Feed::default();
+    let app =
+        serve::App { shared: shared.clone(), roles: roles.clone(), gossip, inbound, live, feed };
     serve::start(app, listeners, &serving)?;
     info!(
         node = %shared.me.name,
@@ -247,7 +306,8 @@ async fn start(config: Config, me: NodeConfig, failed: Failure) -> anyhow::Resul
         monitor = shared.me.monitor_port,
         "serving"
     );
-    Ok(RunningNode { shared, roles, serving, watcher })
+    reload::start(&shared, reloads);
+    Ok(RunningNode { shared, roles, serving, watcher, span: Span::current() })
 }
 
 pub(super) fn client_limits(config: &Config) -> ClientLimits {
@@ -261,23 +321,28 @@ pub(super) fn client_limits(config: &Config) -> ClientLimits {
 
 fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxes)> {
     let mut roles = Roles::default();
-    let mut inboxes = Inboxes::default();
+    let mut inboxes = Inboxes::of(shared.me.role);
+    let inputs_max = match shared.neighbours.count() {
+        1 => INPUTS_WAITING_MAX,
+        // What a link would hold back waits here.
+        _ => INPUTS_WAITING_MAX + shared.config().limits.peer_queue_frames,
+    };
     match shared.me.role {
         Role::Acceptor => {
-            let (witness, inbox) = mpsc::channel(INPUTS_WAITING_MAX);
+            let (witness, inbox) = mpsc::channel(inputs_max);
             let acceptor = acceptor::start(shared, inbox)?;
             inboxes.witness = Some(witness);
             inboxes.acceptor = Some(acceptor.inbox());
             roles.acceptor = Some(acceptor);
         }
         Role::Proposer => {
-            let (sender, inbox) = mpsc::channel(INPUTS_WAITING_MAX);
+            let (sender, inbox) = mpsc::channel(inputs_max);
             proposer::start(shared, inbox);
             inboxes.proposer = Some(sender.clone());
             roles.proposer = Some(ProposerHandle(sender));
         }
         Role::Learner => {
-            let (sender, inbox) = mpsc::channel(INPUTS_WAITING_MAX);
+            let (sender, inbox) = mpsc::channel(inputs_max);
             let learner = learner::start(shared, &sender, inbox)?;
             inboxes.learner = Some(sender);
             roles.learner = Some(learner);
@@ -285,7 +350,7 @@ fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxes)> {
         Role::Client => {}
     }
     if matches!(shared.me.role, Role::Client | Role::Proposer) {
-        let (sender, inbox) = mpsc::channel(INPUTS_WAITING_MAX);
+        let (sender, inbox) = mpsc::channel(inputs_max);
         gateway::start(shared, inbox);
         inboxes.gateway = Some(sender.clone());
         roles.gateway = Some(GatewayHandle(sender));

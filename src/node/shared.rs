@@ -9,15 +9,16 @@ use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::Rng as _;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use super::access::Access;
 use super::clock::Clock;
 use super::inbox::{Input, Received};
 use super::metrics::Metrics;
+use super::neighbours::Neighbours;
 use super::peers::{Directory, Peers};
 use super::ring::Ring;
+use super::tasks::Tasks;
 use super::{Failure, gateway, proposer};
 use crate::config::{Config, NodeConfig};
 use crate::http::link::Links;
@@ -35,6 +36,8 @@ pub struct Shared {
     pub(super) settings: watch::Sender<Arc<Config>>,
     /// The configuration of this node.
     pub me: NodeConfig,
+    /// The nodes of this process.
+    pub neighbours: Arc<Neighbours>,
     /// The name and epoch of the cluster, which calls between nodes carry.
     pub cluster: ClusterId,
     /// Who may call this node.
@@ -56,7 +59,7 @@ pub struct Shared {
     /// Cancelled when the node stops.
     pub stop: CancellationToken,
     /// The tasks that the node waits for when it stops.
-    pub tracker: TaskTracker,
+    pub tracker: Tasks,
     /// Reports a failure that ends the process.
     pub failed: Failure,
     /// Delivers messages from this node to itself.

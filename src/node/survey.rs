@@ -83,7 +83,7 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) -> LiveCluster 
     shared.tracker.spawn(async move {
         stop.run_until_cancelled(remember(&its, &known, &past)).await;
     });
-    Live::new(nodes, shared.http.clone(), shared.closing.clone(), shared.tracker.clone())
+    Live::new(nodes, shared.http.clone(), shared.closing.clone(), (*shared.tracker).clone())
 }
 
 async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {

@@ -568,6 +568,11 @@ impl Message {
             }
             Self::Learner(ToLearner::Votes { votes, .. }) => highest(votes),
             Self::Learner(ToLearner::Entries { entries, .. }) => highest(entries),
+            Self::Learner(ToLearner::Questions { questions, .. })
+                if questions.iter().any(|it| matches!(it.subject, Subject::Keys { .. })) =>
+            {
+                FormatVersion::KEYS
+            }
             Self::Gateway(ToGateway::Notices { notices, .. })
                 if notices.iter().any(|notice| notice.outcome.is_of_keys()) =>
             {
@@ -605,12 +610,26 @@ pub struct Reading {
 }
 
 /// A read that a gateway forwards to a learner.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
     /// The gateway's number for this read.
     pub number: u64,
-    /// The values to read.
-    pub reading: Reading,
+    /// What to read.
+    pub subject: Subject,
+}
+
+/// What a [`Question`] is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Subject {
+    /// Values of the list.
+    Values(Reading),
+    /// The keys.
+    Keys {
+        /// Whether the answer must contain every change that was answered before.
+        linearizable: bool,
+        /// An encoded [`Lookup`](super::keys::Lookup).
+        lookup: Bytes,
+    },
 }
 
 /// A learner's answer to a [`Question`].
@@ -618,8 +637,8 @@ pub struct Question {
 pub struct Page {
     /// The number of the question.
     pub number: u64,
-    /// The values as JSON. Absent if there are many values, if they are only on disk, or if the
-    /// learner does not serve reads. Then the gateway asks again over HTTP, where long answers and
+    /// The values as JSON, or what was found of the keys. Absent if the answer is long, if it is only
+    /// on disk, or if the learner does not serve reads. Then the gateway asks again over HTTP, where long answers and
     /// errors are possible.
     pub body: Option<Bytes>,
 }

@@ -1,7 +1,7 @@
 //! Backups: everything that a learner has, in one file.
 //!
-//! A backup is a series of parts, each compressed and with a checksum: a head, a snapshot if old
-//! slots were deleted, the slots after it, and an end. The reader delivers the slots again, so it
+//! A backup is a series of parts, each compressed and with a checksum: a head, the parts of a
+//! snapshot if old slots were deleted, the slots after it, and an end. The reader delivers the slots again, so it
 //! knows that the state at the end is the one that the learner had.
 
 use std::io::{self, Read};
@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::log::{Log, UnreadableSlot};
-use crate::paxos::store::{Entry, StoredEntry, state_in};
+use crate::paxos::store::{Decoder, Entry, StoredEntry};
 use crate::types::{Epoch, FormatVersion, Index, Slot, StorageId};
 
 /// The first bytes of every backup. The last one is the version.
@@ -95,7 +95,7 @@ impl Contents {
     }
 }
 
-/// The part with a snapshot of the learner. It comes before all slots.
+/// The next part of a snapshot of the learner. They come before all slots.
 #[must_use]
 pub fn snapshot_part(snapshot: &[u8]) -> Vec<u8> {
     part(SNAPSHOT, snapshot)
@@ -146,7 +146,7 @@ pub struct Backup<R> {
     at: u64,
     contents: Contents,
     log: Log,
-    /// A part that was read too early: where it begins, its kind and its payload.
+    /// The first part after the snapshot, until it is used: where it begins, its kind and its payload.
     next: Option<(u64, u8, Bytes)>,
 }
 
@@ -168,16 +168,18 @@ impl<R: Read> Backup<R> {
         let (begin, kind, head) = read_part(&mut input, &mut at)?;
         let contents = Contents::decode(head).filter(|_| kind == HEAD);
         let contents = contents.ok_or_else(|| damaged(begin, "its head cannot be read"))?;
-        let log = Log::new(contents.epoch.limits);
-        let mut backup = Self { input, at, contents, log, next: None };
-        let (begin, kind, payload) = backup.part()?;
-        if kind == SNAPSHOT {
-            let state = state_in(&payload);
-            backup.log = state.ok_or_else(|| damaged(begin, "its snapshot cannot be read"))?;
-        } else {
-            backup.next = Some((begin, kind, payload));
+        let mut log = Log::new(contents.epoch.limits);
+        let mut next = read_part(&mut input, &mut at)?;
+        if next.1 == SNAPSHOT {
+            let (begin, mut snapshot) = (next.0, Decoder::default());
+            let unreadable = || damaged(begin, "its snapshot cannot be read");
+            while next.1 == SNAPSHOT {
+                snapshot.add(&next.2).map_err(|_| unreadable())?;
+                next = read_part(&mut input, &mut at)?;
+            }
+            log = snapshot.finish().ok_or_else(unreadable)?.into_log();
         }
-        Ok(backup)
+        Ok(Self { input, at, contents, log, next: Some(next) })
     }
 
     /// What the whole backup contains.
@@ -279,9 +281,6 @@ fn damaged(at: u64, reason: &str) -> BackupError {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::paxos::keys::{
-        Delete, Grant, KeyRange, LeaseId, Limits, Op, Put, Request, Store, Txn,
-    };
     use crate::paxos::log::{Delivered, Outcome};
     use crate::types::{
         AcceptorId, Ballot, Batch, Command, CommandId, IdempotencyKey, Incarnation, LogLimits,
@@ -322,28 +321,6 @@ pub(super) mod tests {
             operation: if number == 1 { Operation::Open } else { Operation::Write { key, values } },
         };
         log.deliver(log.slot().next(), ballot(), Batch::of(&[command])).unwrap()
-    }
-
-    #[test]
-    fn a_full_store_of_keys_fits_into_a_part() {
-        let mut store = Store::default();
-        let Limits { bytes, history_bytes, .. } = store.limits();
-        // The rest is for sessions and idempotency keys.
-        assert!(bytes + history_bytes <= u64::try_from(PART_BYTES_MAX / 4).unwrap());
-        // Short keys need the most bytes beside their own, and even they need less than is counted.
-        for number in 1..=500 {
-            let key = Bytes::from(format!("{}", number % 300));
-            let lease = LeaseId::new(number).unwrap();
-            store.apply(&Request::Grant(Grant { lease, ttl: 60 })).unwrap();
-            let op = if number % 7 == 0 {
-                Op::Delete(Delete { keys: KeyRange::One(key), returns_previous: false })
-            } else {
-                Op::Put(Put::new(key, ""))
-            };
-            store.apply(&Request::Txn(Txn::of(vec![op]))).unwrap();
-        }
-        let length = u64::try_from(store.to_bytes().len()).unwrap();
-        assert!(length <= store.bytes() + store.history_bytes(), "{length} bytes");
     }
 
     /// A backup of so many slots, and the log that it contains.

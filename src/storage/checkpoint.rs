@@ -1,47 +1,138 @@
-//! Replaces small files, such as the checkpoint, as a whole. After a crash, the file is either the
-//! old one or the new one.
+//! The checkpoint of a learner, and small files that are replaced as a whole. After a crash, a file
+//! is either the old one or the new one.
+//!
+//! A checkpoint with many keys is large, so it is written and read in parts. Snapshots are copies of
+//! checkpoints.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::Path;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 
 use super::DiskError;
+use crate::paxos::store::{Checkpoint, Decoder};
 
 const NAME: &str = "checkpoint";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
-/// Replaces the checkpoint in `dir`. It is durable when this returns.
-///
-/// # Errors
-/// When the disk returns an error. The old checkpoint is still there then.
-pub fn write_checkpoint(dir: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-    let crc = crc32c::crc32c(bytes).to_le_bytes();
-    replace(dir, NAME, &[&MAGIC, &crc, bytes])
+/// The bytes before those of the state: the magic number and a checksum of the state.
+pub(super) const HEADER: u64 = 12;
+
+/// Bytes that are read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// After so many bytes, a new checkpoint is synced. So no sync takes long, and the log does not wait
+/// long for the disk.
+const SYNC_BYTES: u64 = 8 << 20;
+
+/// A checkpoint that is being written.
+#[derive(Debug)]
+pub(super) struct Draft {
+    file: File,
+    path: PathBuf,
+    crc: u32,
+    bytes: u64,
+    unsynced: u64,
+}
+
+impl Draft {
+    /// Begins a checkpoint for the directory `dir`.
+    pub(super) fn begin(dir: &Path) -> Result<Self, DiskError> {
+        let path = dir.join(format!("{NAME}.tmp"));
+        let mut file = File::create(&path).map_err(DiskError::room("create", &path, 0))?;
+        file.write_all(&header_of(0)).map_err(DiskError::room("write", &path, 0))?;
+        Ok(Self { file, path, crc: 0, bytes: 0, unsynced: 0 })
+    }
+
+    pub(super) fn add(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
+        let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        self.crc = crc32c::crc32c_append(self.crc, bytes);
+        self.bytes += length;
+        self.unsynced += length;
+        let room = |act| DiskError::room(act, &self.path, self.bytes);
+        self.file.write_all(bytes).map_err(room("write"))?;
+        if self.unsynced >= SYNC_BYTES {
+            self.unsynced = 0;
+            self.file.sync_data().map_err(room("sync"))?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the checkpoint in `dir`. First gives the new one a second name, if one is given.
+    pub(super) fn finish(self, dir: &Path, copy: Option<&Path>) -> Result<(), DiskError> {
+        let room = |act| DiskError::room(act, &self.path, self.bytes);
+        self.file.write_all_at(&header_of(self.crc), 0).map_err(room("write"))?;
+        self.file.sync_all().map_err(room("sync"))?;
+        if let Some(copy) = copy {
+            duplicate(&self.path, copy).map_err(DiskError::room("copy", &self.path, self.bytes))?;
+            sync_directory(copy.parent().unwrap_or(dir))?;
+        }
+        fs::rename(&self.path, dir.join(NAME)).map_err(DiskError::io("rename", &self.path))?;
+        sync_directory(dir)
+    }
+}
+
+fn header_of(crc: u32) -> Vec<u8> {
+    [&MAGIC[..], &crc.to_le_bytes()].concat()
+}
+
+/// Gives the file `from` a second name. Where that is not possible, copies it.
+fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::remove_file(to) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    if fs::hard_link(from, to).is_ok() {
+        return Ok(());
+    }
+    // A crash leaves a part only under a name that means nothing.
+    let beside = to.with_extension("tmp");
+    fs::copy(from, &beside)?;
+    File::open(&beside)?.sync_all()?;
+    fs::rename(&beside, to)
+}
+
+/// Whether there is a checkpoint in `dir`.
+pub(super) fn has_checkpoint(dir: &Path) -> bool {
+    dir.join(NAME).exists()
 }
 
 /// Reads the checkpoint in `dir`. Returns `None` if there is none.
 ///
 /// # Errors
 /// When the checkpoint cannot be read or is damaged.
-pub fn read_checkpoint(dir: &Path) -> Result<Option<Vec<u8>>, DiskError> {
-    let path = dir.join(NAME);
-    let mut bytes = match fs::read(&path) {
-        Ok(bytes) => bytes,
+pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
+    load(&dir.join(NAME))
+}
+
+/// Reads the checkpoint or snapshot `path`. Returns `None` if it does not exist.
+pub(super) fn load(path: &Path) -> Result<Option<Checkpoint>, DiskError> {
+    let damaged = |reason: &str| DiskError::Damaged { path: path.into(), reason: reason.into() };
+    let failed = |error| DiskError::io("read", path)(error);
+    let mut file = match File::open(path) {
+        Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(DiskError::io("read", &path)(error)),
+        Err(error) => return Err(failed(error)),
     };
-    let damaged =
-        |reason: &str| DiskError::Damaged { path: path.clone(), reason: reason.to_owned() };
-    let (magic, rest) = bytes.split_first_chunk::<8>().ok_or_else(|| damaged("it is too short"))?;
-    let (crc, body) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is too short"))?;
-    if *magic != MAGIC {
+    let mut header = Vec::new();
+    (&mut file).take(HEADER).read_to_end(&mut header).map_err(failed)?;
+    let (magic, crc) = header.split_at_checked(MAGIC.len()).unwrap_or_default();
+    let crc: [u8; 4] = crc.try_into().map_err(|_| damaged("it is too short"))?;
+    if magic != MAGIC {
         return Err(damaged("it is not a checkpoint of this version"));
     }
-    if u32::from_le_bytes(*crc) != crc32c::crc32c(body) {
+    let (mut state, mut sum, mut buffer) = (Ok(Decoder::default()), 0, vec![0; READ_BYTES]);
+    loop {
+        let count = file.read(&mut buffer).map_err(failed)?;
+        let Some(bytes) = buffer.get(..count).filter(|bytes| !bytes.is_empty()) else { break };
+        sum = crc32c::crc32c_append(sum, bytes);
+        state = state.and_then(|mut state| state.add(bytes).map(|()| state));
+    }
+    if sum != u32::from_le_bytes(crc) {
         return Err(damaged("its checksum is wrong"));
     }
-    drop(bytes.drain(..MAGIC.len() + crc.len()));
-    Ok(Some(bytes))
+    let state = state.ok().and_then(Decoder::finish_checked);
+    state.map(Some).ok_or_else(|| damaged("a later version wrote it"))
 }
 
 /// Replaces the file `name` in `dir` with `parts`. Writes and syncs a temporary file, renames it,
@@ -65,26 +156,62 @@ pub(super) fn sync_directory(dir: &Path) -> Result<(), DiskError> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+    use crate::paxos::log::Log;
+    use crate::paxos::store::{Cut, Files, Retention, Store};
+    use crate::storage::backup::tests::{LIMITS, deliver, node};
+    use crate::storage::{Directory, Identity};
+    use crate::types::{Epoch, Role};
+
+    /// Replaces the checkpoint with these bytes.
+    pub(in crate::storage) fn write(directory: &mut Directory, bytes: &[u8], cut: Option<Cut>) {
+        directory.begin_checkpoint().unwrap();
+        for byte in bytes.chunks(1) {
+            directory.add_to_checkpoint(byte).unwrap();
+        }
+        directory.finish_checkpoint(cut).unwrap();
+    }
+
+    /// Writes a checkpoint of a log with so many slots.
+    fn save(dir: &Path, slots: usize) -> Log {
+        let identity = Identity { cluster: "old".to_owned(), node: node(7), role: Role::Learner };
+        let mut directory = Directory::open(dir, &identity).unwrap();
+        let segments = directory.segments(1 << 20).unwrap();
+        let (store, _) = Store::open(directory.storage_id(), segments, None).unwrap();
+        let epoch = Epoch {
+            cluster: "old".to_owned(),
+            acceptors: [].into(),
+            learners: [].into(),
+            limits: LIMITS,
+            succession: None,
+        };
+        let mut log = Log::new(LIMITS);
+        let entries: Vec<_> = (0..slots).map(|_| deliver(&mut log)).collect();
+        let (mut store, _) = store.keep_epoch(epoch).unwrap().append(&entries).unwrap();
+        store.save(&mut directory, &log.snapshot(), Retention::default(), 1).unwrap();
+        log
+    }
+
+    fn read(dir: &Path) -> Option<Log> {
+        read_checkpoint(dir).unwrap().map(Checkpoint::into_log)
+    }
 
     #[test]
     fn a_checkpoint_reads_back_and_is_replaced_completely() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(read_checkpoint(dir.path()).unwrap(), None);
-        for body in [&b"first"[..], b"", b"third"] {
-            write_checkpoint(dir.path(), body).unwrap();
-            assert_eq!(read_checkpoint(dir.path()).unwrap().as_deref(), Some(body));
-        }
+        assert_eq!(read(dir.path()), None);
+        let log = save(dir.path(), 3);
+        assert_eq!(read(dir.path()), Some(log.clone()));
         // A crash before the rename leaves a temporary file, which is ignored.
         fs::write(dir.path().join("checkpoint.tmp"), b"torn").unwrap();
-        assert_eq!(read_checkpoint(dir.path()).unwrap().as_deref(), Some(&b"third"[..]));
+        assert_eq!(read(dir.path()), Some(log));
     }
 
     #[test]
     fn a_damaged_checkpoint_is_refused_at_every_byte() {
         let dir = tempfile::tempdir().unwrap();
-        write_checkpoint(dir.path(), b"state").unwrap();
+        save(dir.path(), 2);
         let path = dir.path().join(NAME);
         let whole = fs::read(&path).unwrap();
         for byte in 0..whole.len() {
@@ -97,5 +224,16 @@ mod tests {
             fs::write(&path, &whole[..byte]).unwrap();
             assert!(matches!(read_checkpoint(dir.path()), Err(DiskError::Damaged { .. })));
         }
+    }
+
+    #[test]
+    fn a_copy_replaces_what_a_crash_has_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        fs::write(&from, b"new").unwrap();
+        fs::write(&to, b"old").unwrap();
+        duplicate(&from, &to).unwrap();
+        fs::remove_file(&from).unwrap();
+        assert_eq!(fs::read(&to).unwrap(), b"new");
     }
 }

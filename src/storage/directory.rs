@@ -13,11 +13,11 @@ use rustix::system::uname;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::checkpoint::{replace, sync_directory};
+use super::checkpoint::{Draft, has_checkpoint, replace, sync_directory};
 use super::direct::Route;
 use super::segments::holds_segments;
 use super::{DiskError, Segments, Snapshots, read_checkpoint};
-use crate::paxos::store::checkpoint_in;
+use crate::paxos::store::Checkpoint;
 use crate::types::{NodeId, Role, StorageId};
 
 const LOCK: &str = "lock";
@@ -87,6 +87,8 @@ pub struct Directory {
     storage: StorageId,
     is_new: bool,
     lock: Arc<File>,
+    /// A checkpoint that is being written.
+    pub(super) draft: Option<Draft>,
 }
 
 impl Directory {
@@ -104,7 +106,7 @@ impl Directory {
         };
         // The process that created the directory may have been killed before its name was durable.
         sync_directory(path)?;
-        Ok(Self { path: path.to_owned(), role: identity.role, storage, is_new, lock })
+        Ok(Self { path: path.to_owned(), role: identity.role, storage, is_new, lock, draft: None })
     }
 
     /// The path of the directory.
@@ -160,7 +162,7 @@ impl Directory {
     ///
     /// # Errors
     /// The same as for [`read_checkpoint`].
-    pub fn read_checkpoint(&self) -> Result<Option<Vec<u8>>, DiskError> {
+    pub fn read_checkpoint(&self) -> Result<Option<Checkpoint>, DiskError> {
         read_checkpoint(&self.path)
     }
 
@@ -168,23 +170,20 @@ impl Directory {
     ///
     /// # Errors
     /// When the snapshots cannot be listed.
-    pub fn newest_checkpoint(&self) -> Result<Option<Vec<u8>>, DiskError> {
+    pub fn newest_checkpoint(&self) -> Result<Option<Checkpoint>, DiskError> {
         newest_checkpoint(&self.path)
     }
 }
 
 /// The same as [`Directory::newest_checkpoint`], for the directory `dir`.
-pub(super) fn newest_checkpoint(dir: &Path) -> Result<Option<Vec<u8>>, DiskError> {
+pub(super) fn newest_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     let error = match read_checkpoint(dir) {
         Ok(checkpoint) => return Ok(checkpoint),
         Err(error) => error,
     };
     tracing::warn!(%error, "cannot read the checkpoint; replaying more of the log instead");
     let snapshots = Snapshots::of(dir);
-    Ok(snapshots.all()?.iter().rev().find_map(|cut| {
-        let snapshot = snapshots.read(*cut).ok()?;
-        checkpoint_in(&snapshot).map(<[u8]>::to_vec)
-    }))
+    Ok(snapshots.all()?.iter().rev().find_map(|cut| snapshots.load(*cut).ok().flatten()))
 }
 
 /// Locks the directory, and writes into the lock file which process has it. The kernel releases the
@@ -270,7 +269,7 @@ fn read_identity(dir: &Path, expected: &Identity) -> Result<Option<StorageId>, D
 pub(super) fn data_in(dir: &Path) -> Result<Option<&'static str>, DiskError> {
     Ok(if holds_segments(dir)? {
         Some("segments")
-    } else if read_checkpoint(dir)?.is_some() {
+    } else if has_checkpoint(dir) {
         Some("a checkpoint")
     } else {
         None

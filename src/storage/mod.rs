@@ -14,11 +14,11 @@ mod snapshots;
 mod survivors;
 
 pub use backup::{Backup, BackupError, Contents, end_part, slots_part, snapshot_part};
-pub use checkpoint::{read_checkpoint, write_checkpoint};
+pub use checkpoint::read_checkpoint;
 pub use directory::{Directory, Identity};
 pub use error::DiskError;
 pub use restore::{RestoreError, check_target, fill, restore, skip};
-pub use scan::{SlotsLeft, scan};
+pub use scan::{PartsLeft, scan};
 pub use segments::{Reader, Segments};
-pub use snapshots::Snapshots;
+pub use snapshots::{Snapshot, Snapshots};
 pub use survivors::{Survivors, SurvivorsError};

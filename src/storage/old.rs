@@ -14,7 +14,7 @@ use crate::paxos::journal::{
     Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
 };
 use crate::paxos::log::Log;
-use crate::paxos::store::{Cut, Mark, Store, state_in};
+use crate::paxos::store::{Cut, Mark, Store};
 use crate::types::{AcceptorId, Epoch, Slot, StorageId};
 
 /// The directory of a node. No node can use it as long as this lives.
@@ -113,7 +113,7 @@ impl OldLearner {
         let OldDirectory { path, storage, segments, .. } = directory;
         let (snapshots, reader) = (Snapshots::of(&path), segments.reader.clone());
         let checkpoint = newest_checkpoint(&path)?;
-        let (store, kept) = Store::open(storage, segments, checkpoint.as_deref())
+        let (store, kept) = Store::open(storage, segments, checkpoint)
             .map_err(SurvivorsError::unreadable(&path))?;
         let Some((epoch, log)) = kept.state else { return Ok(None) };
         let cuts = snapshots.all()?;
@@ -123,8 +123,7 @@ impl OldLearner {
         if deleted > Slot::ZERO {
             // If the first snapshot is damaged, a later one is as good, with fewer values.
             let mut cuts = cuts.iter().filter(|cut| (deleted..=log.slot()).contains(&cut.slot));
-            let is_readable =
-                |cut: &&Cut| snapshots.read(**cut).is_ok_and(|it| state_in(&it).is_some());
+            let is_readable = |cut: &&Cut| snapshots.load(**cut).is_ok_and(|it| it.is_some());
             begin = Some(*cuts.find(is_readable).ok_or_else(|| DiskError::Damaged {
                 path: path.clone(),
                 reason: "none of its snapshots can be read".to_owned(),

@@ -11,7 +11,7 @@ use super::checkpoint::sync_directory;
 use super::{Backup, BackupError, Contents, Directory, DiskError, Identity};
 use crate::paxos::journal::{JournalError, Storage, StorageError};
 use crate::paxos::log::Log;
-use crate::paxos::store::{Entry, Files, Store};
+use crate::paxos::store::{Entry, Files, Retention, Store};
 use crate::types::{
     Ballot, Batch, Command, CommandId, Epoch, EpochDigest, FormatVersion, Incarnation, Index,
     NodeId, Operation, ProposerId, Sequence, SessionId, Slot,
@@ -132,10 +132,7 @@ pub fn fill<S: Storage, R: Read>(
     if let Some(to) = skip_to {
         (store, _) = store.append(&[skip(&mut log, to, now_ms)])?;
     }
-    if let Some(checkpoint) = store.checkpoint(&log.snapshot()) {
-        files.write_checkpoint(&checkpoint)?;
-    }
-    Ok(())
+    Ok(store.save(files, &log.snapshot(), Retention::default(), now_ms)?)
 }
 
 /// What the learner knows of the first epoch of the new cluster. Learners that were restored in the
@@ -229,7 +226,7 @@ mod tests {
         let directory = Directory::open(&path, &identity()).unwrap();
         let checkpoint = directory.read_checkpoint().unwrap();
         let segments = directory.segments(SETTINGS.0).unwrap();
-        let opened = Store::open(directory.storage_id(), segments, checkpoint.as_deref());
+        let opened = Store::open(directory.storage_id(), segments, checkpoint);
         let (epoch, log) = opened.unwrap().1.state.unwrap();
         (dir, epoch, log)
     }

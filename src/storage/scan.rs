@@ -1,11 +1,11 @@
-//! Reads entries of a learner's log back from disk, from a known position on.
+//! Reads entries of a learner's log back from disk, from a known position on, also for a backup.
 
-use super::{Reader, slots_part};
-use crate::paxos::journal::{Generation, JournalError, Position};
+use super::{Reader, Snapshot, slots_part, snapshot_part};
+use crate::paxos::journal::{Generation, JournalError, Position, StorageError};
 use crate::paxos::store::{Mark, StoredEntry};
 use crate::types::Slot;
 
-/// Bytes of slots that are read at once for a backup.
+/// Bytes that are read at once for a backup.
 const PIECE_BYTES: usize = 4 << 20;
 
 /// Reads entries from `mark` on until `visit` has enough, which must come before the log ends.
@@ -41,37 +41,51 @@ pub fn scan(
     }
 }
 
-/// The slots of a log that a backup still needs.
-#[derive(Debug, Clone)]
-pub struct SlotsLeft {
+/// What a backup still needs from a learner's disk.
+#[derive(Debug)]
+pub struct PartsLeft {
+    /// The state before the slots, and how much of it was read.
+    snapshot: Option<(Snapshot, u64)>,
     next: Slot,
     last: Slot,
     /// A place before them.
     mark: Option<Mark>,
 }
 
-impl SlotsLeft {
+impl PartsLeft {
     /// The slots from `next` through `last`. They are after `mark`, which may be absent if there
     /// are none.
     #[must_use]
     pub const fn new(next: Slot, last: Slot, mark: Option<Mark>) -> Self {
-        Self { next, last, mark }
+        Self { snapshot: None, next, last, mark }
     }
 
-    /// Whether all were read.
+    /// The same with the snapshot after which these slots begin.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.next > self.last
+    pub fn after(self, snapshot: Option<Snapshot>) -> Self {
+        Self { snapshot: snapshot.map(|snapshot| (snapshot, 0)), ..self }
     }
 
-    /// Reads some of them, as a part of a backup. Blocks.
+    /// Reads the next part. Returns `None` if there is no other. Blocks.
     ///
     /// # Errors
-    /// When they cannot be read, or were deleted.
-    ///
-    /// # Panics
-    /// When none are left.
-    pub fn read(&mut self, reader: &Reader) -> Result<Vec<u8>, JournalError> {
+    /// When it cannot be read, or was deleted.
+    pub fn read(&mut self, reader: &Reader) -> Result<Option<Vec<u8>>, StorageError> {
+        if let Some((snapshot, offset)) = &mut self.snapshot {
+            let bytes = snapshot.part(*offset, PIECE_BYTES)?;
+            *offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+            if !bytes.is_empty() {
+                return Ok(Some(snapshot_part(&bytes)));
+            }
+            self.snapshot = None;
+        }
+        if self.next > self.last {
+            return Ok(None);
+        }
+        self.read_slots(reader).map(Some).map_err(StorageError::new)
+    }
+
+    fn read_slots(&mut self, reader: &Reader) -> Result<Vec<u8>, JournalError> {
         let mark = self.mark.expect("slots that are left have a place");
         let (mut entries, mut bytes) = (Vec::new(), 0);
         let passed = scan(reader, mark, |entry| {

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::checkpoint::{replace, sync_directory};
+use super::checkpoint::{Draft, HEADER, load, sync_directory};
 use super::{Directory, DiskError};
 use crate::paxos::journal::StorageError;
-use crate::paxos::store::{Cut, Files};
+use crate::paxos::store::{Checkpoint, Cut, Files};
 use crate::types::{Index, Slot};
 
 const DIRECTORY: &str = "snapshots";
@@ -46,13 +46,26 @@ impl Snapshots {
         Ok(cuts)
     }
 
-    /// Reads the whole snapshot at `cut`.
+    /// Reads the state in the snapshot at `cut`. Returns `None` if it does not exist any more.
+    ///
+    /// # Errors
+    /// When it cannot be read or is damaged.
+    pub fn load(&self, cut: Cut) -> Result<Option<Checkpoint>, DiskError> {
+        load(&self.dir.join(name_of(cut)))
+    }
+
+    /// Opens the snapshot at `cut`, which may be deleted then.
     ///
     /// # Errors
     /// When it does not exist or cannot be read.
-    pub fn read(&self, cut: Cut) -> Result<Vec<u8>, DiskError> {
+    pub fn open(&self, cut: Cut) -> Result<Snapshot, DiskError> {
         let path = self.dir.join(name_of(cut));
-        fs::read(&path).map_err(DiskError::io("read", &path))
+        let opened = File::open(&path).and_then(|file| {
+            let length = file.metadata()?.len().saturating_sub(HEADER);
+            Ok((file, length))
+        });
+        let (file, length) = opened.map_err(DiskError::io("read", &path))?;
+        Ok(Snapshot { file, path, length })
     }
 
     /// Reads up to `bytes_max` bytes from `offset` of the snapshot at `slot`, and the length of the
@@ -69,35 +82,58 @@ impl Snapshots {
         let Some(cut) = self.all()?.into_iter().find(|cut| cut.slot == slot) else {
             return Ok(None);
         };
-        let path = self.dir.join(name_of(cut));
-        let read = || {
-            let file = File::open(&path)?;
-            let length = file.metadata()?.len();
-            let left = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX);
-            let mut bytes = vec![0; left.min(bytes_max)];
-            file.read_exact_at(&mut bytes, offset)?;
-            Ok::<_, io::Error>((length, Bytes::from(bytes)))
+        let snapshot = match self.open(cut) {
+            Ok(snapshot) => snapshot,
+            Err(DiskError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
         };
-        match read() {
-            Ok(part) => Ok(Some(part)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(DiskError::io("read", &path)(error)),
-        }
+        Ok(Some((snapshot.length, snapshot.part(offset, bytes_max)?)))
+    }
+}
+
+/// An open snapshot.
+#[derive(Debug)]
+pub struct Snapshot {
+    file: File,
+    path: PathBuf,
+    length: u64,
+}
+
+impl Snapshot {
+    /// Reads up to `bytes_max` bytes from `offset` on. Returns none at its end.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    pub fn part(&self, offset: u64, bytes_max: usize) -> Result<Bytes, DiskError> {
+        let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; left.min(bytes_max)];
+        let read = self.file.read_exact_at(&mut bytes, offset.saturating_add(HEADER));
+        read.map_err(DiskError::io("read", &self.path))?;
+        Ok(bytes.into())
     }
 }
 
 impl Files for Directory {
-    fn write_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        Ok(super::write_checkpoint(self.path(), bytes)?)
+    fn begin_checkpoint(&mut self) -> Result<(), StorageError> {
+        self.draft = Some(Draft::begin(self.path())?);
+        Ok(())
     }
 
-    fn write_snapshot(&mut self, cut: Cut, bytes: &[u8]) -> Result<(), StorageError> {
+    fn add_to_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        Ok(self.draft.as_mut().expect("a checkpoint was begun").add(bytes)?)
+    }
+
+    fn finish_checkpoint(&mut self, cut: Option<Cut>) -> Result<(), StorageError> {
         let Snapshots { dir } = self.snapshots();
-        if !dir.exists() {
+        if cut.is_some() && !dir.exists() {
             fs::create_dir(&dir).map_err(DiskError::io("create the directory", &dir))?;
             sync_directory(self.path())?;
         }
-        Ok(replace(&dir, &name_of(cut), &[bytes])?)
+        let snapshot = cut.map(|cut| dir.join(name_of(cut)));
+        let draft = self.draft.take().expect("a checkpoint was begun");
+        Ok(draft.finish(self.path(), snapshot.as_deref())?)
     }
 
     fn keep_snapshots(&mut self, cuts: &[Cut]) -> Result<(), StorageError> {
@@ -130,6 +166,7 @@ fn cut_of(name: &str) -> Option<Cut> {
 mod tests {
     use super::*;
     use crate::storage::Identity;
+    use crate::storage::checkpoint::tests::write;
     use crate::types::{NodeId, Role};
 
     fn cut(number: u64) -> Cut {
@@ -147,18 +184,20 @@ mod tests {
         assert_eq!(snapshots.all().unwrap(), []);
         directory.keep_snapshots(&[]).unwrap();
         for number in [10, 9, 200] {
-            directory.write_snapshot(cut(number), number.to_string().as_bytes()).unwrap();
+            write(&mut directory, number.to_string().as_bytes(), Some(cut(number)));
         }
         // A crash in the middle of a write leaves such a file.
         fs::write(snapshots.dir.join(format!("{}.tmp", name_of(cut(11)))), b"half").unwrap();
         assert_eq!(snapshots.all().unwrap(), [cut(9), cut(10), cut(200)]);
-        assert_eq!(snapshots.read(cut(10)).unwrap(), b"10");
+        let whole = snapshots.open(cut(10)).unwrap();
         let part = |offset, bytes| snapshots.part(Slot::new(200), offset, bytes).unwrap();
         assert_eq!(part(0, 2), Some((3, Bytes::from_static(b"20"))));
         assert_eq!(part(2, 2), Some((3, Bytes::from_static(b"0"))));
         assert_eq!(part(9, 2), Some((3, Bytes::new())));
         directory.keep_snapshots(&[cut(10)]).unwrap();
         assert_eq!(snapshots.all().unwrap(), [cut(10)]);
+        directory.keep_snapshots(&[]).unwrap();
+        assert_eq!(whole.part(0, 9).unwrap(), "10", "it is open");
         assert_eq!(snapshots.part(Slot::new(200), 0, 9).unwrap(), None);
     }
 }

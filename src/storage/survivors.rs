@@ -14,9 +14,7 @@ use std::vec;
 use bytes::{Buf, Bytes};
 
 use super::old::{OldAcceptor, OldDirectory, OldLearner};
-use super::{
-    Backup, BackupError, Contents, DiskError, SlotsLeft, end_part, skip, slots_part, snapshot_part,
-};
+use super::{Backup, BackupError, Contents, DiskError, PartsLeft, end_part, skip, slots_part};
 use crate::paxos::acceptor::Acceptor;
 use crate::paxos::journal::{JournalError, Torn};
 use crate::paxos::log::{Log, UnreadableSlot};
@@ -202,18 +200,19 @@ impl Survivors {
     /// # Errors
     /// When it cannot be read.
     pub fn into_backup(self) -> Result<Backup<impl Read>, BackupError> {
-        let mut ready = self.contents.to_bytes();
+        let ready = self.contents.to_bytes();
+        let mut snapshot = None;
         if let Some((log, _)) = self.logs.first()
             && let Some(cut) = log.begin
         {
-            let snapshot = log.snapshots.read(cut).map_err(|error| broken(&log.path, &error))?;
-            ready.extend_from_slice(&snapshot_part(&snapshot));
+            let opened = log.snapshots.open(cut).map_err(|error| broken(&log.path, &error))?;
+            snapshot = Some(opened);
         }
         let mut logs = VecDeque::new();
         let mut next = self.logs.first().map_or(Slot::ZERO, |(log, _)| log.begin_slot()).next();
         for (log, last) in self.logs {
             let mark = log.marks.iter().rev().find(|mark| mark.slot <= next).copied();
-            logs.push_back((log, SlotsLeft::new(next, last, mark)));
+            logs.push_back((log, PartsLeft::new(next, last, mark).after(snapshot.take())));
             next = last.next();
         }
         let undelivered = self.undelivered.into_iter();
@@ -326,16 +325,18 @@ fn name_of(path: &Path) -> String {
 /// The parts of the backup. Each is made when it is read.
 struct Parts {
     ready: Bytes,
-    logs: VecDeque<(OldLearner, SlotsLeft)>,
+    logs: VecDeque<(OldLearner, PartsLeft)>,
     undelivered: vec::IntoIter<Entry>,
     is_over: bool,
 }
 
 impl Parts {
     fn next(&mut self) -> io::Result<Vec<u8>> {
-        while let Some((log, slots)) = self.logs.front_mut() {
-            if !slots.is_empty() {
-                return slots.read(&log.reader).map_err(|error| broken(&log.path, &error));
+        while let Some((log, parts)) = self.logs.front_mut() {
+            if let Some(part) =
+                parts.read(&log.reader).map_err(|error| broken(&log.path, &error))?
+            {
+                return Ok(part);
             }
             self.logs.pop_front();
         }
@@ -505,7 +506,7 @@ mod tests {
         let directory = Directory::open(&path, &identity).unwrap();
         let checkpoint = directory.read_checkpoint().unwrap();
         let segments = directory.segments(SETTINGS.0).unwrap();
-        let opened = Store::open(directory.storage_id(), segments, checkpoint.as_deref());
+        let opened = Store::open(directory.storage_id(), segments, checkpoint);
         opened.unwrap().1.state.unwrap()
     }
 

@@ -50,6 +50,28 @@ fn every_node_has_a_service_with_its_name_its_ports_and_its_volume() {
 }
 
 #[test]
+fn every_machine_has_a_service_with_all_its_ports_and_its_volume() {
+    let config = Config::load(&config_directory().join("three.yaml"), &Env::new()).unwrap();
+    let text = documents::read("compose.three.yaml");
+    let compose: Yaml = serde_yaml::from_str(&text).unwrap();
+    let services = compose["services"].as_mapping().unwrap();
+    let hosts: BTreeSet<&str> = config.nodes.iter().map(|node| node.host.as_str()).collect();
+    assert_eq!(services.len(), hosts.len());
+    for host in hosts {
+        let service = &services[host];
+        assert_eq!(texts(&service["command"]), ["run", "--host", host]);
+        assert_eq!(texts(&service["healthcheck"]["test"])[2..], ["health", "--host", host]);
+        let its = || config.nodes.iter().filter(|node| node.host == host);
+        let inside = its().map(|it| it.api_port).chain(its().map(|it| it.monitor_port));
+        let ports: Vec<String> = inside.map(|port| format!("127.0.0.1:{port}:{port}")).collect();
+        assert_eq!(texts(&service["ports"]), ports, "{host}");
+        let volumes = ["./config:/etc/paxosd:ro".to_owned(), format!("{host}:/var/lib/paxosd")];
+        assert_eq!(texts(&service["volumes"]), volumes, "{host}");
+        assert!(compose["volumes"].get(host).is_some(), "{host} has no volume");
+    }
+}
+
+#[test]
 fn what_compose_starts_serves_and_has_its_data_after_stop_and_start() {
     let Some(engine) = Engine::find() else { return };
     let _turn = Turn::take();

@@ -94,11 +94,16 @@ impl Cluster {
 
     /// A cluster of which nothing runs yet.
     pub(crate) fn prepare(change: impl FnOnce(&mut Config)) -> Self {
+        Self::prepare_from("config/cluster.yaml", change)
+    }
+
+    /// Likewise, with the nodes of another shipped file.
+    pub(crate) fn prepare_from(file: &str, change: impl FnOnce(&mut Config)) -> Self {
         let turn = Turn::take();
         let dir = tempfile::Builder::new().prefix("paxosd-e2e-").tempdir().unwrap();
         let mut ports = Ports::reserve();
         let block = ports.block();
-        let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("config/cluster.yaml");
+        let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
         let mut config = Config::load(&shipped, &Env::new()).unwrap();
         dir.path().clone_into(&mut config.data_dir);
         config.cluster.name = dir.path().file_name().unwrap().to_str().unwrap().to_lowercase();
@@ -176,12 +181,15 @@ impl Cluster {
         self.dir.path()
     }
 
-    /// Starts a node that does not run, with what it has on disk.
+    /// Starts a node that does not run, with what it has on disk; or several nodes in one process,
+    /// whose name is theirs with commas between them.
     pub(crate) fn start_node(&mut self, name: &str) {
         assert!(!self.running.contains_key(name), "{name} runs already");
         let tls = self.dir.path().join(TLS);
-        if self.protection.is_some() && !tls.join(format!("{name}.crt")).exists() {
-            certify(&self.config_file(), &tls, Some(name));
+        for node in name.split(',') {
+            if self.protection.is_some() && !tls.join(format!("{node}.crt")).exists() {
+                certify(&self.config_file(), &tls, Some(node));
+            }
         }
         let program = self.programs.get(name).map(PathBuf::as_path);
         let mut command = Command::new(program.unwrap_or(env!("CARGO_BIN_EXE_paxosd").as_ref()));
@@ -338,8 +346,7 @@ impl Cluster {
     pub(crate) fn leader_now(&self) -> Option<String> {
         let proposers = self.names_of(Role::Proposer);
         let mut leading = proposers.into_iter().filter(|name| {
-            self.running.contains_key(name)
-                && self.view_logs(name).is_some_and(|state| state["is_leader"] == true)
+            self.runs(name) && self.view_logs(name).is_some_and(|state| state["is_leader"] == true)
         });
         let leader = leading.next()?;
         leading.next().is_none().then_some(leader)
@@ -352,10 +359,15 @@ impl Cluster {
 
     /// Waits until every node that runs is healthy and a proposer leads.
     pub(crate) fn wait_serving(&self) {
-        for name in self.running.keys() {
+        for name in self.running.keys().flat_map(|process| process.split(',')) {
             self.wait_healthy(name);
         }
         self.leader();
+    }
+
+    /// Whether a process runs the node `name`.
+    fn runs(&self, name: &str) -> bool {
+        self.running.keys().any(|process| process.split(',').any(|node| node == name))
     }
 
     /// Waits until `name` is healthy.

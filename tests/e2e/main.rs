@@ -48,6 +48,7 @@ mod stored;
 mod strangers;
 mod survey;
 mod tls;
+mod together;
 mod turns;
 mod upgrade;
 mod wiped;

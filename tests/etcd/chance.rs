@@ -9,8 +9,9 @@ use paxosd::types::Revision;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-/// Few keys, so that requests meet each other. etcd sorts more than twelve in no fixed order.
-const KEYS: [&str; 7] = ["a", "a/1", "a/2", "a/2/x", "b", "b\0", "c"];
+/// Few keys, so that requests meet each other. If there are more than six, some versions of etcd do
+/// not always sort equal ones in the same order.
+const KEYS: [&str; 6] = ["a", "a/1", "a/2", "a/2/x", "b", "b\0"];
 
 #[derive(Debug)]
 pub(crate) struct Chance(ChaCha8Rng);

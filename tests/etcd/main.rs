@@ -20,7 +20,9 @@ mod chance;
 mod json;
 mod server;
 
-use paxosd::etcd::event;
+use std::io::Write as _;
+
+use paxosd::etcd::{Snapshot, event};
 use paxosd::paxos::keys::{KeyRange, Store, Watch};
 use serde_json::{Value, json};
 
@@ -57,6 +59,7 @@ fn etcd_and_the_store_give_the_same_answers() {
     assert!((requests / 50..requests / 2).contains(&refused), "{refused} requests were refused");
     assert!(store.revision().get() > requests / 3, "only {} revisions", store.revision());
     compare_events(&etcd, &store);
+    compare_restored(&mut store);
 }
 
 /// Watches everything that is not compacted, in both.
@@ -73,6 +76,34 @@ fn compare_events(etcd: &Etcd, store: &Store) {
     }});
     assert_eq!(etcd.watch(&start, ours.len()), ours);
     assert!(ours.len() > 10, "only {} events", ours.len());
+}
+
+/// Restores a snapshot of the store in another etcd.
+fn compare_restored(store: &mut Store) {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    Snapshot::of(store).for_each(|part| file.write_all(&part).unwrap());
+    let Some(etcd) = Etcd::restored(file.path()) else {
+        eprintln!("skipped: etcdctl is not installed (Debian: apt-get install etcd-client)");
+        return;
+    };
+    let all = json!({ "key": "AA==", "range_end": "AA==" });
+    let theirs = etcd.ask("/v3/kv/range", &all);
+    assert_eq!(theirs, answers::answer(store, "/v3/kv/range", &all));
+    for id in store.leases() {
+        let lease = store.lease(id).unwrap();
+        let theirs = etcd.ask("/v3/lease/timetolive", &json!({ "ID": id.get(), "keys": true }));
+        let keys = theirs["keys"].as_array().map_or(0, Vec::len);
+        assert_eq!(
+            (theirs["grantedTTL"].as_str(), keys),
+            (Some(&*lease.ttl.to_string()), lease.keys.len())
+        );
+    }
+    // The earlier revisions are missing, and the next one follows.
+    let old = json!({ "key": "AA==", "revision": store.revision().previous().get() });
+    assert!(etcd.ask("/v3/kv/range", &old)["error"].as_str().unwrap().contains("compacted"));
+    let put = json!({ "key": "YQ==" });
+    let next = answers::answer(store, "/v3/kv/put", &put);
+    assert_eq!(etcd.ask("/v3/kv/put", &put), next);
 }
 
 fn number(variable: &str, otherwise: u64) -> u64 {

@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::ops::Deref;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,11 @@ impl Server {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let client = Client::builder(TokioExecutor::new()).build_http();
         Self { port, runtime, client }
+    }
+
+    #[allow(dead_code, reason = "only some of the tests need it")]
+    pub(crate) const fn port(&self) -> u16 {
+        self.port
     }
 
     /// Its answer, without what says who answered.
@@ -91,14 +97,30 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// Returns `None` if there is no etcd on this machine.
     pub(crate) fn start() -> Option<Self> {
+        Self::start_with(None)
+    }
+
+    /// An etcd with what `etcdctl` restores from a snapshot.
+    pub(crate) fn restored(snapshot: &Path) -> Option<Self> {
+        Self::start_with(Some(snapshot))
+    }
+
+    fn start_with(snapshot: Option<&Path>) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
+        if let Some(snapshot) = snapshot {
+            let mut restore = Command::new("etcdctl");
+            restore.args(["snapshot", "restore"]).arg(snapshot).arg("--data-dir").arg(&data);
+            let restored = restore.env("ETCDCTL_API", "3").output().ok()?;
+            assert!(restored.status.success(), "{restored:?}");
+        }
         let ports = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [port, peers] = ports.map(|it| it.local_addr().unwrap().port());
         let (url, peer_url) =
             (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{peers}"));
         let process = Command::new("etcd")
             .arg("--data-dir")
-            .arg(directory.path())
+            .arg(&data)
             .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
             .args(["--initial-cluster", &format!("default={peer_url}")])

@@ -284,6 +284,7 @@ impl Judge {
             | FoundContent::Txn(_)
             | FoundContent::Lease(_)
             | FoundContent::Leases(_)
+            | FoundContent::Size(..)
             | FoundContent::Refused(_) => {
                 return Err(("a watch sees every change once", format!("{found:?}")));
             }

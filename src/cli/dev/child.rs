@@ -1,4 +1,5 @@
-//! The process of one node. A task of its own starts it, sends it signals, and waits for its end.
+//! A process that runs one or more nodes. A task of its own starts it, sends it signals, and waits
+//! for its end.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
 use super::place::Place;
+use super::process::Process;
 
 /// How many signals may wait to be sent.
 const SIGNALS_MAX: usize = 8;
@@ -19,7 +21,7 @@ const SIGNALS_MAX: usize = 8;
 /// us.
 const IDENTITY: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NODES"];
 
-/// The process of a node, running or ended. Clones stand for the same process.
+/// A process of nodes, running or ended. Clones stand for the same process.
 #[derive(Debug, Clone)]
 pub(super) struct Child {
     pub(super) name: String,
@@ -28,7 +30,7 @@ pub(super) struct Child {
     end: watch::Receiver<Option<ExitStatus>>,
 }
 
-/// A node that ended.
+/// A process that ended.
 #[derive(Debug)]
 pub(super) struct Ended {
     pub(super) name: String,
@@ -37,23 +39,25 @@ pub(super) struct Ended {
 }
 
 impl Child {
-    /// Starts the node `name` of the cluster at `place`. When it ends, `ended` gets a message.
+    /// Starts `process` of the cluster at `place`. When it ends, `ended` gets a message.
     ///
     /// # Errors
     /// When its log cannot be opened, or the process cannot be started.
     pub(super) fn start(
-        name: &str,
+        process: &Process,
         place: &Place,
         ended: mpsc::Sender<Ended>,
         tasks: &TaskTracker,
     ) -> io::Result<Self> {
+        let Process { name, .. } = process;
         let log = File::options().create(true).append(true).open(place.log_file(name))?;
         let mut command = Command::new(program()?);
         command
             .arg("run")
             .arg("--config")
             .arg(place.config_file())
-            .args(["--name", name, "--parent", &std::process::id().to_string()])
+            .args(["--name", &process.node_names()])
+            .args(["--parent", &std::process::id().to_string()])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -69,18 +73,18 @@ impl Child {
                 command.env_remove(variable);
             }
         }
-        let mut process = command.spawn()?;
-        let pid = process.id().ok_or_else(|| io::Error::other("it ended before it began"))?;
+        let mut running = command.spawn()?;
+        let pid = running.id().ok_or_else(|| io::Error::other("it ended before it began"))?;
         fs::write(place.pid_file(name), format!("{pid}\n"))?;
         let (signals, mut to_send) = mpsc::channel(SIGNALS_MAX);
         let (tell, end) = watch::channel(None);
-        let child = Self { name: name.to_owned(), pid, signals, end };
+        let child = Self { name: name.clone(), pid, signals, end };
         let name = child.name.clone();
         tasks.spawn(async move {
             let status = loop {
                 tokio::select! {
-                    status = process.wait() => break status,
-                    Some(signal) = to_send.recv() => send(signal, process.id()),
+                    status = running.wait() => break status,
+                    Some(signal) = to_send.recv() => send(signal, running.id()),
                 }
             };
             // Waiting for a child of ours cannot fail.

@@ -1,17 +1,19 @@
 //! `paxosd dev`: runs a whole cluster on this machine, for development and tests.
 //!
 //! ```text
-//!  paxosd dev ──spawns──► paxosd run --name proposer1 --parent PID      one child a node
+//!  paxosd dev ──spawns──► paxosd run --name proposer1 --parent PID      one child a process
 //!      ▲  │                   …
 //!      │  └──SIGTERM, SIGKILL─► paxosd run --name client2 --parent PID
 //!      │
 //!  DIR/run/dev.sock ◄── paxosd dev start|kill|stop|status               from another terminal
 //! ```
 //!
-//! Every node is a child of the same `paxosd dev`, also after a restart. So the kernel can end it
+//! A process runs one node; or all nodes of a host, if the file has several hosts.
+//! Each one is a child of the same `paxosd dev`, also after a restart. So the kernel can end it
 //! when that process ends.
 //!
-//! - `place`: the directory and its lock. `ports`: are they free. `child`: one node's process.
+//! - `place`: the directory and its lock. `ports`: are they free. `process`: who runs which nodes.
+//!   `child`: a process that runs.
 //! - `supervisor`: starts, watches and stops them. `control`: orders from other terminals.
 
 mod child;
@@ -19,6 +21,7 @@ mod control;
 mod page;
 mod place;
 mod ports;
+mod process;
 mod supervisor;
 
 use std::collections::BTreeSet;
@@ -37,6 +40,7 @@ use crate::node::access::{self, Access};
 pub(super) use child::program;
 use control::{Reply, Request};
 use place::Place;
+use process::Process;
 
 /// How long it may take until the ports of a killed cluster are free.
 const PORTS_PATIENCE: Duration = Duration::from_millis(500);
@@ -92,7 +96,8 @@ fn tell(order: &Order, place: &Place) -> Result<(), Failure> {
 fn stay(args: &DevArgs, place: Place, env: &Env) -> Result<(), Failure> {
     let (base, file) = dev_base(args.config.as_deref(), env)?;
     let mut config = for_place(&base, &place)?;
-    let names = chosen(&config, &args.nodes)?;
+    let processes = process::processes(&base, &config);
+    let names = chosen(&config, &processes, &args.nodes)?;
     let claim = place.claim()?;
     if args.tls {
         config.tls = certs::for_dev(&place.dir().join(place::TLS), &config)?;
@@ -100,8 +105,8 @@ fn stay(args: &DevArgs, place: Place, env: &Env) -> Result<(), Failure> {
     let client = client_of(&config)?;
     let started = Instant::now();
     loop {
-        let wanted = config.nodes.iter().filter(|node| names.contains(&node.name));
-        let taken = ports::taken(wanted);
+        let wanted = processes.iter().filter(|process| names.contains(&process.name));
+        let taken = ports::taken(wanted.flat_map(|process| &process.nodes));
         if taken.is_empty() {
             break;
         }
@@ -123,8 +128,8 @@ fn stay(args: &DevArgs, place: Place, env: &Env) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::io("start the runtime", &error))?;
-    let ended =
-        runtime.block_on(supervisor::run(place, config, client, names, output::takes_colour(env)));
+    let cluster = supervisor::Parts { place, config, processes, client };
+    let ended = runtime.block_on(supervisor::run(cluster, names, output::takes_colour(env)));
     drop(claim);
     ended
 }
@@ -164,15 +169,27 @@ fn for_place(base: &Config, place: &Place) -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// The names of the nodes to start: all, or those in `only`.
-fn chosen(config: &Config, only: &[String]) -> Result<Vec<String>, Failure> {
+/// The names of the processes to start: all, or those that `only` names, or whose nodes it names.
+fn chosen(config: &Config, processes: &[Process], only: &[String]) -> Result<Vec<String>, Failure> {
     if only.is_empty() {
-        return Ok(config.nodes.iter().map(|node| node.name.clone()).collect());
+        return Ok(processes.iter().map(|process| process.name.clone()).collect());
     }
-    match only.iter().find(|name| config.named(name).is_none()) {
-        Some(unknown) => Err(Failure::new(Exit::Usage, no_such_node(config, unknown))),
-        None => Ok(only.to_vec()),
+    let mut names = Vec::new();
+    for name in only {
+        let Some(process) = process::find(processes, name) else {
+            return Err(Failure::new(Exit::Usage, no_such_node(config, name)));
+        };
+        let is_named = |name: &String| only.contains(name);
+        if !is_named(&process.name) && !process.nodes.iter().all(|node| is_named(&node.name)) {
+            let message = format!("{name} shares a process with others: {}", process.node_names());
+            let hint = format!("start all of them with `--nodes {}`", process.name);
+            return Err(Failure::new(Exit::Usage, message).hint(hint));
+        }
+        if !names.contains(&process.name) {
+            names.push(process.name.clone());
+        }
     }
+    Ok(names)
 }
 
 #[cfg(test)]
@@ -225,10 +242,33 @@ mod tests {
     #[test]
     fn a_subset_names_nodes_that_are_there() {
         let config = shipped_dev().unwrap();
-        assert_eq!(chosen(&config, &[]).unwrap().len(), 10);
-        assert_eq!(chosen(&config, &["client1".to_owned()]).unwrap(), ["client1"]);
-        let failure = chosen(&config, &["client9".to_owned()]).unwrap_err();
+        let processes = process::processes(&config, &config);
+        let chosen = |only: &[&str]| {
+            let only: Vec<String> = only.iter().map(ToString::to_string).collect();
+            chosen(&config, &processes, &only)
+        };
+        assert_eq!(chosen(&[]).unwrap().len(), 10);
+        assert_eq!(chosen(&["client1"]).unwrap(), ["client1"]);
+        let failure = chosen(&["client9"]).unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);
         assert!(failure.message.contains("the nodes are proposer1, proposer2"), "{failure}");
+    }
+
+    #[test]
+    fn nodes_that_share_a_process_start_together() {
+        let config = shipped_dev().unwrap();
+        let mut written = config.clone();
+        for node in &mut written.nodes {
+            node.host = format!("machine{}", node.name.chars().last().unwrap());
+        }
+        let processes = process::processes(&written, &config);
+        let chosen = |only: &[&str]| {
+            let only: Vec<String> = only.iter().map(ToString::to_string).collect();
+            chosen(&config, &processes, &only)
+        };
+        assert_eq!(chosen(&["machine1", "learner1"]).unwrap(), ["machine1"]);
+        assert_eq!(chosen(&["acceptor3", "proposer3"]).unwrap(), ["machine3"]);
+        let failure = chosen(&["machine1", "acceptor3"]).unwrap_err();
+        assert!(failure.hint.unwrap().contains("--nodes machine3"));
     }
 }

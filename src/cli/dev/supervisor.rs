@@ -1,4 +1,4 @@
-//! Starts the nodes, reports when one ends, and stops them.
+//! Starts the processes, reports when one ends, and stops them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,11 +17,12 @@ use super::control::{self, Asked, Reply, Request};
 use super::page::{self, Paused};
 use super::place::Place;
 use super::ports;
+use super::process::{self, Process};
 use crate::cli::endpoint::{no_such_node, shipped_dev};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
 use crate::cli::survey::{headline, survey, table};
-use crate::config::{Config, Env, NodeConfig};
+use crate::config::{Config, Env};
 use crate::http::{Address, HttpClient};
 use crate::survey::{Cluster, ailment};
 use crate::types::Role;
@@ -57,12 +58,21 @@ const LAST_WORDS: usize = 5;
 /// How many ended nodes may wait to be reported: all of them at once.
 const ENDS_MAX: usize = 99;
 
+/// What there is before anything runs.
+pub(super) struct Parts {
+    pub(super) place: Place,
+    pub(super) config: Config,
+    pub(super) processes: Vec<Process>,
+    pub(super) client: HttpClient,
+}
+
 /// A cluster of child processes.
 struct Supervisor {
     place: Place,
     config: Config,
+    processes: Vec<Process>,
     colour: bool,
-    /// The latest process of each node that was started.
+    /// Those that were started, by their names. Only the latest one of each name.
     children: BTreeMap<String, Child>,
     /// Processes that we were told to stop or kill.
     doomed: BTreeSet<u32>,
@@ -82,12 +92,9 @@ enum Stop {
     Failed,
 }
 
-/// Runs the nodes `names` of `config` at `place`, which is locked, until a signal or a command ends
-/// it.
+/// Runs the processes `names` until a signal or a command ends it. Their place is locked.
 pub(super) async fn run(
-    place: Place,
-    config: Config,
-    client: HttpClient,
+    Parts { place, config, processes, client }: Parts,
     names: Vec<String>,
     colour: bool,
 ) -> Result<(), Failure> {
@@ -102,6 +109,7 @@ pub(super) async fn run(
     let mut supervisor = Supervisor {
         place,
         config,
+        processes,
         colour,
         children: BTreeMap::new(),
         doomed: BTreeSet::new(),
@@ -148,25 +156,33 @@ pub(super) async fn run(
 
 impl Supervisor {
     fn start_all(&mut self, names: &[String]) -> Result<(), Failure> {
+        let wanted = self.processes.iter().filter(|process| names.contains(&process.name));
+        let wanted: Vec<Process> = wanted.cloned().collect();
+        let count = wanted.iter().map(|process| process.nodes.len()).sum::<usize>();
+        let shared = if count > wanted.len() {
+            format!(" in {} processes", wanted.len())
+        } else {
+            String::new()
+        };
         say(&format!(
-            "Starting {} of {} nodes. Data: {}, logs: {}.",
-            names.len(),
+            "Starting {count} of {} nodes{shared}. Data: {}, logs: {}.",
             self.config.nodes.len(),
             self.place.shown(),
             self.place.shown_logs()
         ));
-        names.iter().try_for_each(|name| {
-            self.spawn(name).map(drop).map_err(|text| Failure::new(Exit::Error, text))
+        wanted.iter().try_for_each(|process| {
+            self.spawn(process).map(drop).map_err(|text| Failure::new(Exit::Error, text))
         })
     }
 
-    fn spawn(&mut self, name: &str) -> Result<Child, String> {
-        let child =
-            Child::start(name, &self.place, self.ended.clone(), &self.tasks).map_err(|error| {
-                let log = self.place.log_file(name);
-                format!("cannot start {name} with its log {}: {error}", log.display())
-            })?;
-        self.children.insert(name.to_owned(), child.clone());
+    fn spawn(&mut self, process: &Process) -> Result<Child, String> {
+        let name = &process.name;
+        let child = Child::start(process, &self.place, self.ended.clone(), &self.tasks);
+        let child = child.map_err(|error| {
+            let log = self.place.log_file(name);
+            format!("cannot start {name} with its log {}: {error}", log.display())
+        })?;
+        self.children.insert(name.clone(), child.clone());
         Ok(child)
     }
 
@@ -179,7 +195,9 @@ impl Supervisor {
     ) -> Stop {
         let started = Instant::now();
         let (client, config) = (self.client.clone(), self.config.clone());
-        let mut begun = std::pin::pin!(first_service(&client, &config, self.children.len()));
+        let running = self.processes.iter().filter(|it| self.children.contains_key(&it.name));
+        let count = running.map(|process| process.nodes.len()).sum();
+        let mut begun = std::pin::pin!(first_service(&client, &config, count));
         let mut is_begun = false;
         loop {
             tokio::select! {
@@ -230,30 +248,30 @@ impl Supervisor {
 
     fn start(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
         match self.begin(name) {
-            Ok((child, node)) => {
-                say(&format!("{name} (pid {}) has started", child.pid));
+            Ok((child, process)) => {
+                say(&format!("{} (pid {}) has started", child.name, child.pid));
                 let (client, place) = (self.client.clone(), self.place.clone());
                 self.tasks.spawn(async move {
-                    drop(reply.send(first_health(&client, &node, &child, &place).await));
+                    drop(reply.send(first_health(&client, &process, &child, &place).await));
                 });
             }
             Err(refusal) => drop(reply.send(refusal)),
         }
     }
 
-    fn begin(&mut self, name: &str) -> Result<(Child, NodeConfig), Reply> {
-        let Some(node) = self.config.named(name).cloned() else {
+    fn begin(&mut self, name: &str) -> Result<(Child, Process), Reply> {
+        let Some(process) = process::find(&self.processes, name).cloned() else {
             return Err(Reply::refused(no_such_node(&self.config, name)));
         };
         if let Some(child) = self.running(name) {
             return Err(Reply::done(format!("{name} is already running (pid {})", child.pid)));
         }
-        let taken = ports::taken([&node]);
+        let taken = ports::taken(&process.nodes);
         if !taken.is_empty() {
             return Err(Reply::refused(format!("in use by another process: {}", taken.join(", "))));
         }
-        let child = self.spawn(name).map_err(Reply::refused)?;
-        Ok((child, node))
+        let child = self.spawn(&process).map_err(Reply::refused)?;
+        Ok((child, process))
     }
 
     fn kill(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
@@ -292,7 +310,7 @@ impl Supervisor {
 
     /// Marks the process of `name` as one that is supposed to end, and returns it.
     fn doom(&mut self, name: &str) -> Result<Child, Reply> {
-        if self.config.named(name).is_none() {
+        if process::find(&self.processes, name).is_none() {
             return Err(Reply::refused(no_such_node(&self.config, name)));
         }
         let child = self.running(name).cloned();
@@ -321,15 +339,19 @@ impl Supervisor {
 
     fn set_paused(&self, name: &str, is_paused: bool) {
         let mut paused = self.paused.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_paused {
-            paused.insert(name.to_owned());
-        } else {
-            paused.remove(name);
+        for node in process::find(&self.processes, name).into_iter().flat_map(|it| &it.nodes) {
+            if is_paused {
+                paused.insert(node.name.clone());
+            } else {
+                paused.remove(&node.name);
+            }
         }
     }
 
+    /// The process that is called `name`, or runs the node with this name, while it runs.
     fn running(&self, name: &str) -> Option<&Child> {
-        self.children.get(name).filter(|child| child.runs())
+        let process = process::find(&self.processes, name)?;
+        self.children.get(&process.name).filter(|child| child.runs())
     }
 
     /// The nodes and their process ids, as a table.
@@ -339,12 +361,14 @@ impl Supervisor {
             let pid = self.running(&node.name).map(|child| u64::from(child.pid));
             table.row([node.name.as_str().into(), output::Cell::number(pid)]);
         }
-        let logs = self.place.log_file("NAME").display().to_string();
+        let is_shared = self.processes.iter().any(|process| process.nodes.len() > 1);
+        let (whose, name) = if is_shared { ("host", "HOST") } else { ("node", "NAME") };
+        let logs = self.place.log_file(name).display().to_string();
         let page = match &self.page {
             Some(page) => format!("\n\nThe cluster in a browser:\nhttp://{page}/"),
             None => String::new(),
         };
-        format!("{}\n\nThe log of each node is in\n{logs}{page}", table.render(false, None))
+        format!("{}\n\nThe log of each {whose} is in\n{logs}{page}", table.render(false, None))
     }
 
     /// Stops all nodes, cleanly if possible, and returns the names of those that had to be killed.
@@ -353,10 +377,13 @@ impl Supervisor {
         let running: Vec<Child> =
             self.children.values().filter(|child| child.runs()).cloned().collect();
         if !running.is_empty() {
-            say(&format!("Stopping {} nodes.", running.len()));
+            let processes =
+                running.iter().filter_map(|it| process::find(&self.processes, &it.name));
+            let count = processes.map(|process| process.nodes.len()).sum::<usize>();
+            say(&format!("Stopping {count} nodes."));
         }
         tokio::select! {
-            () = stop_in_order(&running, &self.config) => {}
+            () = stop_in_order(&running, &self.processes) => {}
             () = signals.next() => {}
         }
         let survivors: Vec<&Child> = running.iter().filter(|child| child.runs()).collect();
@@ -422,11 +449,13 @@ fn ask_to_stop(child: &Child) {
 }
 
 /// Stops the nodes, one role after the other, and waits for them.
-async fn stop_in_order(running: &[Child], config: &Config) {
+async fn stop_in_order(running: &[Child], processes: &[Process]) {
     let deadline = Instant::now() + STOP_PATIENCE;
     for role in STOP_ORDER {
-        let is_of_role =
-            |child: &&Child| config.named(&child.name).is_some_and(|node| node.role == role);
+        let is_of_role = |child: &&Child| {
+            let process = process::find(processes, &child.name);
+            process.is_some_and(|process| process.nodes.iter().any(|node| node.role == role))
+        };
         let stage: Vec<&Child> = running.iter().filter(is_of_role).collect();
         for child in &stage {
             ask_to_stop(child);
@@ -461,28 +490,31 @@ async fn first_service(client: &HttpClient, config: &Config, started: usize) -> 
     }
 }
 
-/// Waits until `node` is healthy. Its process is `child`.
+/// Waits until all nodes of `process` are healthy. It runs as `child`.
 async fn first_health(
     client: &HttpClient,
-    node: &NodeConfig,
+    process: &Process,
     child: &Child,
     place: &Place,
 ) -> Reply {
-    let monitor = Address::new(&node.host, node.monitor_port);
     let well = async {
-        loop {
-            match client.get(&monitor, "/health", NODE_PATIENCE).await {
-                Ok(reply) if ailment(&reply).is_none() => return,
-                Ok(_) | Err(_) => sleep(LOOK_INTERVAL).await,
+        for node in &process.nodes {
+            let monitor = Address::new(&node.host, node.monitor_port);
+            let is_well = async || {
+                let reply = client.get(&monitor, "/health", NODE_PATIENCE).await;
+                reply.is_ok_and(|reply| ailment(&reply).is_none())
+            };
+            while !is_well().await {
+                sleep(LOOK_INTERVAL).await;
             }
         }
     };
-    let said = format!("{} (pid {})", node.name, child.pid);
+    let said = format!("{} (pid {})", child.name, child.pid);
     tokio::select! {
         () = well => Reply::done(format!("{said} is running")),
         _ = child.end() => {
             let mut text = format!("{said} ended right after the start");
-            for line in place.last_words(&node.name, LAST_WORDS) {
+            for line in place.last_words(&child.name, LAST_WORDS) {
                 text = format!("{text}\n    {line}");
             }
             Reply::refused(text)

@@ -1,5 +1,6 @@
-//! `paxosd keys`: writes, prints, lists, deletes and watches keys.
+//! `paxosd keys`: writes, prints, lists, deletes, watches and imports keys.
 
+mod import;
 pub(super) mod watch;
 
 use std::io::{self, Read};
@@ -99,6 +100,7 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             list(&prefix, limit, &gateways, env).await
         }
         KeysOrder::Watch { prefix, gateways } => watch::watch(&prefix, &gateways, env).await,
+        KeysOrder::Import(args) => import::import(&args, env).await,
     }
 }
 

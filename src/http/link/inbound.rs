@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_util::codec::Decoder;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{debug, info, warn};
+use tracing::{Instrument as _, debug, info, warn};
 
 use super::{
     Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, notice_silence,
@@ -160,7 +160,8 @@ impl<D: Deliver> InboundLinks<D> {
             return Problem::conflict("The cluster's name fits no header").into_response();
         }
         let upgrade = hyper::upgrade::on(request);
-        self.tracker.spawn(Arc::clone(self).run(upgrade, peer, secured));
+        let link = Arc::clone(self).run(upgrade, peer, secured);
+        self.tracker.spawn(link.in_current_span());
         response
     }
 

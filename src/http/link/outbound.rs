@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use tracing::{debug, info, warn};
+use tracing::{Instrument as _, debug, info, warn};
 
 use super::connection::Connection;
 use super::line::Line;
@@ -181,7 +181,7 @@ impl Links {
             ),
             last_failure: None,
         };
-        self.tracker.spawn(dialler.run());
+        self.tracker.spawn(dialler.run().in_current_span());
         peers.insert(node, peer);
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::sync::{mpsc, oneshot, watch};
-use tracing::{error, info, warn};
+use tracing::{Span, error, info, warn};
 
 use super::Shared;
 use super::inbox::{Input, Received};
@@ -225,11 +225,12 @@ pub fn start(
                 watch::channel(status_of(&durable, shared.config().journal.max_bytes));
             let waiting = inbox.bytes.clone();
             let worker = Worker { shared: shared.clone(), me, turns, waiting, status: sender };
-            let failed = shared.failed.clone();
+            let (failed, span) = (shared.failed.clone(), Span::current());
             std::thread::Builder::new()
                 .name("acceptor".to_owned())
                 .spawn(move || {
                     let _directory = directory;
+                    let _speaker = span.entered();
                     let _guard = failed.on_panic("acceptor");
                     if let Err(error) = worker.run(durable) {
                         error!(%error, "the acceptor's disk failed");

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::http::RETRY;
-use super::store::{Watched, Watching};
+use super::watching::{Watched, Watching};
 use crate::http::body::BodySender;
 use crate::http::room::{Room, hold};
 use crate::http::{Body, Problem, Query, sse};

@@ -2,6 +2,7 @@
 //! out their outcome.
 
 pub(in crate::node) mod etcd;
+mod feed;
 pub mod http;
 mod key_events;
 mod keys;
@@ -16,6 +17,7 @@ pub mod restore;
 pub(in crate::node) mod store;
 mod txn;
 mod unreadable;
+mod watching;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,6 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::feed::Feed;
 use self::questions::Questions;
 use self::responses::Responses;
 use super::Shared;
@@ -33,7 +36,7 @@ use crate::paxos::gateway::{
     self, Answer, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus,
 };
 use crate::paxos::log::Outcome;
-use crate::paxos::message::{Outbound, Reading, ToGateway, ToLearner};
+use crate::paxos::message::{Outbound, Subject, ToGateway, ToLearner};
 use crate::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId};
 
 /// What the rest of the node asks of the gateway's task.
@@ -61,9 +64,9 @@ pub enum Call {
         /// The answer.
         reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
     },
-    /// Ask this learner for a few values. The reply is their JSON, or `None` if the read must use
-    /// HTTP.
-    Read(LearnerId, Reading, oneshot::Sender<Option<Bytes>>),
+    /// Ask this learner. The reply is the body of a [`Page`](crate::paxos::message::Page), or
+    /// `None` if the read must use HTTP.
+    Read(LearnerId, Subject, oneshot::Sender<Option<Bytes>>),
     /// What became of this request?
     Request(CommandId, oneshot::Sender<Result<Option<Answer>, NeverSent>>),
     /// Cancel a command of another session, so that its outcome is final.
@@ -376,7 +379,7 @@ impl Task {
                     Err(_) => super::answer(done, Answer::of(Outcome::Unknown)),
                 }
             }
-            Call::Read(learner, reading, reply) => self.questions.ask(learner, reading, reply),
+            Call::Read(learner, subject, reply) => self.questions.ask(learner, subject, reply),
             Call::Request(id, reply) => {
                 let settled = self.settled.get(&id).cloned();
                 let pending = self.open.get(&id).map(|_| Answer::of(Outcome::Pending));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::paxos::message::{Page, Question, Reading};
+use crate::paxos::message::{Page, Question, Subject};
 use crate::types::LearnerId;
 
 /// Reads that may wait for answers. Further ones use HTTP.
@@ -31,7 +31,7 @@ impl Questions {
     pub(super) fn ask(
         &mut self,
         learner: LearnerId,
-        reading: Reading,
+        subject: Subject,
         reply: oneshot::Sender<Option<Bytes>>,
     ) {
         if self.waiting.len() >= WAITING_MAX {
@@ -44,7 +44,7 @@ impl Questions {
         self.newest = self.newest.wrapping_add(1);
         let number = self.newest;
         self.waiting.insert(number, (learner, reply));
-        self.unsent.entry(learner).or_default().push(Question { number, reading });
+        self.unsent.entry(learner).or_default().push(Question { number, subject });
     }
 
     /// The questions to send now, by learner.
@@ -74,6 +74,7 @@ impl Questions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::paxos::message::Reading;
     use crate::types::{Index, NodeId};
 
     fn learner(id: u64) -> LearnerId {
@@ -83,7 +84,7 @@ mod tests {
     fn ask(questions: &mut Questions, of: LearnerId) -> oneshot::Receiver<Option<Bytes>> {
         let (reply, told) = oneshot::channel();
         let reading = Reading { linearizable: true, after: Index::ZERO, from: None, limit: 1 };
-        questions.ask(of, reading, reply);
+        questions.ask(of, Subject::Values(reading), reply);
         told
     }
 

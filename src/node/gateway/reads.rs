@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{HeaderName, HeaderValue};
@@ -17,8 +18,8 @@ use crate::node::gateway::Call;
 use crate::node::learner::http::{is_linearizable, no_learners};
 use crate::node::peers::{Directory, Peer};
 use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::message::Reading;
-use crate::types::{Index, LearnerId, NodeId, Role};
+use crate::paxos::message::{Reading, Subject};
+use crate::types::{FormatVersion, Index, LearnerId, Role};
 
 /// How long a learner may take before the next one is asked as well.
 const HEDGE: Duration = Duration::from_millis(250);
@@ -110,18 +111,50 @@ impl App {
         reading: Reading,
         timeout: Duration,
     ) -> Result<Response<Body>, Option<LearnerId>> {
-        let gateway = self.roles.gateway.as_ref().ok_or(None)?;
         let learner = nearest_learner(&self.shared).ok_or(None)?;
+        // The newest values are in its memory, so without them it cannot serve reads now. Older
+        // ones are on its disk, which it reads for HTTP only.
         let is_newest = reading.from.is_none();
-        let asked = gateway.ask(|reply| Call::Read(learner, reading, reply));
-        match tokio::time::timeout(HEDGE.min(timeout / 2), asked).await {
-            Ok(Some(Some(body))) => {
+        match self.ask_over_link(learner, Subject::Values(reading), timeout).await {
+            Ok(Some(body)) => {
                 Ok(served_by(self.name_of(learner.node()), json_bytes(StatusCode::OK, body)))
             }
-            // The newest values are in its memory, so it cannot serve reads now. Older ones are on
-            // its disk, which it reads for HTTP only.
-            Ok(Some(None)) if is_newest => Err(Some(learner)),
-            Ok(Some(None) | None) => Err(None),
+            Ok(None) if is_newest => Err(Some(learner)),
+            Ok(None) => Err(None),
+            Err(slow) => Err(slow),
+        }
+    }
+
+    /// Looks up a key over the link to the nearest learner, as [`App::read_over_link`] reads
+    /// values.
+    pub(super) async fn look_up_over_link(
+        &self,
+        lookup: Bytes,
+        linearizable: bool,
+        timeout: Duration,
+    ) -> Result<Bytes, Option<LearnerId>> {
+        let learner = nearest_learner(&self.shared).ok_or(None)?;
+        if self.shared.peers.readable_by(learner.node()) < Some(FormatVersion::KEYS) {
+            return Err(None);
+        }
+        let subject = Subject::Keys { linearizable, lookup };
+        self.ask_over_link(learner, subject, timeout).await?.ok_or(None)
+    }
+
+    /// Asks `learner` over its link. Returns `None` if it answers only over HTTP.
+    ///
+    /// # Errors
+    /// When the answer takes long. Contains the learner if it should be asked last.
+    async fn ask_over_link(
+        &self,
+        learner: LearnerId,
+        subject: Subject,
+        timeout: Duration,
+    ) -> Result<Option<Bytes>, Option<LearnerId>> {
+        let gateway = self.roles.gateway.as_ref().ok_or(None)?;
+        let asked = gateway.ask(|reply| Call::Read(learner, subject, reply));
+        match tokio::time::timeout(HEDGE.min(timeout / 2), asked).await {
+            Ok(answer) => Ok(answer.flatten()),
             Err(_) => Err(Some(learner)),
         }
     }
@@ -189,11 +222,14 @@ fn only_strangers(strangers: &[String]) -> Response<Body> {
         .into_response()
 }
 
-/// The learners. Each gateway begins with a different one, to spread the load.
-fn in_turn(directory: &Directory, gateway: NodeId) -> impl Iterator<Item = &Peer> {
+/// The learners: first that of this process, if it has one. After that, each gateway begins with a
+/// different one, to spread the load.
+fn in_turn<'d>(shared: &Shared, directory: &'d Directory) -> impl Iterator<Item = &'d Peer> {
     let learners = || directory.with_role(Role::Learner);
-    let turn = usize::from(gateway.get()) % learners().count().max(1);
-    learners().skip(turn).chain(learners().take(turn))
+    let turn = usize::from(shared.me.id.get()) % learners().count().max(1);
+    let mut learners: Vec<&Peer> = learners().skip(turn).chain(learners().take(turn)).collect();
+    learners.sort_by_key(|learner| !shared.neighbours.has(learner.id));
+    learners.into_iter()
 }
 
 /// The learners in the order to ask them: reachable ones first, and `slow` as the last of these.
@@ -202,7 +238,7 @@ pub(in crate::node) fn learners(
     slow: Option<LearnerId>,
 ) -> Vec<(LearnerId, Address)> {
     let directory = shared.peers.directory();
-    let mut learners: Vec<(LearnerId, Address)> = in_turn(&directory.borrow(), shared.me.id)
+    let mut learners: Vec<(LearnerId, Address)> = in_turn(shared, &directory.borrow())
         .map(|peer| (LearnerId(peer.id), peer.address.clone()))
         .collect();
     let can_be_reached = shared.reachable_learners();
@@ -215,7 +251,7 @@ pub(in crate::node) fn learners(
 fn nearest_learner(shared: &Shared) -> Option<LearnerId> {
     let directory = shared.peers.directory();
     let directory = directory.borrow();
-    let mut learners = in_turn(&directory, shared.me.id).map(|peer| LearnerId(peer.id));
+    let mut learners = in_turn(shared, &directory).map(|peer| LearnerId(peer.id));
     learners.find(|learner| shared.peers.is_up(learner.node()))
 }
 

@@ -3,43 +3,29 @@
 
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes, BytesMut};
-use http_body_util::{BodyExt as _, Full};
+use bytes::Bytes;
+use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Call;
 use super::http::RETRY;
 use super::reads::Unanswered;
-use crate::http::room::{Place, Room};
-use crate::http::{Body, ClientError, Problem, Reply};
+use super::watching::STREAM;
+use crate::http::{Body, Problem, Reply};
 use crate::node::gateway::WriteReply;
 use crate::node::serve::keys::refused;
 use crate::node::serve::{App, stopping};
-use crate::paxos::keys::{
-    Answer, Events, Found, FoundContent, Lookup, Refusal, Request as Change, Watch,
-};
+use crate::paxos::keys::{Answer, Found, FoundContent, Lookup, Refusal, Request as Change};
 use crate::paxos::log::Outcome;
-use crate::types::{LearnerId, Revision};
+use crate::types::Revision;
 
-/// The longest message of a learner. The store itself is smaller.
-const MESSAGE_BYTES_MAX: usize = 96 << 20;
+/// How long a learner may take until it sends its keys. It reads all of them before.
+const SAVED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Memory for events that callers have not read yet.
-static EVENTS: Room = Room::new(64 << 20);
-
-/// The longest message with events that does not count as such memory.
-const SHORT_BYTES: usize = 16 << 10;
-
-/// A learner that says nothing for this long is replaced by another one.
-const SILENCE: Duration = Duration::from_secs(4);
-
-/// Before a watch asks for another stream.
-const PAUSE: Duration = Duration::from_millis(200);
-
-/// How long a stream of events lasts. Then the watch continues on a new one.
-const STREAM: Duration = Duration::from_secs(24 * 60 * 60);
+/// The longest message of a learner: 64 MiB of keys and values, and what stands around them.
+pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 
 /// Why something could not be done with the keys.
 #[derive(Debug)]
@@ -107,10 +93,17 @@ impl App {
         timeout: Duration,
     ) -> Result<Found, KeysError> {
         let body = lookup.to_bytes();
+        let mut slow = None;
+        if lookup.is_quick() {
+            match self.look_up_over_link(body.clone(), is_linearizable, timeout).await {
+                Ok(found) => return readable(found),
+                Err(learner) => slow = learner,
+            }
+        }
         let consistency = if is_linearizable { "linearizable" } else { "stale" };
         let path = format!("/keys?consistency={consistency}&timeout_ms={}", timeout.as_millis());
         let asked = self.ask_learners(
-            None,
+            slow,
             |http, _, address| {
                 let (path, request) = (path.clone(), post(&body));
                 async move {
@@ -121,156 +114,29 @@ impl App {
             },
             |reply: &Reply| reply.status == StatusCode::OK,
         );
-        let found = match asked.await {
-            Ok(reply) => Found::decode(reply.body).map_err(|_| KeysError::Failed(unclear()))?,
-            Err(Unanswered { last, .. }) => return Err(KeysError::Failed(unanswered(last))),
-        };
-        if let FoundContent::Refused(refusal) = found.content {
-            return Err(KeysError::Refused(refusal));
-        }
-        Ok(found)
-    }
-
-    /// Begins a watch. Without `from`, it begins after every change that was answered before.
-    pub(in crate::node) fn watch_from(&self, watch: &Watch, from: Option<Revision>) -> Watching {
-        let (app, watch) = (self.clone(), watch.to_bytes());
-        Watching { app, watch, next: from, learner: None, stream: None }
-    }
-}
-
-/// The next events of a watch.
-#[derive(Debug)]
-pub(in crate::node) struct Watched {
-    /// The newest revision of the keys.
-    pub(in crate::node) revision: Revision,
-    /// The events, maybe none.
-    pub(in crate::node) events: Events,
-    /// The memory that the events take. Whoever keeps them in another form keeps it too.
-    pub(in crate::node) place: Option<Place>,
-}
-
-/// A watch cannot continue, because its revision is compacted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) struct Forgotten {
-    /// The newest revision of the keys.
-    pub(in crate::node) revision: Revision,
-    /// The first revision that can be watched.
-    pub(in crate::node) oldest: Revision,
-}
-
-/// A watch that continues at another learner when its learner fails.
-#[derive(Debug)]
-pub(in crate::node) struct Watching {
-    app: App,
-    watch: Bytes,
-    /// Where it continues.
-    next: Option<Revision>,
-    /// The learner that was asked last.
-    learner: Option<LearnerId>,
-    stream: Option<Stream>,
-}
-
-/// The messages of one learner.
-#[derive(Debug)]
-struct Stream {
-    response: Response<Body>,
-    unread: BytesMut,
-    /// The memory for the message that arrives, if it is long.
-    place: Option<Place>,
-}
-
-impl Watching {
-    /// The next events. There may be none: then the watch only says how far it is, which it does at
-    /// least every two seconds if a learner answers. The first ones come at once.
-    ///
-    /// If this future is dropped, no event is lost.
-    ///
-    /// # Errors
-    /// When the revision is compacted.
-    pub(in crate::node) async fn next(&mut self) -> Result<Watched, Forgotten> {
-        loop {
-            if self.stream.is_none() {
-                self.open().await;
-            }
-            let found = match &mut self.stream {
-                Some(stream) => stream.next().await,
-                None => None,
-            };
-            match found {
-                Some((Found { revision, content: FoundContent::Events(events), .. }, place)) => {
-                    self.next = Some(events.next);
-                    return Ok(Watched { revision, events, place });
-                }
-                Some((Found { revision, compacted, content: FoundContent::Refused(_) }, _)) => {
-                    return Err(Forgotten { revision, oldest: compacted });
-                }
-                Some(_) | None => {
-                    self.stream = None;
-                    sleep(PAUSE).await;
-                }
-            }
+        match asked.await {
+            Ok(reply) => readable(reply.body),
+            Err(Unanswered { last, .. }) => Err(KeysError::Failed(unanswered(last))),
         }
     }
 
-    /// Opens a stream of the first learner that answers. The one before it comes last.
-    async fn open(&mut self) {
-        let from = self.next.map_or_else(String::new, |next| format!("&from={next}"));
-        let path = format!("/watch?timeout_ms={}{from}", SILENCE.as_millis() / 2);
-        let asked = self.app.ask_learners(
-            self.learner,
-            |http, learner, address| {
-                let (path, request) = (path.clone(), post(&self.watch));
-                async move {
-                    let opened = http.proxy(&address, &path, request, STREAM);
-                    let late = |_| ClientError::Timeout { to: address.clone(), after: SILENCE };
-                    Ok((learner, timeout(SILENCE, opened).await.map_err(late)??))
-                }
+    /// The keys as a file that etcd can restore, with every change that was answered before.
+    pub(in crate::node) async fn saved_keys(&self) -> Result<Response<Body>, KeysError> {
+        let asked = self.ask_learners(
+            None,
+            |http, _, address| async move {
+                http.proxy(&address, "/saved-keys", post(&Bytes::new()), STREAM).await
             },
-            |(_, response): &(LearnerId, Response<Body>)| response.status() == StatusCode::OK,
+            |response: &Response<Body>| response.status() == StatusCode::OK,
         );
-        if let Ok((learner, response)) = asked.await {
-            self.learner = Some(learner);
-            self.stream = Some(Stream { response, unread: BytesMut::new(), place: None });
+        match timeout(SAVED_WITHIN, asked).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(_)) | Err(_) => Err(KeysError::Failed(unanswered(None))),
         }
     }
 }
 
-impl Stream {
-    /// The next message, with its memory. `None` if the learner is silent, or says something else.
-    async fn next(&mut self) -> Option<(Found, Option<Place>)> {
-        loop {
-            if let Some(length) = length(&self.unread) {
-                if length > MESSAGE_BYTES_MAX {
-                    return None;
-                }
-                if length > SHORT_BYTES && self.place.is_none() {
-                    self.place = Some(EVENTS.take(length).await);
-                }
-                if self.unread.len() >= 4 + length {
-                    self.unread.advance(4);
-                    let message = self.unread.split_to(length).freeze();
-                    if self.unread.is_empty() {
-                        // It would keep the memory of its longest message.
-                        self.unread = BytesMut::new();
-                    }
-                    return Some((Found::decode(message).ok()?, self.place.take()));
-                }
-            }
-            let frame = timeout(SILENCE, self.response.body_mut().frame()).await.ok()??.ok()?;
-            if let Ok(data) = frame.into_data() {
-                self.unread.extend_from_slice(&data);
-            }
-        }
-    }
-}
-
-/// The length of the message that `unread` begins with, if it is there already.
-fn length(unread: &[u8]) -> Option<usize> {
-    let length = u32::from_le_bytes(unread.get(..4)?.try_into().ok()?);
-    Some(usize::try_from(length).unwrap_or(usize::MAX))
-}
-
-fn post(body: &Bytes) -> Request<Full<Bytes>> {
+pub(super) fn post(body: &Bytes) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = Method::POST;
     request
@@ -283,6 +149,15 @@ fn encoded(request: Change) -> Result<Bytes, KeysError> {
     let bytes = request.to_bytes();
     drop(request);
     Ok(bytes)
+}
+
+/// What a learner has found.
+fn readable(answer: Bytes) -> Result<Found, KeysError> {
+    let found = Found::decode(answer).map_err(|_| KeysError::Failed(unclear()))?;
+    if let FoundContent::Refused(refusal) = found.content {
+        return Err(KeysError::Refused(refusal));
+    }
+    Ok(found)
 }
 
 fn unclear() -> Problem {
@@ -311,33 +186,5 @@ mod tests {
         let put = Op::Put(Put::new("a", value.clone()));
         let encoded = encoded(Change::Txn(Txn::of(vec![put]))).unwrap();
         assert!(value.is_unique() && encoded.len() > value.len());
-    }
-
-    #[tokio::test]
-    async fn events_are_read_wherever_their_bytes_are_cut() {
-        let found = |revision| Found {
-            revision: Revision::new(revision),
-            compacted: Revision::ZERO,
-            content: FoundContent::Events(Events::none(Revision::new(revision + 1))),
-        };
-        let mut bytes = Vec::new();
-        for revision in [7, 8] {
-            let message = found(revision).to_bytes();
-            bytes.extend(u32::try_from(message.len()).unwrap().to_le_bytes());
-            bytes.extend(message);
-        }
-        for chunk in 1..bytes.len() {
-            let (mut to, _gone, body) = Body::channel(bytes.len());
-            for part in bytes.chunks(chunk) {
-                to.send_data(Bytes::copy_from_slice(part)).await.unwrap();
-            }
-            drop(to);
-            let unread = BytesMut::new();
-            let mut stream = Stream { response: Response::new(body), unread, place: None };
-            for revision in [7, 8] {
-                assert_eq!(stream.next().await.unwrap().0, found(revision), "{chunk}");
-            }
-            assert!(stream.next().await.is_none());
-        }
     }
 }

@@ -16,7 +16,7 @@ use crate::http::body::BodySender;
 use crate::http::{Body, Problem, Query};
 use crate::node::serve::{Answer, App, stopping};
 use crate::paxos::store::{Cut, Mark};
-use crate::storage::{SlotsLeft, Snapshots, end_part, snapshot_part};
+use crate::storage::{Contents, PartsLeft, Snapshots, end_part};
 use crate::types::Slot;
 
 /// While clients write, the learner pauses after each piece for this many times as long as the
@@ -57,20 +57,15 @@ impl App {
         if deleted.slot > last || mark.is_none() && deleted.slot < last {
             return Err(not_now("its log has just changed"));
         }
-        let mut first = vec![contents.to_bytes()];
-        if deleted.slot > Slot::ZERO {
-            let snapshot = tokio::task::spawn_blocking(move || snapshots.read(deleted)).await;
-            let snapshot = snapshot.map_err(|_| stopping())?;
-            let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
-            first.push(snapshot_part(&snapshot));
-        }
+        let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
+        let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
         let (mut to, gone, body) = Body::channel(1);
         let app = self.clone();
         self.shared.tracker.spawn(async move {
             let _turn = turn;
             let closing = app.shared.closing.clone();
-            let slots = SlotsLeft::new(deleted.slot.next(), last, mark);
-            let sent = closing.run_until_cancelled(app.send_backup(first, slots, &mut to));
+            let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);
+            let sent = closing.run_until_cancelled(app.send_backup(&contents, parts, &mut to));
             let is_whole = gone.run_until_cancelled(sent).await.flatten().unwrap_or(false);
             cut_unless(is_whole, to);
         });
@@ -80,38 +75,36 @@ impl App {
         Ok(response)
     }
 
-    /// Sends the parts of a backup, beginning with `first`. Returns whether all were sent.
+    /// Sends a backup. Returns whether all of it was sent.
     async fn send_backup(
         &self,
-        first: Vec<Vec<u8>>,
-        mut slots: SlotsLeft,
+        contents: &Contents,
+        mut parts: PartsLeft,
         to: &mut BodySender,
     ) -> bool {
-        for part in first {
-            if to.send_data(Bytes::from(part)).await.is_err() {
-                return false;
-            }
+        if to.send_data(Bytes::from(contents.to_bytes())).await.is_err() {
+            return false;
         }
         loop {
             let Ok(learner) = self.learner() else { return false };
-            if slots.is_empty() {
-                return to.send_data(Bytes::from(end_part())).await.is_ok();
-            }
             let Ok(turn) = learner.reading.clone().acquire_owned().await else { return false };
             let (begun, delivered) = (Instant::now(), *learner.delivered.borrow());
             let reader = learner.reader.clone();
             let read = tokio::task::spawn_blocking(move || {
                 let _turn = turn;
-                slots.read(&reader).map(|part| (part, slots))
+                parts.read(&reader).map(|part| (part, parts))
             });
             let part;
-            (part, slots) = match read.await {
+            (part, parts) = match read.await {
                 Ok(Ok(read)) => read,
                 Ok(Err(error)) => {
                     warn!(%error, "a backup broke off; the learner may have deleted these slots");
                     return false;
                 }
                 Err(_) => return false,
+            };
+            let Some(part) = part else {
+                return to.send_data(Bytes::from(end_part())).await.is_ok();
             };
             if *learner.delivered.borrow() > delivered {
                 sleep(begun.elapsed() * PAUSE_FACTOR).await;

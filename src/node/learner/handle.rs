@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use super::backup::Start;
 use super::read::{Plan, Room, Search};
 use crate::node::inbox::Input;
-use crate::paxos::keys::Store;
+use crate::paxos::keys::{Lookup, Store};
 use crate::paxos::learner::LearnerStatus;
 use crate::paxos::log::Outcome;
 use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
@@ -21,6 +21,9 @@ use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 pub enum Call {
     /// Read values. The answer comes as soon as the read may be served.
     Read(Reading, Asker),
+    /// Look up a key for a gateway, which gave the question this number. If the flag is set, with
+    /// every change that was answered before.
+    Ask(bool, Lookup, NodeId, u64),
     /// What became of a command. The answer comes when everything that was acknowledged before is
     /// delivered.
     LookUp(CommandId, oneshot::Sender<Result<Known, TooManyReads>>),

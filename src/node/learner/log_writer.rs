@@ -1,16 +1,18 @@
 //! The thread that writes what a learner delivers to disk.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::error;
 
 use crate::node::Shared;
 use crate::node::clock::Jumps;
 use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::store::{Cut, Entry, Mark, Retention, Store};
+use crate::paxos::journal::StorageError;
+use crate::paxos::store::{Cut, Entry, Mark, Retention, Saving, Store};
 use crate::storage::{Directory, Segments};
 use crate::types::{Epoch, Slot};
 
@@ -189,6 +191,15 @@ impl Backlog {
         Some(first)
     }
 
+    /// The same without waiting. There may be nothing to write.
+    fn first_now(&mut self) -> Option<Keep> {
+        match self.keeps.try_recv() {
+            Ok(first) => Some(first),
+            Err(TryRecvError::Empty) => Some(Keep::Look),
+            Err(TryRecvError::Disconnected) => None,
+        }
+    }
+
     /// Whether enough for one turn is waiting.
     fn has_enough(&self) -> bool {
         KEEP_BYTES_MAX - self.room.available_permits() >= TURN_BYTES
@@ -210,7 +221,20 @@ fn keep_all(
 ) -> anyhow::Result<()> {
     let (mut entries, mut rooms) = (Vec::new(), Vec::new());
     let mut jumps = Jumps::default();
-    while let Some(first) = backlog.first() {
+    let (mut saving, mut checkpoints) = (None, 0);
+    loop {
+        let first = if saving.is_some() {
+            let begun = Instant::now();
+            while saving.is_some() && begun.elapsed() < GATHER && !backlog.has_enough() {
+                saving = continue_save(&mut store, directory, saving)?;
+            }
+            // There is always some progress, however much is delivered.
+            saving = continue_save(&mut store, directory, saving)?;
+            backlog.first_now()
+        } else {
+            backlog.first()
+        };
+        let Some(first) = first else { return Ok(()) };
         let (mut next, mut bytes) = (Some(first), 0);
         while let Some(keep) = next.take() {
             match keep {
@@ -228,13 +252,17 @@ fn keep_all(
                     store = append(shared, store, &mut entries, progress)?;
                     rooms.clear();
                     let (retention, now_ms) = retention_now(shared, &mut jumps);
-                    store.save(directory, &snapshot, retention, now_ms)?;
-                    progress.update(|kept| kept.checkpoints += 1);
+                    while saving.is_some() {
+                        saving = continue_save(&mut store, directory, saving)?;
+                    }
+                    saving = store.begin_save(directory, &snapshot, retention, now_ms)?;
+                    checkpoints += 1;
                 }
                 Keep::Restore(snapshot) => {
                     // It covers all entries before it.
                     entries.clear();
                     rooms.clear();
+                    saving = None;
                     store = store.restore(directory, &snapshot, shared.clock.unix_ms())?;
                     progress.update(|kept| {
                         kept.slot = store.slot();
@@ -252,9 +280,18 @@ fn keep_all(
         progress.update(|kept| {
             kept.deleted = store.deleted();
             kept.is_save_due = is_save_due;
+            kept.checkpoints = if saving.is_some() { checkpoints - 1 } else { checkpoints };
         });
     }
-    Ok(())
+}
+
+/// Writes the next part of a checkpoint. Returns what is left of it.
+fn continue_save(
+    store: &mut Store<Segments>,
+    directory: &mut Directory,
+    saving: Option<Saving>,
+) -> Result<Option<Saving>, StorageError> {
+    saving.map_or(Ok(None), |saving| store.continue_save(directory, saving))
 }
 
 /// How much this learner keeps, and the time of day. Nothing is too old while that time may be
@@ -281,7 +318,7 @@ fn append(
     if entries.is_empty() {
         return Ok(store);
     }
-    let started = std::time::Instant::now();
+    let started = Instant::now();
     let (store, marks) = store.append(entries)?;
     shared.metrics.journal_turn(started.elapsed(), entries.len());
     entries.clear();

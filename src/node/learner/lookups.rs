@@ -124,6 +124,7 @@ impl App {
                 | FoundContent::Txn(_)
                 | FoundContent::Lease(_)
                 | FoundContent::Leases(_)
+                | FoundContent::Size(..)
                 | FoundContent::Refused(_) => (0, false),
             };
             let is_refused = matches!(found.content, FoundContent::Refused(_));

@@ -8,6 +8,7 @@ mod keys;
 mod log_writer;
 mod lookups;
 mod read;
+mod saved_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,21 +22,21 @@ pub use self::backup::Start;
 pub use self::handle::{Asker, Call, Known, LearnerHandle, TooManyReads};
 use self::log_writer::LogWriter;
 pub use self::read::{Caller, Found, Missing, Origin, Place, Plan, Room, Search, Text, Wanted};
-use self::read::{Marks, Pages, Tail, short};
+use self::read::{Marks, Pages, SHORT_BYTES_MAX, Tail, short};
 use super::Shared;
 use super::inbox::{Input, Received};
 use crate::config::Config;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::JournalError;
-use crate::paxos::keys::Store as Keys;
+use crate::paxos::keys::{Lookup, Store as Keys};
 use crate::paxos::learner::{self, Effect, Learner, LearnerConfig, LearnerSettings, ReadToken};
 use crate::paxos::log::{Log, Outcome};
 use crate::paxos::message::{
-    Accepted, Outbound, Page, Question, Reading, SnapshotPart, ToGateway, ToLearner,
+    Accepted, Outbound, Page, Question, Reading, SnapshotPart, Subject, ToGateway, ToLearner,
 };
 use crate::paxos::store::{Cut, Entry, Mark, Store, StoredEntry};
 use crate::storage::{Contents, Directory, Identity, Reader, Snapshots, scan};
-use crate::types::{CommandId, EpochId, Index, Instant, LearnerId, Role, Slot};
+use crate::types::{CommandId, EpochId, Index, Instant, LearnerId, NodeId, Role, Slot};
 
 /// The most inputs that are handled before their effects are carried out.
 const INPUTS_PER_TURN: usize = 1024;
@@ -122,11 +123,10 @@ pub fn start(
     let segments = directory.segments(config.journal.segment_bytes).context("open the log")?;
     let segments = segments.observed_by(shared.metrics.sync_observer());
     let reader = segments.reader();
-    let (store, kept) = Store::open(directory.storage_id(), segments, checkpoint.as_deref())
-        .context(
-            "replay the learner's log; if it is damaged, delete this node's directory: it then \
+    let (store, kept) = Store::open(directory.storage_id(), segments, checkpoint).context(
+        "replay the learner's log; if it is damaged, delete this node's directory: it then \
                   fetches everything from the other learners",
-        )?;
+    )?;
     let store = store.with_snapshots(&cuts);
     let deleted = store.deleted();
     info!(slot = %store.slot(), records = kept.recovery.records, "log replayed");
@@ -283,8 +283,8 @@ impl Task {
                         self.shared.see_leader(*ballot);
                     }
                     if let ToLearner::Questions { gateway, questions } = message {
-                        for Question { number, reading } in questions {
-                            self.on_read(now, reading, Asker::Gateway { gateway, number });
+                        for question in questions {
+                            self.on_question(now, gateway, question);
                         }
                         continue;
                     }
@@ -306,7 +306,14 @@ impl Task {
             Call::LookUp(_, reply) if self.is_full() => super::answer(reply, Err(TooManyReads)),
             Call::Keys(false, reply) => super::answer(reply, Ok(self.keys())),
             Call::Keys(_, reply) if self.is_full() => super::answer(reply, Err(TooManyReads)),
-            Call::LookUp(..) | Call::Keys(true, _) => self.await_round(now, call),
+            // Another learner can answer sooner, so the gateway should ask that one first.
+            Call::Ask(_, _, gateway, number) if self.learner.is_far_behind() || self.is_full() => {
+                self.decline(Asker::Gateway { gateway, number });
+            }
+            Call::Ask(false, ..) => self.answer_waiting(Waiting { call, since: now }),
+            Call::Ask(true, ..) | Call::LookUp(..) | Call::Keys(true, _) => {
+                self.await_round(now, call);
+            }
             Call::Hint(acceptor) => {
                 // The hint itself does not count. The acceptor is asked for its votes.
                 let input = learner::Input::LinkUp(acceptor.node());
@@ -348,6 +355,19 @@ impl Task {
         let (log, epoch) = (self.learner.log()?, self.learner.formed()?.clone());
         let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
         Some(Contents { epoch, slot, index, format, hash })
+    }
+
+    fn on_question(&mut self, now: Instant, gateway: NodeId, question: Question) {
+        let Question { number, subject } = question;
+        let asker = Asker::Gateway { gateway, number };
+        let (linearizable, lookup) = match subject {
+            Subject::Values(reading) => return self.on_read(now, reading, asker),
+            Subject::Keys { linearizable, lookup } => (linearizable, Lookup::decode(lookup)),
+        };
+        match lookup {
+            Ok(lookup) => self.on_call(now, Call::Ask(linearizable, lookup, gateway, number)),
+            Err(_) => self.decline(asker),
+        }
     }
 
     fn on_read(&mut self, now: Instant, reading: Reading, asker: Asker) {
@@ -550,7 +570,8 @@ impl Task {
         let Some(waiting) = self.waiting.remove(&token) else { return };
         let after = match &waiting.call {
             Call::Read(reading, _) => reading.after,
-            Call::LookUp(..)
+            Call::Ask(..)
+            | Call::LookUp(..)
             | Call::Keys(..)
             | Call::Find(..)
             | Call::Search(..)
@@ -591,6 +612,13 @@ impl Task {
             Call::Read(reading, Asker::Gateway { gateway, number }) => {
                 let plan = self.tail.plan(self.marks.all(), &reading);
                 self.pages.push(gateway, short(number, &plan));
+            }
+            Call::Ask(_, lookup, gateway, number) => {
+                let log = self.learner.log();
+                let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
+                // A long one is counted as memory, which only HTTP does.
+                let body = found.filter(|found| found.len() <= SHORT_BYTES_MAX);
+                self.pages.push(gateway, Page { number, body });
             }
             Call::LookUp(name, reply) => {
                 super::answer(reply, Ok(look_up(self.learner.log(), name)));
@@ -715,7 +743,9 @@ impl Waiting {
     fn is_abandoned(&self, now: Instant) -> bool {
         match &self.call {
             Call::Read(_, Asker::Handler(reply)) => reply.is_closed(),
-            Call::Read(_, Asker::Gateway { .. }) => now.since(self.since) > GATEWAY_PATIENCE,
+            Call::Read(_, Asker::Gateway { .. }) | Call::Ask(..) => {
+                now.since(self.since) > GATEWAY_PATIENCE
+            }
             Call::LookUp(_, reply) => reply.is_closed(),
             Call::Keys(_, reply) => reply.is_closed(),
             Call::Find(..)

@@ -227,6 +227,7 @@ impl Task {
             proposers: directory.proposers(),
             learners: directory.learners(),
             gateways,
+            near: self.shared.neighbours.others(self.shared.me.id),
         };
         drop(directory);
         let now = self.shared.clock.now();

@@ -33,6 +33,8 @@ pub(super) const ROUTES: &[Route] = &[
     route(Rpc::Alarm, READ),
     route(Rpc::Defragment, READ),
     route(Rpc::HashKv, READ),
+    route(Rpc::Hash, READ),
+    route(Rpc::Snapshot, READ),
     route(Rpc::Authenticate, OPEN),
     route(Rpc::AuthStatus, OPEN),
     route(Rpc::Unknown, OPEN),

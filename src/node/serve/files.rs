@@ -41,10 +41,12 @@ pub fn raise_limit() {
 
 /// How many connections `port` may have now. The limit is read each time, because it can change
 /// while the process runs.
-pub(super) fn connections_max(port: Port, role: Role, peers: usize) -> usize {
+///
+/// Each of the `nodes_here` in this process has an equal part of its files.
+pub(super) fn connections_max(port: Port, role: Role, peers: usize, nodes_here: usize) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    share(limit, port, role, peers)
+    share(limit / nodes_here.max(1), port, role, peers)
 }
 
 fn share(limit: usize, port: Port, role: Role, peers: usize) -> usize {

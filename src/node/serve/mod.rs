@@ -19,11 +19,11 @@ use hyper::header::{CONTENT_ENCODING, HeaderMap};
 use hyper::{Method, Request, Response};
 use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
-use tracing::info;
+use tracing::{Instrument as _, info};
 
 use self::files::Port;
-use super::gateway::etcd as etcd_api;
 use super::gateway::restore::restore_responses;
+use super::gateway::{Feed, etcd as etcd_api};
 use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
 use super::survey::{LiveCluster, Send};
@@ -59,6 +59,8 @@ pub struct App {
     pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
     /// Surveys of the cluster.
     pub live: LiveCluster,
+    /// Changes of keys, for all watches of this node.
+    pub feed: Feed,
 }
 
 impl std::fmt::Debug for App {
@@ -105,6 +107,7 @@ enum Endpoint {
     Keys,
     Key,
     LookUpKeys,
+    SaveKeys,
     WatchKeys,
     ReadKeys,
     PutKey,
@@ -183,6 +186,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/keys/{*key}", READ, Endpoint::Key),
             (Method::POST, "/keys", Needs::Node, Endpoint::LookUpKeys),
             (Method::POST, "/watch", Needs::Node, Endpoint::WatchKeys),
+            (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
         ],
         Role::Client => &[
             (Method::POST, "/send", WRITE, Endpoint::Send),
@@ -262,7 +266,7 @@ pub fn start(app: App, listeners: Listeners, tracker: &TaskTracker) -> anyhow::R
         let shared = api.app.shared.clone();
         let limits = move || {
             let peers = shared.peers.directory().borrow().0.len();
-            let most = files::connections_max(port, role, peers);
+            let most = files::connections_max(port, role, peers, shared.neighbours.count());
             ServerLimits {
                 connections_max: shared.config().limits.connections_max.min(most),
                 header_read_timeout: IDLE_TIMEOUT,
@@ -272,7 +276,7 @@ pub fn start(app: App, listeners: Listeners, tracker: &TaskTracker) -> anyhow::R
         };
         let api = Arc::new(OfCluster::new(api.app.shared.cluster.clone(), api));
         let served = serve(listener, limits, api, closing.clone(), tracker.clone());
-        tracker.spawn(served);
+        tracker.spawn(served.in_current_span());
     }
     Ok(())
 }
@@ -374,6 +378,7 @@ impl Endpoint {
             Self::Keys
             | Self::Key
             | Self::LookUpKeys
+            | Self::SaveKeys
             | Self::ReadKeys
             | Self::PutKey
             | Self::DeleteKey => "/keys",
@@ -464,6 +469,7 @@ impl App {
             Endpoint::DeleteKey => self.delete_key(request).await,
             Endpoint::LookUpKeys => self.look_up_keys(request).await,
             Endpoint::WatchKeys => self.watch_keys(request).await,
+            Endpoint::SaveKeys => self.save_keys(&request).await,
             Endpoint::Txn => self.txn(request).await,
             Endpoint::KeyEvents => self.key_events(&request).await,
             Endpoint::Leases => self.leases(&request).await,

@@ -7,10 +7,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::command::DecodeError;
 use crate::paxos::keys::{
-    Answer, Attach, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Found,
+    Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Found,
     FoundContent, Grant, Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, Op,
-    OpAnswer, Put, Range, RangeAnswer, Refusal, Relation, Request, Sort, SortBy, State, Store,
-    Target, Tick, Txn, TxnAnswer, Watch, Window,
+    OpAnswer, Piece, Put, Range, RangeAnswer, Refusal, Relation, Request, Restoring, Sort, SortBy,
+    Store, Target, Tick, Txn, TxnAnswer, Watch, Window,
 };
 use crate::types::Revision;
 
@@ -96,23 +96,31 @@ macro_rules! messages {
 messages! { Request Answer Lookup Found Watch }
 
 impl Store {
-    /// The complete store as bytes, for a snapshot.
+    /// The complete store as bytes.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
-        encode(&self.state())
+        encode(&self.pieces().collect::<Vec<Piece>>())
     }
 
-    /// The length of [`Store::to_bytes`].
-    pub(in crate::paxos) fn encoded_len(&self) -> usize {
-        self.state().size()
-    }
-
-    /// Restores a store from a snapshot.
+    /// Restores a store from [`Store::to_bytes`].
     ///
     /// # Errors
     /// If `bytes` is not exactly one store.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        Self::restore(decode(bytes)?).ok_or(DecodeError::Keys)
+        let mut pieces = decode::<Vec<Piece>>(bytes)?.into_iter();
+        let mut store = pieces.next().and_then(Restoring::begin).ok_or(DecodeError::Keys)?;
+        pieces.try_for_each(|piece| store.add(piece)).ok_or(DecodeError::Keys)?;
+        store.finish().ok_or(DecodeError::Keys)
+    }
+}
+
+impl Piece {
+    pub(in crate::paxos) fn to_bytes(&self) -> Bytes {
+        encode(self)
+    }
+
+    pub(in crate::paxos) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        decode(bytes)
     }
 }
 
@@ -186,9 +194,7 @@ structures! {
     Event { entry, previous }
     Events { events, next, through }
     LeaseState { id, ttl, ends_us, begins }
-    State {
-        revision, compacted, limits, time_us, ticks, last_tick, leases, oldest, changes
-    }
+    Beginning { revision, compacted, limits, time_us, ticks, last_tick }
 }
 
 alternatives! {
@@ -196,6 +202,7 @@ alternatives! {
         1 = Txn(txn), 2 = Compact(to), 3 = Grant(grant), 4 = Renew(lease), 5 = Revoke(lease),
         6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to)
     }
+    Piece { 1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries) }
     Op { 1 = Range(range), 2 = Put(put), 3 = Delete(delete), 4 = Txn(txn) }
     Relation { 1 = Equal, 2 = Greater, 3 = Less, 4 = NotEqual }
     Target { 1 = Version(it), 2 = Created(it), 3 = Modified(it), 4 = Value(it), 5 = Lease(it) }
@@ -205,10 +212,10 @@ alternatives! {
     KeyRange { 1 = One(key), 2 = Between(first, end), 3 = From(first) }
     Answer { 1 = Done, 2 = Txn(answer), 3 = Lease(ttl) }
     OpAnswer { 1 = Range(answer), 2 = Put(previous), 3 = Delete(answer), 4 = Txn(answer) }
-    Lookup { 1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases }
+    Lookup { 1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size }
     FoundContent {
         1 = Range(answer), 2 = Txn(answer), 3 = Lease(status), 4 = Leases(ids), 5 = Events(events),
-        6 = Refused(refusal)
+        6 = Refused(refusal), 7 = Size(keys, history)
     }
 }
 

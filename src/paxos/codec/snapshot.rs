@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes};
-use prost::encoding::{DecodeContext, WireType};
+use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::types::{
@@ -13,7 +12,9 @@ use crate::types::{
 use crate::paxos::keys::{Refusal, Store};
 use crate::paxos::log::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
 
-/// The file `checkpoint` of a learner.
+/// The file `checkpoint` of a learner, without its keys. Their pieces follow as the field 6, and at
+/// the end there is a digest of everything before it as the field 7. `store/checkpoint.rs` writes
+/// and reads both.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct CheckpointBytes {
     #[prost(uint64, tag = "1")]
@@ -21,7 +22,7 @@ pub(in crate::paxos) struct CheckpointBytes {
     #[prost(bytes = "bytes", tag = "2")]
     pub(in crate::paxos) summary: Bytes,
     #[prost(message, optional, tag = "3")]
-    pub(in crate::paxos) log: Option<Snapshot>,
+    pub(in crate::paxos) log: Option<LogBytes>,
     /// The last slot and index that the learner has deleted; 0 if it has everything.
     #[prost(uint64, tag = "4")]
     pub(in crate::paxos) deleted_slot: u64,
@@ -30,8 +31,16 @@ pub(in crate::paxos) struct CheckpointBytes {
 }
 
 /// The complete state of a log. [`Log::snapshot`](crate::paxos::log::Log::snapshot) creates it.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
+    pub(in crate::paxos) log: LogBytes,
+    /// The keys. They share their memory with the learner, which goes on meanwhile.
+    pub(in crate::paxos) store: Store,
+}
+
+/// The state of a log without the keys.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(in crate::paxos) struct LogBytes {
     #[prost(uint64, tag = "1")]
     pub(in crate::paxos) slot: u64,
     #[prost(uint64, tag = "2")]
@@ -49,9 +58,6 @@ pub struct Snapshot {
     pub(in crate::paxos) format: u32,
     #[prost(message, repeated, tag = "8")]
     pub(in crate::paxos) gaps: Vec<GapBytes>,
-    /// The keys. Absent if there never was one.
-    #[prost(message, optional, tag = "9")]
-    pub(in crate::paxos) store: Option<StoreBytes>,
     /// How many requests to the keys were delivered.
     #[prost(uint64, tag = "10")]
     pub(in crate::paxos) requests: u64,
@@ -64,25 +70,25 @@ impl Snapshot {
     /// The last slot that was delivered before the snapshot.
     #[must_use]
     pub fn slot(&self) -> Slot {
-        Slot::new(self.slot)
+        Slot::new(self.log.slot)
     }
 
     /// The highest index that was delivered before the snapshot.
     #[must_use]
     pub fn index(&self) -> Index {
-        Index::new(self.index)
+        Index::new(self.log.index)
     }
 
     /// The indices without a value, as far as they are in order.
     #[must_use]
     pub fn gaps(&self) -> Gaps {
-        Gaps::restore(self.gaps.iter().map(read_gap)).unwrap_or_default()
+        Gaps::restore(self.log.gaps.iter().map(read_gap)).unwrap_or_default()
     }
 
     /// The format version in force after it.
     #[must_use]
     pub const fn format(&self) -> FormatVersion {
-        FormatVersion::new(self.format)
+        FormatVersion::new(self.log.format)
     }
 }
 
@@ -128,75 +134,6 @@ pub(in crate::paxos) struct KeyBytes {
     first: u64,
     #[prost(uint64, tag = "4")]
     last: u64,
-}
-
-/// The keys. They are encoded when the snapshot is written: until then, they share their memory
-/// with the learner, which goes on meanwhile.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::paxos) enum StoreBytes {
-    /// To be written.
-    Store(Box<Store>),
-    /// As they were read.
-    Read(Bytes),
-    /// There is nothing.
-    #[default]
-    Nothing,
-}
-
-impl StoreBytes {
-    pub(in crate::paxos) fn of(store: &Store) -> Option<Self> {
-        (*store != Store::default()).then(|| Self::Store(Box::new(store.clone())))
-    }
-
-    pub(in crate::paxos) fn read(self) -> Option<Store> {
-        match self {
-            Self::Store(store) => Some(*store),
-            Self::Read(bytes) => Store::decode(bytes).ok(),
-            Self::Nothing => None,
-        }
-    }
-}
-
-impl prost::Message for StoreBytes {
-    fn encode_raw(&self, buf: &mut impl BufMut) {
-        match self {
-            Self::Store(store) => prost::encoding::bytes::encode(1, &store.to_bytes(), buf),
-            Self::Read(bytes) => prost::encoding::bytes::encode(1, bytes, buf),
-            Self::Nothing => {}
-        }
-    }
-
-    fn merge_field(
-        &mut self,
-        tag: u32,
-        wire_type: WireType,
-        buf: &mut impl Buf,
-        ctx: DecodeContext,
-    ) -> Result<(), prost::DecodeError> {
-        if tag != 1 {
-            return prost::encoding::skip_field(wire_type, tag, buf, ctx);
-        }
-        let mut bytes = Bytes::new();
-        prost::encoding::bytes::merge(wire_type, &mut bytes, buf, ctx)?;
-        *self = Self::Read(bytes);
-        Ok(())
-    }
-
-    fn encoded_len(&self) -> usize {
-        let length = match self {
-            Self::Store(store) => store.encoded_len(),
-            Self::Read(bytes) => bytes.len(),
-            Self::Nothing => return 0,
-        };
-        let length = u64::try_from(length).unwrap_or(u64::MAX);
-        prost::encoding::key_len(1)
-            + prost::encoding::encoded_len_varint(length)
-            + usize::try_from(length).unwrap_or(usize::MAX)
-    }
-
-    fn clear(&mut self) {
-        *self = Self::Nothing;
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -336,10 +273,10 @@ mod tests {
             log.snapshot()
         };
         deliver(&[open(1), write(1, 1, &["a", "b"])]);
-        let Snapshot { store, requests, keys_hash, .. } =
+        let Snapshot { log: LogBytes { requests, keys_hash, .. }, store } =
             deliver(&[write_once(1, 2, "k", &["c", "d"]), write(1, 3, &["e"])]);
-        assert_eq!((store, requests, keys_hash), (None, 0, Bytes::new()));
+        assert_eq!((store, requests, keys_hash), (Store::default(), 0, Bytes::new()));
         let later = deliver(&[put(1, 4, "a", "1")]);
-        assert!(later.store.is_some() && later.requests == 1);
+        assert!(later.store.len() == 1 && later.log.requests == 1);
     }
 }

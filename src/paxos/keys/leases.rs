@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::snapshot::after;
 use super::{Key, LeaseId};
 use crate::types::{Bug, planted};
 
@@ -79,6 +80,11 @@ impl Leases {
 
     pub(super) fn get(&self, lease: LeaseId) -> Option<&Lease> {
         self.granted.get(&lease)
+    }
+
+    /// The leases after `last`, or all, in the order of their ids.
+    pub(super) fn after(&self, last: Option<LeaseId>) -> impl Iterator<Item = (LeaseId, &Lease)> {
+        self.granted.range::<_, LeaseId>(after(last.as_ref())).map(|(id, lease)| (*id, lease))
     }
 
     /// All leases, in the order of their ids.

@@ -17,6 +17,8 @@ pub enum Lookup {
     Lease(LeaseId),
     /// The ids of all leases.
     Leases,
+    /// How much memory the keys take.
+    Size,
 }
 
 /// An answer, with the revisions that the keys had then.
@@ -43,6 +45,8 @@ pub enum FoundContent {
     Leases(Vec<LeaseId>),
     /// What has changed.
     Events(Events),
+    /// The bytes that keys and leases take, and those of earlier versions.
+    Size(u64, u64),
     /// The question cannot be answered.
     Refused(Refusal),
 }
@@ -52,7 +56,7 @@ impl Lookup {
     #[must_use]
     pub fn is_quick(&self) -> bool {
         match self {
-            Self::Range(Range { keys: KeyRange::One(_), .. }) => true,
+            Self::Range(Range { keys: KeyRange::One(_), .. }) | Self::Size => true,
             Self::Range(_) | Self::Txn(_) | Self::Lease(_) | Self::Leases => false,
         }
     }
@@ -68,6 +72,7 @@ impl Store {
             Lookup::Txn(txn) => self.read(txn).map(FoundContent::Txn),
             Lookup::Lease(id) => Ok(FoundContent::Lease(self.lease(*id))),
             Lookup::Leases => Ok(FoundContent::Leases(self.leases().collect())),
+            Lookup::Size => Ok(FoundContent::Size(self.bytes(), self.history_bytes())),
         })
     }
 

@@ -30,7 +30,7 @@ pub use self::request::{
     Attach, Compare, Content, Delete, Grant, KeyRange, Op, Put, Range, Relation, Request, Sort,
     SortBy, Target, Txn, Window,
 };
-pub(super) use self::snapshot::{LeaseState, State};
+pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring};
 use self::versions::{Versions, count};
 pub use self::watch::{Event, Events, Watch};
 use crate::types::{Bug, Revision, planted};
@@ -44,12 +44,12 @@ const SKIP_MAX: u64 = u64::MAX / 4;
 /// Memory that a lease takes, in bytes.
 const LEASE_BYTES: u64 = 256;
 
-/// The most bytes of the keys in a new log. A checkpoint contains all of them, and the list waits
-/// for it; a backup has room for 1 GiB.
+/// The most bytes of the keys in a new log. All of them are in memory, and the learners of
+/// `k8s/base` have 1 GiB.
 ///
 /// All learners must have the same limit, so it cannot change in place. To raise it, let the log
 /// apply [`Request::Limit`] when a later format version comes into force.
-const BYTES_MAX: u64 = 64 << 20;
+const BYTES_MAX: u64 = 512 << 20;
 
 /// How large the store may become. The log sets it, because all learners must refuse the same
 /// requests.

@@ -2,11 +2,12 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
-use std::iter;
 use std::sync::Arc;
+use std::{iter, mem};
 
 use imbl::OrdMap;
 
+use super::snapshot::after;
 use super::{Entry, Key, KeyRange};
 use crate::types::Revision;
 
@@ -46,37 +47,6 @@ impl Default for Versions {
 }
 
 impl Versions {
-    /// The versions of a snapshot: those from before the compacted revision, and all changes since.
-    /// Returns `None` if they are not in order.
-    pub(super) fn restore(
-        (revision, compacted): (Revision, Revision),
-        oldest: Vec<Entry>,
-        changes: Vec<Vec<Entry>>,
-    ) -> Option<Self> {
-        let mut restored = Self { compacted, ..Self::default() };
-        for entry in oldest {
-            let is_repeated = restored.newest.contains_key(entry.key());
-            if is_repeated || entry.is_deletion() || entry.modified() >= compacted {
-                return None;
-            }
-            restored.add(entry);
-        }
-        let mut next = compacted;
-        for changes in changes {
-            let here = changes.first()?.modified();
-            let keys: BTreeSet<&Key> = changes.iter().map(Entry::key).collect();
-            let is_whole = changes.iter().all(|change| change.modified() == here);
-            if here < next || here > revision || !is_whole || keys.len() < changes.len() {
-                return None;
-            }
-            next = here.next();
-            restored.revision = here;
-            restored.commit(here, changes);
-        }
-        restored.revision = revision;
-        (compacted <= revision && revision > Revision::ZERO).then_some(restored)
-    }
-
     /// The newest revision.
     pub(super) const fn revision(&self) -> Revision {
         self.revision
@@ -135,11 +105,20 @@ impl Versions {
         self.changes.range(from..).map(|(revision, changes)| (*revision, changes))
     }
 
-    /// The versions that only `restore` needs besides the changes: those from before the compacted
-    /// revision that can still be read.
-    pub(super) fn oldest(&self) -> impl Iterator<Item = &Entry> {
-        let all = self.newest.values().chain(self.older.values());
-        all.filter(|entry| entry.modified() < self.compacted)
+    /// The newest versions of the keys after `last` that are from before the compacted revision.
+    /// The changes do not have them.
+    pub(super) fn oldest_newest(&self, last: Option<&Key>) -> impl Iterator<Item = &Entry> {
+        let entries = self.newest.range::<_, Key>(after(last)).map(|(_, entry)| entry);
+        entries.filter(|entry| entry.modified() < self.compacted)
+    }
+
+    /// The same for versions that were replaced later, after the one at `last`.
+    pub(super) fn oldest_older(
+        &self,
+        last: Option<&(Key, Revision)>,
+    ) -> impl Iterator<Item = &Entry> {
+        let entries = self.older.range::<_, (Key, Revision)>(after(last)).map(|(_, entry)| entry);
+        entries.filter(|entry| entry.modified() < self.compacted)
     }
 
     /// The newest version of each key.
@@ -245,6 +224,64 @@ impl Versions {
                 }
             }
         })
+    }
+}
+
+/// The versions of a snapshot, which come one by one: those from before the compacted revision, and
+/// then all changes since.
+#[derive(Debug)]
+pub(super) struct Restoring {
+    versions: Versions,
+    /// The newest revision of the snapshot.
+    revision: Revision,
+    /// The first revision whose changes may follow.
+    next: Revision,
+    /// The changes of one revision, as far as they have come.
+    changes: Vec<Entry>,
+}
+
+impl Restoring {
+    /// Returns `None` if these revisions contradict each other.
+    pub(super) fn new(revision: Revision, compacted: Revision) -> Option<Self> {
+        let versions = Versions { compacted, ..Versions::default() };
+        let restoring = Self { versions, revision, next: compacted, changes: Vec::new() };
+        (compacted <= revision && revision > Revision::ZERO).then_some(restoring)
+    }
+
+    /// Adds the next version. Returns `None` if it has no place there.
+    pub(super) fn add(&mut self, entry: Entry) -> Option<()> {
+        let at = entry.modified();
+        if at >= self.versions.compacted {
+            if self.changes.first().is_some_and(|change| change.modified() != at) {
+                self.commit()?;
+            }
+            self.changes.push(entry);
+            return Some(());
+        }
+        let has_changes = !self.changes.is_empty() || self.next > self.versions.compacted;
+        let is_repeated = self.versions.newest.contains_key(entry.key());
+        (!has_changes && !is_repeated && !entry.is_deletion()).then(|| self.versions.add(entry))
+    }
+
+    /// Applies the changes of one revision.
+    fn commit(&mut self) -> Option<()> {
+        let changes = mem::take(&mut self.changes);
+        let Some(here) = changes.first().map(Entry::modified) else { return Some(()) };
+        let keys: BTreeSet<&Key> = changes.iter().map(Entry::key).collect();
+        if here < self.next || here > self.revision || keys.len() < changes.len() {
+            return None;
+        }
+        self.next = here.next();
+        self.versions.revision = here;
+        self.versions.commit(here, changes);
+        Some(())
+    }
+
+    /// All versions, if they can belong together.
+    pub(super) fn finish(mut self) -> Option<Versions> {
+        self.commit()?;
+        self.versions.revision = self.revision;
+        Some(self.versions)
     }
 }
 

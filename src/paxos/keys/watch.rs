@@ -62,7 +62,9 @@ impl Watch {
         Self { keys, puts: true, deletions: true, with_previous: false }
     }
 
-    fn wants(&self, entry: &Entry) -> bool {
+    /// Whether the version `entry` is an event of this watch.
+    #[must_use]
+    pub fn wants(&self, entry: &Entry) -> bool {
         let is_wanted = if entry.is_deletion() { self.deletions } else { self.puts };
         is_wanted && self.keys.contains(entry.key().as_bytes())
     }

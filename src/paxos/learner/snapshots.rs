@@ -12,7 +12,7 @@ use crate::types::{Bug, Instant, LearnerId, Membership, Slot, planted};
 
 use super::{Effect, Event, Learner};
 use crate::paxos::message::{SnapshotPart, ToLearner};
-use crate::paxos::store::{Checkpoint, checkpoint_in};
+use crate::paxos::store::{Checkpoint, Decoder};
 
 /// How many times a part is requested before another learner is asked.
 const REQUESTS_MAX: u32 = 5;
@@ -23,7 +23,9 @@ pub(super) struct Arriving {
     from: LearnerId,
     slot: Slot,
     length: u64,
-    bytes: Vec<u8>,
+    /// How many bytes have arrived.
+    offset: u64,
+    state: Decoder,
     /// How many times the next part was requested.
     requests: u32,
 }
@@ -46,8 +48,7 @@ impl Learner {
     pub(super) fn next_part(&mut self, learner: LearnerId) -> Option<SnapshotPart> {
         let arriving = self.arriving.as_mut().filter(|it| it.from == learner)?;
         arriving.requests += 1;
-        let offset = u64::try_from(arriving.bytes.len()).unwrap_or(u64::MAX);
-        Some(SnapshotPart { slot: arriving.slot, offset })
+        Some(SnapshotPart { slot: arriving.slot, offset: arriving.offset })
     }
 
     pub(super) fn on_snapshot(
@@ -75,26 +76,24 @@ impl Learner {
             from,
             slot,
             length,
-            bytes: Vec::new(),
+            offset: 0,
+            state: Decoder::default(),
             requests: 0,
         });
-        let is_next = u64::try_from(arriving.bytes.len()) == Ok(offset);
-        if !is_next || bytes.is_empty() {
+        if arriving.offset != offset || bytes.is_empty() {
             return;
         }
-        arriving.bytes.extend_from_slice(bytes);
+        arriving.offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         arriving.requests = 0;
-        if u64::try_from(arriving.bytes.len()).is_ok_and(|have| have < arriving.length) {
+        // If a part was damaged on its way, the learner begins again.
+        if arriving.state.add(bytes).is_err() {
+            self.arriving = None;
+        } else if arriving.offset < arriving.length {
             self.catch_up.on_progress(now);
             self.fetch_entries(now, from, out);
-            return;
-        }
-        let Some(Arriving { bytes, .. }) = self.arriving.take() else { return };
-        // The decoded fields refer to these bytes, so they take no further memory.
-        let bytes = Bytes::from(bytes);
-        let checkpoint = checkpoint_in(&bytes).map(|checkpoint| bytes.slice_ref(checkpoint));
-        // If a part was damaged on its way, the learner begins again.
-        if let Some(checkpoint) = checkpoint.and_then(Checkpoint::decode) {
+        } else if let Some(Arriving { state, .. }) = self.arriving.take()
+            && let Some(checkpoint) = state.finish()
+        {
             self.restore(now, from, checkpoint, out);
         }
     }

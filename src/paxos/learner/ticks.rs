@@ -186,9 +186,9 @@ mod tests {
 
         /// How much time of the log passes meanwhile, in milliseconds.
         fn passes_in(&mut self, ms: u64) -> u64 {
-            let before = self.keys.state().time_us;
+            let before = self.keys.beginning().time_us;
             self.pass(ms);
-            (self.keys.state().time_us - before) / 1_000
+            (self.keys.beginning().time_us - before) / 1_000
         }
     }
 

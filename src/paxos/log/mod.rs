@@ -32,7 +32,7 @@ use self::sessions::Sessions;
 pub(super) use self::sessions::{Session, Touch};
 
 use super::codec::command::DecodeError;
-use super::codec::snapshot::{self, Snapshot, StoreBytes};
+use super::codec::snapshot::{self, LogBytes, Snapshot};
 use super::keys::{Answer, Refusal, Request, Store};
 
 /// The outcome of one delivered command.
@@ -317,7 +317,7 @@ impl Log {
     /// The complete state, for a checkpoint.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot {
+        let log = LogBytes {
             slot: self.slot.get(),
             index: self.list.index.get(),
             hash: Bytes::copy_from_slice(&self.list.hash.to_le_bytes()),
@@ -326,19 +326,20 @@ impl Log {
             touches: self.sessions.touches(),
             format: if self.format == FormatVersion::FIRST { 0 } else { self.format.get() },
             gaps: self.list.gaps.iter().map(snapshot::gap).collect(),
-            store: StoreBytes::of(&self.store),
             requests: self.requests,
             keys_hash: match self.keys_hash {
                 0 => Bytes::new(),
                 hash => Bytes::copy_from_slice(&hash.to_le_bytes()),
             },
-        }
+        };
+        Snapshot { log, store: self.store.clone() }
     }
 
     /// Restores the log from `snapshot`. Returns `None` if this version cannot read it.
     #[must_use]
     pub fn from_snapshot(limits: LogLimits, snapshot: Snapshot) -> Option<Self> {
-        let mut log = Self::new(limits);
+        let Snapshot { log: snapshot, store } = snapshot;
+        let mut log = Self { store, ..Self::new(limits) };
         log.format = FormatVersion::new(snapshot.format);
         if log.format > FormatVersion::NEWEST {
             return None;
@@ -353,7 +354,6 @@ impl Log {
         if !snapshot.keys_hash.is_empty() {
             log.keys_hash = u128::from_le_bytes(snapshot.keys_hash.as_ref().try_into().ok()?);
         }
-        log.store = snapshot.store.map_or_else(|| Some(Store::default()), StoreBytes::read)?;
         for key in snapshot.keys.iter().filter(|_| !planted(Bug::ForgetKeys)) {
             let (key, used) = snapshot::read_key(key)?;
             let values = log.values_at(&used);

@@ -404,7 +404,7 @@ fn a_snapshot_of_another_version_is_refused() {
     let mut story = Story::begin();
     story.deliver(&[write_once(1, 1, "k", &["a"])]);
     let mut short = story.log.snapshot();
-    short.hash = short.hash.slice(..15);
+    short.log.hash = short.log.hash.slice(..15);
     assert_eq!(Log::from_snapshot(LIMITS, short), None);
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::types::{
     AcceptorId, Ballot, Batch, BatchDigest, Bug, CommandId, FormatVersion, Instant, LearnerId,
-    Quorum, Slot, Tally, planted,
+    NodeId, Quorum, Slot, Tally, planted,
 };
 
 use super::change::Change;
@@ -80,6 +80,7 @@ impl Leading {
         next_slot: Slot,
         quorum: &Quorum,
         promised: &Tally,
+        near: &BTreeSet<NodeId>,
     ) -> Self {
         let acceptors = quorum.acceptors().clone();
         Self {
@@ -97,7 +98,7 @@ impl Leading {
             // A quorum has just answered in phase 1. The other acceptors get one timeout too.
             heard: acceptors.iter().map(|&acceptor| (acceptor, now)).collect(),
             acceptors,
-            spares: Spares::new(quorum, promised),
+            spares: Spares::new(quorum, promised, |acceptor| near.contains(&acceptor.node())),
             pressure: BTreeMap::new(),
             heartbeat_at: now,
             draining_until: None,

@@ -110,17 +110,23 @@ pub struct Peers {
     pub learners: BTreeSet<LearnerId>,
     /// All gateways, in clients and proposers.
     pub gateways: BTreeSet<NodeId>,
+    /// Nodes that messages reach without a network. They are preferred where several would do.
+    pub near: BTreeSet<NodeId>,
 }
 
 impl Peers {
     /// The learner that counts the votes, so that acceptors do not have to send them to every
-    /// learner. The leader tells the other learners what is chosen. A learner of the epoch is
-    /// preferred, because callers wait for this learner, and one that joined later may be far away.
-    /// Returns `None` if the leader cannot reach all learners.
+    /// learner. The leader tells the other learners what is chosen. Callers wait for this learner,
+    /// so one near the leader is preferred, and then one of the epoch: one that joined later may be
+    /// far away. Returns `None` if the leader cannot reach all learners.
     fn counting_learner(&self, epoch: &Epoch, up: &BTreeSet<NodeId>) -> Option<LearnerId> {
         let is_up = |learner: &LearnerId| up.contains(&learner.node());
+        let near = self.learners.iter().find(|learner| self.near.contains(&learner.node()));
         let of_epoch = self.learners.intersection(&epoch.learners).next();
-        of_epoch.or(self.learners.first()).copied().filter(|_| self.learners.iter().all(is_up))
+        near.or(of_epoch)
+            .or(self.learners.first())
+            .copied()
+            .filter(|_| self.learners.iter().all(is_up))
     }
 }
 

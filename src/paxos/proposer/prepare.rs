@@ -283,7 +283,8 @@ impl Proposer {
         let quorum = membership.quorum();
         let Settled { open, next_slot, is_sealed, begins } = preparing.settle(quorum);
         out.push(Effect::Event(Event::Elected { ballot, next_slot }));
-        let mut leading = Leading::new(now, ballot, open, next_slot, quorum, &promised);
+        let near = &self.peers.near;
+        let mut leading = Leading::new(now, ballot, open, next_slot, quorum, &promised, near);
         leading.is_sealed = is_sealed;
         // An earlier leader may have proposed a seal that no acceptor of this quorum has seen. When
         // a slot of this leader is chosen, that seal is void, and the nodes that it would have

@@ -32,8 +32,13 @@ pub(super) struct Spares {
 }
 
 impl Spares {
-    /// Starts with the acceptors that have `promised` as the front, because they answered first.
-    pub(super) fn new(quorum: &Quorum, promised: &Tally) -> Self {
+    /// Starts with a front of acceptors that have `promised`, because they answered first. One that
+    /// is `near` comes before them, even if a slow disk has delayed its promise.
+    pub(super) fn new(
+        quorum: &Quorum,
+        promised: &Tally,
+        near: impl Fn(AcceptorId) -> bool,
+    ) -> Self {
         let mut spares = Self {
             front: BTreeSet::new(),
             owed: Vec::new(),
@@ -41,7 +46,9 @@ impl Spares {
             since: Instant::default(),
             late_since: None,
         };
-        spares.choose(quorum, |acceptor| promised.contains(acceptor));
+        let all = quorum.acceptors().iter().copied();
+        spares.front = all.filter(|&acceptor| near(acceptor)).take(quorum.phase2()).collect();
+        spares.choose(quorum, |acceptor| near(acceptor) || promised.contains(acceptor));
         spares
     }
 

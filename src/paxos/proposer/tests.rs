@@ -528,6 +528,20 @@ fn learners_of_the_epoch_count_before_others() {
 }
 
 #[test]
+fn nodes_near_the_leader_count_and_vote_first() {
+    let mut lab = Lab::following();
+    let near = [node(6), node(8)].into();
+    lab.step(Input::Peers(Peers { learners: learners(), near, ..Peers::default() }));
+    lab.promised();
+    lab.step(Input::Settings(thrifty_settings()));
+    let sent = lab.submit(1, &[write(1, 1, &["a"])]);
+    assert_eq!(accepts(&sent), [(4, 1), (6, 1)], "although 4 and 5 have promised first");
+    assert!(to_acceptors(&sent).iter().all(|(_, it)| counting(it) == Some(learner(8))));
+    // Like any other, it is replaced if it cannot be reached.
+    assert_eq!(accepts(&lab.step(Input::LinkDown(node(6)))), [(5, 1)]);
+}
+
+#[test]
 fn while_a_learner_cannot_be_reached_all_learners_count() {
     let mut lab = Lab::leading();
     lab.link_down(8);
@@ -543,12 +557,16 @@ const SPARE_DELAY: u64 = 5;
 /// A leader with acceptors 4 and 5 in front and 6 as a spare.
 fn thrifty() -> Lab {
     let mut lab = Lab::leading();
-    lab.step(Input::Settings(ProposerSettings {
+    lab.step(Input::Settings(thrifty_settings()));
+    lab
+}
+
+fn thrifty_settings() -> ProposerSettings {
+    ProposerSettings {
         spare_delay: Duration::from_millis(SPARE_DELAY),
         queue_bytes_max: 1 << 20,
         ..config(1).settings
-    }));
-    lab
+    }
 }
 
 #[test]
@@ -1296,6 +1314,7 @@ impl Lab {
             proposers: proposers(),
             learners: learners(),
             gateways: [node(GATEWAY)].into(),
+            near: BTreeSet::new(),
         }));
         lab
     }

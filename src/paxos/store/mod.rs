@@ -2,30 +2,29 @@
 //! as an acceptor's votes. After a restart, the learner loads its checkpoint and replays only the
 //! newer slots.
 
+mod checkpoint;
 mod retention;
+mod save;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
 
-use bytes::{Buf, Bytes};
-use prost::Message as _;
-use xxhash_rust::xxh3::xxh3_128;
+use bytes::Bytes;
 
 use crate::types::{
-    Ballot, Batch, Bug, Command, CommandId, Epoch, FormatVersion, Index, NodeId, Operation, Slot,
-    StorageId, planted,
+    Ballot, Batch, Command, CommandId, Epoch, FormatVersion, Index, NodeId, Operation, Slot,
+    StorageId,
 };
 
 use super::codec::record::{Record, Summary};
-use super::codec::snapshot::{CheckpointBytes, Snapshot};
-use super::journal::{
-    Generation, Journal, JournalError, Position, Recovery, SegmentInfo, Storage, StorageError,
-};
+use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Storage};
 use super::log::{Delivered, Gaps, Log};
 
+pub use self::checkpoint::{Checkpoint, Decoder, Unreadable};
 use self::retention::Cuts;
 pub use self::retention::{Cut, Files, Retention};
+pub use self::save::Saving;
 
 /// What a learner finds on disk when it starts.
 #[derive(Debug)]
@@ -80,9 +79,8 @@ impl<S: Storage> Store<S> {
     pub fn open(
         storage_id: StorageId,
         storage: S,
-        checkpoint: Option<&[u8]>,
+        checkpoint: Option<Checkpoint>,
     ) -> Result<(Self, Kept), JournalError> {
-        let checkpoint = checkpoint.and_then(Checkpoint::decode);
         let from = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
         let deleted = checkpoint.as_ref().map_or((Slot::ZERO, Index::ZERO), |it| it.deleted);
         let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.log));
@@ -200,130 +198,6 @@ impl<S: Storage> Store<S> {
         self.cuts.deleted()
     }
 
-    /// Whether [`Store::save`] would delete something, or make a new cut for that.
-    #[must_use]
-    pub fn is_save_due(&self, retention: Retention, now_ms: u64) -> bool {
-        let Some((newest, _)) = self.journal.segments().last() else { return false };
-        let here = Cut { slot: self.slot, index: self.index, segment: newest.get(), at_ms: now_ms };
-        let extent = (self.journal.segment_bytes(), &self.gaps);
-        self.deletes()
-            && (self.cuts.is_due(here, extent, retention)
-                || self.cuts.exceeded(here, extent, retention).is_some())
-    }
-
-    /// Writes a checkpoint of `log`, and deletes what `retention` does not keep. Does nothing if
-    /// some slots of `log` are not durable yet.
-    ///
-    /// # Errors
-    /// When the disk returns an error.
-    pub fn save(
-        &mut self,
-        files: &mut impl Files,
-        log: &Snapshot,
-        retention: Retention,
-        now_ms: u64,
-    ) -> Result<(), StorageError> {
-        let Some(generation) = self.replay_from(log) else { return Ok(()) };
-        let here = Cut::of(log, generation, now_ms);
-        let extent = (self.journal.segment_bytes(), &self.gaps);
-        let is_cut = self.deletes() && self.cuts.is_due(here, extent, retention);
-        if is_cut {
-            self.cuts.add(here);
-        }
-        let exceeded = self.cuts.exceeded(here, extent, retention).filter(|_| self.deletes());
-        if let Some(cut) = exceeded {
-            self.cuts.delete_before(cut);
-        }
-        let snapshot = seal(self.encode(generation, log));
-        if is_cut {
-            files.write_snapshot(here, &snapshot)?;
-        }
-        files.write_checkpoint(unsealed(&snapshot))?;
-        // Only now, because a restart from the old checkpoint needs what is deleted here.
-        if let Some(cut) = exceeded {
-            let needed = if planted(Bug::DeleteNeeded) { generation.next() } else { cut.segment() };
-            self.journal.release_before(needed);
-        }
-        if is_cut || exceeded.is_some() {
-            files.keep_snapshots(self.cuts.all())?;
-        }
-        Ok(())
-    }
-
-    /// Continues after the snapshot `log`, which came from another learner. Everything before it is
-    /// deleted.
-    ///
-    /// # Errors
-    /// When the disk fails. The store is consumed.
-    ///
-    /// # Panics
-    /// When the store already has a later slot, or no epoch.
-    pub fn restore(
-        mut self,
-        files: &mut impl Files,
-        log: &Snapshot,
-        now_ms: u64,
-    ) -> Result<Self, JournalError> {
-        assert!(log.slot() > self.slot, "a snapshot brings later slots");
-        let epoch = self.epoch.clone().expect("the epoch is on disk");
-        self = self.raise_format(log.format())?;
-        // No segment may have slots from before the snapshot and from after it: a reader would not
-        // notice what is missing between them.
-        self.journal.begin_segment()?;
-        (self, _) = self.write(&[Record::Epoch { epoch, active: true }])?;
-        (self.slot, self.index, self.gaps) = (log.slot(), log.index(), log.gaps());
-        let (newest, _) = self.journal.segments().last().expect("the epoch is on disk");
-        let newest = *newest;
-        let cut = Cut::of(log, newest, now_ms);
-        self.cuts.begin_at(cut);
-        let snapshot = seal(self.encode(newest, log));
-        let position = Position { generation: newest, offset: 0 };
-        let failed = |source| JournalError::Storage { act: "keep a snapshot", position, source };
-        // With the checkpoint, the snapshot counts. A crash before that leaves the old state.
-        files.write_snapshot(cut, &snapshot).map_err(failed)?;
-        files.write_checkpoint(unsealed(&snapshot)).map_err(failed)?;
-        self.journal.release_before(newest);
-        files.keep_snapshots(self.cuts.all()).map_err(failed)?;
-        Ok(self)
-    }
-
-    /// Encodes a checkpoint of `log`. Returns `None` if some of its slots are not durable yet.
-    #[must_use]
-    pub fn checkpoint(&self, log: &Snapshot) -> Option<Vec<u8>> {
-        Some(self.encode(self.replay_from(log)?, log))
-    }
-
-    /// Whether this learner may delete slots. All others must be able to take a snapshot then.
-    fn deletes(&self) -> bool {
-        self.format >= FormatVersion::SNAPSHOTS
-    }
-
-    /// The segment from which to replay after a checkpoint of `log`: it must be no later than the
-    /// one with the next entry. `None` if some slots of `log` are not durable yet.
-    fn replay_from(&self, log: &Snapshot) -> Option<Generation> {
-        if log.slot() > self.slot {
-            return None;
-        }
-        let (generation, _) = self.journal.segments().iter().rev().find(|(_, info)| {
-            first_entry(info).is_some_and(|(first, _)| first <= log.slot().next())
-        })?;
-        Some(*generation)
-    }
-
-    fn encode(&self, generation: Generation, log: &Snapshot) -> Vec<u8> {
-        let mut summary = bytes::BytesMut::new();
-        Record::Summary(self.summary()).encode(&mut summary);
-        let Cut { slot, index, .. } = self.cuts.deleted();
-        let bytes = CheckpointBytes {
-            generation: generation.get(),
-            summary: summary.freeze(),
-            log: Some(log.clone()),
-            deleted_slot: slot.get(),
-            deleted_index: index.get(),
-        };
-        bytes.encode_to_vec()
-    }
-
     /// Before entries that an older program could misread, writes a record that it refuses.
     fn raise_format(mut self, version: FormatVersion) -> Result<Self, JournalError> {
         if version > self.format {
@@ -419,22 +293,11 @@ fn enter(state: &mut Option<(Epoch, Log)>, epoch: Epoch) {
     }
 }
 
-/// A snapshot is a checkpoint with a digest at its end, for the way to another learner.
-fn seal(mut checkpoint: Vec<u8>) -> Vec<u8> {
-    let digest = xxh3_128(&checkpoint);
-    checkpoint.extend_from_slice(&digest.to_le_bytes());
-    checkpoint
-}
-
-/// The checkpoint in `snapshot`, which this learner has just made.
-fn unsealed(snapshot: &[u8]) -> &[u8] {
-    let (checkpoint, _) = snapshot.split_at(snapshot.len() - size_of::<u128>());
-    checkpoint
-}
-
 /// A snapshot of `log`, as another learner would send it.
 #[cfg(test)]
-pub(super) fn snapshot_of(epoch: &Epoch, log: &Snapshot) -> Vec<u8> {
+pub(super) fn snapshot_of(epoch: &Epoch, log: &super::codec::snapshot::Snapshot) -> Vec<u8> {
+    use super::codec::snapshot::CheckpointBytes;
+
     let mut summary = bytes::BytesMut::new();
     Record::Summary(Summary::Learner {
         storage: StorageId(uuid::Uuid::nil()),
@@ -444,51 +307,10 @@ pub(super) fn snapshot_of(epoch: &Epoch, log: &Snapshot) -> Vec<u8> {
         format: log.format(),
     })
     .encode(&mut summary);
-    let (summary, log) = (summary.freeze(), Some(log.clone()));
-    let bytes = CheckpointBytes { generation: 1, summary, log, deleted_slot: 0, deleted_index: 0 };
-    seal(bytes.encode_to_vec())
-}
-
-/// The checkpoint in `snapshot`. Returns `None` if the snapshot is not as it was written.
-#[must_use]
-pub fn checkpoint_in(snapshot: &[u8]) -> Option<&[u8]> {
-    let (checkpoint, digest) = snapshot.split_last_chunk()?;
-    (xxh3_128(checkpoint) == u128::from_le_bytes(*digest)).then_some(checkpoint)
-}
-
-/// The state in `snapshot`. Returns `None` if the snapshot is not as it was written, or if this
-/// version cannot read it.
-#[must_use]
-pub fn state_in(snapshot: &[u8]) -> Option<Log> {
-    Some(Checkpoint::decode(checkpoint_in(snapshot)?)?.log)
-}
-
-/// A decoded checkpoint.
-#[derive(Debug)]
-pub(super) struct Checkpoint {
-    /// The segment from which to replay. It means nothing to other learners.
-    generation: Generation,
-    pub(super) epoch: Epoch,
-    pub(super) log: Log,
-    /// The last slot and index that were deleted.
-    deleted: (Slot, Index),
-}
-
-impl Checkpoint {
-    /// Returns `None` if this version cannot read it. A checkpoint is ignored then, because the
-    /// entries contain everything that was not deleted.
-    pub(super) fn decode(bytes: impl Buf) -> Option<Self> {
-        let bytes = CheckpointBytes::decode(bytes).ok()?;
-        let Ok(Record::Summary(Summary::Learner { epoch: Some(epoch), .. })) =
-            Record::decode(bytes.summary)
-        else {
-            return None;
-        };
-        let log = Log::from_snapshot(epoch.limits, bytes.log?)?;
-        let generation = Generation::new(bytes.generation);
-        let deleted = (Slot::new(bytes.deleted_slot), Index::new(bytes.deleted_index));
-        Some(Self { generation, epoch, log, deleted })
-    }
+    let (summary, state) = (summary.freeze(), Some(log.log.clone()));
+    let head =
+        CheckpointBytes { generation: 1, summary, log: state, deleted_slot: 0, deleted_index: 0 };
+    checkpoint::Encoder::new(&head, log).flatten().collect()
 }
 
 /// A delivered value and its details.

@@ -45,17 +45,24 @@ pub struct Cut {
 
 /// The files that a learner has beside its segments. Each is written completely or not at all.
 pub trait Files {
-    /// Replaces the checkpoint. It is durable when this returns.
-    ///
-    /// # Errors
-    /// When the disk returns an error. The old checkpoint is still there then.
-    fn write_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
-
-    /// Writes the snapshot at `cut`. It is durable when this returns.
+    /// Begins a new checkpoint. If another one was begun, it is dropped.
     ///
     /// # Errors
     /// When the disk returns an error.
-    fn write_snapshot(&mut self, cut: Cut, bytes: &[u8]) -> Result<(), StorageError>;
+    fn begin_checkpoint(&mut self) -> Result<(), StorageError>;
+
+    /// Writes the next bytes of the new checkpoint.
+    ///
+    /// # Errors
+    /// When the disk returns an error.
+    fn add_to_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
+
+    /// Replaces the checkpoint with the new one, which is complete now. First keeps a copy as the
+    /// snapshot at `cut`, if one is given. Both are durable when this returns.
+    ///
+    /// # Errors
+    /// When the disk returns an error. The old checkpoint is still there then.
+    fn finish_checkpoint(&mut self, cut: Option<Cut>) -> Result<(), StorageError>;
 
     /// Deletes all snapshots except those at `cuts`.
     ///

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cut, Entry, Files, Kept, Mark, Retention, Store, StoredEntry, checkpoint_in};
+use super::{Checkpoint, Cut, Decoder, Entry, Files, Kept, Mark, Retention, Store, StoredEntry};
 use crate::paxos::codec::record::{Record, Summary};
+use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::fixture::*;
 use crate::paxos::journal::torture::{cuts, flips, one_bit};
 use crate::paxos::journal::{Generation, Journal, JournalError, Position, StorageError};
@@ -58,7 +59,7 @@ fn any_part_of_the_values_of_a_slot_can_be_read() {
 fn a_checkpoint_makes_the_replay_shorter() {
     let mut lab = Lab::formed();
     lab.deliver(40);
-    let checkpoint = lab.store().checkpoint(&lab.log.snapshot()).unwrap();
+    let checkpoint = lab.checkpoint();
     lab.deliver(3);
     let whole = lab.restart(None).recovery;
     let kept = lab.restart(Some(&checkpoint));
@@ -76,7 +77,7 @@ fn a_checkpoint_may_be_several_segments_old() {
     lab.deliver(5);
     let early = lab.log.snapshot();
     lab.deliver(40);
-    let checkpoint = lab.store().checkpoint(&early).unwrap();
+    let checkpoint = lab.checkpoint_of(&early).unwrap();
     assert_eq!(lab.restart(Some(&checkpoint)).state.unwrap().1, lab.log);
 }
 
@@ -85,7 +86,7 @@ fn no_checkpoint_contains_slots_that_are_not_durable() {
     let mut lab = Lab::formed();
     lab.deliver(5);
     lab.log.deliver(slot(6), ballot(5, 1), Batch::noop()).unwrap();
-    assert_eq!(lab.store().checkpoint(&lab.log.snapshot()), None);
+    assert_eq!(lab.checkpoint_of(&lab.log.snapshot()), None);
 }
 
 #[test]
@@ -99,7 +100,7 @@ fn a_checkpoint_that_cannot_be_read_is_ignored() {
 fn a_damaged_disk_is_refused_or_loses_at_most_the_last_write() {
     let mut lab = Lab::formed();
     lab.deliver(12);
-    let checkpoint = lab.store().checkpoint(&lab.log.snapshot()).unwrap();
+    let checkpoint = lab.checkpoint();
     lab.deliver(6);
     let before = lab.log.clone();
     lab.deliver_together(2);
@@ -284,7 +285,7 @@ fn a_lost_checkpoint_is_replaced_by_the_newest_snapshot() {
     }
     let deleted = lab.store().deleted();
     let (_, newest) = lab.files.snapshots.last_key_value().unwrap();
-    lab.files.checkpoint = Some(checkpoint_in(newest).unwrap().to_vec());
+    lab.files.checkpoint = Some(newest.clone());
     assert_eq!(lab.restart_with_files().state.unwrap().1, lab.log);
     assert_eq!(lab.store().deleted().slot, deleted.slot);
 }
@@ -329,6 +330,7 @@ fn keep(values: u64) -> Retention {
 /// The files beside the log.
 #[derive(Debug, Default)]
 struct Shelf {
+    draft: Vec<u8>,
     checkpoint: Option<Vec<u8>>,
     snapshots: BTreeMap<Cut, Vec<u8>>,
     /// How many more changes succeed; all of them if absent.
@@ -347,15 +349,23 @@ impl Shelf {
 }
 
 impl Files for Shelf {
-    fn write_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        self.change()?;
-        self.checkpoint = Some(bytes.to_vec());
+    fn begin_checkpoint(&mut self) -> Result<(), StorageError> {
+        self.draft.clear();
         Ok(())
     }
 
-    fn write_snapshot(&mut self, cut: Cut, bytes: &[u8]) -> Result<(), StorageError> {
+    fn add_to_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        self.draft.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finish_checkpoint(&mut self, cut: Option<Cut>) -> Result<(), StorageError> {
+        if let Some(cut) = cut {
+            self.change()?;
+            self.snapshots.insert(cut, self.draft.clone());
+        }
         self.change()?;
-        self.snapshots.insert(cut, bytes.to_vec());
+        self.checkpoint = Some(std::mem::take(&mut self.draft));
         Ok(())
     }
 
@@ -398,6 +408,17 @@ impl Lab {
         store.save(&mut self.files, &self.log.snapshot(), retention, now_ms)
     }
 
+    /// The bytes of a checkpoint of `log`, if there can be one.
+    fn checkpoint_of(&mut self, log: &Snapshot) -> Option<Vec<u8>> {
+        let mut files = Shelf::default();
+        self.store.as_mut().unwrap().save(&mut files, log, Retention::default(), 0).unwrap();
+        files.checkpoint
+    }
+
+    fn checkpoint(&mut self) -> Vec<u8> {
+        self.checkpoint_of(&self.log.snapshot()).unwrap()
+    }
+
     /// Simulates a power failure, and reads the disk and the files again.
     fn restart_with_files(&mut self) -> Kept {
         let checkpoint = self.files.checkpoint.clone();
@@ -434,7 +455,14 @@ impl Lab {
 }
 
 fn open_disk(disk: &Disk, checkpoint: Option<&[u8]>) -> Result<(Store<Disk>, Kept), JournalError> {
-    Store::open(directory(7), disk.clone(), checkpoint)
+    Store::open(directory(7), disk.clone(), checkpoint.and_then(decode))
+}
+
+/// Reads a checkpoint that comes byte by byte.
+fn decode(bytes: &[u8]) -> Option<Checkpoint> {
+    let mut decoder = Decoder::default();
+    bytes.chunks(1).try_for_each(|byte| decoder.add(byte)).ok()?;
+    decoder.finish()
 }
 
 /// Delivers one more slot. The first one opens a session, and each later one contains one value.

@@ -3,9 +3,14 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Output, Stdio};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
 use super::super::cluster::Cluster;
 use super::super::http::TOKEN;
 use super::super::secured::{ask_for_tokens, without_tls};
+use super::server::{Etcd, Server};
 
 /// Runs commands against one client node.
 struct Etcdctl {
@@ -157,12 +162,110 @@ fn etcdctl_shows_the_cluster() {
         String::from_utf8(health.stdout).unwrap() + &String::from_utf8(health.stderr).unwrap();
     assert_eq!(told.matches(" is healthy").count(), members.lines().count(), "{told}");
     let status = etcdctl.run(&["endpoint", "status", "--write-out", "json"]);
-    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+    let status: Value = serde_json::from_str(&status).unwrap();
     assert_eq!(status[0]["Status"]["version"], "3.5.17", "{status}");
+    for size in ["dbSize", "dbSizeInUse"] {
+        assert!(status[0]["Status"][size].as_u64() > Some(0), "{status}");
+    }
     assert!(etcdctl.run(&["endpoint", "hashkv"]).contains(&etcdctl.endpoint));
     etcdctl.run(&["defrag"]);
     let refused = etcdctl.output(&["user", "list"], "");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("paxosd does not offer"));
+}
+
+#[test]
+fn etcd_restores_what_etcdctl_saves() {
+    without_tls("another test covers tokens");
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    let Some(etcdctl) = Etcdctl::of(&cluster, "client1") else { return };
+    let granted = etcdctl.run(&["lease", "grant", "600"]);
+    let lease = granted.split(' ').nth(1).unwrap();
+    etcdctl.run(&["put", "temporary", "1", "--lease", lease]);
+    for number in 1..=20 {
+        etcdctl.run_with(&["put", &format!("long/{number}")], &"x".repeat(number * 5000));
+    }
+    etcdctl.run(&["del", "long/7"]);
+
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("etcd.db");
+    let name = file.to_str().unwrap();
+    etcdctl.run(&["snapshot", "save", name]);
+    let status = etcdctl.run(&["snapshot", "status", name, "--write-out", "json"]);
+    let status: Value = serde_json::from_str(&status).unwrap();
+    assert_eq!(status["revision"], 23, "{status}");
+    let Some(etcd) = Etcd::restored(&file) else {
+        eprintln!("skipped: etcd is not installed (Debian: apt-get install etcd-server)");
+        return;
+    };
+    let client = Server::at(cluster.node("client1").api_port);
+    let all = json!({ "key": "AA==", "range_end": "AA==" });
+    let kept = client.ask("/v3/kv/range", &all);
+    assert_eq!(kept["count"], "20");
+    assert_eq!(etcd.ask("/v3/kv/range", &all), kept);
+    // With JSON, each part of the file is a line.
+    let parts = client.messages("/v3/maintenance/snapshot", "{}".to_owned());
+    let blob = |part: Value| STANDARD.decode(part["result"]["blob"].as_str().unwrap()).unwrap();
+    assert_eq!(parts.flat_map(blob).collect::<Vec<u8>>(), std::fs::read(&file).unwrap());
+}
+
+#[test]
+fn the_keys_of_an_etcd_are_imported() {
+    without_tls("another test covers tokens");
+    let Some(etcd) = Etcd::start() else {
+        eprintln!("skipped: etcd is not installed (Debian: apt-get install etcd-server)");
+        return;
+    };
+    etcd.ask("/v3/lease/grant", &json!({ "ID": 255, "TTL": 600 }));
+    for page in 0..3 {
+        let put = |number: usize| {
+            let key = STANDARD.encode(format!("key/{}", 100 * page + number));
+            let value = STANDARD.encode([&b"\xff"[..], &vec![b'x'; number * 100]].concat());
+            json!({ "request_put": { "key": key, "value": value } })
+        };
+        etcd.ask("/v3/kv/txn", &json!({ "success": (0..100).map(put).collect::<Vec<_>>() }));
+    }
+    etcd.ask("/v3/kv/deleterange", &json!({ "key": STANDARD.encode("key/7") }));
+    etcd.ask("/v3/kv/put", &json!({ "key": STANDARD.encode("lock"), "lease": 255 }));
+
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    let Some(mut etcdctl) = Etcdctl::of(&cluster, "client1") else { return };
+    etcdctl.endpoint = format!("127.0.0.1:{}", etcd.port());
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("etcd.db");
+    etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]);
+    let import = |options: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
+        command.args(["keys", "import"]).arg(&file).args(options);
+        let output = command.env("PAXOSD_CONFIG", cluster.config_file()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let leases =
+        "1 lease with the full time; without a renewal, the keys end with it: ff\n".to_owned();
+    let imported = format!("import 300 keys with 1452 KiB, from revision 6\n{leases}");
+    assert_eq!(import(&["--dry-run"]), format!("would {imported}"));
+    assert_eq!(import(&[]), imported.replacen("import", "imported", 1));
+
+    let client = Server::at(cluster.node("client1").api_port);
+    let keys = |server: &Server| -> Vec<[Value; 3]> {
+        let all = server.ask("/v3/kv/range", &json!({ "key": "AA==", "range_end": "AA==" }));
+        let kvs = all["kvs"].as_array().unwrap().iter();
+        kvs.map(|kv| ["key", "value", "lease"].map(|field| kv[field].clone())).collect()
+    };
+    assert_eq!(keys(&client), keys(&etcd));
+    let lease = client.ask("/v3/lease/timetolive", &json!({ "ID": 255 }));
+    assert_eq!(lease["grantedTTL"], "600");
+
+    // Again, after a key has changed.
+    client.ask("/v3/kv/put", &json!({ "key": STANDARD.encode("key/8"), "value": "bmV3" }));
+    let rest = "imported 0 keys with 0 KiB, from revision 6\n299 keys had the same value already\n";
+    let kept = "1 key with another value stayed as before; see --overwrite\n";
+    assert_eq!(import(&[]), format!("{rest}{kept}{leases}"));
+    let replaced = "1 key had another value, which was replaced\n";
+    assert_eq!(import(&["--overwrite"]), format!("{rest}{replaced}{leases}"));
+    assert_eq!(keys(&client), keys(&etcd));
 }
 
 #[test]

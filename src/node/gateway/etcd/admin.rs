@@ -5,8 +5,8 @@ use hyper::Request;
 use super::{Etcd, VERSION, unexpected};
 use crate::etcd::messages::{
     AlarmAction, AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest,
-    AuthenticateResponse, DefragmentResponse, HashKVRequest, HashKVResponse, MemberInfo,
-    MemberListResponse, StatusResponse,
+    AuthenticateResponse, DefragmentResponse, HashKVRequest, HashKVResponse, HashResponse,
+    MemberInfo, MemberListResponse, StatusResponse,
 };
 use crate::etcd::{Code, Error};
 use crate::http::{Address, Bearer, Guard, Needs, Right};
@@ -15,6 +15,9 @@ use crate::types::{Revision, Role};
 
 /// Any right, to find out whether a token exists.
 const ANY: Needs = Needs::OneOf(&[Right::Read, Right::Write, Right::Administer]);
+
+/// An empty database is not empty either. Programs divide by its size.
+const EMPTY_BYTES: u64 = 4096;
 
 impl Etcd {
     /// The client nodes: each of them serves this API.
@@ -38,10 +41,15 @@ impl Etcd {
     }
 
     pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
-        let header = self.member().header(self.revision().await?);
+        let found = self.look_up(Lookup::Size, false).await?;
+        let FoundContent::Size(keys, history) = found.content else { return Err(unexpected()) };
+        let long = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let header = self.member().header(found.revision);
         let leader = self.app.shared.leader();
         Ok(StatusResponse {
             version: VERSION.to_owned(),
+            dbSize: long(EMPTY_BYTES + keys + history),
+            dbSizeInUse: long(EMPTY_BYTES + keys),
             leader: leader.map_or(0, |leader| leader.proposer.node().get().into()),
             raftTerm: header.as_ref().map_or(0, |header| header.raft_term),
             errors: if leader.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() },
@@ -87,6 +95,12 @@ impl Etcd {
             compact_revision: long(found.compacted),
             hash_revision: at.map_or(long(found.revision), |at| long(Revision::new(at))),
         })
+    }
+
+    /// Hashes all keys as they are now.
+    pub(super) async fn hash_all(&self) -> Result<HashResponse, Error> {
+        let HashKVResponse { header, hash, .. } = self.hash(&HashKVRequest::default()).await?;
+        Ok(HashResponse { header, hash })
     }
 
     /// The password is the token. The name is for people alone.

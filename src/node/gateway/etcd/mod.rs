@@ -6,6 +6,7 @@ mod format;
 mod kv;
 mod lease;
 mod line;
+mod snapshot;
 mod watch;
 
 use std::pin::Pin;
@@ -109,7 +110,7 @@ impl App {
         let etcd = Etcd { app: self.clone(), may_read, may_write };
         let answer = if rpc == Rpc::Unknown {
             Err(Error::unimplemented("this call"))
-        } else if matches!(rpc, Rpc::Watch | Rpc::Observe)
+        } else if matches!(rpc, Rpc::Watch | Rpc::Observe | Rpc::Snapshot)
             || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
         {
             etcd.stream(rpc, request).await
@@ -170,6 +171,7 @@ impl Etcd {
             Rpc::Alarm => format.answer(&self.alarms(&format.read(body)?).await?),
             Rpc::Defragment => format.answer(&self.defragment().await?),
             Rpc::HashKv => format.answer(&self.hash(&format.read(body)?).await?),
+            Rpc::Hash => format.answer(&self.hash_all().await?),
             Rpc::Authenticate => format.answer(&self.authenticate(&format.read(body)?)?),
             Rpc::AuthStatus => format.answer(&self.auth_status()),
             Rpc::Lock => format.answer(&self.lock(format.read(body)?).await?),
@@ -178,7 +180,7 @@ impl Etcd {
             Rpc::Proclaim => format.answer(&self.proclaim(format.read(body)?).await?),
             Rpc::Leader => format.answer(&self.leader(&format.read(body)?).await?),
             Rpc::Resign => format.answer(&self.resign(format.read(body)?).await?),
-            Rpc::Watch | Rpc::Observe | Rpc::Unknown => {
+            Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::Unknown => {
                 return Err(Error::unimplemented("this call"));
             }
         })
@@ -211,6 +213,8 @@ impl Etcd {
             Box::pin(self.watch(requests, answers, needs_leader))
         } else if rpc == Rpc::LeaseKeepAlive {
             Box::pin(self.keep_alive(Requests::of_grpc(request.into_body()), answers))
+        } else if rpc == Rpc::Snapshot {
+            Box::pin(self.save(answers))
         } else {
             let asked = format.read(&self.body(&mut request).await?)?;
             Box::pin(self.observe(asked, answers))

@@ -17,7 +17,7 @@ use super::format::{Answers, Requests};
 use super::lease::stopped;
 use crate::etcd::messages::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::{self, Error, fragments};
-use crate::node::gateway::store::{Forgotten, Watched, Watching};
+use crate::node::gateway::watching::{Forgotten, Watched, Watching};
 use crate::types::Revision;
 
 /// After so long without an event, a watch that wants to know says how far it is.

@@ -37,7 +37,7 @@ use crate::types::Index;
 
 /// A longer answer waits for its room, unless it goes over a link: there it would hold up the
 /// protocol, and goes over HTTP instead.
-const SHORT_BYTES_MAX: usize = 16 << 10;
+pub(super) const SHORT_BYTES_MAX: usize = 16 << 10;
 
 /// Where the values of an answer are.
 #[derive(Debug, Clone)]

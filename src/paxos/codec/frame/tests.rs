@@ -11,7 +11,8 @@ use crate::paxos::keys;
 use crate::paxos::log::Outcome;
 use crate::paxos::message::{
     Accepted, Identity, JournalPressure, Notice, Page, Question, Reading, Refusal, RejectReason,
-    SnapshotPart, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness, Vote,
+    SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness,
+    Vote,
 };
 use crate::types::{
     AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
@@ -335,12 +336,15 @@ fn batch() -> impl Strategy<Value = Batch> {
 }
 
 fn question() -> impl Strategy<Value = Question> {
-    (any::<u64>(), any::<bool>(), index(), option::of(index()), any::<u32>()).prop_map(
-        |(number, linearizable, after, from, limit)| Question {
-            number,
-            reading: Reading { linearizable, after, from, limit },
+    let values = (any::<bool>(), index(), option::of(index()), any::<u32>()).prop_map(
+        |(linearizable, after, from, limit)| {
+            Subject::Values(Reading { linearizable, after, from, limit })
         },
-    )
+    );
+    let keys = (any::<bool>(), value())
+        .prop_map(|(linearizable, lookup)| Subject::Keys { linearizable, lookup });
+    (any::<u64>(), prop_oneof![values, keys])
+        .prop_map(|(number, subject)| Question { number, subject })
 }
 
 fn page() -> impl Strategy<Value = Page> {

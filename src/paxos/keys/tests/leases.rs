@@ -85,7 +85,7 @@ fn a_lease_can_be_revoked_and_its_id_used_again() {
 #[test]
 fn only_one_of_several_ticks_counts_and_never_for_more_than_a_second() {
     let mut store = Store::default();
-    let time = |store: &Store| store.state().time_us;
+    let time = |store: &Store| store.leases.time_us;
     tick(&mut store, 10_000);
     let late = Request::Tick(Tick { after: 0, clock: 1, reading_us: 11_000_000 });
     store.apply(&late).unwrap();

@@ -6,6 +6,7 @@
 
 mod convert;
 
+use bytes::Bytes;
 use prost::{Message, Oneof};
 
 pub(super) use self::convert::{
@@ -422,7 +423,7 @@ pub(super) struct Questions {
     pub(super) questions: Vec<Question>,
 }
 
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(super) struct Question {
     #[prost(uint64, tag = "1")]
     number: u64,
@@ -434,19 +435,39 @@ pub(super) struct Question {
     from: Option<u64>,
     #[prost(uint32, tag = "5")]
     limit: u32,
+    /// Present if the question is about keys.
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    lookup: Option<Bytes>,
 }
 
 impl From<&message::Question> for Question {
-    fn from(&message::Question { number, reading }: &message::Question) -> Self {
-        let message::Reading { linearizable, after, from, limit } = reading;
-        Self { number, linearizable, after: after.get(), from: from.map(Index::get), limit }
+    fn from(message::Question { number, subject }: &message::Question) -> Self {
+        let number = *number;
+        match subject {
+            message::Subject::Values(reading) => {
+                let message::Reading { linearizable, after, from, limit } = *reading;
+                let (after, from) = (after.get(), from.map(Index::get));
+                Self { number, linearizable, after, from, limit, lookup: None }
+            }
+            message::Subject::Keys { linearizable, lookup } => Self {
+                number,
+                linearizable: *linearizable,
+                lookup: Some(lookup.clone()),
+                ..Self::default()
+            },
+        }
     }
 }
 
 impl From<Question> for message::Question {
-    fn from(Question { number, linearizable, after, from, limit }: Question) -> Self {
+    fn from(question: Question) -> Self {
+        let Question { number, linearizable, after, from, limit, lookup } = question;
         let (after, from) = (Index::new(after), from.map(Index::new));
-        Self { number, reading: message::Reading { linearizable, after, from, limit } }
+        let subject = match lookup {
+            None => message::Subject::Values(message::Reading { linearizable, after, from, limit }),
+            Some(lookup) => message::Subject::Keys { linearizable, lookup },
+        };
+        Self { number, subject }
     }
 }
 

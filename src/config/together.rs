@@ -1,0 +1,141 @@
+//! Finds the nodes that share one process: those of a host, or several names.
+
+use std::collections::BTreeSet;
+
+use super::environment::{Env, variable};
+use super::error::{ConfigError, ConfigErrors, Place};
+use super::identity::IDENTITY;
+use super::locate::KeyPath;
+use super::schema::{Config, NodeConfig};
+
+impl Config {
+    /// All nodes of `host`, in the order of the file.
+    ///
+    /// # Errors
+    /// When the file has no node there, or something else says that this process is one node.
+    pub fn on_host(&self, host: &str, env: &Env) -> Result<Vec<NodeConfig>, ConfigErrors> {
+        let is_here = |node: &&NodeConfig| node.host.eq_ignore_ascii_case(host);
+        let nodes: Vec<NodeConfig> = self.nodes.iter().filter(is_here).cloned().collect();
+        if nodes.is_empty() {
+            let hosts: BTreeSet<&str> = self.nodes.iter().map(|node| node.host.as_str()).collect();
+            let message = format!(
+                "{} has no node on the host `{host}`; its hosts are {}",
+                self.source.file,
+                hosts.into_iter().collect::<Vec<_>>().join(", ")
+            );
+            return Err(refusal(message).into());
+        }
+        self.is_nobody(&nodes, env)?;
+        Ok(nodes)
+    }
+
+    /// The nodes with these names, in the order of the file.
+    ///
+    /// # Errors
+    /// When a name is not in the file or comes twice, if the nodes are on different hosts, or if
+    /// something else says that this process is one node.
+    pub fn together(&self, names: &[String], env: &Env) -> Result<Vec<NodeConfig>, ConfigErrors> {
+        let mut errors = Vec::new();
+        let mut chosen = BTreeSet::new();
+        for name in names {
+            if self.named(name).is_none() {
+                errors.push(refusal(self.lists_no(name)));
+            } else if !chosen.insert(name.as_str()) {
+                errors.push(refusal(format!("`{name}` comes twice; write each name once")));
+            }
+        }
+        let is_chosen = |node: &&NodeConfig| chosen.contains(node.name.as_str());
+        let nodes: Vec<NodeConfig> = self.nodes.iter().filter(is_chosen).cloned().collect();
+        if let Some((first, rest)) = nodes.split_first()
+            && let Some(other) = rest.iter().find(|it| !it.host.eq_ignore_ascii_case(&first.host))
+        {
+            errors.push(refusal(format!(
+                "{} is on the host {}, but {} is on {}; a process runs nodes of one host",
+                first.name, first.host, other.name, other.host
+            )));
+        }
+        ConfigErrors::none_of(errors)?;
+        self.is_nobody(&nodes, env)?;
+        Ok(nodes)
+    }
+
+    /// Checks that nothing says which single node this process is, if it runs several.
+    fn is_nobody(&self, nodes: &[NodeConfig], env: &Env) -> Result<(), ConfigErrors> {
+        if nodes.len() < 2 {
+            return Ok(());
+        }
+        let message = |what: &str| format!("{what} names one node, but this process runs several");
+        let mut errors: Vec<ConfigError> = IDENTITY
+            .into_iter()
+            .filter(|name| variable(env, name).is_some())
+            .map(|name| ConfigError {
+                place: Place::Variable(name.to_owned()),
+                key: String::new(),
+                message: message("it") + "; unset it",
+            })
+            .collect();
+        if self.name.is_some() {
+            let message = message("`name`") + "; remove this line";
+            errors.push(self.source.error(&KeyPath::top("name"), message));
+        }
+        ConfigErrors::none_of(errors)
+    }
+}
+
+fn refusal(message: String) -> ConfigError {
+    ConfigError { place: Place::CommandLine, key: String::new(), message }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(name: &str) -> Config {
+        let text = format!(
+            "{name}nodes:
+  - {{name: p, id: 1, role: proposer, host: One, api_port: 1, monitor_port: 11}}
+  - {{name: a, id: 2, role: acceptor, host: one, api_port: 2, monitor_port: 12}}
+  - {{name: l, id: 3, role: learner, host: two, api_port: 3, monitor_port: 13}}
+"
+        );
+        Config::parse("file".to_owned(), text, &Env::new()).unwrap()
+    }
+
+    fn names(found: Result<Vec<NodeConfig>, ConfigErrors>) -> Result<Vec<String>, String> {
+        let found = found.map_err(|errors| errors.to_string())?;
+        Ok(found.into_iter().map(|node| node.name).collect())
+    }
+
+    #[test]
+    fn the_nodes_of_a_host_run_together() {
+        let (config, env) = (config(""), Env::new());
+        assert_eq!(names(config.on_host("one", &env)).unwrap(), ["p", "a"]);
+        assert_eq!(names(config.on_host("two", &env)).unwrap(), ["l"]);
+        let why = names(config.on_host("three", &env)).unwrap_err();
+        assert!(why.contains("no node on the host `three`; its hosts are One, one, two"), "{why}");
+    }
+
+    #[test]
+    fn names_of_one_host_run_together() {
+        let (config, env) = (config(""), Env::new());
+        let together = |list: &[&str]| {
+            let list: Vec<String> = list.iter().map(ToString::to_string).collect();
+            names(config.together(&list, &env))
+        };
+        assert_eq!(together(&["a", "p"]).unwrap(), ["p", "a"]);
+        let why = together(&["a", "l"]).unwrap_err();
+        assert!(why.contains("a is on the host one, but l is on two"), "{why}");
+        assert!(together(&["a", "a"]).unwrap_err().contains("`a` comes twice"));
+        assert!(together(&["a", "x"]).unwrap_err().contains("lists no node `x`"));
+    }
+
+    #[test]
+    fn what_names_one_node_does_not_fit_several() {
+        let env = Env::from([("PAXOSD_NAME".to_owned(), "a".to_owned())]);
+        let why = names(config("").on_host("one", &env)).unwrap_err();
+        assert!(why.contains("PAXOSD_NAME") && why.contains("this process runs several"), "{why}");
+        assert!(config("").on_host("two", &env).is_ok(), "one node is compared with it later");
+        let why = names(config("name: a\n").on_host("one", &Env::new())).unwrap_err();
+        assert!(why.contains("file:1:"), "{why}");
+    }
+}

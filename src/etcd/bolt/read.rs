@@ -1,0 +1,220 @@
+//! Reads a database, page by page. It may be damaged, so nothing in it is believed.
+
+use std::io::{self, Read, Seek, SeekFrom};
+
+use bytes::{Buf as _, Bytes};
+
+use super::{BRANCH, BUCKET, ELEMENT_HEAD, LEAF, MAGIC, META, PAGE, PAGE_HEAD, Pair, checksum};
+
+/// Trees are far lower. A higher one has a page that contains itself.
+const LEVELS_MAX: usize = 64;
+
+/// The longest page. etcd refuses values that are far shorter.
+const PAGE_BYTES_MAX: usize = 1 << 30;
+
+/// Why a database cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum BoltError {
+    /// The file cannot be read.
+    #[error("cannot read it: {0}")]
+    Io(#[from] io::Error),
+    /// It is another kind of file.
+    #[error("it is no database of etcd")]
+    Foreign,
+    /// Something in it is impossible.
+    #[error("it is damaged at byte {at}")]
+    Damaged {
+        /// Where the damaged page begins.
+        at: u64,
+    },
+}
+
+/// A database in a file.
+#[derive(Debug)]
+pub struct Reader<R> {
+    file: R,
+    page_bytes: usize,
+    root: u64,
+}
+
+/// What a page that describes the database says.
+struct Meta {
+    page_bytes: usize,
+    root: u64,
+    number: u64,
+}
+
+impl<R: Read + Seek> Reader<R> {
+    /// Begins to read `file`.
+    ///
+    /// # Errors
+    /// When it is no database.
+    pub fn open(mut file: R) -> Result<Self, BoltError> {
+        let first = meta_at(&mut file, 0)?;
+        let page_bytes = first.as_ref().map_or(PAGE, |meta| meta.page_bytes);
+        let second = meta_at(&mut file, page_bytes)?;
+        let newest = first.into_iter().chain(second).max_by_key(|meta| meta.number);
+        let Meta { page_bytes, root, .. } = newest.ok_or(BoltError::Foreign)?;
+        Ok(Self { file, page_bytes, root })
+    }
+
+    /// The pairs of a bucket. A bucket that does not exist is empty.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or is damaged.
+    pub fn bucket(&mut self, name: &str) -> Result<Pairs<'_, R>, BoltError> {
+        let root = self.page(self.root)?;
+        let mut buckets = Pairs { database: self, open: vec![(root, 0)] };
+        while let Some((flags, key, value)) = buckets.element()? {
+            if flags == BUCKET && key == name.as_bytes() {
+                return self.inside(value);
+            }
+        }
+        Ok(Pairs { database: self, open: Vec::new() })
+    }
+
+    fn inside(&mut self, mut bucket: Bytes) -> Result<Pairs<'_, R>, BoltError> {
+        let damaged = |_| BoltError::Damaged { at: 0 };
+        let root = bucket.try_get_u64_le().map_err(damaged)?;
+        bucket.try_get_u64_le().map_err(damaged)?;
+        let page = if root == 0 { Page { at: 0, bytes: bucket } } else { self.page(root)? };
+        Ok(Pairs { database: self, open: vec![(page, 0)] })
+    }
+
+    fn page(&mut self, id: u64) -> Result<Page, BoltError> {
+        let length = u64::try_from(self.page_bytes).unwrap_or(u64::MAX);
+        let at = id.checked_mul(length).ok_or(BoltError::Damaged { at: 0 })?;
+        let damaged = || BoltError::Damaged { at };
+        let first = read_at(&mut self.file, at, self.page_bytes)?;
+        let mut head = first.get(..PAGE_HEAD).ok_or_else(damaged)?;
+        let is_itself = head.get_u64_le() == id;
+        head.advance(4);
+        let pages = usize::try_from(head.get_u32_le()).ok().and_then(|it| it.checked_add(1));
+        let bytes = pages.and_then(|pages| pages.checked_mul(self.page_bytes));
+        let bytes = bytes.filter(|bytes| is_itself && *bytes <= PAGE_BYTES_MAX);
+        let bytes = bytes.ok_or_else(damaged)?;
+        let page = if bytes == first.len() { first } else { read_at(&mut self.file, at, bytes)? };
+        if page.len() < bytes {
+            return Err(damaged());
+        }
+        Ok(Page { at, bytes: page.into() })
+    }
+}
+
+/// Reads what there is of `length` bytes.
+fn read_at(file: &mut (impl Read + Seek), at: u64, length: usize) -> io::Result<Vec<u8>> {
+    file.seek(SeekFrom::Start(at))?;
+    let mut bytes = Vec::new();
+    file.take(u64::try_from(length).unwrap_or(u64::MAX)).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The description of the database at `at`, if it is whole.
+fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>> {
+    const BYTES: usize = 56;
+    let page = read_at(file, u64::try_from(at).unwrap_or(u64::MAX), PAGE_HEAD + BYTES + 8)?;
+    let Some((mut head, mut meta)) = page.split_at_checked(PAGE_HEAD) else { return Ok(None) };
+    let Some((described, mut sum)) = meta.split_at_checked(BYTES) else { return Ok(None) };
+    head.advance(8);
+    if head.get_u16_le() != META
+        || sum.try_get_u64_le().ok() != Some(checksum(described))
+        || meta.get_u32_le() != MAGIC
+    {
+        return Ok(None);
+    }
+    meta.advance(4);
+    let page_bytes = usize::try_from(meta.get_u32_le()).unwrap_or(0);
+    meta.advance(4);
+    let root = meta.get_u64_le();
+    meta.advance(24);
+    let number = meta.get_u64_le();
+    let is_possible = (1024..=PAGE_BYTES_MAX).contains(&page_bytes);
+    Ok(is_possible.then_some(Meta { page_bytes, root, number }))
+}
+
+/// A page in memory, and where it is in the file.
+#[derive(Debug)]
+struct Page {
+    at: u64,
+    bytes: Bytes,
+}
+
+/// The flags, key and value of an element. In a branch, the value is the id of a page.
+type Element = (u32, Bytes, Bytes);
+
+impl Page {
+    /// An element, if there are so many, and whether the page is a branch.
+    fn element(&self, number: usize) -> Result<Option<(bool, Element)>, BoltError> {
+        let damaged = || BoltError::Damaged { at: self.at };
+        let mut head = self.bytes.get(8..12).ok_or_else(damaged)?;
+        let (kind, count) = (head.get_u16_le(), head.get_u16_le());
+        if kind != BRANCH && kind != LEAF {
+            return Err(damaged());
+        }
+        if number >= usize::from(count) {
+            return Ok(None);
+        }
+        let begin = PAGE_HEAD + ELEMENT_HEAD * number;
+        let mut element = self.bytes.get(begin..begin + ELEMENT_HEAD).ok_or_else(damaged)?;
+        let mut next = || usize::try_from(element.get_u32_le()).unwrap_or(usize::MAX);
+        let part = |at: usize, length: usize| {
+            let from = begin.checked_add(at)?;
+            let to = from.checked_add(length).filter(|to| *to <= self.bytes.len())?;
+            Some(self.bytes.slice(from..to))
+        };
+        let (flags, key, value) = if kind == BRANCH {
+            let (at, key) = (next(), next());
+            (0, part(at, key), part(8, 8))
+        } else {
+            let (flags, at, key, value) = (next(), next(), next(), next());
+            (flags, part(at, key), part(at.saturating_add(key), value))
+        };
+        let flags = u32::try_from(flags).unwrap_or(u32::MAX);
+        let element = (flags, key.ok_or_else(damaged)?, value.ok_or_else(damaged)?);
+        Ok(Some((kind == BRANCH, element)))
+    }
+}
+
+/// The pairs of a bucket, in the order of their keys.
+#[derive(Debug)]
+pub struct Pairs<'a, R> {
+    database: &'a mut Reader<R>,
+    /// The page of each level that is being read, and its next element.
+    open: Vec<(Page, usize)>,
+}
+
+impl<R: Read + Seek> Pairs<'_, R> {
+    fn element(&mut self) -> Result<Option<Element>, BoltError> {
+        loop {
+            let levels = self.open.len();
+            let Some((page, next)) = self.open.last_mut() else { return Ok(None) };
+            let Some((is_branch, element)) = page.element(*next)? else {
+                self.open.pop();
+                continue;
+            };
+            *next += 1;
+            if !is_branch {
+                return Ok(Some(element));
+            }
+            let (at, mut child) = (page.at, element.2);
+            if levels == LEVELS_MAX {
+                return Err(BoltError::Damaged { at });
+            }
+            let child = self.database.page(child.get_u64_le())?;
+            self.open.push((child, 0));
+        }
+    }
+}
+
+impl<R: Read + Seek> Iterator for Pairs<'_, R> {
+    type Item = Result<Pair, BoltError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let element = self.element().transpose()?;
+        if element.is_err() {
+            // Nothing after a damaged page is certain.
+            self.open.clear();
+        }
+        Some(element.map(|(_, key, value)| (key, value)))
+    }
+}

@@ -1,0 +1,104 @@
+//! The files of `etcdctl snapshot save`: a database of etcd, and its checksum at the end.
+//!
+//! Versions of keys are under their revision and a number inside it. The newest version of a key
+//! counts, and a deletion is one too.
+
+mod read;
+mod write;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+
+pub use self::read::{Saved, SavedError};
+pub use self::write::Snapshot;
+use crate::types::Revision;
+
+/// The buckets that matter here.
+const KEYS: &str = "key";
+const LEASES: &str = "lease";
+
+/// The length of the checksum.
+const HASH_BYTES: usize = 32;
+
+/// Behind the place of a deletion.
+const DELETED: u8 = b't';
+
+/// The place of a version: its revision, and a number inside the revision.
+fn place(revision: Revision, number: u64) -> Bytes {
+    let mut place = BytesMut::with_capacity(17);
+    place.put_u64(revision.get());
+    place.put_u8(b'_');
+    place.put_u64(number);
+    place.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Cursor;
+
+    use super::*;
+    use crate::etcd::messages::KeyValue;
+    use crate::paxos::keys::{
+        Attach, Delete, Entry, Grant, KeyRange, LeaseId, Op, Put, Range, Request, Store, Txn,
+    };
+
+    fn apply(store: &mut Store, ops: Vec<Op>) {
+        store.apply(&Request::Txn(Txn::of(ops))).unwrap();
+    }
+
+    /// A store in which keys were overwritten and deleted, and some have a lease.
+    fn store() -> Store {
+        let mut store = Store::default();
+        let lease = LeaseId::new(-7).unwrap();
+        store.apply(&Request::Grant(Grant { lease, ttl: 600 })).unwrap();
+        let put = |number: u32, length: usize, lease: Attach| {
+            let put = Put::new(format!("key/{}", number % 500), vec![b'x'; length]);
+            Op::Put(Put { lease, ..put })
+        };
+        for number in 0..1000 {
+            apply(&mut store, vec![put(number, 20, Attach::None)]);
+        }
+        apply(&mut store, (0..100).rev().map(|it| put(it, 9000, Attach::To(lease))).collect());
+        let keys = KeyRange::prefix("key/2".into());
+        apply(&mut store, vec![Op::Delete(Delete { keys, returns_previous: false })]);
+        store
+    }
+
+    fn saved(file: &[u8]) -> Result<Vec<KeyValue>, SavedError> {
+        Saved::open(Cursor::new(file))?.keys()?.collect()
+    }
+
+    #[test]
+    fn a_snapshot_has_the_newest_keys_and_leases() {
+        let store = store();
+        let snapshot = Snapshot::of(&store);
+        let bytes = snapshot.bytes();
+        let file: Vec<u8> = snapshot.flatten().collect();
+        assert_eq!(u64::try_from(file.len()).unwrap(), bytes);
+        let mut read = Saved::open(Cursor::new(&file[..])).unwrap();
+        assert_eq!(read.revision(), store.revision().get());
+        assert_eq!(read.leases(), &[(-7, 600)].into());
+        let mut keys: Vec<KeyValue> = read.keys().unwrap().map(Result::unwrap).collect();
+        assert!(keys.is_sorted_by_key(|key| key.mod_revision), "they come as they were written");
+        keys.sort_by(|one, other| one.key.cmp(&other.key));
+        let all = store.range(&Range::of(KeyRange::From(vec![0].into()))).unwrap().entries;
+        assert_eq!(keys, all.iter().map(|entry: &Entry| entry.into()).collect::<Vec<_>>());
+        assert_eq!(keys.len(), 389);
+    }
+
+    #[test]
+    fn an_empty_snapshot_can_be_read() {
+        let file: Vec<u8> = Snapshot::of(&Store::default()).flatten().collect();
+        assert_eq!(saved(&file).unwrap(), []);
+    }
+
+    #[test]
+    fn a_snapshot_that_was_changed_or_cut_is_refused() {
+        let mut file: Vec<u8> = Snapshot::of(&store()).flatten().collect();
+        let half = file.len() / 2 / 4096 * 4096;
+        assert!(matches!(saved(&file[..half]), Err(SavedError::Cut | SavedError::Database(_))));
+        assert!(matches!(saved(&file[..half + 100]), Err(SavedError::Cut)));
+        file[half] ^= 1;
+        assert!(matches!(saved(&file), Err(SavedError::Changed)));
+        assert!(saved(b"no database").is_err());
+    }
+}

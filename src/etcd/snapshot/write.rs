@@ -1,0 +1,119 @@
+//! Writes the keys as a file that etcd can restore.
+//!
+//! It has the keys and leases of one revision, without earlier versions: for etcd, these are
+//! compacted.
+
+use std::iter;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+
+use super::{DELETED, HASH_BYTES, KEYS, LEASES, place};
+use crate::etcd::bolt::{Database, Pair};
+use crate::etcd::messages::{KeyValue, StoredLease};
+use crate::paxos::keys::{Entry, KeyRange, LeaseId, Store, Watch};
+use crate::types::Revision;
+
+/// The buckets that etcd has besides those with keys, leases and revisions.
+const EMPTY: [&str; 7] =
+    ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];
+
+/// The parts of the file, in order.
+#[derive(Debug)]
+pub struct Snapshot {
+    database: Database<Rows>,
+    /// The checksum of everything so far. It is the last part.
+    hash: Option<Sha256>,
+}
+
+impl Snapshot {
+    /// The keys of `store` as they are now.
+    #[must_use]
+    pub fn of(store: &Store) -> Self {
+        let now = store.revision();
+        let all = KeyRange::From(Bytes::from_static(&[0]));
+        let mut entries: Vec<Entry> =
+            store.entries(&all, None).map(|entries| entries.cloned().collect()).unwrap_or_default();
+        entries.sort_by_key(Entry::modified);
+        // With the deletions of this revision, the file shows that it is the newest one.
+        let newest = store.events(&Watch { puts: false, ..Watch::of(all) }, now, 0);
+        let deletions = newest.map(|found| found.events).unwrap_or_default();
+        entries.extend(deletions.into_iter().map(|event| event.entry));
+        let lease = |id| Some((id, store.lease(id)?.ttl));
+        let mut leases: Vec<(LeaseId, u64)> = store.leases().filter_map(lease).collect();
+        leases.sort_by_key(|(id, _)| id.get().to_be_bytes());
+        let compacted = place(now, 0);
+        let revisions = ["finishedCompactRev", "scheduledCompactRev"]
+            .map(|name| (Bytes::from_static(name.as_bytes()), compacted.clone()));
+        let small = iter::once(("meta", revisions.into()))
+            .chain(EMPTY.map(|name| (name, Vec::new())))
+            .collect();
+        let keys = Rows::Keys { entries: entries.into(), next: 0, last: (Revision::ZERO, 0) };
+        let leases = Rows::Leases { leases: leases.into(), next: 0 };
+        let database = Database::new(small, vec![(KEYS, keys), (LEASES, leases)]);
+        Self { database, hash: Some(Sha256::new()) }
+    }
+
+    /// The length of the file.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.database.bytes() + u64::try_from(HASH_BYTES).unwrap_or(0)
+    }
+}
+
+impl Iterator for Snapshot {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        match (self.database.next(), &mut self.hash) {
+            (Some(page), Some(hash)) => {
+                hash.update(&page);
+                Some(page)
+            }
+            _ => self.hash.take().map(|hash| hash.finalize().to_vec()),
+        }
+    }
+}
+
+/// The pairs of a large bucket, made one by one.
+#[derive(Debug, Clone)]
+enum Rows {
+    /// Versions of keys, under their revision and a number inside it.
+    Keys { entries: Arc<[Entry]>, next: usize, last: (Revision, u64) },
+    /// Leases with their time, in seconds.
+    Leases { leases: Arc<[(LeaseId, u64)]>, next: usize },
+}
+
+impl Iterator for Rows {
+    type Item = Pair;
+
+    fn next(&mut self) -> Option<Pair> {
+        match self {
+            Self::Keys { entries, next, last } => {
+                let entry = entries.get(*next)?;
+                *next += 1;
+                let revision = entry.modified();
+                *last = (revision, if last.0 == revision { last.1 + 1 } else { 0 });
+                let at = place(revision, last.1);
+                if entry.is_deletion() {
+                    let key = Bytes::copy_from_slice(entry.key().as_bytes());
+                    let deleted = KeyValue { key, ..KeyValue::default() };
+                    return Some(([&at[..], &[DELETED]].concat().into(), written(&deleted)));
+                }
+                Some((at, written(&KeyValue::from(entry))))
+            }
+            Self::Leases { leases, next } => {
+                let (id, ttl) = *leases.get(*next)?;
+                *next += 1;
+                let (id, ttl) = (id.get(), i64::try_from(ttl).unwrap_or(i64::MAX));
+                let lease = StoredLease { ID: id, TTL: ttl, RemainingTTL: 0 };
+                Some((Bytes::copy_from_slice(&id.to_be_bytes()), written(&lease)))
+            }
+        }
+    }
+}
+
+fn written(message: &impl prost::Message) -> Bytes {
+    message.encode_to_vec().into()
+}

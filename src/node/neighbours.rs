@@ -1,0 +1,191 @@
+//! The nodes of this process. Their messages to one another pass in memory: nothing is encoded, and
+//! a value is not copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tokio::sync::mpsc;
+use tracing::debug;
+
+use super::inbox::Inboxes;
+use crate::http::link::LinkEvent;
+use crate::paxos::message::{
+    Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer,
+};
+use crate::types::NodeId;
+
+/// Who runs in this process, and how to reach those that have started.
+#[derive(Debug)]
+pub struct Neighbours {
+    nodes: BTreeSet<NodeId>,
+    /// Locked only to look something up, never while waiting.
+    started: RwLock<BTreeMap<NodeId, Neighbour>>,
+}
+
+#[derive(Debug, Clone)]
+struct Neighbour {
+    inboxes: Arc<Inboxes>,
+    events: mpsc::Sender<LinkEvent>,
+}
+
+impl Neighbours {
+    /// The nodes that this process runs. None has started.
+    #[must_use]
+    pub fn new(nodes: BTreeSet<NodeId>) -> Self {
+        Self { nodes, started: RwLock::default() }
+    }
+
+    /// How many nodes this process runs.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// All nodes of this process except `node`.
+    #[must_use]
+    pub fn others(&self, node: NodeId) -> BTreeSet<NodeId> {
+        self.nodes.iter().copied().filter(|it| *it != node).collect()
+    }
+
+    /// Whether this process runs `node`, so that no link is needed.
+    #[must_use]
+    pub fn has(&self, node: NodeId) -> bool {
+        self.nodes.contains(&node)
+    }
+
+    /// Whether `node` takes messages.
+    #[must_use]
+    pub fn is_up(&self, node: NodeId) -> bool {
+        self.started.read().unwrap_or_else(PoisonError::into_inner).contains_key(&node)
+    }
+
+    /// Lets `node` take messages from now on. It and those that have started before get the events
+    /// of new links between them.
+    pub async fn start(
+        &self,
+        node: NodeId,
+        inboxes: Arc<Inboxes>,
+        events: mpsc::Sender<LinkEvent>,
+    ) {
+        let me = Neighbour { inboxes, events };
+        let others = {
+            let mut started = self.started.write().unwrap_or_else(PoisonError::into_inner);
+            let others = started.clone();
+            started.insert(node, me.clone());
+            others
+        };
+        for (other, neighbour) in others {
+            for (to, up) in [(&neighbour, node), (&me, other)] {
+                if to.events.send(LinkEvent::OutboundUp(up)).await.is_err() {
+                    debug!(node = %up, "a neighbour stops already");
+                }
+            }
+        }
+    }
+
+    /// Passes messages to `node`, in their order. Never waits: what finds no room is dropped, as on
+    /// a link whose queue is full. Returns how many messages were dropped.
+    #[must_use]
+    pub fn send(&self, node: NodeId, messages: Vec<Envelope>) -> usize {
+        let started = self.started.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(neighbour) = started.get(&node) else { return messages.len() };
+        neighbour.inboxes.take(messages)
+    }
+}
+
+/// How many bytes of values a message holds.
+pub(super) fn value_bytes(message: &Message) -> usize {
+    let all = |accepted: &[Accepted]| accepted.iter().map(|it| it.batch.len()).sum();
+    match message {
+        Message::Acceptor(ToAcceptor::Accept { batch, .. })
+        | Message::Learner(
+            ToLearner::Proposed(Accepted { batch, .. }) | ToLearner::Chosen(Accepted { batch, .. }),
+        ) => batch.len(),
+        Message::Proposer(ToProposer::Promise { accepted, .. }) => all(accepted),
+        Message::Proposer(ToProposer::Submit { commands, .. }) => {
+            commands.iter().map(|it| it.command.len()).sum()
+        }
+        Message::Learner(ToLearner::Votes { votes, .. }) => all(votes),
+        Message::Learner(ToLearner::Entries { entries, .. }) => all(entries),
+        Message::Learner(ToLearner::Snapshot { bytes, .. }) => bytes.len(),
+        Message::Gateway(ToGateway::Notices { notices, .. }) => {
+            notices.iter().map(|it| it.keys.len()).sum()
+        }
+        Message::Gateway(ToGateway::Pages { pages, .. }) => {
+            pages.iter().filter_map(|it| it.body.as_ref()).map(bytes::Bytes::len).sum()
+        }
+        Message::Acceptor(_)
+        | Message::Witness(_)
+        | Message::Proposer(_)
+        | Message::Learner(_)
+        | Message::Gateway(_) => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::inbox::Input;
+    use crate::paxos::message::ToWitness;
+    use crate::types::Role;
+
+    type Inbox = mpsc::Receiver<Input<ToWitness, ()>>;
+
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    /// An acceptor whose witness has room for `inputs_max` inputs.
+    fn acceptor(inputs_max: usize) -> (Arc<Inboxes>, Inbox) {
+        let (witness, inbox) = mpsc::channel(inputs_max);
+        let mut inboxes = Inboxes::of(Role::Acceptor);
+        inboxes.witness = Some(witness);
+        (Arc::new(inboxes), inbox)
+    }
+
+    fn question(nonce: u64) -> Envelope {
+        let message = Message::Witness(ToWitness::IsLeaderAlive { nonce });
+        Envelope { from: node(1), epoch: None, message }
+    }
+
+    fn nonces(inbox: &mut Inbox) -> Vec<u64> {
+        let mut nonces = Vec::new();
+        while let Ok(Input::Messages(messages)) = inbox.try_recv() {
+            nonces.extend(messages.map(|it| match it.message {
+                ToWitness::IsLeaderAlive { nonce } => nonce,
+                ToWitness::Heartbeat { .. } | ToWitness::Resign { .. } => panic!("not sent"),
+            }));
+        }
+        nonces
+    }
+
+    #[tokio::test]
+    async fn neighbours_hear_of_each_other_once_both_have_started() {
+        let neighbours = Neighbours::new(BTreeSet::from([node(1), node(2)]));
+        let (first, mut first_hears) = mpsc::channel(4);
+        let (second, mut second_hears) = mpsc::channel(4);
+        neighbours.start(node(1), acceptor(1).0, first).await;
+        assert!(neighbours.has(node(2)) && !neighbours.is_up(node(2)));
+        assert_eq!(neighbours.send(node(2), vec![question(1)]), 1, "it has not started");
+        assert!(first_hears.try_recv().is_err());
+        neighbours.start(node(2), acceptor(1).0, second).await;
+        assert_eq!(first_hears.try_recv(), Ok(LinkEvent::OutboundUp(node(2))));
+        assert_eq!(second_hears.try_recv(), Ok(LinkEvent::OutboundUp(node(1))));
+        assert!(neighbours.is_up(node(2)) && !neighbours.has(node(3)));
+    }
+
+    #[tokio::test]
+    async fn messages_arrive_in_order_and_those_without_room_are_dropped() {
+        let neighbours = Neighbours::new(BTreeSet::from([node(1), node(2)]));
+        let (inboxes, mut inbox) = acceptor(2);
+        neighbours.start(node(2), inboxes, mpsc::channel(1).0).await;
+        assert_eq!(neighbours.send(node(2), vec![question(1), question(2)]), 0);
+        assert_eq!(neighbours.send(node(2), vec![question(3)]), 0);
+        assert_eq!(neighbours.send(node(2), vec![question(4), question(5)]), 2);
+        assert_eq!(nonces(&mut inbox), [1, 2, 3]);
+        let other = Message::Learner(ToLearner::AskEpoch);
+        let other = Envelope { message: other, ..question(0) };
+        assert_eq!(neighbours.send(node(2), vec![other, question(6)]), 1, "it is no learner");
+        assert_eq!(nonces(&mut inbox), [6]);
+    }
+}

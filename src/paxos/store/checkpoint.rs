@@ -1,0 +1,205 @@
+//! A learner's state as bytes: its checkpoint on disk, and what another learner gets as a snapshot.
+//!
+//! The keys can make it large, so it is written and read piece by piece. It is one Protobuf message
+//! all the same, and without keys it is the one that every earlier version reads and writes.
+
+use std::fmt;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use prost::Message as _;
+use prost::encoding::{WireType, decode_key, decode_varint};
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::paxos::codec::record::{Record, Summary};
+use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
+use crate::paxos::journal::Generation;
+use crate::paxos::keys::{self, Piece, Restoring};
+use crate::paxos::log::Log;
+use crate::types::{Epoch, Index, Slot};
+
+/// The field with a piece of the keys.
+const PIECE: u32 = 6;
+
+/// The last field: a digest of everything before it.
+const DIGEST: u32 = 7;
+
+/// The most bytes of a field before its contents: its number and its length.
+const FIELD_HEAD_BYTES: usize = 20;
+
+/// A checkpoint that is being written. Each item is the next part of its bytes.
+#[derive(Debug)]
+pub(super) struct Encoder {
+    /// What is left of the first fields.
+    head: Option<Vec<u8>>,
+    keys: Option<keys::Pieces>,
+    digest: Option<Digest>,
+}
+
+impl Encoder {
+    pub(super) fn new(head: &CheckpointBytes, log: &Snapshot) -> Self {
+        let has_keys = log.store != keys::Store::default();
+        Self {
+            head: Some(head.encode_to_vec()),
+            keys: has_keys.then(|| log.store.pieces()),
+            digest: Some(Digest::default()),
+        }
+    }
+}
+
+impl Iterator for Encoder {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        let mut bytes = self.head.take().unwrap_or_default();
+        if bytes.is_empty()
+            && let Some(piece) = self.keys.as_mut().and_then(Iterator::next)
+        {
+            prost::encoding::bytes::encode(PIECE, &piece.to_bytes(), &mut bytes);
+        }
+        if bytes.is_empty() {
+            let digest = self.digest.take()?.bytes().to_vec();
+            prost::encoding::bytes::encode(DIGEST, &digest, &mut bytes);
+        } else if let Some(digest) = &mut self.digest {
+            digest.0.update(&bytes);
+        }
+        Some(bytes)
+    }
+}
+
+/// The digest of what was written or read so far.
+#[derive(Default)]
+struct Digest(Box<Xxh3>);
+
+impl Digest {
+    fn bytes(&self) -> [u8; 16] {
+        self.0.digest128().to_le_bytes()
+    }
+}
+
+impl fmt::Debug for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0.digest128())
+    }
+}
+
+/// The bytes are damaged, or a later version wrote them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("it is damaged, or a later version wrote it")]
+pub struct Unreadable;
+
+/// Reads a checkpoint while its bytes arrive. It keeps the state, but not the bytes.
+#[derive(Debug, Default)]
+pub struct Decoder {
+    /// The beginning of a field that has not arrived completely.
+    rest: BytesMut,
+    /// The first fields.
+    head: Vec<u8>,
+    keys: Option<Restoring>,
+    digest: Digest,
+    /// Whether the digest has arrived, and is right.
+    is_complete: bool,
+}
+
+impl Decoder {
+    /// Takes the next bytes.
+    ///
+    /// # Errors
+    /// When they cannot be read. Nothing more can be added then.
+    pub fn add(&mut self, bytes: &[u8]) -> Result<(), Unreadable> {
+        self.rest.extend_from_slice(bytes);
+        while let Some((number, head, field)) = self.next_field()? {
+            if self.is_complete {
+                return Err(Unreadable);
+            }
+            if number == DIGEST {
+                self.is_complete = field[head..] == self.digest.bytes();
+                if !self.is_complete {
+                    return Err(Unreadable);
+                }
+                continue;
+            }
+            self.digest.0.update(&field);
+            if number == PIECE {
+                self.add_keys(field.slice(head..)).ok_or(Unreadable)?;
+            } else {
+                self.head.extend_from_slice(&field);
+            }
+        }
+        Ok(())
+    }
+
+    /// The checkpoint, if all of it has arrived.
+    #[must_use]
+    pub fn finish(self) -> Option<Checkpoint> {
+        if self.is_complete { self.finish_checked() } else { None }
+    }
+
+    /// The same for bytes that are known to be complete and correct. Released versions write no
+    /// digest into their checkpoints, but the file has a checksum.
+    #[must_use]
+    pub fn finish_checked(self) -> Option<Checkpoint> {
+        if !self.rest.is_empty() {
+            return None;
+        }
+        let store = self.keys.map_or_else(|| Some(keys::Store::default()), Restoring::finish)?;
+        let head = CheckpointBytes::decode(&self.head[..]).ok()?;
+        let Ok(Record::Summary(Summary::Learner { epoch: Some(epoch), .. })) =
+            Record::decode(head.summary)
+        else {
+            return None;
+        };
+        let log = Log::from_snapshot(epoch.limits, Snapshot { log: head.log?, store })?;
+        let generation = Generation::new(head.generation);
+        let deleted = (Slot::new(head.deleted_slot), Index::new(head.deleted_index));
+        Some(Checkpoint { generation, epoch, log, deleted })
+    }
+
+    fn add_keys(&mut self, piece: Bytes) -> Option<()> {
+        let piece = Piece::decode(piece).ok()?;
+        if let Some(keys) = &mut self.keys {
+            return keys.add(piece);
+        }
+        self.keys = Some(Restoring::begin(piece)?);
+        Some(())
+    }
+
+    /// Takes the next field, if all of it is there. Returns its number, the length of what comes
+    /// before its contents, and all of its bytes.
+    fn next_field(&mut self) -> Result<Option<(u32, usize, Bytes)>, Unreadable> {
+        let mut after = &self.rest[..];
+        let key = decode_key(&mut after);
+        let (Ok((number, kind)), Ok(value)) = (key, decode_varint(&mut after)) else {
+            let may_continue = self.rest.len() < FIELD_HEAD_BYTES;
+            return if may_continue { Ok(None) } else { Err(Unreadable) };
+        };
+        let length = match kind {
+            WireType::Varint => 0,
+            WireType::LengthDelimited => usize::try_from(value).map_err(|_| Unreadable)?,
+            _ => return Err(Unreadable),
+        };
+        if after.remaining() < length {
+            return Ok(None);
+        }
+        let head = self.rest.len() - after.len();
+        Ok(Some((number, head, self.rest.split_to(head + length).freeze())))
+    }
+}
+
+/// A checkpoint that was read.
+#[derive(Debug)]
+pub struct Checkpoint {
+    /// The segment from which to replay. It means nothing to other learners.
+    pub(super) generation: Generation,
+    pub(in crate::paxos) epoch: Epoch,
+    pub(in crate::paxos) log: Log,
+    /// The last slot and index that were deleted.
+    pub(super) deleted: (Slot, Index),
+}
+
+impl Checkpoint {
+    /// The state at the checkpoint.
+    #[must_use]
+    pub fn into_log(self) -> Log {
+        self.log
+    }
+}
