@@ -16,6 +16,8 @@ pub(crate) const BULK_VALUES: u64 = 100;
 pub(crate) enum Work {
     /// One value, durable on a quorum when the answer comes.
     Write,
+    /// The same, with all clients at the process that leads.
+    Leader,
     /// One value as of now.
     Read,
     /// One value as some node knows it.
@@ -32,6 +34,7 @@ impl Work {
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Write => "write",
+            Self::Leader => "leader",
             Self::Read => "read",
             Self::Stale => "stale",
             Self::Learner => "learner",
@@ -44,7 +47,9 @@ impl Work {
     pub(crate) const fn of_peer(self) -> Self {
         match self {
             Self::Learner => Self::Stale,
-            Self::Write | Self::Read | Self::Stale | Self::Bulk | Self::Watch => self,
+            Self::Write | Self::Leader | Self::Read | Self::Stale | Self::Bulk | Self::Watch => {
+                self
+            }
         }
     }
 
@@ -52,7 +57,9 @@ impl Work {
     pub(crate) const fn values(self) -> u64 {
         match self {
             Self::Bulk => BULK_VALUES,
-            Self::Write | Self::Read | Self::Stale | Self::Learner | Self::Watch => 1,
+            Self::Write | Self::Leader | Self::Read | Self::Stale | Self::Learner | Self::Watch => {
+                1
+            }
         }
     }
 }
@@ -87,6 +94,7 @@ impl Cell {
         let clients = self.clients;
         let work = match self.work {
             Work::Write => "writes",
+            Work::Leader => "writes at the leader",
             Work::Read => "linearizable reads",
             Work::Stale => "stale reads",
             Work::Learner => "stale reads at the learner",

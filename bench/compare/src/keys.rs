@@ -5,7 +5,7 @@ use anyhow::Result;
 use crate::cell::{Cell, Work};
 use crate::options::Options;
 use crate::report::{Markdown, bewares, grouped, in_short, ms, rounded};
-use crate::results::{Results, Sample, Spread, as_f64};
+use crate::results::{Results, Sample, as_f64};
 use crate::rounds;
 use crate::systems::System;
 
@@ -34,13 +34,10 @@ pub(crate) fn markdown(results: &Results) -> String {
     for cell in CELLS {
         for (ours, theirs) in PAIRS {
             let speed = |it: &Sample| it.operations_per_second;
-            let median = |system, figure: fn(&Sample) -> f64| {
-                Spread::of(results.of(system, cell).into_iter().map(figure).collect())
-            };
-            let pairs = results.of(ours, cell).into_iter().zip(results.of(theirs, cell));
-            let ratios = pairs.map(|(ours, theirs)| speed(ours) / speed(theirs)).collect();
+            let median = |system, figure: fn(&Sample) -> f64| results.spread(system, cell, figure);
+            let ratio = results.ratio_of((ours, theirs), cell, speed);
             let (Some(ratio), Some(mine), Some(other)) =
-                (Spread::of(ratios), median(ours, speed), median(theirs, speed))
+                (ratio, median(ours, speed), median(theirs, speed))
             else {
                 continue;
             };
@@ -62,12 +59,12 @@ pub(crate) fn markdown(results: &Results) -> String {
     }
     let failed: u64 = results.samples.iter().map(Sample::failures).sum();
     format!(
-        "Measured on {} by `cargo compare --keys` in {} rounds ({}; {}). The same client sends the \
-         same requests to both. Speeds are operations per second. Keys have values of 128 bytes. All \
-         watchers see each of ten writes a second, and the latency of an event is the time since \
-         its write was sent. \
-         {} requests failed.{}\n\n{}",
+        "Measured on {} by `cargo compare --keys --seconds {}` in {} rounds ({}; {}). The same \
+         client sends the same requests to both, with values of 128 bytes. Speeds are per second. \
+         All watchers see each of ten writes a second, and the latency of an event is the time \
+         since its write was sent. {} requests failed.{}\n\n{}",
         results.date,
+        results.seconds,
         results.rounds,
         in_short(&results.machine),
         versions.join("; "),

@@ -3,6 +3,7 @@
 //! - `options`: the command line. `programs`: what is measured, and where it is.
 //! - `setup`: what a measurement begins with. `rounds`: loads in turn. `failover`: leaders that go.
 //!   `members`: voting members that change. `growth`: a long log. `keys`: the API of etcd.
+//!   `three`: one process for each machine.
 //! - `cell`, `value`: what is asked for. `systems`: who is asked. `wire`: how they are talked to.
 //! - `server`: their processes. `procfs`, `machine`: what the kernel says of them and of itself.
 //! - `load`, `tally`: the load, and what it saw. `watch`: the same for watchers.
@@ -28,6 +29,7 @@ mod server;
 mod setup;
 mod systems;
 mod tally;
+mod three;
 mod value;
 mod watch;
 mod wire;
@@ -70,8 +72,17 @@ fn run(options: &Options) -> Result<()> {
         return target.show(&keys::markdown(&results), &results);
     }
     match (options.failover, options.grown) {
+        (None, None) if options.three => {
+            let target = Target::of(options, "three", "three.json")?;
+            let results = three::measure(options)?;
+            target.show(&three::markdown(&results), &results)
+        }
         (Some(runs), _) => {
-            let target = Target::of(options, "failover", "failover.json")?;
+            let target = if options.three {
+                Target::of(options, "machine", "machine.json")?
+            } else {
+                Target::of(options, "failover", "failover.json")?
+            };
             let failovers = failover::measure(options, runs)?;
             target.show(&failover::markdown(&failovers), &failovers)
         }

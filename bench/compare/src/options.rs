@@ -55,6 +55,10 @@ pub(crate) struct Options {
     /// Measures instead how fast the keys of paxosd are through the API of etcd, beside etcd.
     #[arg(long, conflicts_with_all = ["failover", "members", "grown", "from"])]
     pub(crate) keys: bool,
+    /// Measures instead paxosd in three processes, as config/three.yaml has it. With --failover,
+    /// kills the whole process of the leader.
+    #[arg(long, conflicts_with_all = ["members", "grown", "keys", "from"])]
+    pub(crate) three: bool,
     /// Measures nothing, and renders this file of results again.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["only", "cells", "rounds", "seconds"])]
     pub(crate) from: Option<PathBuf>,

@@ -233,13 +233,13 @@ fn figures_of(results: &Results, system: System, cell: Cell) -> Option<[String; 
 }
 
 /// The median between `marks`, and the range of the rounds where they differ.
-fn with_range(spread: Spread, shown: impl Fn(f64) -> String, marks: &str) -> String {
+pub(crate) fn with_range(spread: Spread, shown: impl Fn(f64) -> String, marks: &str) -> String {
     let median = format!("{marks}{}{marks}", shown(spread.median));
     let (min, max) = (shown(spread.min), shown(spread.max));
     if min == max { median } else { format!("{median} ({min}–{max})") }
 }
 
-fn failures(results: &Results) -> String {
+pub(crate) fn failures(results: &Results) -> String {
     let mut all: BTreeMap<(System, Cell, &str), u64> = BTreeMap::new();
     for sample in &results.samples {
         for (what, count) in &sample.failed {
@@ -324,7 +324,7 @@ pub(crate) fn ms(micros: f64) -> String {
     if ms < 100.0 { format!("{ms:.2} ms") } else { format!("{ms:.0} ms") }
 }
 
-fn us(micros: f64) -> String {
+pub(crate) fn us(micros: f64) -> String {
     if micros < 10.0 { format!("{micros:.1} us") } else { format!("{} us", rounded(micros)) }
 }
 

@@ -140,8 +140,18 @@ impl Results {
         cell: Cell,
         figure: impl Fn(&Sample) -> f64,
     ) -> Option<Spread> {
+        self.ratio_of((System::Paxosd, peer), cell, figure)
+    }
+
+    /// The same for any two systems.
+    pub(crate) fn ratio_of(
+        &self,
+        (ours, peer): (System, System),
+        cell: Cell,
+        figure: impl Fn(&Sample) -> f64,
+    ) -> Option<Spread> {
         let peers = self.of(peer, cell.of_peer());
-        let ours = self.of(System::Paxosd, cell);
+        let ours = self.of(ours, cell);
         let ratio = |ours: &Sample| {
             let theirs = peers.iter().find(|theirs| theirs.round == ours.round)?;
             let theirs = figure(theirs);

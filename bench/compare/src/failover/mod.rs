@@ -78,7 +78,7 @@ impl Event {
             (Self::Stop, System::Zookeeper) => 30,
             // Requests that were passed on to a silent leader wait for some seconds.
             (Self::Stop, System::EtcdHttp | System::EtcdGrpc) => 15,
-            (Self::Stop, System::Paxosd | System::KeysHttp | System::KeysGrpc) => 5,
+            (Self::Stop, System::Paxosd | System::Three | System::KeysHttp | System::KeysGrpc) => 5,
             (Self::Kill, System::EtcdHttp | System::EtcdGrpc) => 6,
             (Self::Kill | Self::Terminate, _) => 3,
         };
@@ -114,7 +114,9 @@ struct Failover {
 
 /// Lets the leader of every system that `options` name go, in each way so many `runs`.
 pub(crate) fn measure(options: &Options, runs: u32) -> Result<Failovers> {
-    let setup = Setup::new(options, &SYSTEMS)?;
+    let (systems, events): (&[System], &[Event]) =
+        if options.three { (&[System::Three], &[Event::Kill]) } else { (&SYSTEMS, &EVENTS) };
+    let setup = Setup::new(options, systems)?;
     let mut failovers = Failovers {
         date: setup.date.clone(),
         machine: setup.machine.clone(),
@@ -122,14 +124,19 @@ pub(crate) fn measure(options: &Options, runs: u32) -> Result<Failovers> {
         set_aside: 0,
         samples: Vec::new(),
     };
-    carry_out(measure_all(&setup, runs, &mut failovers))?;
+    carry_out(measure_all(&setup, events, runs, &mut failovers))?;
     Ok(failovers)
 }
 
-async fn measure_all(setup: &Setup, runs: u32, failovers: &mut Failovers) -> Result<()> {
+async fn measure_all(
+    setup: &Setup,
+    events: &[Event],
+    runs: u32,
+    failovers: &mut Failovers,
+) -> Result<()> {
     println!("{}", report::progress_head());
     for run in 1..=runs {
-        for event in EVENTS {
+        for &event in events {
             for system in setup.systems.iter().copied() {
                 let mut tries = 1..=TRIES_MAX;
                 let sample = loop {

@@ -2,6 +2,7 @@
 
 use crate::report::{Markdown, bewares, grouped, in_short, ms};
 use crate::results::{Spread, as_f64};
+use crate::systems::System;
 
 use super::{EVENTS, Failover, Failovers, LOAD, SYSTEMS};
 
@@ -33,7 +34,7 @@ pub(crate) fn markdown(failovers: &Failovers) -> String {
             .map(str::to_owned),
     );
     for event in EVENTS {
-        for system in SYSTEMS {
+        for system in SYSTEMS.into_iter().chain([System::Three]) {
             let of = |it: &&Failover| it.event == event && it.system == system;
             let samples: Vec<&Failover> = failovers.samples.iter().filter(of).collect();
             let gaps = samples.iter().map(|it| as_f64(it.gap_us)).collect();
@@ -53,13 +54,24 @@ pub(crate) fn markdown(failovers: &Failovers) -> String {
             ]);
         }
     }
+    let (flag, losses) = if failovers.samples.iter().any(|it| it.system == System::Three) {
+        (
+            " --three",
+            "The clients of the killed process lose the requests that it has not answered.",
+        )
+    } else {
+        (
+            "",
+            "A third of the clients of etcd and ZooKeeper talk to the leader itself, and lose the \
+             requests that it has not answered. Clients of paxosd talk to its client nodes, and \
+             lose none.",
+        )
+    };
     format!(
-        "Measured on {} by `cargo compare --failover` ({}; {}), with new nodes and default \
+        "Measured on {} by `cargo compare{flag} --failover` ({}; {}), with new nodes and default \
          settings in every run. The gap is the longest time in which no write succeeds, while {} \
          clients write without pause. A client that loses its node, or gets no answer for 10 s, \
-         goes on with the next node. A third of the clients of etcd and ZooKeeper talk to the \
-         leader itself, and lose the requests that it has not answered. Clients of paxosd talk to \
-         its client nodes, and lose none.{}\n\n{}{}",
+         goes on with the next node. {losses}{}\n\n{}{}",
         failovers.date,
         in_short(&failovers.machine),
         versions.join("; "),

@@ -150,7 +150,7 @@ fn http_work(work: Work, known: u64) -> http::Work {
         post("/v3/kv/range", Box::new(move |_| body.clone()), is_read_json)
     };
     match work {
-        Work::Write | Work::Watch => {
+        Work::Write | Work::Leader | Work::Watch => {
             let body = |number| format!("{{{}}}", pair_json(&key(number), number)).into();
             post("/v3/kv/put", Box::new(body), is_put_json)
         }
@@ -254,7 +254,7 @@ fn grpc_work(work: Work, known: u64) -> grpc::Work {
         }
     };
     match work {
-        Work::Write | Work::Watch => grpc::Work {
+        Work::Write | Work::Leader | Work::Watch => grpc::Work {
             path: "/etcdserverpb.KV/Put",
             message: Box::new(|number| framed(&put(key(number), number))),
             check: is_put,

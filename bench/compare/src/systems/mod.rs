@@ -5,6 +5,7 @@ mod paxosd;
 mod zookeeper;
 
 use std::cell::Cell as Counter;
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -43,6 +44,8 @@ pub(crate) enum System {
     /// The keys of paxosd, over the API of etcd.
     KeysHttp,
     KeysGrpc,
+    /// paxosd with one process for each of three machines.
+    Three,
 }
 
 /// The systems that are compared by default, in the order in which they take turns.
@@ -59,6 +62,7 @@ impl System {
             Self::Zookeeper => "zookeeper",
             Self::KeysHttp => "keys-http",
             Self::KeysGrpc => "keys-grpc",
+            Self::Three => "three",
         }
     }
 
@@ -71,12 +75,13 @@ impl System {
             Self::Zookeeper => "ZooKeeper",
             Self::KeysHttp => "paxosd HTTP/JSON",
             Self::KeysGrpc => "paxosd gRPC",
+            Self::Three => "paxosd, three processes",
         }
     }
 
     pub(crate) const fn product(self) -> Product {
         match self {
-            Self::Paxosd | Self::KeysHttp | Self::KeysGrpc => Product::Paxosd,
+            Self::Paxosd | Self::Three | Self::KeysHttp | Self::KeysGrpc => Product::Paxosd,
             Self::EtcdHttp | Self::EtcdGrpc => Product::Etcd,
             Self::Zookeeper => Product::Zookeeper,
         }
@@ -86,6 +91,7 @@ impl System {
     pub(crate) fn does(self, work: Work) -> bool {
         match work {
             Work::Learner => self == Self::Paxosd,
+            Work::Leader => matches!(self, Self::Three | Self::EtcdHttp | Self::EtcdGrpc),
             Work::Watch => matches!(self, Self::KeysGrpc | Self::EtcdGrpc),
             Work::Write | Work::Read | Work::Stale | Work::Bulk => true,
         }
@@ -193,7 +199,7 @@ impl Cluster {
     /// The clients of `cell`, spread over `doors`.
     fn callers(&self, cell: Cell, doors: &[SocketAddr]) -> Vec<Caller> {
         match self.system {
-            System::Paxosd => paxosd::callers(cell, doors),
+            System::Paxosd | System::Three => paxosd::callers(cell, doors),
             System::EtcdHttp | System::KeysHttp => etcd::http_callers(cell, doors, self.known),
             System::EtcdGrpc | System::KeysGrpc => etcd::grpc_callers(cell, doors, self.known),
             System::Zookeeper => zookeeper::callers(cell, doors, self.known),
@@ -247,7 +253,7 @@ impl Cluster {
         counted: Duration,
         cpu: impl Fn() -> Result<Duration>,
     ) -> Result<Borne> {
-        let doors = if cell.work == Work::Learner { &self.learners } else { &self.doors };
+        let doors = &self.doors_for(cell.work).await?;
         let borne = if cell.work == Work::Watch {
             let writer = self.callers(Cell { clients: 1, ..cell }, doors).pop();
             let writer = writer.context("one client is one caller")?;
@@ -257,6 +263,17 @@ impl Cluster {
         };
         borne
             .with_context(|| format!("measure {}; its logs:\n{}", self.system.title(), self.logs()))
+    }
+
+    /// Where clients ask for `work`.
+    async fn doors_for(&self, work: Work) -> Result<Vec<SocketAddr>> {
+        if work == Work::Leader {
+            // Each process has one node that can lead and one door, in the same order.
+            let leader = self.leader().await?;
+            let doors = self.electors.iter().zip(&self.doors);
+            return Ok(doors.filter(|(it, _)| it.pid == leader).map(|(_, door)| *door).collect());
+        }
+        Ok(if work == Work::Learner { &self.learners } else { &self.doors }.clone())
     }
 
     /// The most memory that one of its nodes had so far, in bytes.
@@ -287,7 +304,8 @@ impl Cluster {
     /// All processes that belong to it.
     fn pids(&self) -> Vec<u32> {
         let servers = self.servers.iter().map(Server::pid);
-        servers.chain(self.nodes.iter().map(|node| node.pid)).collect()
+        let pids: BTreeSet<u32> = servers.chain(self.nodes.iter().map(|node| node.pid)).collect();
+        pids.into_iter().collect()
     }
 
     pub(crate) fn logs(&self) -> String {

@@ -1,4 +1,4 @@
-//! paxosd: ten nodes by `paxosd dev`, with the configuration that is shipped, on other ports.
+//! paxosd: its nodes by `paxosd dev`, with a configuration that is shipped, on other ports.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use serde_yaml::Value;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, Elector, granted, spread};
+use super::{Cluster, Elector, System, granted, spread};
 use crate::cell::{BULK_VALUES, Cell, Work};
 use crate::programs::{Programs, root};
 use crate::server::{Server, free_ports, local};
@@ -47,11 +47,13 @@ pub(crate) struct Node {
 struct Planned {
     name: String,
     role: String,
+    host: String,
     api_port: u16,
 }
 
 pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<()> {
-    let shipped = root().join("config/cluster.yaml");
+    let is_three = cluster.system == System::Three;
+    let shipped = root().join(if is_three { "config/three.yaml" } else { "config/cluster.yaml" });
     let shipped = fs::read_to_string(&shipped)
         .with_context(|| format!("read the configuration {}", shipped.display()))?;
     let shipped = if cluster.has_spares { with_spares(&shipped) } else { shipped };
@@ -64,8 +66,8 @@ pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<
     let log = cluster.log_file("paxosd-dev");
     let server = Server::start("paxosd dev", log, &programs.paxosd, arguments)?;
     cluster.servers.push(server);
-    for Planned { name, role, api_port } in nodes {
-        let pid = await_pid(cluster, &name).await?;
+    for Planned { name, role, host, api_port } in nodes {
+        let pid = await_pid(cluster, if is_three { &host } else { &name }).await?;
         let address = local(api_port);
         match role.as_str() {
             "proposer" => cluster.electors.push(Elector { pid, address }),
@@ -78,7 +80,7 @@ pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<
     Ok(())
 }
 
-/// The process of the node `name`, once it is there.
+/// The process of the node or machine `name`, once it is there.
 async fn await_pid(cluster: &mut Cluster, name: &str) -> Result<u32> {
     let pid_file = cluster.data().join("run").join(format!("{name}.pid"));
     let started = Instant::now();
@@ -122,6 +124,7 @@ fn moved(
         let text = |key| node.get(key).and_then(Value::as_str).map(str::to_owned);
         let name = text("name").context("a node has no name")?;
         let role = text("role").with_context(|| format!("{name} has no role"))?;
+        let host = text("host").with_context(|| format!("{name} has no host"))?;
         let (Some(api_port), Some(monitor_port)) = (ports.next(), ports.next()) else {
             bail!("there are too few ports");
         };
@@ -129,7 +132,7 @@ fn moved(
             let place = node.get_mut(key).with_context(|| format!("{name} has no {key}"))?;
             *place = Value::from(port);
         }
-        moved.push(Planned { name, role, api_port });
+        moved.push(Planned { name, role, host, api_port });
     }
     let config = serde_yaml::to_string(&config).context("write the configuration")?;
     Ok((config, moved))
@@ -145,7 +148,7 @@ fn work(work: Work) -> http::Work {
         |path| http::Work { method: "GET", path, body: Box::new(|_| Bytes::new()), check: is_read };
     let send = |body, check| http::Work { method: "POST", path: "/send", body, check };
     match work {
-        Work::Write | Work::Watch => send(Box::new(one), is_sent),
+        Work::Write | Work::Leader | Work::Watch => send(Box::new(one), is_sent),
         Work::Bulk => send(Box::new(many), are_sent),
         Work::Read => read("/read?limit=1"),
         Work::Stale => read("/read?limit=1&consistency=stale"),
@@ -304,7 +307,7 @@ mod tests {
         let (config, nodes) = moved(shipped, ports).unwrap();
         assert_eq!(nodes.len(), 10);
         let (name, role) = ("client1".into(), "client".into());
-        let gateway = Planned { name, role, api_port: 20_016 };
+        let gateway = Planned { name, role, host: "client1".into(), api_port: 20_016 };
         assert!(nodes.contains(&gateway), "{nodes:?}");
         let mut before: Value = serde_yaml::from_str(shipped).unwrap();
         let mut after: Value = serde_yaml::from_str(&config).unwrap();
