@@ -89,7 +89,7 @@ impl World {
             }
             FaultKind::MassCrash => self.mass_crash(chance),
             FaultKind::Pause => self.any_up(chance, |_| true).is_some_and(|id| {
-                self.pause(id, chance.millis(5..=1_500));
+                self.pause_process(id, chance.millis(5..=1_500));
                 true
             }),
             FaultKind::Leave => self.any_up(chance, proposes).is_some_and(|id| {
@@ -180,7 +180,7 @@ impl World {
     fn any_route(&self, chance: &mut Chance) -> Option<Route> {
         let from = self.any_up(chance, |_| true)?;
         let to = self.any_up(chance, |_| true)?;
-        (from != to).then_some(Route { from, to })
+        Some(Route { from, to }).filter(|&route| from != to && !self.options.is_in_memory(route))
     }
 
     pub(crate) fn crash_and_return(&mut self, id: NodeId, chance: &mut Chance) -> bool {
@@ -269,6 +269,7 @@ impl World {
                 }
             }
         }
+        routes.retain(|&route| !self.options.is_in_memory(route));
         self.network.block(&routes);
         self.trace
             .note(self.now, None, (Kind::Partitions, &[]), || format!("partition: {routes:?}"));

@@ -31,7 +31,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::disk::{Disk, SimStorage, read_checkpoint};
 use crate::oracle::OperationId;
-use crate::report::{place_in_role, role_of};
+use crate::report::role_of;
 
 /// A disk that outlives its node.
 pub(crate) type SharedDisk = Rc<RefCell<Disk>>;
@@ -60,12 +60,8 @@ impl Known {
         known
     }
 
-    fn peers(self) -> Peers {
+    fn peers(self, near: BTreeSet<NodeId>) -> Peers {
         let Self { acceptors, proposers, learners, clients: gateways } = self;
-        // As if the first proposer, which does not know itself, shared a process with two others.
-        let is_first = proposers.first().is_none_or(|it| place_in_role(it.node()) > 0);
-        let last = [acceptors.last().map(|it| it.node()), learners.last().map(|it| it.node())];
-        let near = last.into_iter().flatten().filter(|_| is_first).collect();
         Peers { acceptors, proposers, learners, gateways, near }
     }
 
@@ -201,6 +197,8 @@ impl Host {
 #[derive(Debug)]
 pub(crate) struct ProposerHost {
     pub(crate) proposer: Proposer,
+    /// The other nodes of its process.
+    near: BTreeSet<NodeId>,
     /// The epoch of the messages that are sent now.
     epoch: Option<EpochId>,
 }
@@ -218,7 +216,7 @@ impl ProposerHost {
                 Arrival::Readable(node, format) => proposer::Input::Readable(node, format),
                 Arrival::LinkDown(node) => proposer::Input::LinkDown(node),
                 Arrival::Leave => proposer::Input::Leave,
-                Arrival::Known(known) => proposer::Input::Peers(known.peers()),
+                Arrival::Known(known) => proposer::Input::Peers(known.peers(self.near.clone())),
                 Arrival::ChangeMembers(members) => {
                     let epoch = proposer.epoch().map_or(0, |epoch| epoch.number);
                     // Whether it can begin now decides nothing here.
@@ -259,13 +257,14 @@ impl ProposerHost {
 /// A proposer that is told its peers.
 pub(crate) fn start_proposer(
     config: proposer::ProposerConfig,
+    near: BTreeSet<NodeId>,
     known: Known,
     now: Instant,
     seed: [u8; 32],
 ) -> Host {
     let mut proposer = Proposer::new(config, now, seed);
-    proposer.step(now, proposer::Input::Peers(known.peers()), &mut Vec::new());
-    Host::Proposer(Box::new(ProposerHost { proposer, epoch: None }))
+    proposer.step(now, proposer::Input::Peers(known.peers(near.clone())), &mut Vec::new());
+    Host::Proposer(Box::new(ProposerHost { proposer, near, epoch: None }))
 }
 
 /// An acceptor with its journal and its witness.

@@ -10,6 +10,7 @@
 //! - `roles`: creates the nodes of each role.
 //! - `gossip`: how nodes learn of one another.
 //! - `world`: the queue of events, and the nodes with their starts and stops.
+//! - `machines`: nodes that share a process.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
 //! - `keys`: the callers that use keys, leases and locks, and the rules for these.
 //! - `restored`: what a cluster begins with, if it was restored from a backup.
@@ -29,6 +30,7 @@ mod host;
 mod keys;
 pub mod linearizable;
 mod links;
+mod machines;
 pub mod minimise;
 pub mod model;
 pub mod museum;

@@ -10,6 +10,7 @@ use paxosd::types::{Instant, NodeId};
 use rand::RngExt;
 
 use crate::chance::{Chance, Of, Source};
+use crate::machines::IN_MEMORY;
 use crate::options::Options;
 use crate::plan::Kept;
 
@@ -126,7 +127,7 @@ impl Network {
         options: &Options,
     ) -> (MessageId, Fate, Vec<Flight>) {
         let is_blocked = self.is_blocked(route);
-        let is_lossy = options.is_lossy && !self.is_healed;
+        let is_lossy = options.is_lossy && !self.is_healed && !options.is_in_memory(route);
         let link = self.links.entry(route).or_default();
         link.sent += 1;
         let id = MessageId { route, number: link.sent };
@@ -287,7 +288,9 @@ impl Link {
         options: &Options,
         chance: &mut Chance,
     ) -> Flight {
-        let at = (now + latency(options, chance)).max(self.last_arrival + Duration::from_nanos(1));
+        let span =
+            if options.is_in_memory(id.route) { IN_MEMORY } else { latency(options, chance) };
+        let at = (now + span).max(self.last_arrival + Duration::from_nanos(1));
         self.last_arrival = at;
         Flight { id, generation: self.generation, at, envelope }
     }

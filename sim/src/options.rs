@@ -86,6 +86,8 @@ pub(crate) struct Options {
     pub(crate) acceptors: u64,
     pub(crate) learners: u64,
     pub(crate) clients: u64,
+    /// Whether the nodes of a machine run in one process.
+    pub(crate) shares_processes: bool,
 
     /// How many proposers, learners and clients the configuration lists at most; the others join.
     pub(crate) listed: u64,
@@ -184,7 +186,7 @@ impl Options {
     }
 
     /// Draws a mix.
-    pub(crate) fn draw(rng: &mut Chance) -> Self {
+    pub(crate) fn draw(rng: &mut Chance, shares_processes: bool) -> Self {
         let heartbeat = millis(rng, 40..=100);
         let timeout = heartbeat * rng.random_range(4..=8);
         let window_slots = rng.random_range(1..=16);
@@ -202,6 +204,7 @@ impl Options {
             acceptors: rng.random_range(3..=7),
             learners: rng.random_range(1..=4),
             clients,
+            shares_processes,
             listed: if rng.random_bool(0.3) { rng.random_range(1..=2) } else { u64::MAX },
             forget_after: millis(rng, 4_000..=20_000),
             chaos: millis(rng, 4_000..=9_000),

@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn restored_clusters_continue_after_their_backup() {
         let restored = |seed: &u64| {
-            let options = Options::draw(&mut Chance::new(*seed, Of::Options));
+            let options = Options::draw(&mut Chance::new(*seed, Of::Options), false);
             options.restored.is_some_and(|slots| slots > 5) && !options.wipes_early
         };
         for seed in (0..).filter(restored).take(25) {

@@ -51,7 +51,13 @@ impl World {
                 format_max: self.programs.get(&me.node()).copied().unwrap_or_default(),
             },
         };
-        start_proposer(config, self.known_to(me.node()), self.now, seed)
+        start_proposer(
+            config,
+            self.neighbours(me.node()).into_iter().collect(),
+            self.known_to(me.node()),
+            self.now,
+            seed,
+        )
     }
 
     pub(crate) fn new_acceptor(

@@ -25,6 +25,7 @@ use crate::gossip::Word;
 use crate::host::{Arrival, Host, Output, SharedDisk, ids};
 use crate::keys::Keys;
 use crate::links::speaks_to;
+use crate::machines::shares_processes;
 use crate::network::{Flight, Network, Route};
 use crate::options::{FaultKind, Options};
 use crate::oracle::{Oracle, Subject};
@@ -203,7 +204,7 @@ impl World {
     pub(crate) fn new(plan: &Plan, keeps: Keeps) -> Self {
         let source = Source::new(plan.seed, &plan.schedule);
         let chances = Chances::new(source.clone());
-        let mut options = Options::draw(&mut chances.of(Of::Options));
+        let mut options = Options::draw(&mut chances.of(Of::Options), shares_processes(plan.seed));
         plan.reduce(&mut options);
         let acceptors = usize::try_from(options.acceptors).unwrap_or(usize::MAX);
         let counted = listed_learners(&options);
@@ -382,7 +383,7 @@ impl World {
             Happening::Broken { node, peer } => self.on_broken(node, peer),
             Happening::Connect(route) => self.on_connect(route),
             Happening::Break(route) => self.break_link(route),
-            Happening::Start(id) => self.start(id),
+            Happening::Start(id) => self.start_process(id),
             Happening::Resume(id) => self.resume(id),
             Happening::Unblock(routes) => {
                 self.trace.note(self.now, None, (Kind::Unblocks, &[]), || {
@@ -734,6 +735,7 @@ impl World {
             self.break_link(Route { from: other, to: id });
         }
         self.on_gateway_stopped(id);
+        self.crash_neighbours(id);
     }
 
     /// A node is gone for good.
@@ -788,7 +790,7 @@ impl World {
         self.plan_ring(id);
     }
 
-    fn start(&mut self, id: NodeId) {
+    pub(crate) fn start(&mut self, id: NodeId) {
         let Some(node) = self.nodes.get(&id) else { return };
         if node.liveness != Liveness::Down || node.host.is_some() {
             return;
