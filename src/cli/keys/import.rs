@@ -84,10 +84,21 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
         waiting_bytes: 0,
         summary: Summary { revision: saved.revision(), ..Summary::default() },
     };
+    let mut leased = Vec::new();
     for key in saved.keys().map_err(broken)? {
-        import.add(key.map_err(broken)?).await?;
+        match key.map_err(broken)? {
+            key if key.lease == 0 => import.add(key).await?,
+            key => leased.push(key),
+        }
     }
     import.write().await?;
+    // Keys with leases may be locks, and the oldest one holds its lock. So each gets a revision of
+    // its own, in their order. They come last, because their time begins now.
+    leased.sort_by_key(|key| key.create_revision);
+    for key in leased {
+        import.add(key).await?;
+        import.write().await?;
+    }
     match args.gateways.output {
         Format::Json => output::line(&serde_json::json!(import.summary).to_string()),
         Format::Text => output::line(&import.summary.text(args.dry_run)),
@@ -108,13 +119,7 @@ impl Import<'_> {
             self.summary.leases.extend(Some(key.lease).filter(|lease| *lease != 0));
             return Ok(());
         }
-        // Keys with leases may be locks: whose is older holds it. So each gets its own revision.
-        let is_alone = |key: &KeyValue| key.lease != 0;
-        let is_full = self.waiting.len() == KEYS_MAX
-            || self.waiting_bytes + bytes > BYTES_MAX
-            || is_alone(&key)
-            || self.waiting.last().is_some_and(is_alone);
-        if is_full {
+        if self.waiting.len() == KEYS_MAX || self.waiting_bytes + bytes > BYTES_MAX {
             self.write().await?;
         }
         self.waiting_bytes += bytes;
@@ -163,10 +168,17 @@ impl Import<'_> {
                 value: Some(key.value.clone()),
                 ..Compare::default()
             };
-            let failure = if overwrite { vec![put(key)] } else { Vec::new() };
-            TxnRequest { compare: vec![compare], success: Vec::new(), failure }
+            TxnRequest { compare: vec![compare], ..TxnRequest::default() }
         };
-        for is_same in self.txn(keys, compare).await? {
+        let same = self.txn(keys, compare).await?;
+        if overwrite {
+            // Apart from the comparison, because a long value fits into a request only once.
+            let mut same = same.iter();
+            keys.retain(|_| same.next() == Some(&false));
+            self.txn(keys, |key| TxnRequest { success: vec![put(key)], ..TxnRequest::default() })
+                .await?;
+        }
+        for is_same in same {
             let count = match (is_same, overwrite) {
                 (true, _) => &mut self.summary.unchanged,
                 (false, true) => &mut self.summary.replaced,
@@ -201,7 +213,7 @@ impl Import<'_> {
         if !self.summary.leases.contains(&id) {
             let ask = LeaseTimeToLiveRequest { ID: id, keys: false };
             let known: LeaseTimeToLiveResponse = self.call("/lease/timetolive", &ask).await?;
-            if known.TTL <= 0 {
+            if known.TTL < 0 {
                 let grant = LeaseGrantRequest { TTL: ttl, ID: id };
                 let _: LeaseGrantResponse = self.call("/lease/grant", &grant).await?;
             }

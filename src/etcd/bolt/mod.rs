@@ -88,6 +88,16 @@ mod tests {
     }
 
     #[test]
+    fn a_page_that_is_named_twice_is_an_error() {
+        let mut file = written(&pairs(150));
+        for page in file.chunks_mut(PAGE).filter(|page| page[8..10] == BRANCH.to_le_bytes()) {
+            let child = PAGE_HEAD + 8;
+            page.copy_within(child..child + 8, child + ELEMENT_HEAD);
+        }
+        assert!(matches!(read(&file, "large"), Err(BoltError::Damaged { .. })));
+    }
+
+    #[test]
     fn a_damaged_file_is_an_error_or_has_other_pairs() {
         let file = written(&pairs(150));
         for at in (0..file.len()).step_by(7) {

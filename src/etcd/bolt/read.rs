@@ -1,12 +1,13 @@
 //! Reads a database, page by page. It may be damaged, so nothing in it is believed.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Seek, SeekFrom};
 
 use bytes::{Buf as _, Bytes};
 
 use super::{BRANCH, BUCKET, ELEMENT_HEAD, LEAF, MAGIC, META, PAGE, PAGE_HEAD, Pair, checksum};
 
-/// Trees are far lower. A higher one has a page that contains itself.
+/// Trees are far lower.
 const LEVELS_MAX: usize = 64;
 
 /// The longest page. etcd refuses values that are far shorter.
@@ -64,13 +65,13 @@ impl<R: Read + Seek> Reader<R> {
     /// When the file cannot be read, or is damaged.
     pub fn bucket(&mut self, name: &str) -> Result<Pairs<'_, R>, BoltError> {
         let root = self.page(self.root)?;
-        let mut buckets = Pairs { database: self, open: vec![(root, 0)] };
+        let mut buckets = Pairs { database: self, seen: BTreeSet::new(), open: vec![(root, 0)] };
         while let Some((flags, key, value)) = buckets.element()? {
             if flags == BUCKET && key == name.as_bytes() {
                 return self.inside(value);
             }
         }
-        Ok(Pairs { database: self, open: Vec::new() })
+        Ok(Pairs { database: self, seen: BTreeSet::new(), open: Vec::new() })
     }
 
     fn inside(&mut self, mut bucket: Bytes) -> Result<Pairs<'_, R>, BoltError> {
@@ -78,7 +79,7 @@ impl<R: Read + Seek> Reader<R> {
         let root = bucket.try_get_u64_le().map_err(damaged)?;
         bucket.try_get_u64_le().map_err(damaged)?;
         let page = if root == 0 { Page { at: 0, bytes: bucket } } else { self.page(root)? };
-        Ok(Pairs { database: self, open: vec![(page, 0)] })
+        Ok(Pairs { database: self, seen: BTreeSet::new(), open: vec![(page, 0)] })
     }
 
     fn page(&mut self, id: u64) -> Result<Page, BoltError> {
@@ -181,6 +182,8 @@ pub struct Pairs<'a, R> {
     database: &'a mut Reader<R>,
     /// The page of each level that is being read, and its next element.
     open: Vec<(Page, usize)>,
+    /// The pages that were opened. In a tree, none comes twice.
+    seen: BTreeSet<u64>,
 }
 
 impl<R: Read + Seek> Pairs<'_, R> {
@@ -197,10 +200,11 @@ impl<R: Read + Seek> Pairs<'_, R> {
                 return Ok(Some(element));
             }
             let (at, mut child) = (page.at, element.2);
-            if levels == LEVELS_MAX {
+            let child = child.get_u64_le();
+            if levels == LEVELS_MAX || !self.seen.insert(child) {
                 return Err(BoltError::Damaged { at });
             }
-            let child = self.database.page(child.get_u64_le())?;
+            let child = self.database.page(child)?;
             self.open.push((child, 0));
         }
     }

@@ -226,7 +226,12 @@ fn the_keys_of_an_etcd_are_imported() {
         etcd.ask("/v3/kv/txn", &json!({ "success": (0..100).map(put).collect::<Vec<_>>() }));
     }
     etcd.ask("/v3/kv/deleterange", &json!({ "key": STANDARD.encode("key/7") }));
-    etcd.ask("/v3/kv/put", &json!({ "key": STANDARD.encode("lock"), "lease": 255 }));
+    // The holder of a lock has changed its key after a rival came.
+    for key in ["lock/holder", "lock/rival", "lock/holder"] {
+        etcd.ask("/v3/kv/put", &json!({ "key": STANDARD.encode(key), "lease": 255 }));
+    }
+    let long = STANDARD.encode(vec![b'x'; 1 << 20]);
+    etcd.ask("/v3/kv/put", &json!({ "key": STANDARD.encode("long"), "value": long }));
 
     let cluster = Cluster::start();
     cluster.wait_for_format();
@@ -244,7 +249,7 @@ fn the_keys_of_an_etcd_are_imported() {
     };
     let leases =
         "1 lease with the full time; without a renewal, the keys end with it: ff\n".to_owned();
-    let imported = format!("import 300 keys with 1452 KiB, from revision 6\n{leases}");
+    let imported = format!("import 302 keys with 2476 KiB, from revision 9\n{leases}");
     assert_eq!(import(&["--dry-run"]), format!("would {imported}"));
     assert_eq!(import(&[]), imported.replacen("import", "imported", 1));
 
@@ -257,10 +262,15 @@ fn the_keys_of_an_etcd_are_imported() {
     assert_eq!(keys(&client), keys(&etcd));
     let lease = client.ask("/v3/lease/timetolive", &json!({ "ID": 255 }));
     assert_eq!(lease["grantedTTL"], "600");
+    let created = |key: &str| -> u64 {
+        let found = client.ask("/v3/kv/range", &json!({ "key": STANDARD.encode(key) }));
+        found["kvs"][0]["create_revision"].as_str().unwrap().parse().unwrap()
+    };
+    assert!(created("lock/holder") < created("lock/rival"));
 
     // Again, after a key has changed.
     client.ask("/v3/kv/put", &json!({ "key": STANDARD.encode("key/8"), "value": "bmV3" }));
-    let rest = "imported 0 keys with 0 KiB, from revision 6\n299 keys had the same value already\n";
+    let rest = "imported 0 keys with 0 KiB, from revision 9\n301 keys had the same value already\n";
     let kept = "1 key with another value stayed as before; see --overwrite\n";
     assert_eq!(import(&[]), format!("{rest}{kept}{leases}"));
     let replaced = "1 key had another value, which was replaced\n";
