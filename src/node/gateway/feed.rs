@@ -6,17 +6,17 @@
 //! A watch subscribes when it has everything before the next shared event. A reader that falls
 //! behind loses its subscription, and continues with a watch of its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::watching::Watched;
+use super::watching::{SILENCE, Watched};
 use crate::http::room::{Place, Room};
 use crate::node::serve::App;
 use crate::paxos::keys::{Event, Events, KeyRange, Watch};
@@ -60,7 +60,7 @@ struct Ask {
 #[derive(Debug)]
 struct Subscription {
     from: Revision,
-    messages: broadcast::Receiver<Arc<Message>>,
+    messages: broadcast::Receiver<Arc<Unread>>,
 }
 
 /// The next events of a watch.
@@ -72,6 +72,16 @@ struct Message {
     revision: Revision,
     events: Events,
     place: Option<Arc<Place>>,
+}
+
+/// A message until all have read it, or until its group ends.
+#[derive(Debug)]
+struct Unread(Mutex<Option<Message>>);
+
+impl Unread {
+    fn lock(&self) -> MutexGuard<'_, Option<Message>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// A watch as the feed sees it.
@@ -140,11 +150,13 @@ impl Subscriber {
     pub(super) async fn next(&mut self, next: Revision) -> Option<Watched> {
         let State::Subscribed(Subscription { messages, .. }) = &mut self.state else { return None };
         // An error means that some messages were missed, or that there are no others.
-        let message = messages.recv().await.ok().filter(|message| message.from <= next);
-        if message.is_none() {
+        let watched = messages.recv().await.ok().and_then(|unread| {
+            unread.lock().as_ref().filter(|it| it.from <= next).map(|it| it.after(next))
+        });
+        if watched.is_none() {
             self.state = State::Alone;
         }
-        message.map(|message| message.after(next))
+        watched
     }
 }
 
@@ -183,7 +195,9 @@ async fn share(app: &App, first: Ask, asks: &mut mpsc::Receiver<Ask>) {
     let mut reading = JoinSet::new();
     reading.spawn(async move {
         loop {
-            let next = watching.next().await;
+            // It may wait for memory that slow callers hold. Watches of their own need none for
+            // short events.
+            let Ok(next) = timeout(SILENCE, watching.next()).await else { return };
             let is_last = next.is_err();
             if to.send(next).await.is_err() || is_last {
                 return;
@@ -203,7 +217,7 @@ async fn share(app: &App, first: Ask, asks: &mut mpsc::Receiver<Ask>) {
                     break;
                 }
                 match &mut groups {
-                    Some(groups) => groups.pass_on(revision, events, place, Instant::now()),
+                    Some(groups) => groups.pass_on(revision, events, place.as_ref(), Instant::now()),
                     None => groups = Some(Groups::from(events.next)),
                 }
             }
@@ -225,7 +239,18 @@ struct Group {
     from: Revision,
     /// Events of the next message.
     events: Vec<Event>,
-    to: broadcast::Sender<Arc<Message>>,
+    to: broadcast::Sender<Arc<Unread>>,
+    /// The messages that may still wait in `to`.
+    sent: VecDeque<Weak<Unread>>,
+}
+
+impl Drop for Group {
+    /// A caller that does not read must not keep the memory that the next groups need.
+    fn drop(&mut self) {
+        for unread in self.sent.iter().filter_map(Weak::upgrade) {
+            unread.lock().take();
+        }
+    }
 }
 
 /// All subscriptions.
@@ -261,13 +286,12 @@ impl Groups {
             KeyRange::Between(..) | KeyRange::From(_) => &mut self.ranges,
         };
         let known = groups.iter().find(|group| group.watch == watch);
-        let (from, messages) = match known {
-            Some(group) => (group.from, group.to.subscribe()),
-            None => {
-                let (to, messages) = broadcast::channel(UNREAD_MAX);
-                groups.push(Group { watch, from: next, events: Vec::new(), to });
-                (next, messages)
-            }
+        let (from, messages) = if let Some(group) = known {
+            (group.from, group.to.subscribe())
+        } else {
+            let (to, messages) = broadcast::channel(UNREAD_MAX);
+            groups.push(Group { watch, from: next, events: Vec::new(), to, sent: VecDeque::new() });
+            (next, messages)
         };
         // Whoever has gone meanwhile is forgotten with the next events.
         drop(reply.send(Subscription { from, messages }));
@@ -278,7 +302,7 @@ impl Groups {
         &mut self,
         revision: Revision,
         events: Events,
-        place: Option<Arc<Place>>,
+        place: Option<&Arc<Place>>,
         now: Instant,
     ) {
         let Events { events, next, through } = events;
@@ -295,9 +319,8 @@ impl Groups {
         let send = |group: &mut Group| {
             let events = Events { events: std::mem::take(&mut group.events), next, through };
             let from = std::mem::replace(&mut group.from, next);
-            let place = place.clone().filter(|_| !events.events.is_empty());
-            // Without readers, the group is forgotten below.
-            drop(group.to.send(Arc::new(Message { from, revision, events, place })));
+            let place = place.filter(|_| !events.events.is_empty()).cloned();
+            group.send(Message { from, revision, events, place });
         };
         if now.duration_since(self.told_at) >= PROGRESS {
             self.told_at = now;
@@ -325,6 +348,16 @@ impl Groups {
 }
 
 impl Group {
+    fn send(&mut self, message: Message) {
+        let unread = Arc::new(Unread(Mutex::new(Some(message))));
+        if self.sent.len() == UNREAD_MAX {
+            self.sent.pop_front();
+        }
+        self.sent.push_back(Arc::downgrade(&unread));
+        // Without readers, the group is forgotten soon.
+        drop(self.to.send(unread));
+    }
+
     /// Adds an event, if the watch wants it.
     fn take(&mut self, event: &Event) {
         if self.watch.wants(&event.entry) {
@@ -456,6 +489,21 @@ mod tests {
         assert!(reader.continues(Revision::new(2)));
         assert!(reader.next(Revision::new(2)).await.is_none());
         assert!(!reader.continues(Revision::new(2)), "it continues by itself");
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_stalls_keeps_no_memory_after_the_feed_has_ended() {
+        static ROOM: Room = Room::new(1);
+        let mut lab = Lab::new();
+        let mut reader = subscribe(&mut lab.groups, one("a"));
+        let revision = lab.put("a");
+        let events = lab.store.events(&one("a"), revision, usize::MAX).unwrap();
+        let place = Arc::new(ROOM.try_take(1).unwrap());
+        lab.groups.pass_on(revision, events, Some(&place), lab.now);
+        assert_eq!(Arc::strong_count(&place), 2);
+        drop(lab);
+        assert_eq!(Arc::strong_count(&place), 1);
+        assert!(reader.next(revision).await.is_none(), "it continues by itself");
     }
 
     #[tokio::test]

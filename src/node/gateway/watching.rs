@@ -24,7 +24,7 @@ static EVENTS: Room = Room::new(64 << 20);
 const SHORT_BYTES: usize = 16 << 10;
 
 /// A learner that says nothing for this long is replaced by another one.
-const SILENCE: Duration = Duration::from_secs(4);
+pub(super) const SILENCE: Duration = Duration::from_secs(4);
 
 /// Before a watch asks for another stream.
 const PAUSE: Duration = Duration::from_millis(200);
