@@ -571,7 +571,7 @@ impl Message {
             Self::Learner(ToLearner::Questions { questions, .. })
                 if questions.iter().any(|it| matches!(it.subject, Subject::Keys { .. })) =>
             {
-                FormatVersion::KEYS
+                FormatVersion::MANY_KEYS
             }
             Self::Gateway(ToGateway::Notices { notices, .. })
                 if notices.iter().any(|notice| notice.outcome.is_of_keys()) =>

@@ -16,10 +16,10 @@ const NAME: &str = "checkpoint";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
 /// The bytes before those of the state: the magic number and a checksum of the state.
-pub(super) const HEADER: u64 = 12;
+const HEADER: u64 = 12;
 
 /// Bytes that are read at once.
-const READ_BYTES: usize = 1 << 20;
+pub(super) const READ_BYTES: usize = 1 << 20;
 
 /// After so many bytes, a new checkpoint is synced. So no sync takes long, and the log does not wait
 /// long for the disk.
@@ -39,6 +39,8 @@ impl Draft {
     /// Begins a checkpoint for the directory `dir`.
     pub(super) fn begin(dir: &Path) -> Result<Self, DiskError> {
         let path = dir.join(format!("{NAME}.tmp"));
+        // What a crash has left may already have a second name, as a snapshot.
+        remove(&path).map_err(DiskError::io("remove", &path))?;
         let mut file = File::create(&path).map_err(DiskError::room("create", &path, 0))?;
         file.write_all(&header_of(0)).map_err(DiskError::room("write", &path, 0))?;
         Ok(Self { file, path, crc: 0, bytes: 0, unsynced: 0 })
@@ -76,12 +78,24 @@ fn header_of(crc: u32) -> Vec<u8> {
     [&MAGIC[..], &crc.to_le_bytes()].concat()
 }
 
+/// Where the state begins in a snapshot. Those of format versions 4 and 5 have no header.
+pub(super) fn state_offset(file: &File) -> io::Result<u64> {
+    let mut magic = [0; MAGIC.len()];
+    file.read_exact_at(&mut magic, 0)?;
+    Ok(if magic == MAGIC { HEADER } else { 0 })
+}
+
+/// Removes a file, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 /// Gives the file `from` a second name. Where that is not possible, copies it.
 fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
-    match fs::remove_file(to) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    remove(to)?;
     if fs::hard_link(from, to).is_ok() {
         return Ok(());
     }
@@ -102,11 +116,7 @@ pub(super) fn has_checkpoint(dir: &Path) -> bool {
 /// # Errors
 /// When the checkpoint cannot be read or is damaged.
 pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
-    load(&dir.join(NAME))
-}
-
-/// Reads the checkpoint or snapshot `path`. Returns `None` if it does not exist.
-pub(super) fn load(path: &Path) -> Result<Option<Checkpoint>, DiskError> {
+    let path = &dir.join(NAME);
     let damaged = |reason: &str| DiskError::Damaged { path: path.into(), reason: reason.into() };
     let failed = |error| DiskError::io("read", path)(error);
     let mut file = match File::open(path) {
@@ -224,6 +234,16 @@ pub(super) mod tests {
             fs::write(&path, &whole[..byte]).unwrap();
             assert!(matches!(read_checkpoint(dir.path()), Err(DiskError::Damaged { .. })));
         }
+    }
+
+    #[test]
+    fn a_new_checkpoint_leaves_the_snapshot_of_an_interrupted_one_as_it_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshot = dir.path().join("snapshot");
+        fs::write(&snapshot, b"earlier").unwrap();
+        fs::hard_link(&snapshot, dir.path().join("checkpoint.tmp")).unwrap();
+        Draft::begin(dir.path()).unwrap().add(b"later").unwrap();
+        assert_eq!(fs::read(&snapshot).unwrap(), b"earlier");
     }
 
     #[test]

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::checkpoint::{Draft, HEADER, load, sync_directory};
+use super::checkpoint::{Draft, READ_BYTES, state_offset, sync_directory};
 use super::{Directory, DiskError};
 use crate::paxos::journal::StorageError;
-use crate::paxos::store::{Checkpoint, Cut, Files};
+use crate::paxos::store::{Checkpoint, Cut, Decoder, Files};
 use crate::types::{Index, Slot};
 
 const DIRECTORY: &str = "snapshots";
@@ -51,7 +51,7 @@ impl Snapshots {
     /// # Errors
     /// When it cannot be read or is damaged.
     pub fn load(&self, cut: Cut) -> Result<Option<Checkpoint>, DiskError> {
-        load(&self.dir.join(name_of(cut)))
+        self.open_if_there(cut)?.map(|snapshot| snapshot.load()).transpose()
     }
 
     /// Opens the snapshot at `cut`, which may be deleted then.
@@ -61,11 +61,12 @@ impl Snapshots {
     pub fn open(&self, cut: Cut) -> Result<Snapshot, DiskError> {
         let path = self.dir.join(name_of(cut));
         let opened = File::open(&path).and_then(|file| {
-            let length = file.metadata()?.len().saturating_sub(HEADER);
-            Ok((file, length))
+            let begin = state_offset(&file)?;
+            let length = file.metadata()?.len().saturating_sub(begin);
+            Ok((file, begin, length))
         });
-        let (file, length) = opened.map_err(DiskError::io("read", &path))?;
-        Ok(Snapshot { file, path, length })
+        let (file, begin, length) = opened.map_err(DiskError::io("read", &path))?;
+        Ok(Snapshot { file, path, begin, length })
     }
 
     /// Reads up to `bytes_max` bytes from `offset` of the snapshot at `slot`, and the length of the
@@ -82,14 +83,17 @@ impl Snapshots {
         let Some(cut) = self.all()?.into_iter().find(|cut| cut.slot == slot) else {
             return Ok(None);
         };
-        let snapshot = match self.open(cut) {
-            Ok(snapshot) => snapshot,
-            Err(DiskError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                return Ok(None);
-            }
-            Err(error) => return Err(error),
-        };
+        let Some(snapshot) = self.open_if_there(cut)? else { return Ok(None) };
         Ok(Some((snapshot.length, snapshot.part(offset, bytes_max)?)))
+    }
+
+    fn open_if_there(&self, cut: Cut) -> Result<Option<Snapshot>, DiskError> {
+        match self.open(cut) {
+            Err(DiskError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                Ok(None)
+            }
+            opened => opened.map(Some),
+        }
     }
 }
 
@@ -98,6 +102,8 @@ impl Snapshots {
 pub struct Snapshot {
     file: File,
     path: PathBuf,
+    /// Where the state begins in the file.
+    begin: u64,
     length: u64,
 }
 
@@ -109,9 +115,21 @@ impl Snapshot {
     pub fn part(&self, offset: u64, bytes_max: usize) -> Result<Bytes, DiskError> {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(bytes_max)];
-        let read = self.file.read_exact_at(&mut bytes, offset.saturating_add(HEADER));
+        let read = self.file.read_exact_at(&mut bytes, offset.saturating_add(self.begin));
         read.map_err(DiskError::io("read", &self.path))?;
         Ok(bytes.into())
+    }
+
+    fn load(&self) -> Result<Checkpoint, DiskError> {
+        let damaged = || DiskError::Damaged {
+            path: self.path.clone(),
+            reason: "it is not as it was written, or a later version wrote it".into(),
+        };
+        let mut state = Decoder::default();
+        for offset in (0..self.length).step_by(READ_BYTES) {
+            state.add(&self.part(offset, READ_BYTES)?).map_err(|_| damaged())?;
+        }
+        state.finish().ok_or_else(damaged)
     }
 }
 

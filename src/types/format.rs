@@ -24,8 +24,11 @@ impl FormatVersion {
     /// The version that contains requests to the keys.
     pub const KEYS: Self = Self(5);
 
+    /// The version in which the keys may take 512 MiB, and gateways look them up over links.
+    pub const MANY_KEYS: Self = Self(6);
+
     /// The highest version that this program reads and writes.
-    pub const NEWEST: Self = Self::KEYS;
+    pub const NEWEST: Self = Self::MANY_KEYS;
 
     /// The version that has this number. Programs of the first release name none, which reads as 0.
     #[must_use]

@@ -134,7 +134,7 @@ impl App {
         timeout: Duration,
     ) -> Result<Bytes, Option<LearnerId>> {
         let learner = nearest_learner(&self.shared).ok_or(None)?;
-        if self.shared.peers.readable_by(learner.node()) < Some(FormatVersion::KEYS) {
+        if self.shared.peers.readable_by(learner.node()) < Some(FormatVersion::MANY_KEYS) {
             return Err(None);
         }
         let subject = Subject::Keys { linearizable, lookup };

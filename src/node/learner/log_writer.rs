@@ -252,9 +252,7 @@ fn keep_all(
                     store = append(shared, store, &mut entries, progress)?;
                     rooms.clear();
                     let (retention, now_ms) = retention_now(shared, &mut jumps);
-                    while saving.is_some() {
-                        saving = continue_save(&mut store, directory, saving)?;
-                    }
+                    assert!(saving.is_none(), "the learner waits until a checkpoint is written");
                     saving = store.begin_save(directory, &snapshot, retention, now_ms)?;
                     checkpoints += 1;
                 }

@@ -2,6 +2,7 @@
 //! log writer.
 
 mod backup;
+mod checkpoints;
 mod handle;
 pub mod http;
 mod keys;
@@ -19,6 +20,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::{error, info};
 
 pub use self::backup::Start;
+use self::checkpoints::Checkpoints;
 pub use self::handle::{Asker, Call, Known, LearnerHandle, TooManyReads};
 use self::log_writer::LogWriter;
 pub use self::read::{Caller, Found, Missing, Origin, Place, Plan, Room, Search, Text, Wanted};
@@ -54,9 +56,6 @@ const PROMPT_BYTES: usize = 32 << 20;
 /// Bytes that a delivered slot needs in a message besides its batch.
 const ENTRY_BYTES: usize = 64;
 
-/// A learner writes a checkpoint when it has delivered this part of the size of all keys.
-const CHECKPOINT_PART: u64 = 2;
-
 /// How often to look for values that are too old.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
@@ -90,12 +89,7 @@ struct Task {
     reader: Reader,
     snapshots: Snapshots,
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
-    checkpoint_at: Slot,
-    /// Bytes of the slots that were delivered since the last checkpoint.
-    uncheckpointed_bytes: u64,
-    /// How many checkpoints were given to the log writer, and whether it needs another one now.
-    checkpoints: u64,
-    is_save_due: bool,
+    checkpoints: Checkpoints,
     /// When to look for something to delete, even if nobody writes.
     look_at: Instant,
     /// Learners for whom the log is being read. One that asks again meanwhile gets no second
@@ -188,10 +182,7 @@ pub fn start(
         reader,
         snapshots,
         inbox: sender.downgrade(),
-        checkpoint_at: durable,
-        uncheckpointed_bytes: 0,
-        checkpoints: 0,
-        is_save_due: false,
+        checkpoints: Checkpoints::after(durable),
         look_at: now,
         reading_for: BTreeSet::new(),
     };
@@ -426,7 +417,7 @@ impl Task {
         self.durable = kept.slot;
         self.add_marks(kept.marks);
         self.delete_before(kept.deleted);
-        self.is_save_due = kept.is_save_due && kept.checkpoints == self.checkpoints;
+        self.checkpoints.on_written(kept.checkpoints, kept.is_save_due);
         self.tail.trim(self.durable);
         let durable = learner::Input::Durable(kept.slot);
         self.learner.step(self.shared.clock.now(), durable, &mut self.out);
@@ -504,8 +495,9 @@ impl Task {
     }
 
     async fn on_delivered(&mut self, entries: Vec<Entry>) {
-        let bytes: usize = entries.iter().map(|entry| entry.delivered.batch.len()).sum();
-        self.uncheckpointed_bytes += u64::try_from(bytes).unwrap_or(u64::MAX);
+        for entry in &entries {
+            self.checkpoints.on_delivered(&entry.delivered);
+        }
         self.log_writer.entries(entries).await;
         self.delivered.send_replace(self.tail.delivered());
         self.answer_after();
@@ -515,15 +507,8 @@ impl Task {
     /// Gives a checkpoint to the log writer, if it is time for one.
     async fn write_checkpoint(&mut self) {
         let Some(log) = self.learner.log() else { return };
-        let slots = log.slot().beyond(self.checkpoint_at);
-        // A checkpoint contains all keys. If there are many, it waits until it is worth it.
-        let is_due = slots >= self.shared.config().learner.checkpoint_slots
-            && self.uncheckpointed_bytes >= log.store().bytes() / CHECKPOINT_PART;
-        if is_due || self.is_save_due {
-            self.checkpoint_at = log.slot();
-            self.uncheckpointed_bytes = 0;
-            self.checkpoints += 1;
-            self.is_save_due = false;
+        let every = self.shared.config().learner.checkpoint_slots;
+        if self.checkpoints.begins(log.slot(), every, log.store().bytes()) {
             let snapshot = log.snapshot();
             self.log_writer.checkpoint(snapshot).await;
         }
@@ -537,7 +522,7 @@ impl Task {
         self.tail = Tail::after(index);
         self.tail.delete_through(index);
         self.tail.set_gaps(snapshot.gaps());
-        self.checkpoint_at = slot;
+        self.checkpoints.count_from(slot);
         self.log_writer.restore(snapshot).await;
         self.oldest.send_replace(self.tail.oldest());
         self.deleted_slot.send_replace(slot);

@@ -107,11 +107,29 @@ impl Store {
     /// # Errors
     /// If `bytes` is not exactly one store.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut pieces = decode::<Vec<Piece>>(bytes)?.into_iter();
+        Self::of_pieces(decode::<Vec<Piece>>(bytes)?.into_iter())
+    }
+
+    /// Restores a store as programs of format version 5 wrote it.
+    pub(in crate::paxos) fn decode_whole(bytes: Bytes) -> Result<Self, DecodeError> {
+        let Whole { beginning, leases, oldest, changes } = decode(bytes)?;
+        let first = [Piece::Beginning(beginning), Piece::Leases(leases), Piece::Entries(oldest)];
+        Self::of_pieces(first.into_iter().chain(changes.into_iter().map(Piece::Entries)))
+    }
+
+    fn of_pieces(mut pieces: impl Iterator<Item = Piece>) -> Result<Self, DecodeError> {
         let mut store = pieces.next().and_then(Restoring::begin).ok_or(DecodeError::Keys)?;
         pieces.try_for_each(|piece| store.add(piece)).ok_or(DecodeError::Keys)?;
         store.finish().ok_or(DecodeError::Keys)
     }
+}
+
+/// A store in format version 5.
+struct Whole {
+    beginning: Beginning,
+    leases: Vec<LeaseState>,
+    oldest: Vec<Entry>,
+    changes: Vec<Vec<Entry>>,
 }
 
 impl Piece {
@@ -195,6 +213,7 @@ structures! {
     Events { events, next, through }
     LeaseState { id, ttl, ends_us, begins }
     Beginning { revision, compacted, limits, time_us, ticks, last_tick }
+    Whole { beginning, leases, oldest, changes }
 }
 
 alternatives! {

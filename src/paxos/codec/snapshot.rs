@@ -58,12 +58,24 @@ pub(in crate::paxos) struct LogBytes {
     pub(in crate::paxos) format: u32,
     #[prost(message, repeated, tag = "8")]
     pub(in crate::paxos) gaps: Vec<GapBytes>,
+    /// Absent if there never were keys.
+    #[prost(message, optional, tag = "9")]
+    pub(in crate::paxos) store: Option<StoreBytes>,
     /// How many requests to the keys were delivered.
     #[prost(uint64, tag = "10")]
     pub(in crate::paxos) requests: u64,
     /// The hash over all changes of the keys. Empty if there was none.
     #[prost(bytes = "bytes", tag = "11")]
     pub(in crate::paxos) keys_hash: Bytes,
+}
+
+/// The keys, as programs of format version 5 wrote them.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(in crate::paxos) struct StoreBytes {
+    /// Empty if they follow in pieces. Those programs then refuse the checkpoint, instead of
+    /// starting without keys.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(in crate::paxos) whole: Bytes,
 }
 
 impl Snapshot {

@@ -92,7 +92,7 @@ pub enum Refusal {
     #[error("the request cannot be read")]
     Malformed,
     /// The answer would be too large.
-    #[error("the answer to the transaction would be too large: read less in it")]
+    #[error("the answer would be too large: read fewer keys at once")]
     AnswerTooLarge,
 }
 

@@ -1,15 +1,18 @@
 //! What gateways ask a learner about the keys, and its answers. Nothing here changes a key.
 
 use super::{
-    Events, KeyRange, LeaseId, LeaseStatus, Range, RangeAnswer, Refusal, Store, Txn, TxnAnswer,
-    Watch,
+    Entry, Events, KeyRange, LeaseId, LeaseStatus, Range, RangeAnswer, Refusal, Store, Txn,
+    TxnAnswer, Watch,
 };
 use crate::types::Revision;
+
+/// The most bytes of keys and values in the answer to a read, or in the events of one revision.
+const FOUND_BYTES_MAX: usize = 64 << 20;
 
 /// A question about the keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lookup {
-    /// Read keys. Unlike a transaction, the answer may have any size.
+    /// Read keys. Unlike a transaction, the answer may be long.
     Range(Range),
     /// Evaluate a transaction that only reads.
     Txn(Txn),
@@ -67,7 +70,11 @@ impl Store {
     #[must_use]
     pub fn look_up(&self, lookup: &Lookup) -> Found {
         self.found(match lookup {
-            Lookup::Range(range) => self.range(range).map(FoundContent::Range),
+            Lookup::Range(range) => self.range(range).and_then(|answer| {
+                let fits =
+                    answer.entries.iter().map(Entry::bytes).sum::<usize>() <= FOUND_BYTES_MAX;
+                fits.then_some(FoundContent::Range(answer)).ok_or(Refusal::AnswerTooLarge)
+            }),
             Lookup::Txn(txn) if !txn.is_read_only() => Err(Refusal::Malformed),
             Lookup::Txn(txn) => self.read(txn).map(FoundContent::Txn),
             Lookup::Lease(id) => Ok(FoundContent::Lease(self.lease(*id))),
@@ -76,10 +83,16 @@ impl Store {
         })
     }
 
-    /// The next events of a watch, as [`Store::events`] returns them.
+    /// The next events of a watch, as [`Store::events`] returns them. A revision that is too large
+    /// for one message counts as compacted, so that the caller reads the keys again.
     #[must_use]
     pub fn look_on(&self, watch: &Watch, from: Revision, bytes_max: usize) -> Found {
-        self.found(self.events(watch, from, bytes_max).map(FoundContent::Events))
+        match self.events(watch, from, bytes_max) {
+            Ok(events) if events.bytes() > FOUND_BYTES_MAX => {
+                Found { compacted: events.next, ..self.found(Err(Refusal::Compacted)) }
+            }
+            events => self.found(events.map(FoundContent::Events)),
+        }
     }
 
     fn found(&self, content: Result<FoundContent, Refusal>) -> Found {
@@ -88,5 +101,36 @@ impl Store {
             compacted: self.compacted(),
             content: content.unwrap_or_else(FoundContent::Refused),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Delete, Limits, Op, Put, Request};
+    use super::*;
+
+    #[test]
+    fn what_fits_no_message_is_refused() {
+        let mut store = Store::default();
+        store
+            .apply(&Request::Limit(Limits { history_bytes: u64::MAX, ..Limits::raised() }))
+            .unwrap();
+        for number in 0..64 {
+            let put = Op::Put(Put::new(format!("a{number}"), vec![0; 1 << 20]));
+            store.apply(&Request::Txn(Txn::of(vec![put]))).unwrap();
+        }
+        let keys = KeyRange::prefix("a".into());
+        let read = |limit| {
+            store.look_up(&Lookup::Range(Range { limit, ..Range::of(keys.clone()) })).content
+        };
+        assert!(matches!(read(Some(63)), FoundContent::Range(_)));
+        assert!(matches!(read(None), FoundContent::Refused(Refusal::AnswerTooLarge)));
+
+        let delete = Op::Delete(Delete { keys: keys.clone(), returns_previous: false });
+        store.apply(&Request::Txn(Txn::of(vec![delete]))).unwrap();
+        let watch = Watch { with_previous: true, ..Watch::of(keys) };
+        let found = store.look_on(&watch, store.revision(), 1);
+        assert!(matches!(found.content, FoundContent::Refused(Refusal::Compacted)));
+        assert_eq!(found.compacted, store.revision().next());
     }
 }

@@ -44,13 +44,6 @@ const SKIP_MAX: u64 = u64::MAX / 4;
 /// Memory that a lease takes, in bytes.
 const LEASE_BYTES: u64 = 256;
 
-/// The most bytes of the keys in a new log. All of them are in memory, and the learners of
-/// `k8s/base` have 1 GiB.
-///
-/// All learners must have the same limit, so it cannot change in place. To raise it, let the log
-/// apply [`Request::Limit`] when a later format version comes into force.
-const BYTES_MAX: u64 = 512 << 20;
-
 /// How large the store may become. The log sets it, because all learners must refuse the same
 /// requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,9 +56,18 @@ pub struct Limits {
     pub history_bytes: u64,
 }
 
+impl Limits {
+    /// The limits from format version 6 on. They cannot change in place: a learner that replays its
+    /// log must refuse the same requests again.
+    #[must_use]
+    pub fn raised() -> Self {
+        Self { bytes: 512 << 20, ..Self::default() }
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
-        Self { bytes: BYTES_MAX, history_revisions: 100_000, history_bytes: 64 << 20 }
+        Self { bytes: 64 << 20, history_revisions: 100_000, history_bytes: 64 << 20 }
     }
 }
 

@@ -32,8 +32,8 @@ use self::sessions::Sessions;
 pub(super) use self::sessions::{Session, Touch};
 
 use super::codec::command::DecodeError;
-use super::codec::snapshot::{self, LogBytes, Snapshot};
-use super::keys::{Answer, Refusal, Request, Store};
+use super::codec::snapshot::{self, LogBytes, Snapshot, StoreBytes};
+use super::keys::{Answer, Limits, Refusal, Request, Store};
 
 /// The outcome of one delivered command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -246,13 +246,7 @@ impl Log {
                 if version > FormatVersion::NEWEST {
                     return Err(UnreadableSlot::Format { slot, version });
                 }
-                let begins_keys =
-                    self.format < FormatVersion::KEYS && version >= FormatVersion::KEYS;
-                self.format = self.format.max(version);
-                if begins_keys && !self.gaps().is_empty() {
-                    // The cluster was restored from a backup without keys. It may have had some.
-                    self.change(&self.skip_revisions()).ok();
-                }
+                self.raise_format(version);
                 skipped.push(position);
                 continue;
             }
@@ -326,6 +320,7 @@ impl Log {
             touches: self.sessions.touches(),
             format: if self.format == FormatVersion::FIRST { 0 } else { self.format.get() },
             gaps: self.list.gaps.iter().map(snapshot::gap).collect(),
+            store: (self.store != Store::default()).then(StoreBytes::default),
             requests: self.requests,
             keys_hash: match self.keys_hash {
                 0 => Bytes::new(),
@@ -360,6 +355,19 @@ impl Log {
             log.keys.insert(key, used, values);
         }
         Some(log)
+    }
+
+    fn raise_format(&mut self, version: FormatVersion) {
+        let before = self.format;
+        let begins = |format| before < format && version >= format;
+        self.format = before.max(version);
+        if begins(FormatVersion::KEYS) && !self.gaps().is_empty() {
+            // The cluster was restored from a backup without keys. It may have had some.
+            self.change(&self.skip_revisions()).ok();
+        }
+        if begins(FormatVersion::MANY_KEYS) {
+            self.change(&Request::Limit(Limits::raised())).ok();
+        }
     }
 
     /// The age by which sessions are forgotten. It counts delivered values and requests to the

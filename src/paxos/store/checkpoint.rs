@@ -20,8 +20,11 @@ use crate::types::{Epoch, Index, Slot};
 /// The field with a piece of the keys.
 const PIECE: u32 = 6;
 
-/// The last field: a digest of everything before it.
-const DIGEST: u32 = 7;
+/// The length of the digest at the end, which covers all fields before it.
+const DIGEST_BYTES: usize = 16;
+
+/// What makes the digest a field, with the number 7. Snapshots of format versions 4 and 5 lack it.
+const DIGEST_HEAD: [u8; 2] = [7 << 3 | 2, 16];
 
 /// The most bytes of a field before its contents: its number and its length.
 const FIELD_HEAD_BYTES: usize = 20;
@@ -57,8 +60,7 @@ impl Iterator for Encoder {
             prost::encoding::bytes::encode(PIECE, &piece.to_bytes(), &mut bytes);
         }
         if bytes.is_empty() {
-            let digest = self.digest.take()?.bytes().to_vec();
-            prost::encoding::bytes::encode(DIGEST, &digest, &mut bytes);
+            bytes = [&DIGEST_HEAD[..], &self.digest.take()?.bytes()].concat();
         } else if let Some(digest) = &mut self.digest {
             digest.0.update(&bytes);
         }
@@ -71,7 +73,7 @@ impl Iterator for Encoder {
 struct Digest(Box<Xxh3>);
 
 impl Digest {
-    fn bytes(&self) -> [u8; 16] {
+    fn bytes(&self) -> [u8; DIGEST_BYTES] {
         self.0.digest128().to_le_bytes()
     }
 }
@@ -90,14 +92,12 @@ pub struct Unreadable;
 /// Reads a checkpoint while its bytes arrive. It keeps the state, but not the bytes.
 #[derive(Debug, Default)]
 pub struct Decoder {
-    /// The beginning of a field that has not arrived completely.
+    /// The beginning of a field that has not arrived completely, and what may be the digest.
     rest: BytesMut,
     /// The first fields.
     head: Vec<u8>,
     keys: Option<Restoring>,
     digest: Digest,
-    /// Whether the digest has arrived, and is right.
-    is_complete: bool,
 }
 
 impl Decoder {
@@ -107,42 +107,30 @@ impl Decoder {
     /// When they cannot be read. Nothing more can be added then.
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), Unreadable> {
         self.rest.extend_from_slice(bytes);
-        while let Some((number, head, field)) = self.next_field()? {
-            if self.is_complete {
-                return Err(Unreadable);
-            }
-            if number == DIGEST {
-                self.is_complete = field[head..] == self.digest.bytes();
-                if !self.is_complete {
-                    return Err(Unreadable);
-                }
-                continue;
-            }
-            self.digest.0.update(&field);
-            if number == PIECE {
-                self.add_keys(field.slice(head..)).ok_or(Unreadable)?;
-            } else {
-                self.head.extend_from_slice(&field);
-            }
-        }
-        Ok(())
+        self.read_fields(DIGEST_BYTES)
     }
 
-    /// The checkpoint, if all of it has arrived.
+    /// The checkpoint, if all of it has arrived and its digest is right.
     #[must_use]
-    pub fn finish(self) -> Option<Checkpoint> {
-        if self.is_complete { self.finish_checked() } else { None }
+    pub fn finish(mut self) -> Option<Checkpoint> {
+        let rest = self.rest.split();
+        match rest.strip_suffix(&self.digest.bytes())? {
+            head if head.is_empty() || head == DIGEST_HEAD => self.finish_checked(),
+            _ => None,
+        }
     }
 
     /// The same for bytes that are known to be complete and correct. Released versions write no
     /// digest into their checkpoints, but the file has a checksum.
     #[must_use]
-    pub fn finish_checked(self) -> Option<Checkpoint> {
-        if !self.rest.is_empty() {
-            return None;
-        }
-        let store = self.keys.map_or_else(|| Some(keys::Store::default()), Restoring::finish)?;
+    pub fn finish_checked(mut self) -> Option<Checkpoint> {
+        self.read_fields(0).ok().filter(|()| self.rest.is_empty())?;
         let head = CheckpointBytes::decode(&self.head[..]).ok()?;
+        let store = match (self.keys, &head.log.as_ref()?.store) {
+            (Some(pieces), _) => pieces.finish()?,
+            (None, Some(store)) => keys::Store::decode_whole(store.whole.clone()).ok()?,
+            (None, None) => keys::Store::default(),
+        };
         let Ok(Record::Summary(Summary::Learner { epoch: Some(epoch), .. })) =
             Record::decode(head.summary)
         else {
@@ -152,6 +140,19 @@ impl Decoder {
         let generation = Generation::new(head.generation);
         let deleted = (Slot::new(head.deleted_slot), Index::new(head.deleted_index));
         Some(Checkpoint { generation, epoch, log, deleted })
+    }
+
+    /// Reads the fields that end before the last `spared` bytes.
+    fn read_fields(&mut self, spared: usize) -> Result<(), Unreadable> {
+        while let Some((number, head, field)) = self.next_field(spared)? {
+            self.digest.0.update(&field);
+            if number == PIECE {
+                self.add_keys(field.slice(head..)).ok_or(Unreadable)?;
+            } else {
+                self.head.extend_from_slice(&field);
+            }
+        }
+        Ok(())
     }
 
     fn add_keys(&mut self, piece: Bytes) -> Option<()> {
@@ -165,22 +166,26 @@ impl Decoder {
 
     /// Takes the next field, if all of it is there. Returns its number, the length of what comes
     /// before its contents, and all of its bytes.
-    fn next_field(&mut self) -> Result<Option<(u32, usize, Bytes)>, Unreadable> {
-        let mut after = &self.rest[..];
+    fn next_field(&mut self, spared: usize) -> Result<Option<(u32, usize, Bytes)>, Unreadable> {
+        let (known, _) = self.rest.split_at(self.rest.len().saturating_sub(spared));
+        let mut after = known;
         let key = decode_key(&mut after);
         let (Ok((number, kind)), Ok(value)) = (key, decode_varint(&mut after)) else {
-            let may_continue = self.rest.len() < FIELD_HEAD_BYTES;
+            let may_continue = known.len() < FIELD_HEAD_BYTES;
             return if may_continue { Ok(None) } else { Err(Unreadable) };
         };
         let length = match kind {
             WireType::Varint => 0,
             WireType::LengthDelimited => usize::try_from(value).map_err(|_| Unreadable)?,
-            _ => return Err(Unreadable),
+            WireType::SixtyFourBit
+            | WireType::ThirtyTwoBit
+            | WireType::StartGroup
+            | WireType::EndGroup => return Err(Unreadable),
         };
         if after.remaining() < length {
             return Ok(None);
         }
-        let head = self.rest.len() - after.len();
+        let head = known.len() - after.len();
         Ok(Some((number, head, self.rest.split_to(head + length).freeze())))
     }
 }

@@ -1,0 +1,92 @@
+//! Decides when a learner writes a checkpoint. A checkpoint contains all keys, so it can be
+//! expensive; but a restart must apply everything after it again.
+
+use crate::paxos::log::Delivered;
+use crate::types::Slot;
+
+/// Values of the list are replayed quickly. They must reach this part of the size of all keys.
+const VALUES_PART: u64 = 2;
+
+/// Requests to the keys are replayed slowly. So this part is enough, however few slots it takes.
+const REQUESTS_PART: u64 = 16;
+
+/// But they must have at least so many bytes.
+const REQUEST_BYTES_MIN: u64 = 16 << 20;
+
+/// What has happened since the last checkpoint.
+#[derive(Debug, Default)]
+pub(super) struct Checkpoints {
+    slot: Slot,
+    /// Bytes of all slots after it, and of those with requests to the keys.
+    bytes: u64,
+    request_bytes: u64,
+    /// How many checkpoints the log writer has got, and how many it has finished.
+    begun: u64,
+    written: u64,
+    /// Whether the log writer needs one to delete old slots.
+    is_wanted: bool,
+}
+
+impl Checkpoints {
+    /// Those of a learner that starts after `slot`.
+    pub(super) fn after(slot: Slot) -> Self {
+        Self { slot, ..Self::default() }
+    }
+
+    pub(super) fn on_delivered(&mut self, delivered: &Delivered) {
+        let bytes = u64::try_from(delivered.batch.len()).unwrap_or(u64::MAX);
+        self.bytes += bytes;
+        if delivered.deliveries.iter().any(|delivery| delivery.outcome.is_of_keys()) {
+            self.request_bytes += bytes;
+        }
+    }
+
+    /// The log writer has finished so many checkpoints, and says whether it needs another one.
+    pub(super) fn on_written(&mut self, written: u64, is_wanted: bool) {
+        (self.written, self.is_wanted) = (written, is_wanted);
+    }
+
+    /// Whether a checkpoint begins now, at `slot`. Usually there is one `every` so many slots.
+    pub(super) fn begins(&mut self, slot: Slot, every: u64, keys_bytes: u64) -> bool {
+        let is_due = self.is_wanted
+            || slot.beyond(self.slot) >= every && self.bytes >= keys_bytes / VALUES_PART
+            || self.request_bytes >= REQUEST_BYTES_MIN.max(keys_bytes / REQUESTS_PART);
+        // A second one would stop the log until the first one is written.
+        if !is_due || self.written < self.begun {
+            return false;
+        }
+        self.begun += 1;
+        self.count_from(slot);
+        true
+    }
+
+    /// A checkpoint or a snapshot covers everything through `slot`.
+    pub(super) fn count_from(&mut self, slot: Slot) {
+        *self = Self { begun: self.begun, written: self.written, ..Self::after(slot) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_waits_until_the_one_before_it_is_written() {
+        let mut checkpoints = Checkpoints::default();
+        assert!(!checkpoints.begins(Slot::new(9), 10, 0));
+        assert!(checkpoints.begins(Slot::new(10), 10, 0));
+        checkpoints.on_written(0, true);
+        assert!(!checkpoints.begins(Slot::new(30), 10, 0));
+        checkpoints.on_written(1, false);
+        assert!(checkpoints.begins(Slot::new(30), 10, 0));
+    }
+
+    #[test]
+    fn with_many_keys_the_bytes_decide_and_not_the_slots() {
+        let (bytes, keys) = (REQUEST_BYTES_MIN, REQUEST_BYTES_MIN * REQUESTS_PART);
+        let mut checkpoints = Checkpoints { bytes, ..Checkpoints::default() };
+        assert!(!checkpoints.begins(Slot::new(99), 10, keys));
+        checkpoints.request_bytes = bytes;
+        assert!(checkpoints.begins(Slot::FIRST, 10, keys));
+    }
+}
