@@ -1,7 +1,7 @@
-//! Runs ten real processes with real faults, and checks the recorded history: no answer may turn
-//! out to be wrong.
+//! Runs real processes with real faults, and checks the recorded history: no answer may turn out
+//! to be wrong. One run has ten processes, and one has the three of `config/three.yaml`.
 //!
-//! The run lasts 60 s, or `PAXOSD_CHAOS_SECONDS`. `PAXOSD_CHAOS_SEED` repeats the choices of a run,
+//! Each run lasts 60 s, or `PAXOSD_CHAOS_SECONDS`. `PAXOSD_CHAOS_SEED` repeats the choices of a run,
 //! but not its timing. If a kind of fault had no effect, or the leader never changed, the run
 //! proves nothing: its verdict is *unknown*, and it does not pass. The same is true for fewer
 //! operations a second than `PAXOSD_CHAOS_RATE_MIN`, if that is set. By default a slow machine is
@@ -21,6 +21,11 @@ mod file;
 #[expect(dead_code, reason = "the end-to-end tests use more of it")]
 #[path = "../e2e/http.rs"]
 mod http;
+mod keys;
+#[expect(dead_code, reason = "the end-to-end tests use more of it")]
+#[path = "../e2e/layout.rs"]
+mod layout;
+mod lock;
 mod nemesis;
 #[path = "../e2e/ports.rs"]
 mod ports;
@@ -70,10 +75,23 @@ const SEGMENT_BYTES: u32 = 2 << 20;
 
 #[test]
 fn under_every_fault_what_was_answered_stays_true() {
+    let cluster = Cluster::prepare(change);
+    let processes = cluster.names();
+    check(cluster, &processes);
+}
+
+#[test]
+fn the_same_is_true_with_one_process_for_each_machine() {
+    let cluster = Cluster::prepare_from("config/three.yaml", change);
+    let processes = layout::machines(cluster.names());
+    check(cluster, &processes);
+}
+
+fn check(cluster: Cluster, processes: &[String]) {
     let (seed, lasts) = (number(SEED), number(SECONDS).unwrap_or(SECONDS_DEFAULT));
     let seed = seed.unwrap_or_else(|| RandomState::new().hash_one("chaos"));
     eprintln!("to have it again: {SEED}={seed} {SECONDS}={lasts} cargo test --test chaos");
-    let run = run(seed, Duration::from_secs(lasts));
+    let run = run(cluster, processes, seed, Duration::from_secs(lasts));
     eprintln!("{run}");
     let doubts = run.doubts();
     assert!(doubts.is_empty(), "unknown, as {}", doubts.join(", and "));
@@ -90,25 +108,29 @@ struct Run {
     figures: Figures,
     lasted: Duration,
     values: usize,
+    /// Calls to the keys that were answered.
+    key_calls: usize,
+    /// Writes of earlier holders of the lock that were refused.
+    fenced: usize,
 }
 
 /// Hurts a cluster for `lasts` while callers use it, and judges what they were answered.
-fn run(seed: u64, lasts: Duration) -> Run {
+fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -> Run {
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
-    let mut cluster = Cluster::prepare(change);
     cluster.deadline = Instant::now() + 2 * lasts + AROUND;
-    let (mut network, files) = Network::between(&cluster.config, &cluster.runtime());
+    let (mut network, files) = Network::between(&cluster.config, processes, &cluster.runtime());
     for (name, file) in files {
         let path = cluster.data_dir().join(format!("{name}.yaml"));
         write_config(&file, &path);
         cluster.own_files.insert(name, path);
     }
-    for name in cluster.names() {
-        cluster.start_node(&name);
+    for name in processes {
+        cluster.start_node(name);
     }
     cluster.wait_serving();
     let record = Arc::new(Record::default());
-    let gateways = [cluster.client(1), cluster.client(2)];
+    let clients = cluster.names_of(Role::Client);
+    let gateways = clients.iter().map(|name| cluster.node_caller(name)).collect();
     let began = Instant::now();
     let workload = Workload::start(gateways, record.clone(), cluster.runtime(), chance.random());
     let deeds = Nemesis::new(&mut cluster, &mut network, &record, chance).rage(lasts);
@@ -116,13 +138,14 @@ fn run(seed: u64, lasts: Duration) -> Run {
     let goal = record.applied_so_far() + WRITES_AFTER;
     cluster.poll("writes are applied again", || (record.applied_so_far() >= goal).then_some(()));
     let lasted = began.elapsed();
-    workload.finish();
-    let values = cluster.agreed_values(&["learner1", "learner2"]);
+    let (key_calls, fenced) = workload.finish();
+    let learners = cluster.names_of(Role::Learner);
+    let values = cluster.agreed_values(&learners.iter().map(String::as_str).collect::<Vec<_>>());
     for learner in cluster.config.with_role(Role::Learner) {
         record.log(u64::from(learner.id.get()), &values);
     }
     judge(&cluster, &record);
-    Run { deeds, figures: record.figures(), lasted, values: values.len() }
+    Run { deeds, figures: record.figures(), lasted, values: values.len(), key_calls, fenced }
 }
 
 fn change(config: &mut Config) {
@@ -166,6 +189,9 @@ impl Run {
         if self.leader_changes() == 0 {
             doubts.push("no leader changed".to_owned());
         }
+        if self.key_calls == 0 || self.fenced == 0 {
+            doubts.push("no key was used, or the lock never changed hands".to_owned());
+        }
         let least = number(RATE_MIN).unwrap_or(0);
         let reached = self.operations_per_s();
         if reached < least {
@@ -196,6 +222,8 @@ impl fmt::Display for Run {
         ] {
             writeln!(f, "{count:>8} {what}")?;
         }
+        writeln!(f, "{:>8} calls to the keys", self.key_calls)?;
+        writeln!(f, "{:>8} writes with an old fencing token, all refused", self.fenced)?;
         writeln!(f, "{:>8} leader changes", self.leader_changes())?;
         write!(f, "{:>8} operations/s", self.operations_per_s())
     }

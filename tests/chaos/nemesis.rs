@@ -11,6 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use rustix::process::{Resource, Rlimit, prlimit};
 
 use super::cluster::Cluster;
+use super::layout::has;
 use super::proxy::{Harm, Line, Network, Passage, Trouble};
 use super::record::Record;
 
@@ -49,7 +50,7 @@ pub(crate) enum Fault {
     KillLeader,
     /// kill -9 of all acceptors.
     KillAcceptors,
-    /// kill -9 of all ten.
+    /// kill -9 of all processes.
     KillAll,
     /// SIGSTOP of any node, and SIGCONT.
     Stop,
@@ -132,6 +133,8 @@ pub(crate) struct Nemesis<'a> {
     network: &'a mut Network,
     record: &'a Record,
     chance: ChaCha8Rng,
+    /// All processes. A fault of a node hits its whole process.
+    processes: Vec<String>,
     began: Instant,
     active: Vec<Active>,
     deeds: Deeds,
@@ -145,7 +148,8 @@ impl<'a> Nemesis<'a> {
         chance: ChaCha8Rng,
     ) -> Self {
         let (began, deeds) = (Instant::now(), Deeds::default());
-        Self { cluster, network, record, chance, began, active: Vec::new(), deeds }
+        let processes = cluster.running.keys().cloned().collect();
+        Self { cluster, network, record, chance, processes, began, active: Vec::new(), deeds }
     }
 
     /// Hurts the cluster for `lasts`, or until everything was done to it once, if that is within
@@ -197,11 +201,11 @@ impl<'a> Nemesis<'a> {
             }
             Fault::KillAcceptors => {
                 self.heal_all();
-                self.kill(fault, self.cluster.names_of(Role::Acceptor));
+                self.kill(fault, self.processes_of(&[Role::Acceptor]));
             }
             Fault::KillAll => {
                 self.heal_all();
-                self.kill(fault, self.cluster.names());
+                self.kill(fault, self.processes.clone());
             }
             Fault::Stop => {
                 let any = self.any_well(&EVERY_ROLE);
@@ -214,11 +218,11 @@ impl<'a> Nemesis<'a> {
             Fault::FillDisk => self.fill_disk(),
             Fault::LoseDirectory => self.lose_directory(),
             Fault::CutOneWay => {
-                let pair = self.any_apart(1);
+                let pair = self.any_apart(2);
                 self.trouble(fault, vec![pair.outward()], Passage::Held);
             }
             Fault::CutBothWays => {
-                let pair = self.any_apart(1);
+                let pair = self.any_apart(2);
                 self.trouble(fault, pair.both(), Passage::Held);
             }
             Fault::MuteLeader => {
@@ -234,7 +238,7 @@ impl<'a> Nemesis<'a> {
                 self.trouble(fault, apart.unwrap_or_default(), Passage::Held);
             }
             Fault::Partition => {
-                let apart = self.any_apart(5);
+                let apart = self.any_apart(self.processes.len());
                 self.trouble(fault, apart.both(), Passage::Held);
             }
             Fault::BreakLinks => {
@@ -250,19 +254,18 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Two nodes, or of more than two as many on either side.
-    fn any_apart(&mut self, on_each_side: usize) -> Apart {
-        let names = self.cluster.names();
+    /// So many processes, half of them on each side.
+    fn any_apart(&mut self, count: usize) -> Apart {
         let mut some: Vec<String> =
-            names.sample(&mut self.chance, 2 * on_each_side).cloned().collect();
-        let others = some.split_off(on_each_side);
+            self.processes.sample(&mut self.chance, count).cloned().collect();
+        let others = some.split_off(count / 2);
         Apart { few: some, others }
     }
 
     /// The leader, and all others.
     fn leader_apart(&self) -> Option<Apart> {
         let leader = self.leader()?;
-        let others = self.cluster.names().into_iter().filter(|name| *name != leader).collect();
+        let others = self.processes.iter().filter(|name| **name != leader).cloned().collect();
         Some(Apart { few: vec![leader], others })
     }
 
@@ -320,7 +323,8 @@ impl<'a> Nemesis<'a> {
         self.cluster.running.remove(&name);
         let log = self.cluster.log(&name);
         let last = log.lines().last().unwrap_or_default();
-        let says_why = last.contains("File too large") && last.contains(&name);
+        let says_why =
+            last.contains("File too large") && name.split(',').any(|it| last.contains(it));
         assert!(status.code() == Some(1) && says_why, "{name} ended with {status}: {last}");
         self.deeds.hit(Fault::FillDisk);
         self.begin(Fault::FillDisk, Remedy::Start(vec![name]));
@@ -341,7 +345,9 @@ impl<'a> Nemesis<'a> {
             return self.deeds.miss(Fault::LoseDirectory);
         };
         self.cluster.kill9(&name);
-        self.cluster.wipe(&name);
+        for acceptor in self.cluster.names_of(Role::Acceptor).iter().filter(|it| has(&name, it)) {
+            self.cluster.wipe(acceptor);
+        }
         self.deeds.killed += 1;
         self.deeds.hit(Fault::LoseDirectory);
         self.say(&format!("{:?} {name}", Fault::LoseDirectory));
@@ -384,17 +390,26 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// A node of one of `roles` that runs and goes on.
+    /// The processes with a node of one of `roles`.
+    fn processes_of(&self, roles: &[Role]) -> Vec<String> {
+        let nodes = &self.cluster.config.nodes;
+        let has_role =
+            |name: &&String| nodes.iter().any(|it| roles.contains(&it.role) && has(name, &it.name));
+        self.processes.iter().filter(has_role).cloned().collect()
+    }
+
+    /// A process with a node of one of `roles` that runs and goes on.
     fn any_well(&mut self, roles: &[Role]) -> Option<String> {
-        let names = roles.iter().flat_map(|role| self.cluster.names_of(*role));
-        let well: Vec<String> = names.filter(|name| self.is_well(name)).collect();
+        let mut well = self.processes_of(roles);
+        well.retain(|name| self.is_well(name));
         well.choose(&mut self.chance).cloned()
     }
 
     /// The proposer that led when the newest answer was given, if it is well.
     fn leader(&self) -> Option<String> {
         let id = NodeId::new(self.record.leader()?).ok()?;
-        let name = &self.cluster.config.node(id)?.name;
+        let node = &self.cluster.config.node(id)?.name;
+        let name = self.processes.iter().find(|process| has(process, node))?;
         self.is_well(name).then(|| name.clone())
     }
 

@@ -26,6 +26,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use super::layout::has;
+
 /// Bytes read at once.
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -36,7 +38,7 @@ const CHUNKS_WAITING_MAX: usize = 64;
 /// Longer than any run.
 const NEVER: Duration = Duration::from_secs(24 * 3600);
 
-/// A direction between two nodes, by their names.
+/// A direction between two processes, by their names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Line {
     pub(crate) from: String,
@@ -90,10 +92,14 @@ struct Way {
 pub(crate) struct Trouble(u64);
 
 impl Network {
-    /// A network for the nodes of `config`, and each node's own file, in which every other one's
-    /// address is the proxy to it.
-    pub(crate) fn between(config: &Config, runtime: &Handle) -> (Self, BTreeMap<String, Config>) {
-        let names: Vec<&String> = config.nodes.iter().map(|node| &node.name).collect();
+    /// A network between `processes`, and a file for each of them. In it, the address of every node
+    /// of another process is a proxy.
+    pub(crate) fn between(
+        config: &Config,
+        processes: &[String],
+        runtime: &Handle,
+    ) -> (Self, BTreeMap<String, Config>) {
+        let names: Vec<&String> = processes.iter().collect();
         let mut ways = BTreeMap::new();
         for (from, to) in pairs(&names) {
             ways.insert(Line { from: from.clone(), to: to.clone() }, Arc::new(Way::open()));
@@ -102,9 +108,10 @@ impl Network {
         let mut listeners = Vec::new();
         for from in &names {
             let mut own = config.clone();
-            for node in own.nodes.iter_mut().filter(|node| node.name != **from) {
-                let there = Line { from: (*from).clone(), to: node.name.clone() };
-                let back = Line { from: node.name.clone(), to: (*from).clone() };
+            for node in own.nodes.iter_mut().filter(|node| !has(from, &node.name)) {
+                let to = processes.iter().find(|to| has(to, &node.name)).unwrap();
+                let there = Line { from: (*from).clone(), to: to.clone() };
+                let back = Line { from: to.clone(), to: (*from).clone() };
                 let crossing = Crossing { there: ways[&there].clone(), back: ways[&back].clone() };
                 let target = node.api_port;
                 let listener = runtime.block_on(TcpListener::bind(("127.0.0.1", 0))).unwrap();

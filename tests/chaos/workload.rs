@@ -1,4 +1,4 @@
-//! Callers at both gateways that write and read all the time, and record everything.
+//! Callers at all gateways that write and read all the time, and record everything.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,10 +14,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::http::{Answer, Caller};
+use super::keys::Keys;
+use super::lock::Lock;
 use super::record::Record;
 
-/// Callers at work.
+/// Callers of the list, of the keys and of the lock.
 const CALLERS: u64 = 48;
+const KEY_CALLERS: u64 = 4;
+const LOCK_CALLERS: u64 = 3;
 
 /// Between two operations of a caller. One that was held up makes up for it, so the load is what it
 /// is meant to be whenever the cluster can take it.
@@ -58,21 +62,29 @@ pub(crate) struct Workload {
 
 #[derive(Debug)]
 struct Shared {
-    gateways: [Caller; 2],
+    gateways: Vec<Caller>,
     record: Arc<Record>,
+    keys: Keys,
+    lock: Lock,
     stop: AtomicBool,
 }
 
 impl Workload {
     /// Starts the callers; `seed` decides what they do.
     pub(crate) fn start(
-        gateways: [Caller; 2],
+        gateways: Vec<Caller>,
         record: Arc<Record>,
         runtime: Handle,
         seed: u64,
     ) -> Self {
-        let shared = Arc::new(Shared { gateways, record, stop: AtomicBool::new(false) });
-        let callers = (0..CALLERS)
+        let shared = Arc::new(Shared {
+            gateways,
+            record,
+            keys: Keys::default(),
+            lock: Lock::default(),
+            stop: AtomicBool::new(false),
+        });
+        let callers = (0..CALLERS + KEY_CALLERS + LOCK_CALLERS)
             .map(|number| {
                 let chance = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(CALLERS) ^ number);
                 runtime.spawn(Client { number, chance, shared: shared.clone() }.run())
@@ -81,12 +93,14 @@ impl Workload {
         Self { shared, callers, runtime }
     }
 
-    /// Lets every caller finish what it is at.
-    pub(crate) fn finish(self) {
+    /// Lets every caller finish what it is at, and judges the keys and the lock. Returns how many
+    /// calls to the keys were answered, and how many writes with an old token were refused.
+    pub(crate) fn finish(self) -> (usize, usize) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for caller in self.callers {
             self.runtime.block_on(caller).unwrap();
         }
+        (self.shared.keys.judge(), self.shared.lock.judge())
     }
 }
 
@@ -119,10 +133,22 @@ impl Client {
                 break;
             }
             match self.chance.random_range(0..4) {
+                _ if self.number >= CALLERS => self.use_keys().await,
                 0 => self.write_once(turn).await,
                 1 => self.write_until_known(turn).await,
                 _ => self.read().await,
             }
+        }
+    }
+
+    async fn use_keys(&mut self) {
+        let gateway = self.any_gateway();
+        let Shared { gateways, keys, lock, .. } = &*self.shared;
+        if self.number < CALLERS + KEY_CALLERS {
+            keys.call(&gateways[gateway], &mut self.chance).await;
+        } else {
+            lock.compete(&gateways[gateway], &mut self.chance).await;
+            sleep(PAUSE).await;
         }
     }
 
@@ -235,6 +261,17 @@ impl Client {
         }
         record.told_later();
         true
+    }
+}
+
+/// The answer to a call about keys or leases, if it succeeds. A lease that has ended gets 404.
+pub(crate) async fn ask(gateway: &Caller, path: &str, body: &Value) -> Option<Value> {
+    let path = format!("{path}?timeout_ms={PATIENCE_MS}");
+    let answer = timeout(GIVE_UP, gateway.post_async(&path, &[], body)).await.ok()?.ok()?;
+    match answer.status {
+        200 | 201 => Some(answer.json),
+        404 | 429 | 503 | 504 => None,
+        status => panic!("{path} was answered {status} {}", answer.json),
     }
 }
 

@@ -259,7 +259,7 @@ fn a_port_that_is_taken_ends_the_process_with_its_number() {
     for port in [node.api_port, node.monitor_port] {
         let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
         cluster.start_node("learner2");
-        assert_eq!(cluster.wait_end("learner2").code(), Some(4));
+        assert_eq!(cluster.wait_ended("learner2").code(), Some(4));
         let log = cluster.log("learner2");
         let last = log.lines().last().unwrap();
         assert!(last.contains(&format!("127.0.0.1:{port}: the port is taken")), "{last}");
@@ -355,7 +355,7 @@ fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
         let answer = cluster.client(1).send(&format!("{number} {value}")).unwrap();
         assert_eq!(answer.status, 200, "{}", answer.json);
     }
-    let end = cluster.wait_end("acceptor1");
+    let end = cluster.wait_ended("acceptor1");
     assert_eq!(end.code(), Some(1));
     let log = cluster.log("acceptor1");
     let last = log.lines().last().unwrap();

@@ -18,6 +18,7 @@ use tempfile::TempDir;
 
 use super::file::text_of;
 use super::http::{Caller, Http};
+use super::layout::{has, processes};
 use super::ports::Ports;
 use super::secured::{Protection, certify, protect};
 use super::turns::Turn;
@@ -75,7 +76,7 @@ impl Cluster {
     /// Likewise, with some settings changed first.
     pub(crate) fn start_with(change: impl FnOnce(&mut Config)) -> Self {
         let mut cluster = Self::prepare(change);
-        for name in cluster.names() {
+        for name in processes(cluster.names()) {
             cluster.start_node(&name);
         }
         cluster.wait_serving();
@@ -251,9 +252,22 @@ impl Cluster {
 
     /// kill -9, and waits until the process is gone.
     pub(crate) fn kill9(&mut self, name: &str) {
-        let mut child = self.running.remove(name).unwrap();
+        let process = self.process_of(name);
+        let mut child = self.running.remove(&process).unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
+        self.start_rest(&process, name);
+    }
+
+    /// Starts the nodes of `process` again, except those of `gone`.
+    fn start_rest(&mut self, process: &str, gone: &str) {
+        let rest: Vec<&str> = process.split(',').filter(|node| !has(gone, node)).collect();
+        if !rest.is_empty() {
+            self.start_node(&rest.join(","));
+        }
+        for node in rest {
+            self.poll(&format!("{node} answers again"), || self.health(node));
+        }
     }
 
     /// kill -9 of all that run, before any is waited for.
@@ -275,8 +289,11 @@ impl Cluster {
 
     /// Waits for the end of a process that ends by itself.
     pub(crate) fn wait_ended(&mut self, name: &str) -> ExitStatus {
-        let mut child = self.running.remove(name).unwrap();
-        self.poll(&format!("{name} has ended"), || child.try_wait().unwrap())
+        let process = self.process_of(name);
+        let mut child = self.running.remove(&process).unwrap();
+        let status = self.poll(&format!("{name} has ended"), || child.try_wait().unwrap());
+        self.start_rest(&process, name);
+        status
     }
 
     /// Stops a node in its tracks (SIGSTOP): its connections stay, and nobody answers.
@@ -332,7 +349,7 @@ impl Cluster {
 
     /// All that a node said on its outputs.
     pub(crate) fn log(&self, name: &str) -> String {
-        fs::read_to_string(self.log_file(name)).unwrap()
+        fs::read_to_string(self.log_file(&self.process_of(name))).unwrap()
     }
 
     /// Waits until a node has logged `text`. It answers before its log is written.
@@ -367,7 +384,13 @@ impl Cluster {
 
     /// Whether a process runs the node `name`.
     fn runs(&self, name: &str) -> bool {
-        self.running.keys().any(|process| process.split(',').any(|node| node == name))
+        self.running.keys().any(|process| has(process, name))
+    }
+
+    /// The name of the process that runs `node`. If none does, the name of the node.
+    fn process_of(&self, node: &str) -> String {
+        let mut running = self.running.keys().map(String::as_str);
+        running.find(|process| has(process, node)).unwrap_or(node).to_owned()
     }
 
     /// Waits until `name` is healthy.
@@ -464,12 +487,6 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node that cannot go on has ended by itself.
-    pub(crate) fn wait_end(&mut self, name: &str) -> ExitStatus {
-        let mut child = self.running.remove(name).unwrap();
-        self.poll(&format!("{name} ends"), || child.try_wait().unwrap())
-    }
-
     /// Sends a signal to a node.
     pub(crate) fn signal(&self, name: &str, signal: Signal) {
         kill_process(self.pid(name), signal).unwrap();
@@ -477,7 +494,7 @@ impl Cluster {
 
     /// The process of a node that runs.
     pub(crate) fn pid(&self, name: &str) -> Pid {
-        Pid::from_raw(i32::try_from(self.running[name].id()).unwrap()).unwrap()
+        Pid::from_raw(i32::try_from(self.running[&self.process_of(name)].id()).unwrap()).unwrap()
     }
 
     pub(crate) fn node(&self, name: &str) -> &NodeConfig {

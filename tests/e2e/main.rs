@@ -23,6 +23,7 @@ mod etcd;
 mod file;
 mod http;
 mod keys;
+mod layout;
 mod leases;
 mod lines;
 mod load;

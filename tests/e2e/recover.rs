@@ -79,7 +79,7 @@ fn a_new_cluster_gets_everything_that_a_learner_had() {
     // A node that still has its old directory does not start.
     fs::rename(old.join("learner2"), data.join("learner2")).unwrap();
     cluster.start_node("learner2");
-    assert!(!cluster.wait_end("learner2").success());
+    assert!(!cluster.wait_ended("learner2").success());
     assert!(cluster.log("learner2").contains("belongs to learner"), "{}", cluster.log("learner2"));
     cluster.wipe("learner2");
 

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 
 use super::cluster::{Cluster, write_config};
+use super::layout::has;
 use super::load::Load;
 use super::secured::without_tls;
 
@@ -30,7 +31,7 @@ fn three() -> Cluster {
 
 /// The process that runs `node`.
 fn machine_of(node: &str) -> &'static str {
-    MACHINES.into_iter().find(|machine| machine.split(',').any(|it| it == node)).unwrap()
+    MACHINES.into_iter().find(|machine| has(machine, node)).unwrap()
 }
 
 #[test]

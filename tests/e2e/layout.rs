@@ -1,0 +1,39 @@
+//! Three processes for all clusters of the suite: `PAXOSD_E2E_THREE=1 cargo test --test e2e`.
+//!
+//! Nodes whose names end with the same digit then share a process. A test that kills one of them
+//! kills the process, and the other nodes start again at once.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+/// Switches it on.
+const VARIABLE: &str = "PAXOSD_E2E_THREE";
+
+thread_local! {
+    static IS_APART: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Gives each node of this test a process of its own in any case, because `_why`.
+pub(crate) fn apart(_why: &str) {
+    IS_APART.set(true);
+}
+
+/// The processes that run `nodes`, each as the names of its nodes with commas between them.
+pub(crate) fn processes(nodes: Vec<String>) -> Vec<String> {
+    let is_on = std::env::var_os(VARIABLE).is_some_and(|it| !it.is_empty()) && !IS_APART.get();
+    if is_on { machines(nodes) } else { nodes }
+}
+
+/// The same with one process for each machine.
+pub(crate) fn machines(nodes: Vec<String>) -> Vec<String> {
+    let mut machines = BTreeMap::<_, Vec<String>>::new();
+    for node in nodes {
+        machines.entry(node.chars().last()).or_default().push(node);
+    }
+    machines.into_values().map(|nodes| nodes.join(",")).collect()
+}
+
+/// Whether `process` runs `node`.
+pub(crate) fn has(process: &str, node: &str) -> bool {
+    process.split(',').any(|it| it == node)
+}
