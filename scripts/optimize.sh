@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Builds paxosd as it is shipped, optimised by a profile: it builds the program with counters, runs
-# ten nodes under load on this machine, and builds it again with the results. This takes two release
+# clusters under load on this machine, and builds it again with the results. This takes two release
 # builds and about a minute.
 set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 
-seconds=${OPTIMIZE_SECONDS:-5}
+seconds=${OPTIMIZE_SECONDS:-3}
 target=${CARGO_TARGET_DIR:-target}
 [[ $target == /* ]] || target=$PWD/$target
 
@@ -16,11 +16,11 @@ Usage: scripts/optimize.sh
 
 Builds target/optimized/release/paxosd, optimised by a profile of paxosd at work.
 
-Needs Linux, Rust with its component llvm-tools, and a C compiler. Ten nodes run for a while, on
-ports 23001 to 26002 and 2901 to 29010 of the loopback.
+Needs Linux, Rust with its component llvm-tools, and a C compiler. Two clusters run for a while, on
+ports 23001 to 26003 and 2901 to 29012 of the loopback.
 
 Environment:
-  OPTIMIZE_SECONDS   how long each load lasts; default 5
+  OPTIMIZE_SECONDS   how long each load lasts; default 3
   CARGO_TARGET_DIR   where Cargo builds; default target
   RUSTFLAGS          further flags of the compiler
 TEXT
@@ -72,38 +72,50 @@ rm -rf -- "$counts"
 build counting "-Cprofile-generate=$counts"
 counting=$target/counting/release/paxosd
 
-# The cluster has its own ports, so it can run beside another one.
-config=$work/cluster.yaml
-sed -E 's/id: *([0-9]+),(.*)api_port: ([0-9]+), monitor_port: [0-9]+/id: \1,\2api_port: 2\3, monitor_port: 290\1/' \
-    config/cluster.yaml >"$config"
-"$counting" dev --config "$config" --data "$work/data" >"$work/log" 2>&1 &
-dev=$!
 export PAXOSD_ENDPOINTS=http://127.0.0.1:26001,http://127.0.0.1:26002
 
-tries=30
-until "$counting" send "first" >"$work/first" 2>&1; do
-    kill -0 "$dev" 2>/dev/null || fail "the nodes ended: $(tail -n 5 -- "$work/log")"
-    ((tries-- > 0)) || fail "the nodes do not serve: $(<"$work/first")"
-    sleep 1
-done
+# start FILE: starts that cluster on ports of its own, so it can run beside another one.
+start() {
+    local config=$work/cluster.yaml tries=30
+    sed -E 's/id: *([0-9]+),(.*)api_port: ([0-9]+), monitor_port: [0-9]+/id: \1,\2api_port: 2\3, monitor_port: 290\1/' \
+        "$1" >"$config"
+    "$counting" dev --config "$config" --data "$work/data" >"$work/log" 2>&1 &
+    dev=$!
+    until "$counting" keys put first value >"$work/first" 2>&1; do
+        kill -0 "$dev" 2>/dev/null || fail "the nodes ended: $(tail -n 5 -- "$work/log")"
+        ((tries-- > 0)) || fail "the nodes do not serve: $(<"$work/first")"
+        sleep 1
+    done
+}
+
+# The nodes must stop cleanly: only then do they write their counters.
+stop() {
+    "$counting" dev stop --data "$work/data" >/dev/null || fail "the nodes do not stop"
+    wait "$dev" || fail "paxosd dev failed: $(tail -n 5 -- "$work/log")"
+    dev=
+    rm -r -- "$work/data"
+}
 
 # load WORK OPTION...: runs one kind of load.
 load() {
     say "running: $*"
-    "$counting" bench "$@" --seconds "$seconds" --output json >"$work/load" 2>&1 ||
+    "$counting" bench "$@" --seconds "$seconds" --warmup-seconds 0 >"$work/load" 2>&1 ||
         fail "this load failed: $(<"$work/load")"
 }
-load write --clients 64
-load write --clients 1
-load read --clients 64
-load read-stale --clients 64
-load mixed --clients 16
-load write --clients 8 --values 100
 
-# The nodes must stop cleanly: only then do they write their counters.
-"$counting" dev stop --data "$work/data" >/dev/null || fail "the nodes do not stop"
-wait "$dev" || fail "paxosd dev failed: $(tail -n 5 -- "$work/log")"
-dev=
+# The compiler makes code small and slow if no load has run it.
+for cluster in config/{cluster,three}.yaml; do
+    start "$cluster"
+    for api in list etcd-json etcd-grpc; do
+        load write --clients 64 --api "$api"
+        load read --clients 64 --api "$api"
+    done
+    load write --clients 1
+    load read-stale --clients 64
+    load mixed --clients 16
+    load write --clients 8 --values 100
+    stop
+done
 profile=$target/counting/paxosd.profdata
 "$profdata" merge -o "$profile" "$counts"
 

@@ -5,6 +5,7 @@ use std::process::{Command, Output};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::secured::without_tls;
 
 #[test]
 fn a_load_of_so_many_writes_leaves_so_many_values_and_says_so() {
@@ -20,6 +21,23 @@ fn a_load_of_so_many_writes_leaves_so_many_values_and_says_so() {
     let turns = |acceptor: &Value| acceptor["turns"].as_f64().unwrap();
     let acceptors = report["acceptors"].as_array().unwrap();
     assert!(acceptors.len() == 3 && acceptors.iter().all(|it| turns(it) > 0.0), "{report}");
+}
+
+#[test]
+fn a_load_on_the_keys_writes_them_through_both_apis_of_etcd() {
+    without_tls("a load with gRPC does not encrypt");
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    for (api, revision) in [("etcd-json", 51), ("etcd-grpc", 101)] {
+        let report = report(&cluster, &["mixed", "--requests", "100", "--api", api]);
+        assert_eq!([&report["writes"]["granted"], &report["reads"]["granted"]], [50, 50]);
+        assert_eq!(cluster.client(1).get("/keys").unwrap().json["revision"], revision);
+    }
+    let file = cluster.config_file();
+    let long = ["write", "--requests=1", "--api=etcd-grpc", "--value-bytes=1600000", "--config"];
+    let refused = bench(&[&long[..], &[file.to_str().unwrap()]].concat());
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("gRPC status 3"), "{refused:?}");
+    assert_eq!(bench(&["write", "--api=etcd-json", "--values=2"]).status.code(), Some(2));
 }
 
 #[test]

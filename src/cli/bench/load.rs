@@ -9,15 +9,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
-use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::client::conn::{http1, http2};
 use hyper::header::HeaderValue;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::tally::{Outcome, Tally};
 use super::work::Requests;
+use crate::cli::args::Api;
 use crate::cli::endpoint::Endpoint;
 use crate::http::Tls;
 
@@ -109,7 +110,7 @@ async fn call(load: Rc<Load>, first: usize) {
         };
         let (outcome, is_lost) = match outcome {
             Ok(()) => (Ok(()), false),
-            Err(Setback::Refused(status)) => (Err(format!("status {status}")), false),
+            Err(Setback::Refused(status)) => (Err(status), false),
             Err(Setback::Lost(why)) => (Err(why.to_owned()), true),
         };
         let is_failed = outcome.is_err();
@@ -134,16 +135,21 @@ impl Load {
 /// Why a request failed.
 enum Setback {
     /// The node answered, with this status.
-    Refused(u16),
+    Refused(String),
     /// There was no answer, and the connection cannot be used any more.
     Lost(&'static str),
 }
 
 /// A connection to a node.
 struct Line {
-    sender: SendRequest<Full<Bytes>>,
+    sender: Sender,
     host: HeaderValue,
     driver: AbortHandle,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<Full<Bytes>>),
+    Http2(http2::SendRequest<Full<Bytes>>),
 }
 
 impl Drop for Line {
@@ -153,7 +159,7 @@ impl Drop for Line {
 }
 
 impl Line {
-    async fn open(endpoint: &Endpoint, tls: &Tls) -> Result<Self, Setback> {
+    async fn open(endpoint: &Endpoint, tls: &Tls, api: Api) -> Result<Self, Setback> {
         const UNREACHABLE: Setback = Setback::Lost("cannot connect");
         let address = &endpoint.address;
         let dial = async || {
@@ -161,23 +167,54 @@ impl Line {
             stream.set_nodelay(true).map(|()| stream)
         };
         let stream = tls.connect(&address.host, dial).await.map_err(|_| UNREACHABLE)?;
-        let opened = handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = opened.map_err(|_| UNREACHABLE)?;
+        let stream = TokioIo::new(stream);
         let host = HeaderValue::try_from(address.to_string()).map_err(|_| UNREACHABLE)?;
         // If the connection breaks, the next request fails.
-        let driver = spawn_local(async move { drop(connection.await) }).abort_handle();
-        Ok(Self { sender, host, driver })
+        let (sender, driver) = if api == Api::EtcdGrpc {
+            let opened = http2::handshake(TokioExecutor::new(), stream).await;
+            let (sender, connection) = opened.map_err(|_| UNREACHABLE)?;
+            (Sender::Http2(sender), spawn_local(connection))
+        } else {
+            let (sender, connection) = http1::handshake(stream).await.map_err(|_| UNREACHABLE)?;
+            (Sender::Http1(sender), spawn_local(connection))
+        };
+        Ok(Self { sender, host, driver: driver.abort_handle() })
+    }
+
+    fn is_closed(&self) -> bool {
+        match &self.sender {
+            Sender::Http1(sender) => sender.is_closed(),
+            Sender::Http2(sender) => sender.is_closed(),
+        }
     }
 
     async fn ask(&mut self, request: Request<Full<Bytes>>) -> Result<(), Setback> {
         const BROKEN: Setback = Setback::Lost("connection broken");
-        let answer = self.sender.send_request(request).await.map_err(|_| BROKEN)?;
+        let answer = match &mut self.sender {
+            Sender::Http1(sender) => {
+                sender.ready().await.map_err(|_| BROKEN)?;
+                sender.send_request(request).await
+            }
+            Sender::Http2(sender) => sender.send_request(request).await,
+        };
+        let answer = answer.map_err(|_| BROKEN)?;
+        // A call that succeeds has its status after the body.
+        if let Some(code) = answer.headers().get("grpc-status") {
+            return Err(Setback::Refused(format!(
+                "gRPC status {}",
+                code.as_bytes().escape_ascii()
+            )));
+        }
         let status = answer.status();
         let mut body = answer.into_body();
         while let Some(frame) = body.frame().await {
             frame.map_err(|_| BROKEN)?;
         }
-        if status.is_success() { Ok(()) } else { Err(Setback::Refused(status.as_u16())) }
+        if status.is_success() {
+            Ok(())
+        } else {
+            Err(Setback::Refused(format!("status {}", status.as_u16())))
+        }
     }
 }
 
@@ -188,10 +225,9 @@ async fn exchange(
     line: &mut Option<Line>,
 ) -> Result<(), Setback> {
     let line = match line {
-        Some(line) if !line.sender.is_closed() => line,
-        Some(_) | None => line.insert(Line::open(endpoint, &load.tls).await?),
+        Some(line) if !line.is_closed() => line,
+        Some(_) | None => line.insert(Line::open(endpoint, &load.tls, load.requests.api).await?),
     };
-    line.sender.ready().await.map_err(|_| Setback::Lost("connection broken"))?;
     line.ask(load.requests.request(number, endpoint, &line.host)).await
 }
 

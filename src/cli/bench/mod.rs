@@ -3,7 +3,9 @@
 //! - `work`: what is asked. `load`: the callers, and when they ask. `tally`: what they saw.
 //! - `disk`: whether the acceptors really sync. `report`: how all that is told.
 
+pub(super) mod args;
 mod disk;
+mod keys;
 mod load;
 mod report;
 mod tally;
@@ -22,7 +24,7 @@ use self::load::{Load, Schedule};
 use self::report::Report;
 use self::tally::Tally;
 use self::work::Requests;
-use super::args::{BenchArgs, Format};
+use super::args::{Api, BenchArgs, Format};
 use super::ask::http_client_of;
 use super::endpoint::{Gateways, gateways};
 use super::exit::{Exit, Failure};
@@ -36,10 +38,17 @@ const PROGRESS: Duration = Duration::from_millis(200);
 
 /// Runs the load and prints the result.
 pub(super) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
+    if args.api != Api::List && args.values > 1 {
+        return Err(Failure::new(Exit::Usage, "--values works only with --api list"));
+    }
     let Gateways { endpoints, config, .. } =
         gateways(&args.gateways, &[(Role::Client, "/send")], env)?;
     let requests = Requests::new(&args, bearer(config.as_ref(), env)?);
     let tls = trusted(config.as_ref(), env)?;
+    if args.api == Api::EtcdGrpc && tls.now().is_some() {
+        let failure = Failure::new(Exit::Usage, "--api etcd-grpc works only without TLS");
+        return Err(failure.hint("use --api etcd-json"));
+    }
     // Clients that are named by URL say nothing about the acceptors.
     let disks = match config {
         None => None,

@@ -8,11 +8,14 @@ use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request};
 use uuid::Uuid;
 
+use super::keys;
 use super::tally::Kind;
-use crate::cli::args::{BenchArgs, Work};
+use crate::cli::args::{Api, BenchArgs, Work};
 use crate::cli::endpoint::Endpoint;
 use crate::http::Bearer;
 use crate::http::body::JSON;
+
+const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// How many digits make a value unique in its run.
 const DIGITS: usize = 16;
@@ -21,6 +24,7 @@ const DIGITS: usize = 16;
 #[derive(Debug)]
 pub(super) struct Requests {
     work: Work,
+    pub(super) api: Api,
     reads_percent: u64,
     timeout_ms: u64,
     /// Makes the values of this run different from those of every other run.
@@ -35,6 +39,7 @@ impl Requests {
     pub(super) fn new(args: &BenchArgs, bearer: Bearer) -> Self {
         Self {
             work: args.work,
+            api: args.api,
             reads_percent: args.reads_percent.into(),
             timeout_ms: args.gateways.timeout_ms,
             run: Uuid::new_v4().simple().to_string(),
@@ -72,6 +77,23 @@ impl Requests {
         endpoint: &Endpoint,
         host: &HeaderValue,
     ) -> Request<Full<Bytes>> {
+        let (method, path, body) =
+            if self.api == Api::List { self.to_list(number) } else { self.to_keys(number) };
+        let (is_grpc, path) = (self.api == Api::EtcdGrpc, endpoint.path(&path));
+        let path = if is_grpc { format!("http://{}{path}", endpoint.address) } else { path };
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = method;
+        *request.uri_mut() = path.parse().expect("an endpoint's prefix is the path of a URL");
+        request.headers_mut().insert(HOST, host.clone());
+        request.headers_mut().insert(CONTENT_TYPE, if is_grpc { GRPC } else { JSON });
+        self.bearer.write(request.headers_mut());
+        if let Some(cluster) = &endpoint.cluster {
+            cluster.write(request.headers_mut());
+        }
+        request
+    }
+
+    fn to_list(&self, number: u64) -> (Method, String, Bytes) {
         let (method, path, body) = match self.kind(number) {
             Kind::Write => (Method::POST, "/send?", self.body(number)),
             Kind::Read if self.work == Work::ReadStale => {
@@ -79,17 +101,19 @@ impl Requests {
             }
             Kind::Read => (Method::GET, "/read?limit=1&", Bytes::new()),
         };
-        let path = endpoint.path(&format!("{path}timeout_ms={}", self.timeout_ms));
-        let mut request = Request::new(Full::new(body));
-        *request.method_mut() = method;
-        *request.uri_mut() = path.parse().expect("an endpoint's prefix is the path of a URL");
-        request.headers_mut().insert(HOST, host.clone());
-        request.headers_mut().insert(CONTENT_TYPE, JSON);
-        self.bearer.write(request.headers_mut());
-        if let Some(cluster) = &endpoint.cluster {
-            cluster.write(request.headers_mut());
-        }
-        request
+        (method, format!("{path}timeout_ms={}", self.timeout_ms), body)
+    }
+
+    fn to_keys(&self, number: u64) -> (Method, String, Bytes) {
+        let (path, body) = match self.kind(number) {
+            Kind::Write => {
+                let mut value = String::with_capacity(self.value_bytes);
+                self.push_value(&mut value, number);
+                keys::put(self.api, number, value.into())
+            }
+            Kind::Read => keys::get(self.api, number, self.work == Work::ReadStale),
+        };
+        (Method::POST, path.to_owned(), body)
     }
 
     fn body(&self, number: u64) -> Bytes {
@@ -133,6 +157,7 @@ mod tests {
         let run = "r".repeat(32);
         let bearer = Bearer::default();
         Requests {
+            api: Api::List,
             work,
             reads_percent: 30,
             timeout_ms: 5_000,
