@@ -7,6 +7,9 @@ use std::process::ExitCode;
 
 use paxosd::{cli, config};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     cli::run(std::env::args_os(), &config::environment()).into()
 }

@@ -543,7 +543,7 @@ impl LearnerHost {
                 learner::Effect::Restore(snapshot) => {
                     // It covers what was delivered before.
                     self.waiting.clear();
-                    self.restored = Some(snapshot);
+                    self.restored = Some(*snapshot);
                     has_delivered = true;
                 }
                 learner::Effect::Unreadable(error) => out.push(Output::Unreadable(error)),

@@ -69,6 +69,9 @@ static DISCARDS: Semaphore = Semaphore::const_new(8);
 /// When a caller should retry if there was no memory.
 const ROOM_RETRY: Duration = Duration::from_secs(1);
 
+/// Most answers are shorter, so their buffer need not grow.
+const USUAL_ANSWER_BYTES: usize = 256;
+
 /// Limits on reading a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodyLimit {
@@ -239,7 +242,8 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Response<Body> {
 #[must_use]
 pub fn with_ok(ok: bool, value: &impl Serialize) -> Vec<u8> {
     let begin: &[u8] = if ok { br#"{"ok":true"# } else { br#"{"ok":false"# };
-    let mut text = begin.to_vec();
+    let mut text = Vec::with_capacity(USUAL_ANSWER_BYTES);
+    text.extend_from_slice(begin);
     serde_json::to_writer(&mut text, value).expect("answers are plain structures");
     let (_, own) = text.split_at_mut(begin.len());
     match own {
@@ -435,7 +439,9 @@ pub fn parse_json<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Probl
 /// # Errors
 /// 415, with a hint for curl, which declares every body as a form.
 pub fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
-    let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(()) };
+    let Some(value) = headers.get(CONTENT_TYPE).filter(|value| **value != JSON) else {
+        return Ok(());
+    };
     let essence = essence(value);
     let is_json = essence == "application/json"
         || (essence.starts_with("application/") && essence.ends_with("+json"));
@@ -448,7 +454,9 @@ pub fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
 /// Whether the body is declared as JSON values, one on each line.
 #[must_use]
 pub fn is_ndjson(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|value| essence(value).as_bytes() == NDJSON.as_bytes())
+    headers
+        .get(CONTENT_TYPE)
+        .is_some_and(|value| *value != JSON && essence(value).as_bytes() == NDJSON.as_bytes())
 }
 
 /// A media type without its parameters.

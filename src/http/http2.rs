@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioTimer;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -24,7 +25,8 @@ use tracing::{Instrument as _, debug};
 
 use super::body::BodyError;
 use super::places::{Answering, Seat, Wire};
-use super::server::{LAST_ANSWER, ServerLimits, Service, crowded, mark};
+use super::seldom::Seldom;
+use super::server::{ServerLimits, Service, crowded, drain, mark};
 use super::stream::Stream;
 use super::tls::Tls;
 
@@ -87,24 +89,24 @@ impl Http2 {
         let Self { seat, limits, idle_timeout, shutdown, tracker, tls, is_plain_allowed } = self;
         let secured = stream.secured();
         let unread = Unread::default();
-        let ended = CancellationToken::new();
-        let _guard = ended.clone().drop_guard();
         let (its, parts, shown) = (seat.clone(), unread.clone(), secured.clone());
         // Cancelled when a caller without a place has its answer.
         let refused = CancellationToken::new();
-        let refusal = refused.clone();
+        let (refusal, certificates) = (refused.clone(), tls.clone());
         let answer = service_fn(move |mut request: Request<Incoming>| {
             name_host(&mut request);
-            mark(&mut request, shown.as_ref(), is_plain_allowed);
+            mark(&mut request, shown.as_ref(), is_plain_allowed, &certificates);
             let (busy, unread) = (its.busy(), parts.clone());
-            let (service, refusal) = (Arc::clone(&service), refusal.clone());
+            let is_head = request.method() == Method::HEAD;
+            // In a box, because hyper moves this future several times.
+            let call = is_served.then(|| Box::pin(Arc::clone(&service).call(request)));
+            if !is_served {
+                refusal.cancel();
+            }
             async move {
-                let is_head = request.method() == Method::HEAD;
-                let mut answer = if is_served {
-                    service.call(request).await
-                } else {
-                    refusal.cancel();
-                    crowded(limits.connections_max)
+                let mut answer = match call {
+                    Some(call) => call.await,
+                    None => crowded(limits.connections_max),
                 };
                 if is_head {
                     // hyper leaves the body out only with HTTP/1.1.
@@ -121,7 +123,8 @@ impl Http2 {
                 )
             }
         });
-        let connection = http2::Builder::new(Tasks { tracker, ended })
+        let running = Arc::default();
+        let connection = http2::Builder::new(Tasks { tracker, running: Arc::downgrade(&running) })
             .timer(TokioTimer::new())
             .max_concurrent_streams(REQUESTS_MAX)
             .initial_connection_window_size(ALL_UNREAD_BYTES_MAX)
@@ -130,7 +133,7 @@ impl Http2 {
             .keep_alive_interval(PING)
             .serve_connection(Wire::lasting(stream, seat.clone()), answer);
         let mut connection = pin!(connection);
-        let mut must_end = pin!(async {
+        let mut must_end = Seldom::new(async {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = refused.cancelled() => {}
@@ -144,21 +147,11 @@ impl Http2 {
             tokio::select! {
                 biased;
                 done = connection.as_mut() => break done,
-                () = must_end.as_mut() => {
+                () = &mut must_end => {
                     connection.as_mut().graceful_shutdown();
-                    let late = async {
-                        tokio::select! {
-                            () = shutdown.cancelled() => sleep(limits.drain_timeout).await,
-                            () = sleep(LAST_ANSWER) => {}
-                        }
-                    };
-                    tokio::select! {
-                        biased;
-                        done = connection => break done,
-                        () = late => return debug!("cut a connection that did not drain"),
-                    }
+                    break drain(connection, &shutdown, limits).await;
                 }
-                () = seat.unused(idle_timeout) => {
+                () = Seldom::new(seat.unused(idle_timeout)) => {
                     connection.as_mut().graceful_shutdown();
                     tokio::select! {
                         biased;
@@ -193,18 +186,19 @@ fn name_host(request: &mut Request<Incoming>) {
 #[derive(Debug, Clone)]
 struct Tasks {
     tracker: TaskTracker,
-    ended: CancellationToken,
+    /// The connection owns them, so they end with it.
+    running: Weak<Mutex<JoinSet<()>>>,
 }
 
 impl<F> Executor<F> for Tasks
 where
-    F: Future + Send + 'static,
-    F::Output: Send,
+    F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, request: F) {
-        let ended = self.ended.clone();
-        let request = async move { ended.run_until_cancelled(request).await };
-        self.tracker.spawn(request.in_current_span());
+        let Some(running) = self.running.upgrade() else { return };
+        let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
+        while running.try_join_next().is_some() {}
+        running.spawn(self.tracker.track_future(request).in_current_span());
     }
 }
 

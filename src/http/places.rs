@@ -33,6 +33,9 @@ const FREE_MAX: usize = 32;
 /// way. The newest connections are kept as long, for their first request.
 const YOUNG: Duration = Duration::from_millis(200);
 
+/// A shorter answer is copied into one piece: the kernel sends that with less work than several.
+const JOINED_BYTES_MAX: usize = 1024;
+
 /// The connections of one port.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Places(Arc<Mutex<Taken>>);
@@ -297,6 +300,12 @@ impl Write for Wire {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let mut joined = [0; JOINED_BYTES_MAX];
+        if let Ok(length) = io::Write::write_vectored(&mut &mut joined[..], parts)
+            && length < JOINED_BYTES_MAX
+        {
+            return self.poll_write(cx, joined.split_at(length).0);
+        }
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, parts);
         self.after_write(written)
     }

@@ -30,6 +30,7 @@ use super::http2::{Http2, PREFACE};
 use super::link;
 use super::places::{Answering, Place, Places, Seat, Wire};
 use super::problem::Problem;
+use super::seldom::Seldom;
 use super::stream::Stream;
 use super::tls::{Certificates, OpenedPlain, Secured, Tls, TlsMode};
 
@@ -54,7 +55,7 @@ const HANDSHAKE_GRACE: Duration = Duration::from_millis(200);
 const NEXT_REQUEST: Duration = Duration::from_secs(1);
 
 /// How long the last answer on such a connection may take. It may be a stream.
-pub(super) const LAST_ANSWER: Duration = Duration::from_secs(60);
+const LAST_ANSWER: Duration = Duration::from_secs(60);
 
 /// Between two looks at the first bytes of a caller, if they do not yet tell the protocol.
 const LOOK: Duration = Duration::from_millis(5);
@@ -255,17 +256,22 @@ impl<S: Service> Connection<S> {
         };
         let wire = Wire::new(stream, Arc::clone(&seat));
         let answer = service_fn(|mut request: Request<Incoming>| {
-            mark(&mut request, secured.as_ref(), is_plain_allowed);
+            mark(&mut request, secured.as_ref(), is_plain_allowed, &tls);
             // The next request may be on its way already, so it is still answered.
             let must_end = if secured.is_some() { has_ended() } else { must_encrypt() };
-            let (service, busy) = (Arc::clone(&service), seat.busy());
+            let busy = seat.busy();
+            let call = if !is_served && !is_link(&request) {
+                Err(crowded(limits.connections_max))
+            } else if let Err(problem) = check_host(&request) {
+                Err(problem.into_response())
+            } else {
+                // In a box, because hyper moves this future several times.
+                Ok(Box::pin(Arc::clone(&service).call(request)))
+            };
             async move {
-                let answer = if !is_served && !is_link(&request) {
-                    crowded(limits.connections_max)
-                } else if let Err(problem) = check_host(&request) {
-                    problem.into_response()
-                } else {
-                    service.call(request).await
+                let answer = match call {
+                    Ok(call) => call.await,
+                    Err(refusal) => refusal,
                 };
                 let mut answer = answer.map(|body| Answering::new(body, busy));
                 if must_end {
@@ -281,38 +287,42 @@ impl<S: Service> Connection<S> {
             .serve_connection(wire, answer)
             .with_upgrades();
         let mut connection = pin!(connection);
-        let mut must_end = pin!(async {
+        let must_end = Seldom::new(async {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = outdates(&tls, secured.as_ref(), &is_outdated) => {}
+                // This wakes the connection. It reads again, and ends if no request is there.
+                () = async { loop { seat.asked().await; yield_now().await } } => {}
             }
         });
-        let ended = loop {
-            tokio::select! {
-                biased;
-                ended = connection.as_mut() => break ended,
-                // The connection reads again, and ends if no request is there.
-                () = seat.asked() => {}
-                () = must_end.as_mut() => {
-                    connection.as_mut().graceful_shutdown();
-                    let late = async {
-                        tokio::select! {
-                            () = shutdown.cancelled() => sleep(limits.drain_timeout).await,
-                            () = sleep(LAST_ANSWER) => {}
-                        }
-                    };
-                    tokio::select! {
-                        biased;
-                        ended = connection => break ended,
-                        () = late => return debug!("cut a connection that did not drain"),
-                    }
-                }
+        let ended = tokio::select! {
+            biased;
+            ended = connection.as_mut() => ended,
+            () = must_end => {
+                connection.as_mut().graceful_shutdown();
+                drain(connection, &shutdown, limits).await
             }
         };
         if let Err(error) = ended {
             debug!(%error, "a connection broke");
         }
     }
+}
+
+/// Lets a connection that takes no more requests finish its answers, for a while.
+pub(super) async fn drain(
+    connection: impl Future<Output = hyper::Result<()>>,
+    shutdown: &CancellationToken,
+    limits: ServerLimits,
+) -> hyper::Result<()> {
+    tokio::select! {
+        biased;
+        ended = connection => return ended,
+        () = async { shutdown.cancelled().await; sleep(limits.drain_timeout).await } => {}
+        () = sleep(LAST_ANSWER) => {}
+    }
+    debug!("cut a connection that did not drain");
+    Ok(())
 }
 
 fn set_options(stream: &TcpStream, stall_timeout: Duration) {
@@ -336,10 +346,11 @@ pub(super) fn mark(
     request: &mut Request<Incoming>,
     secured: Option<&Secured>,
     is_plain_allowed: bool,
+    tls: &Tls,
 ) {
     if let Some(secured) = secured {
         request.extensions_mut().insert(secured.clone());
-    } else if is_plain_allowed {
+    } else if is_plain_allowed && tls.now().is_some() {
         request.extensions_mut().insert(OpenedPlain);
     }
 }

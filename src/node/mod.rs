@@ -24,6 +24,7 @@ pub mod shared;
 pub mod survey;
 pub mod tasks;
 pub mod telemetry;
+mod wakeups;
 
 use tokio::sync::oneshot;
 use tracing::debug;

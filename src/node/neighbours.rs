@@ -89,7 +89,10 @@ impl Neighbours {
     pub fn send(&self, node: NodeId, messages: Vec<Envelope>) -> usize {
         let started = self.started.read().unwrap_or_else(PoisonError::into_inner);
         let Some(neighbour) = started.get(&node) else { return messages.len() };
-        neighbour.inboxes.take(messages)
+        let inboxes = neighbour.inboxes.clone();
+        // An acceptor may answer at once, which leads here again.
+        drop(started);
+        inboxes.take(messages)
     }
 }
 

@@ -163,6 +163,12 @@ impl Peers {
         self.links.is_up(node) || self.neighbours.is_up(node)
     }
 
+    /// The nodes that are known now.
+    #[must_use]
+    pub fn known(&self) -> watch::Ref<'_, Directory> {
+        self.directory.borrow()
+    }
+
     /// The known nodes, and every change of them.
     #[must_use]
     pub fn directory(&self) -> watch::Receiver<Directory> {

@@ -299,13 +299,8 @@ async fn start(
     let app =
         serve::App { shared: shared.clone(), roles: roles.clone(), gossip, inbound, live, feed };
     serve::start(app, listeners, &serving)?;
-    info!(
-        node = %shared.me.name,
-        role = %shared.me.role,
-        api = shared.me.api_port,
-        monitor = shared.me.monitor_port,
-        "serving"
-    );
+    let NodeConfig { name, role, api_port, monitor_port, .. } = &shared.me;
+    info!(node = %name, %role, api = api_port, monitor = monitor_port, "serving");
     reload::start(&shared, reloads);
     Ok(RunningNode { shared, roles, serving, watcher, span: Span::current() })
 }

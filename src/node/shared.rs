@@ -93,7 +93,7 @@ impl Shared {
     /// The name of a node, for people.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
-        name_of(&self.config(), &self.peers.directory().borrow(), node)
+        name_of(&self.config(), &self.peers.known(), node)
     }
 
     /// Signals changes of the configuration. The first signal comes at once, because the
@@ -193,7 +193,7 @@ impl Shared {
     /// The learners that this node has a link to. They are asked first.
     #[must_use]
     pub fn reachable_learners(&self) -> BTreeSet<LearnerId> {
-        let learners = self.peers.directory().borrow().learners();
+        let learners = self.peers.known().learners();
         learners.into_iter().filter(|learner| self.peers.is_up(learner.node())).collect()
     }
 

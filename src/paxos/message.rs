@@ -637,9 +637,9 @@ pub enum Subject {
 pub struct Page {
     /// The number of the question.
     pub number: u64,
-    /// The values as JSON, or what was found of the keys. Absent if the answer is long, if it is only
-    /// on disk, or if the learner does not serve reads. Then the gateway asks again over HTTP, where long answers and
-    /// errors are possible.
+    /// The values as JSON, or what was found of the keys. Absent if the answer is long, if it is
+    /// only on disk, or if the learner does not serve reads. Then the gateway asks again over HTTP,
+    /// where long answers and errors are possible.
     pub body: Option<Bytes>,
 }
 

@@ -1,8 +1,8 @@
 //! Backups: everything that a learner has, in one file.
 //!
 //! A backup is a series of parts, each compressed and with a checksum: a head, the parts of a
-//! snapshot if old slots were deleted, the slots after it, and an end. The reader delivers the slots again, so it
-//! knows that the state at the end is the one that the learner had.
+//! snapshot if old slots were deleted, the slots after it, and an end. The reader delivers the
+//! slots again, so it knows that the state at the end is the one that the learner had.
 
 use std::io::{self, Read};
 
@@ -146,7 +146,8 @@ pub struct Backup<R> {
     at: u64,
     contents: Contents,
     log: Log,
-    /// The first part after the snapshot, until it is used: where it begins, its kind and its payload.
+    /// The first part after the snapshot, until it is used: where it begins, its kind and its
+    /// payload.
     next: Option<(u64, u8, Bytes)>,
 }
 

@@ -1,8 +1,8 @@
 //! The checkpoint of a learner, and small files that are replaced as a whole. After a crash, a file
 //! is either the old one or the new one.
 //!
-//! A checkpoint with many keys is large, so it is written and read in parts. Snapshots are copies of
-//! checkpoints.
+//! A checkpoint with many keys is large, so it is written and read in parts. Snapshots are copies
+//! of checkpoints.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -21,8 +21,8 @@ const HEADER: u64 = 12;
 /// Bytes that are read at once.
 pub(super) const READ_BYTES: usize = 1 << 20;
 
-/// After so many bytes, a new checkpoint is synced. So no sync takes long, and the log does not wait
-/// long for the disk.
+/// After so many bytes, a new checkpoint is synced. So no sync takes long, and the log does not
+/// wait long for the disk.
 const SYNC_BYTES: u64 = 8 << 20;
 
 /// A checkpoint that is being written.

@@ -285,6 +285,7 @@ impl Judge {
             | FoundContent::Lease(_)
             | FoundContent::Leases(_)
             | FoundContent::Size(..)
+            | FoundContent::Hash(_)
             | FoundContent::Refused(_) => {
                 return Err(("a watch sees every change once", format!("{found:?}")));
             }

@@ -24,6 +24,7 @@ use super::{
 use crate::http::body::Body;
 use crate::http::places::Wire;
 use crate::http::problem::Problem;
+use crate::http::seldom::Seldom;
 use crate::http::stream::Stream;
 use crate::http::tls::{Certificate, Outdated, Secured, Tls};
 use crate::types::NodeId;
@@ -239,11 +240,17 @@ impl<D: Deliver> InboundLinks<D> {
             link,
         })
         .await;
+        let must_end = Seldom::new(async {
+            tokio::select! {
+                biased;
+                () = self.shutdown.cancelled() => End::Stopped,
+                () = claim.replaced.cancelled() => End::Replaced,
+                outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
+            }
+        });
         let end = tokio::select! {
             biased;
-            () = self.shutdown.cancelled() => End::Stopped,
-            () = claim.replaced.cancelled() => End::Replaced,
-            outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
+            end = must_end => end,
             end = self.read(node, link, stream, early) => end,
         };
         match &end {

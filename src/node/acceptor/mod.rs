@@ -2,6 +2,7 @@
 //! handles them, syncs the journal once, and only then replies.
 
 pub mod http;
+mod idle;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use anyhow::Context as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{Span, error, info, warn};
 
+use self::idle::Idle;
 use super::Shared;
 use super::inbox::{Input, Received};
 use crate::paxos::acceptor::{AcceptorConfig, Reply, Request, Standing};
@@ -47,8 +49,9 @@ const BYTES_WAITING_MAX: usize = 64 << 20;
 #[derive(Debug, Clone)]
 pub struct AcceptorInbox {
     turns: mpsc::Sender<Turn>,
-    /// Bytes in the queue.
+    /// Bytes of the requests that have no answer yet.
     bytes: Arc<AtomicUsize>,
+    idle: Option<Idle>,
 }
 
 /// The queue is full, or the disk has failed. The offered requests are dropped.
@@ -58,7 +61,7 @@ pub struct Overloaded;
 impl AcceptorInbox {
     fn new() -> (Self, mpsc::Receiver<Turn>) {
         let (turns, receiver) = mpsc::channel(TURNS_WAITING_MAX);
-        (Self { turns, bytes: Arc::default() }, receiver)
+        (Self { turns, bytes: Arc::default(), idle: None }, receiver)
     }
 
     /// Queues requests that arrived together.
@@ -66,6 +69,10 @@ impl AcceptorInbox {
     /// # Errors
     /// When the queue is full, or the disk has failed.
     pub fn offer(&self, turn: Turn) -> Result<(), Overloaded> {
+        let idle = self.idle.as_ref().filter(|_| self.bytes.load(Ordering::Acquire) == 0);
+        if idle.is_some_and(|idle| idle.answers(&turn)) {
+            return Ok(());
+        }
         let bytes = turn_bytes(&turn);
         let waiting = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let is_too_much = waiting > 0 && waiting.saturating_add(bytes) > BYTES_WAITING_MAX;
@@ -96,6 +103,8 @@ pub struct AcceptorStatus {
     pub journal_bytes: u64,
     /// Learners that are behind, so that the acceptor cannot trim.
     pub lagging: BTreeSet<LearnerId>,
+    /// What it tells a linearizable read.
+    highest_vote: Slot,
     /// What the witness needs.
     voter: Voter,
 }
@@ -260,6 +269,7 @@ pub fn start(
             watch::channel(AcceptorStatus::damaged(why)).1
         }
     };
+    let inbox = AcceptorInbox { idle: Some(Idle::new(shared, status.clone())), ..inbox };
     let handle = AcceptorHandle { inbox, status, _directory: kept };
     let witness = WitnessTask::new(shared.clone(), me, handle.status.clone());
     shared.tracker.spawn(witness.run(witness_inbox));
@@ -277,6 +287,7 @@ impl AcceptorStatus {
             newest_vote: None,
             journal_bytes: 0,
             lagging: BTreeSet::new(),
+            highest_vote: Slot::ZERO,
             voter: Voter::default(),
         }
     }
@@ -302,6 +313,7 @@ fn status_of(durable: &Durable<Segments>, journal_bytes_max: u64) -> AcceptorSta
         newest_vote: acceptor.newest_vote().cloned(),
         journal_bytes: durable.journal_bytes(),
         lagging: acceptor.lagging_learners(),
+        highest_vote: acceptor.highest_vote(),
         voter: durable.voter(journal_bytes_max),
     }
 }
@@ -310,7 +322,7 @@ struct Worker {
     shared: Arc<Shared>,
     me: AcceptorId,
     turns: mpsc::Receiver<Turn>,
-    /// Bytes in `turns`.
+    /// Bytes of the requests that `status` does not cover yet.
     waiting: Arc<AtomicUsize>,
     status: watch::Sender<AcceptorStatus>,
 }
@@ -329,7 +341,6 @@ impl Worker {
                 bytes += turn_bytes(&more);
                 turn.extend(more);
             }
-            self.waiting.fetch_sub(bytes, Ordering::Relaxed);
             let was = durable.acceptor().standing();
             let started = std::time::Instant::now();
             let answers;
@@ -343,6 +354,7 @@ impl Worker {
             }
             // The witness must know of a promise before anybody can act on it.
             self.status.send_replace(status_of(&durable, config.journal.max_bytes));
+            self.waiting.fetch_sub(bytes, Ordering::Release);
             let mut out = Vec::new();
             let mut epoch = durable.acceptor().epoch();
             // Sent from this thread, which has just come from the disk. Waking the links' tasks
@@ -379,7 +391,7 @@ impl Worker {
 
     fn release(&self, caller: Caller, from: NodeId, reply: Reply, out: &mut Vec<Outbound>) {
         self.note(from, &reply);
-        reply.tell_learners(|| self.shared.peers.directory().borrow().learners(), out);
+        reply.tell_learners(|| self.shared.peers.known().learners(), out);
         match caller {
             Caller::Http(caller) => {
                 if caller.send(reply).is_err() {
@@ -387,7 +399,7 @@ impl Worker {
                 }
             }
             Caller::Peer => {
-                let role = self.shared.peers.directory().borrow().0.get(&from).map(|it| it.role);
+                let role = self.shared.peers.known().0.get(&from).map(|it| it.role);
                 out.extend(role.and_then(|role| reply.to_sender(self.me, from, role)));
             }
         }

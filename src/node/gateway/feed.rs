@@ -217,7 +217,9 @@ async fn share(app: &App, first: Ask, asks: &mut mpsc::Receiver<Ask>) {
                     break;
                 }
                 match &mut groups {
-                    Some(groups) => groups.pass_on(revision, events, place.as_ref(), Instant::now()),
+                    Some(groups) => {
+                        groups.pass_on(revision, events, place.as_ref(), Instant::now());
+                    }
                     None => groups = Some(Groups::from(events.next)),
                 }
             }
@@ -310,7 +312,9 @@ impl Groups {
         for event in &events {
             let key = event.entry.key().as_bytes();
             if let Some(groups) = self.single.get_mut(key) {
-                groups.iter_mut().for_each(|group| group.take(event));
+                for group in groups {
+                    group.take(event);
+                }
                 touched.push(Bytes::copy_from_slice(key));
             }
             self.ranges.iter_mut().for_each(|group| group.take(event));
@@ -425,8 +429,8 @@ mod tests {
     #[tokio::test]
     async fn each_watch_gets_its_events_once_and_in_order() {
         let mut lab = Lab::new();
-        let watches = [one("a"), one("b"), prefix("a"), prefix("a")];
-        let mut readers = watches.map(|watch| subscribe(&mut lab.groups, watch));
+        let wanted = [one("a"), one("b"), prefix("a"), prefix("a")];
+        let mut readers = wanted.map(|watch| subscribe(&mut lab.groups, watch));
         for key in ["a", "b", "ab", "a"] {
             lab.put(key);
         }

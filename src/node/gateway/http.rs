@@ -243,7 +243,7 @@ impl App {
 
     pub(in crate::node) async fn send(&self, mut request: Request<Incoming>) -> Answer {
         if is_ndjson(request.headers()) {
-            return self.send_lines(request).await.map_err(not_applied);
+            return Box::pin(self.send_lines(request)).await.map_err(not_applied);
         }
         let body = self.json_body(&mut request).await.map_err(not_applied)?;
         let query = Query::of(request.uri());
@@ -314,7 +314,7 @@ impl App {
         };
         let (slot, number, request) = if let Some((slot, ballot)) = chosen {
             (Some(slot.get()), Some(ballot.proposal_number()), id.to_string())
-        } else if let Some(value) = self.value_at(first).await? {
+        } else if let Some(value) = Box::pin(self.value_at(first)).await? {
             (Some(value.slot), Some(value.proposal_number), value.request_id)
         } else {
             (None, None, id.to_string())

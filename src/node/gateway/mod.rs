@@ -31,6 +31,7 @@ use self::questions::Questions;
 use self::responses::Responses;
 use super::Shared;
 use super::inbox::{Input, Received};
+use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
 use crate::paxos::gateway::{
     self, Answer, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus,
@@ -187,13 +188,14 @@ impl Waiter {
 
 struct Task {
     shared: Arc<Shared>,
+    config: Arc<Config>,
     gateway: Gateway,
     out: Vec<Effect>,
     open: BTreeMap<CommandId, Open>,
     /// Bytes that the values in `open` take.
     open_bytes: usize,
-    settled: BTreeMap<CommandId, Answer>,
-    settled_order: VecDeque<CommandId>,
+    /// The newest outcomes, oldest first. Each write adds one, and few callers ask for one.
+    settled: VecDeque<(CommandId, Answer)>,
     responses: Responses,
     /// The id that was given out last.
     newest: Option<CommandId>,
@@ -219,12 +221,12 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
     let now = shared.clock.now();
     let task = Task {
         shared: shared.clone(),
+        config: shared.config(),
         gateway: Gateway::new(config, now, shared.chance_seed()),
         out: Vec::new(),
         open: BTreeMap::new(),
         open_bytes: 0,
-        settled: BTreeMap::new(),
-        settled_order: VecDeque::new(),
+        settled: VecDeque::new(),
         responses: Responses::default(),
         newest: None,
         reporter: None,
@@ -245,24 +247,22 @@ fn settings_of(config: &Config) -> GatewaySettings {
 impl Task {
     async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToGateway, Call>>) {
         let _guard = self.shared.failed.on_panic("gateway");
-        let stop = self.shared.stop.clone();
-        let mut directory = self.shared.peers.directory();
-        let mut config = self.shared.config_changes();
+        let mut wakeups = Wakeups::new(&self.shared);
         let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
         self.set_proposers();
         loop {
-            let deadline = self.gateway.deadline().unwrap_or(Instant::from_nanos(u64::MAX));
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                Ok(()) = directory.changed() => self.set_proposers(),
-                Ok(()) = config.changed() => self.set_settings(&config.borrow_and_update()),
-                _ = inbox.recv_many(&mut inputs, INPUTS_PER_TURN) => {
+            let arrived = inbox.recv_many(&mut inputs, INPUTS_PER_TURN);
+            match wakeups.next(arrived, self.gateway.deadline()).await {
+                Wakeup::Stop => return,
+                Wakeup::Peers => self.set_proposers(),
+                Wakeup::Settings(config) => self.set_settings(&config),
+                Wakeup::Inputs => {
+                    let now = self.shared.clock.now();
                     for input in inputs.drain(..) {
-                        self.take(input);
+                        self.take(now, input);
                     }
                 }
-                () = tokio::time::sleep_until(self.shared.clock.to_tokio(deadline)) => {}
+                Wakeup::Time => {}
             }
             let now = self.shared.clock.now();
             if self.gateway.deadline().is_some_and(|deadline| deadline <= now) {
@@ -275,7 +275,8 @@ impl Task {
         }
     }
 
-    fn set_settings(&mut self, config: &Config) {
+    fn set_settings(&mut self, config: &Arc<Config>) {
+        self.config = config.clone();
         let input = gateway::Input::Settings(settings_of(config));
         self.gateway.step(self.shared.clock.now(), input, &mut self.out);
     }
@@ -289,7 +290,7 @@ impl Task {
     }
 
     fn set_proposers(&mut self) {
-        let mut proposers = self.shared.peers.directory().borrow().proposers();
+        let mut proposers = self.shared.peers.known().proposers();
         if self.shared.me.role == crate::types::Role::Proposer {
             let me = crate::types::ProposerId(self.shared.me.id);
             proposers.insert(me);
@@ -301,8 +302,7 @@ impl Task {
         self.gateway.step(self.shared.clock.now(), input, &mut self.out);
     }
 
-    fn take(&mut self, input: Input<ToGateway, Call>) {
-        let now = self.shared.clock.now();
+    fn take(&mut self, now: Instant, input: Input<ToGateway, Call>) {
         match input {
             Input::Messages(messages) => {
                 for Received { from, epoch, mut message } in messages {
@@ -381,7 +381,7 @@ impl Task {
             }
             Call::Read(learner, subject, reply) => self.questions.ask(learner, subject, reply),
             Call::Request(id, reply) => {
-                let settled = self.settled.get(&id).cloned();
+                let settled = self.settled.iter().rfind(|(it, _)| *it == id).map(|it| it.1.clone());
                 let pending = self.open.get(&id).map(|_| Answer::of(Outcome::Pending));
                 let is_ahead = self
                     .newest
@@ -394,7 +394,7 @@ impl Task {
                 super::answer(reply, self.responses.all());
             }
             Call::Restore(older) => {
-                let kept = self.shared.config().client.responses_kept;
+                let kept = self.config.client.responses_kept;
                 self.responses.restore(older, kept);
             }
             Call::Status(reply) => {
@@ -412,7 +412,7 @@ impl Task {
         key: Option<IdempotencyKey>,
         timeout: Duration,
     ) -> Result<CommandId, TooManyInFlight> {
-        let most = self.shared.config().client.in_flight_bytes_max;
+        let most = self.config.client.in_flight_bytes_max;
         if self.open_bytes > 0 && self.open_bytes + bytes_of(values) > most {
             return Err(TooManyInFlight::Bytes(self.open_bytes));
         }
@@ -425,7 +425,7 @@ impl Task {
         request: &Bytes,
         timeout: Duration,
     ) -> Result<CommandId, TooManyInFlight> {
-        let most = self.shared.config().client.in_flight_bytes_max;
+        let most = self.config.client.in_flight_bytes_max;
         if self.open_bytes > 0 && self.open_bytes + request.len() > most {
             return Err(TooManyInFlight::Bytes(self.open_bytes));
         }
@@ -463,13 +463,9 @@ impl Task {
         }
         // The caller has the answer of the keys by now, and it may be long.
         let answer = Answer { keys: Bytes::new(), ..answer };
-        if self.settled.insert(id, answer).is_none() {
-            self.settled_order.push_back(id);
-        }
-        while self.settled_order.len() > self.shared.config().client.requests_kept {
-            if let Some(oldest) = self.settled_order.pop_front() {
-                self.settled.remove(&oldest);
-            }
+        self.settled.push_back((id, answer));
+        while self.settled.len() > self.config.client.requests_kept {
+            self.settled.pop_front();
         }
     }
 
@@ -479,7 +475,7 @@ impl Task {
         let Some((_, ballot)) = answer.chosen else { return };
         let Some(learner) = self.reporter.or_else(|| self.any_learner()) else { return };
         let at_ms = self.shared.clock.unix_ms();
-        let kept = self.shared.config().client.responses_kept;
+        let kept = self.config.client.responses_kept;
         let mut index = first;
         for value in values {
             let response = Response {
@@ -497,7 +493,7 @@ impl Task {
     }
 
     fn any_learner(&self) -> Option<LearnerId> {
-        self.shared.peers.directory().borrow().learners().first().copied()
+        self.shared.peers.known().learners().first().copied()
     }
 }
 

@@ -54,7 +54,7 @@ impl App {
             .uri()
             .query()
             .map_or_else(|| "/get-values".to_owned(), |query| format!("/get-values?{query}"));
-        Ok(self.forwarded(slow, &path, timeout).await)
+        Ok(Box::pin(self.forwarded(slow, &path, timeout)).await)
     }
 
     /// Forwards a read of keys to the learners until one answers. They have the same paths.
@@ -134,7 +134,7 @@ impl App {
         timeout: Duration,
     ) -> Result<Bytes, Option<LearnerId>> {
         let learner = nearest_learner(&self.shared).ok_or(None)?;
-        if self.shared.peers.readable_by(learner.node()) < Some(FormatVersion::MANY_KEYS) {
+        if self.shared.peers.is_too_old(learner.node(), || FormatVersion::MANY_KEYS) {
             return Err(None);
         }
         let subject = Subject::Keys { linearizable, lookup };
@@ -183,7 +183,13 @@ impl App {
             if asked.is_empty() && !has_more {
                 return Err(unanswered);
             }
-            let pause = if asked.is_empty() { Duration::ZERO } else { HEDGE };
+            // Even a sleep of no time lasts until the next millisecond.
+            let pause = (!asked.is_empty()).then(|| sleep(HEDGE));
+            let pause = async {
+                if let Some(pause) = pause {
+                    pause.await;
+                }
+            };
             tokio::select! {
                 biased;
                 Some(answer) = asked.join_next() => match answer {
@@ -195,7 +201,7 @@ impl App {
                     }
                     Ok((_, Err(_))) | Err(_) => {}
                 },
-                () = sleep(pause), if has_more => {
+                () = pause, if has_more => {
                     if let Some((learner, address)) = learners.next() {
                         let answer = ask(self.shared.http.clone(), learner, address);
                         asked.spawn(async move { (learner, answer.await) });
@@ -249,8 +255,7 @@ pub(in crate::node) fn learners(
 
 /// The first learner that can be reached.
 fn nearest_learner(shared: &Shared) -> Option<LearnerId> {
-    let directory = shared.peers.directory();
-    let directory = directory.borrow();
+    let directory = shared.peers.known();
     let mut learners = in_turn(shared, &directory).map(|peer| LearnerId(peer.id));
     learners.find(|learner| shared.peers.is_up(learner.node()))
 }

@@ -19,7 +19,7 @@ use crate::node::serve::keys::refused;
 use crate::node::serve::{App, stopping};
 use crate::paxos::keys::{Answer, Found, FoundContent, Lookup, Refusal, Request as Change};
 use crate::paxos::log::Outcome;
-use crate::types::Revision;
+use crate::types::{LearnerId, Revision};
 
 /// How long a learner may take until it sends its keys. It reads all of them before.
 const SAVED_WITHIN: Duration = Duration::from_secs(60);
@@ -100,6 +100,17 @@ impl App {
                 Err(learner) => slow = learner,
             }
         }
+        // In a box, so that short lookups need not carry its memory.
+        Box::pin(self.look_up_over_http(body, slow, is_linearizable, timeout)).await
+    }
+
+    async fn look_up_over_http(
+        &self,
+        body: Bytes,
+        slow: Option<LearnerId>,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<Found, KeysError> {
         let consistency = if is_linearizable { "linearizable" } else { "stale" };
         let path = format!("/keys?consistency={consistency}&timeout_ms={}", timeout.as_millis());
         let asked = self.ask_learners(

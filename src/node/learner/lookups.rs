@@ -125,6 +125,7 @@ impl App {
                 | FoundContent::Lease(_)
                 | FoundContent::Leases(_)
                 | FoundContent::Size(..)
+                | FoundContent::Hash(_)
                 | FoundContent::Refused(_) => (0, false),
             };
             let is_refused = matches!(found.content, FoundContent::Refused(_));

@@ -27,6 +27,7 @@ pub use self::read::{Caller, Found, Missing, Origin, Place, Plan, Room, Search, 
 use self::read::{Marks, Pages, SHORT_BYTES_MAX, Tail, short};
 use super::Shared;
 use super::inbox::{Input, Received};
+use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::JournalError;
@@ -212,28 +213,30 @@ fn settings_of(config: &Config) -> LearnerSettings {
 impl Task {
     async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToLearner, Call>>) {
         let _guard = self.shared.failed.on_panic("learner");
-        let stop = self.shared.stop.clone();
-        let mut directory = self.shared.peers.directory();
-        let mut config = self.shared.config_changes();
+        let mut wakeups = Wakeups::new(&self.shared);
         let progress = self.log_writer.progress();
         let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
         self.set_peers();
         loop {
-            let deadline = self.learner.deadline().unwrap_or(Instant::from_nanos(u64::MAX));
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                Ok(()) = directory.changed() => self.set_peers(),
-                Ok(()) = config.changed() => self.set_settings(&config.borrow_and_update()),
-                () = progress.changed() => self.on_kept(),
-                _ = inbox.recv_many(&mut inputs, INPUTS_PER_TURN) => {
+            let deadline = self.learner.deadline();
+            let arrived = async {
+                tokio::select! {
+                    biased;
+                    () = progress.changed() => self.on_kept(),
+                    _ = inbox.recv_many(&mut inputs, INPUTS_PER_TURN) => {}
+                }
+            };
+            match wakeups.next(arrived, deadline).await {
+                Wakeup::Stop => return,
+                Wakeup::Peers => self.set_peers(),
+                Wakeup::Settings(config) => self.set_settings(&config),
+                Wakeup::Inputs => {
+                    let now = self.shared.clock.now();
                     for input in inputs.drain(..) {
-                        self.take(input);
+                        self.take(now, input);
                     }
                 }
-                () = tokio::time::sleep_until(self.shared.clock.to_tokio(deadline)) => {
-                    self.forget_abandoned();
-                }
+                Wakeup::Time => self.forget_abandoned(),
             }
             let now = self.shared.clock.now();
             if self.learner.deadline().is_some_and(|deadline| deadline <= now) {
@@ -265,8 +268,7 @@ impl Task {
         self.learner.step(self.shared.clock.now(), input, &mut self.out);
     }
 
-    fn take(&mut self, input: Input<ToLearner, Call>) {
-        let now = self.shared.clock.now();
+    fn take(&mut self, now: Instant, input: Input<ToLearner, Call>) {
         match input {
             Input::Messages(messages) => {
                 for Received { from, epoch, message } in messages {
@@ -466,7 +468,7 @@ impl Task {
                 Effect::Restore(snapshot) => {
                     // It covers what was delivered before.
                     entries.clear();
-                    self.restore(snapshot).await;
+                    self.restore(*snapshot).await;
                 }
                 Effect::Unreadable(error) => self.shared.failed.fail(error.into()),
                 Effect::Diverged { learner, index } => {
@@ -650,7 +652,7 @@ impl Task {
             });
             let Some(inbox) = inbox.upgrade() else { return };
             let calls = [Call::Passed(passed), Call::Entries(to, entries)];
-            if calls.map(|call| inbox.blocking_send(Input::Call(call))).iter().any(Result::is_err) {
+            if calls.into_iter().any(|call| inbox.blocking_send(Input::Call(call)).is_err()) {
                 tracing::debug!("the learner has stopped");
             }
         });

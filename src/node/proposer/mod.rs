@@ -12,13 +12,16 @@ use tokio::sync::{mpsc, oneshot};
 use self::file::Edits;
 use super::Shared;
 use super::inbox::{Input, Received};
+use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
 use crate::paxos::message::ToProposer;
 use crate::paxos::proposer::{
     self, ChangeMembers, ChangeRefusal, Effect, Peers, Proposer, ProposerConfig, ProposerSettings,
     ProposerStatus,
 };
-use crate::types::{Epoch, EpochId, FormatVersion, Incarnation, LearnerId, ProposerId, Role};
+use crate::types::{
+    Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
+};
 
 /// What the rest of the node asks of the proposer's task.
 #[derive(Debug)]
@@ -94,7 +97,7 @@ struct Task {
 pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>>) {
     let config = shared.config();
     let now = shared.clock.now();
-    let since_zero = u64::try_from(now.since(crate::types::Instant::default()).as_millis());
+    let since_zero = u64::try_from(now.since(Instant::default()).as_millis());
     let proposer_config = ProposerConfig {
         me: ProposerId(shared.me.id),
         incarnation: Incarnation(shared.chance_u64() | 1),
@@ -145,25 +148,22 @@ fn settings_of(config: &Config) -> ProposerSettings {
 impl Task {
     async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToProposer, Call>>) {
         let _guard = self.shared.failed.on_panic("proposer");
-        let stop = self.shared.stop.clone();
-        let mut directory = self.shared.peers.directory();
-        let mut config = self.shared.config_changes();
+        let mut wakeups = Wakeups::new(&self.shared);
         let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
         self.set_peers();
         loop {
-            let deadline =
-                self.proposer.deadline().unwrap_or(crate::types::Instant::from_nanos(u64::MAX));
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                Ok(()) = directory.changed() => self.set_peers(),
-                Ok(()) = config.changed() => self.set_settings(&config.borrow_and_update()),
-                _ = inbox.recv_many(&mut inputs, INPUTS_PER_TURN) => {
+            let arrived = inbox.recv_many(&mut inputs, INPUTS_PER_TURN);
+            match wakeups.next(arrived, self.proposer.deadline()).await {
+                Wakeup::Stop => return,
+                Wakeup::Peers => self.set_peers(),
+                Wakeup::Settings(config) => self.set_settings(&config),
+                Wakeup::Inputs => {
+                    let now = self.shared.clock.now();
                     for input in inputs.drain(..) {
-                        self.take(input);
+                        self.take(now, input);
                     }
                 }
-                () = tokio::time::sleep_until(self.shared.clock.to_tokio(deadline)) => {}
+                Wakeup::Time => {}
             }
             let now = self.shared.clock.now();
             if self.proposer.deadline().is_some_and(|deadline| deadline <= now) {
@@ -174,8 +174,7 @@ impl Task {
         }
     }
 
-    fn take(&mut self, input: Input<ToProposer, Call>) {
-        let now = self.shared.clock.now();
+    fn take(&mut self, now: Instant, input: Input<ToProposer, Call>) {
         match input {
             Input::Messages(messages) => {
                 for Received { from, epoch, message } in messages {

@@ -314,7 +314,7 @@ impl App {
 
     /// The number of nodes that gossip knows, including this one.
     pub(in crate::node) fn known_nodes(&self) -> usize {
-        self.shared.peers.directory().borrow().0.len() + 1
+        self.shared.peers.known().0.len() + 1
     }
 }
 

@@ -8,7 +8,9 @@ pub mod files;
 pub(in crate::node) mod keys;
 pub(in crate::node) mod outcome;
 
+use std::future::ready;
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -259,13 +261,14 @@ pub fn start(app: App, listeners: Listeners, tracker: &TaskTracker) -> anyhow::R
         Role::Proposer => Some("propose"),
         Role::Acceptor | Role::Learner => None,
     };
+    let app = Arc::new(app);
     let api = Api { app: app.clone(), router: api_routes(role)?, send: Send(send) };
     let monitor = Api { app, router: table(MONITOR.iter())?, send: Send(None) };
     let ports = [(Port::Api, listeners.api, api), (Port::Monitor, listeners.monitor, monitor)];
     for (port, listener, api) in ports {
         let shared = api.app.shared.clone();
         let limits = move || {
-            let peers = shared.peers.directory().borrow().0.len();
+            let peers = shared.peers.known().0.len();
             let most = files::connections_max(port, role, peers, shared.neighbours.count());
             ServerLimits {
                 connections_max: shared.config().limits.connections_max.min(most),
@@ -294,16 +297,16 @@ fn table<'r>(
 }
 
 struct Api {
-    app: App,
+    app: Arc<App>,
     router: Router<(Needs, Endpoint)>,
     send: Send,
 }
 
 impl Service for Api {
     async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
-        request.extensions_mut().insert(self.send);
         let method = request.method().clone();
-        let path = route_of(request.uri().path()).into_owned();
+        let uri = request.uri().clone();
+        let path = route_of(uri.path());
         let is_pretty = Query::of(request.uri()).flag("pretty", false).unwrap_or(true);
         let (route, answer) = match self.router.find(&method, &path) {
             Err(missed) => {
@@ -321,7 +324,13 @@ impl Service for Api {
                 }
                 let answer = match self.app.admit(needs, &request) {
                     Ok(caller) => {
-                        request.extensions_mut().insert(caller);
+                        // Only where they are needed: the first one allocates a map.
+                        if needs == ADMINISTER {
+                            request.extensions_mut().insert(caller);
+                        }
+                        if matches!(endpoint, Endpoint::Cluster | Endpoint::ClusterEvents) {
+                            request.extensions_mut().insert(self.send);
+                        }
                         self.app.answer(endpoint, param.unwrap_or(""), request).await
                     }
                     Err(problem) if is_etcd => Ok(etcd_api::refused(request.headers(), &problem)),
@@ -425,60 +434,66 @@ impl App {
         }
     }
 
-    async fn answer(
-        &self,
+    /// Each answer is in a box of its own size. One future for all would be as large as the
+    /// largest, and each request would copy it.
+    fn answer<'a>(
+        self: &'a Arc<Self>,
         endpoint: Endpoint,
-        param: &str,
+        param: &'a str,
         mut request: Request<Incoming>,
-    ) -> Answer {
+    ) -> Pin<Box<dyn Future<Output = Answer> + std::marker::Send + 'a>> {
         match endpoint {
-            Endpoint::Health => Ok(self.health().await),
-            Endpoint::Livez => self.livez(&request).await,
-            Endpoint::Readyz => self.readyz(&request).await,
-            Endpoint::Metrics => Ok(self.metrics().await),
-            Endpoint::ViewLogs => self.view_logs(&request).await,
-            Endpoint::Cluster => self.cluster(&request).await,
-            Endpoint::ClusterEvents => Ok(self.cluster_events(&request)),
-            Endpoint::Page => Ok(page::index()),
-            Endpoint::PageFile => page::file(param),
-            Endpoint::Gossip => self.gossip(&mut request).await,
-            Endpoint::GossipNodes => self.gossip_nodes().await,
-            Endpoint::Peer => Ok(self.inbound.accept(&mut request)),
-            Endpoint::Propose => self.propose(request).await,
-            Endpoint::Heartbeat => self.heartbeat(&mut request).await,
-            Endpoint::Members => self.members().await,
-            Endpoint::ChangeMembers => self.change_members(request).await,
-            Endpoint::Prepare => self.prepare(&mut request).await,
-            Endpoint::Accept => self.accept(&mut request).await,
-            Endpoint::Learn => self.learn(&mut request).await,
-            Endpoint::GetValues => self.get_values(&request).await,
-            Endpoint::Value => self.value(param).await,
-            Endpoint::Watch => self.watch(&request).await,
-            Endpoint::Outcome => self.outcome(param).await,
-            Endpoint::Deliveries => self.deliveries(param, &request).await,
-            Endpoint::Backup => self.backup(&request).await,
-            Endpoint::Send => self.send(request).await,
-            Endpoint::Request => self.request(param).await,
-            Endpoint::Notify => self.notify(&mut request).await,
-            Endpoint::Read => self.read(request).await,
-            Endpoint::GetResponses => self.get_responses().await,
-            Endpoint::Keys => self.keys(&request).await,
-            Endpoint::Key => self.key(&request).await,
-            Endpoint::ReadKeys => self.read_keys(&request).await,
-            Endpoint::PutKey => self.put_key(request).await,
-            Endpoint::DeleteKey => self.delete_key(request).await,
-            Endpoint::LookUpKeys => self.look_up_keys(request).await,
-            Endpoint::WatchKeys => self.watch_keys(request).await,
-            Endpoint::SaveKeys => self.save_keys(&request).await,
-            Endpoint::Txn => self.txn(request).await,
-            Endpoint::KeyEvents => self.key_events(&request).await,
-            Endpoint::Leases => self.leases(&request).await,
-            Endpoint::Lease => self.lease(param, &request).await,
-            Endpoint::GrantLease => self.grant_lease(request).await,
-            Endpoint::RenewLease => self.renew_lease(param, &request).await,
-            Endpoint::RevokeLease => self.revoke_lease(param, &request).await,
-            Endpoint::EtcdVersion => Ok(etcd_api::version()),
-            Endpoint::Etcd(rpc) => Ok(self.etcd(rpc, request).await),
+            Endpoint::Health => Box::pin(async move { Ok(self.health().await) }),
+            Endpoint::Livez => Box::pin(async move { self.livez(&request).await }),
+            Endpoint::Readyz => Box::pin(async move { self.readyz(&request).await }),
+            Endpoint::Metrics => Box::pin(async move { Ok(self.metrics().await) }),
+            Endpoint::ViewLogs => Box::pin(async move { self.view_logs(&request).await }),
+            Endpoint::Cluster => Box::pin(async move { self.cluster(&request).await }),
+            Endpoint::ClusterEvents => Box::pin(ready(Ok(self.cluster_events(&request)))),
+            Endpoint::Page => Box::pin(ready(Ok(page::index()))),
+            Endpoint::PageFile => Box::pin(ready(page::file(param))),
+            Endpoint::Gossip => Box::pin(async move { self.gossip(&mut request).await }),
+            Endpoint::GossipNodes => Box::pin(self.gossip_nodes()),
+            Endpoint::Peer => Box::pin(ready(Ok(self.inbound.accept(&mut request)))),
+            Endpoint::Propose => Box::pin(self.propose(request)),
+            Endpoint::Heartbeat => Box::pin(async move { self.heartbeat(&mut request).await }),
+            Endpoint::Members => Box::pin(self.members()),
+            Endpoint::ChangeMembers => Box::pin(self.change_members(request)),
+            Endpoint::Prepare => Box::pin(async move { self.prepare(&mut request).await }),
+            Endpoint::Accept => Box::pin(async move { self.accept(&mut request).await }),
+            Endpoint::Learn => Box::pin(async move { self.learn(&mut request).await }),
+            Endpoint::GetValues => Box::pin(async move { self.get_values(&request).await }),
+            Endpoint::Value => Box::pin(self.value(param)),
+            Endpoint::Watch => Box::pin(async move { self.watch(&request).await }),
+            Endpoint::Outcome => Box::pin(self.outcome(param)),
+            Endpoint::Deliveries => Box::pin(async move { self.deliveries(param, &request).await }),
+            Endpoint::Backup => Box::pin(async move { self.backup(&request).await }),
+            Endpoint::Send => Box::pin(self.send(request)),
+            Endpoint::Request => Box::pin(self.request(param)),
+            Endpoint::Notify => Box::pin(async move { self.notify(&mut request).await }),
+            Endpoint::Read => Box::pin(self.read(request)),
+            Endpoint::GetResponses => Box::pin(self.get_responses()),
+            Endpoint::Keys => Box::pin(async move { self.keys(&request).await }),
+            Endpoint::Key => Box::pin(async move { self.key(&request).await }),
+            Endpoint::ReadKeys => Box::pin(async move { self.read_keys(&request).await }),
+            Endpoint::PutKey => Box::pin(self.put_key(request)),
+            Endpoint::DeleteKey => Box::pin(self.delete_key(request)),
+            Endpoint::LookUpKeys => Box::pin(self.look_up_keys(request)),
+            Endpoint::WatchKeys => Box::pin(self.watch_keys(request)),
+            Endpoint::SaveKeys => Box::pin(async move { self.save_keys(&request).await }),
+            Endpoint::Txn => Box::pin(self.txn(request)),
+            Endpoint::KeyEvents => Box::pin(async move { self.key_events(&request).await }),
+            Endpoint::Leases => Box::pin(async move { self.leases(&request).await }),
+            Endpoint::Lease => Box::pin(async move { self.lease(param, &request).await }),
+            Endpoint::GrantLease => Box::pin(self.grant_lease(request)),
+            Endpoint::RenewLease => {
+                Box::pin(async move { self.renew_lease(param, &request).await })
+            }
+            Endpoint::RevokeLease => {
+                Box::pin(async move { self.revoke_lease(param, &request).await })
+            }
+            Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd_api::version()))),
+            Endpoint::Etcd(rpc) => Box::pin(async move { Ok(self.etcd(rpc, request).await) }),
         }
     }
 
@@ -589,7 +604,7 @@ mod tests {
 
     /// Who may make each call: the rights of which one is needed, `node`, or nothing if everybody
     /// may. A new route needs a line.
-    const DECISIONS: [(&str, &str); 69] = [
+    const DECISIONS: [(&str, &str); 72] = [
         ("GET /health", ""),
         ("GET /livez", ""),
         ("GET /readyz", ""),
@@ -625,6 +640,7 @@ mod tests {
         ("DELETE /keys/{*key}", "write"),
         ("POST /keys", "node"),
         ("POST /watch", "node"),
+        ("POST /saved-keys", "node"),
         ("POST /txn", "read+write"),
         ("GET /watch/keys", "read"),
         ("GET /leases", "read"),
@@ -656,6 +672,8 @@ mod tests {
         ("POST /v3/maintenance/alarm", "read"),
         ("POST /v3/maintenance/defragment", "read"),
         ("POST /v3/maintenance/hashkv", "read"),
+        ("POST /v3/maintenance/hash", "read"),
+        ("POST /v3/maintenance/snapshot", "read"),
         ("POST /v3/auth/authenticate", ""),
         ("POST /v3/auth/status", ""),
         ("POST /v3/{*call}", ""),

@@ -404,7 +404,8 @@ impl Acceptor {
     }
 
     /// The highest slot that it has voted in or trimmed.
-    fn highest_vote(&self) -> Slot {
+    #[must_use]
+    pub fn highest_vote(&self) -> Slot {
         let voted = if planted(Bug::MarkBelowNewestVote) {
             self.highest_voted.previous()
         } else {

@@ -118,7 +118,8 @@ impl Store {
     }
 
     fn of_pieces(mut pieces: impl Iterator<Item = Piece>) -> Result<Self, DecodeError> {
-        let mut store = pieces.next().and_then(Restoring::begin).ok_or(DecodeError::Keys)?;
+        let mut store =
+            pieces.next().as_ref().and_then(Restoring::begin).ok_or(DecodeError::Keys)?;
         pieces.try_for_each(|piece| store.add(piece)).ok_or(DecodeError::Keys)?;
         store.finish().ok_or(DecodeError::Keys)
     }
@@ -231,10 +232,10 @@ alternatives! {
     KeyRange { 1 = One(key), 2 = Between(first, end), 3 = From(first) }
     Answer { 1 = Done, 2 = Txn(answer), 3 = Lease(ttl) }
     OpAnswer { 1 = Range(answer), 2 = Put(previous), 3 = Delete(answer), 4 = Txn(answer) }
-    Lookup { 1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size }
+    Lookup { 1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size, 6 = Hash(at) }
     FoundContent {
         1 = Range(answer), 2 = Txn(answer), 3 = Lease(status), 4 = Leases(ids), 5 = Events(events),
-        6 = Refused(refusal), 7 = Size(keys, history)
+        6 = Refused(refusal), 7 = Size(keys, history), 8 = Hash(hash)
     }
 }
 

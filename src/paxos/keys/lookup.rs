@@ -22,6 +22,8 @@ pub enum Lookup {
     Leases,
     /// How much memory the keys take.
     Size,
+    /// A checksum of all keys at this revision, or as they are now.
+    Hash(Option<Revision>),
 }
 
 /// An answer, with the revisions that the keys had then.
@@ -50,6 +52,8 @@ pub enum FoundContent {
     Events(Events),
     /// The bytes that keys and leases take, and those of earlier versions.
     Size(u64, u64),
+    /// The checksum, which has 32 bits.
+    Hash(u64),
     /// The question cannot be answered.
     Refused(Refusal),
 }
@@ -60,7 +64,7 @@ impl Lookup {
     pub fn is_quick(&self) -> bool {
         match self {
             Self::Range(Range { keys: KeyRange::One(_), .. }) | Self::Size => true,
-            Self::Range(_) | Self::Txn(_) | Self::Lease(_) | Self::Leases => false,
+            Self::Range(_) | Self::Txn(_) | Self::Lease(_) | Self::Leases | Self::Hash(_) => false,
         }
     }
 }
@@ -79,6 +83,7 @@ impl Store {
             Lookup::Txn(txn) => self.read(txn).map(FoundContent::Txn),
             Lookup::Lease(id) => Ok(FoundContent::Lease(self.lease(*id))),
             Lookup::Leases => Ok(FoundContent::Leases(self.leases().collect())),
+            Lookup::Hash(at) => self.hash(*at).map(|hash| FoundContent::Hash(hash.into())),
             Lookup::Size => Ok(FoundContent::Size(self.bytes(), self.history_bytes())),
         })
     }
@@ -93,6 +98,17 @@ impl Store {
             }
             events => self.found(events.map(FoundContent::Events)),
         }
+    }
+
+    fn hash(&self, at: Option<Revision>) -> Result<u32, Refusal> {
+        let all = KeyRange::From(vec![0].into());
+        Ok(self.entries(&all, at)?.fold(0, |hash, entry| {
+            let head = entry.head();
+            let numbers =
+                [head.created.get(), head.modified.get(), head.version].map(u64::to_le_bytes);
+            let parts = [numbers.as_flattened(), entry.key().as_bytes(), entry.value()];
+            parts.into_iter().fold(hash, crc32c::crc32c_append)
+        }))
     }
 
     fn found(&self, content: Result<FoundContent, Refusal>) -> Found {
@@ -125,6 +141,7 @@ mod tests {
         };
         assert!(matches!(read(Some(63)), FoundContent::Range(_)));
         assert!(matches!(read(None), FoundContent::Refused(Refusal::AnswerTooLarge)));
+        assert!(matches!(store.look_up(&Lookup::Hash(None)).content, FoundContent::Hash(1..)));
 
         let delete = Op::Delete(Delete { keys: keys.clone(), returns_previous: false });
         store.apply(&Request::Txn(Txn::of(vec![delete]))).unwrap();

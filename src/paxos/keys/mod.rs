@@ -318,13 +318,8 @@ impl Store {
         if changes.is_empty() {
             return;
         }
-        let revision = self.revision();
-        for change in &changes {
-            let before = self.versions.get(change.key().as_bytes(), revision);
-            let before = before.and_then(|before| before.head().lease);
-            self.leases.attach(change.key(), before, change.head().lease);
-        }
-        self.versions.commit(revision.next(), changes);
+        let revision = self.revision().next();
+        self.versions.commit(revision, changes, |key, from, to| self.leases.attach(key, from, to));
     }
 
     fn compact(&mut self, to: Revision) -> Result<Answer, Refusal> {

@@ -170,8 +170,8 @@ pub(in crate::paxos) struct Restoring {
 
 impl Restoring {
     /// Returns `None` if no store begins like this.
-    pub(in crate::paxos) fn begin(first: Piece) -> Option<Self> {
-        let Piece::Beginning(first) = first else { return None };
+    pub(in crate::paxos) fn begin(first: &Piece) -> Option<Self> {
+        let Piece::Beginning(first) = *first else { return None };
         let Beginning { revision, compacted, limits, time_us, ticks, last_tick } = first;
         // No store gets so far, and a number at its end could not rise any more.
         if [revision.get(), time_us, ticks].iter().any(|number| *number > u64::MAX / 2) {

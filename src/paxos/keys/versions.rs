@@ -8,7 +8,7 @@ use std::{iter, mem};
 use imbl::OrdMap;
 
 use super::snapshot::after;
-use super::{Entry, Key, KeyRange};
+use super::{Entry, Head, Key, KeyRange, LeaseId};
 use crate::types::Revision;
 
 /// Memory that history takes for each change, besides the versions that it keeps.
@@ -87,6 +87,9 @@ impl Versions {
         keys: &'a KeyRange,
         at: Revision,
     ) -> Box<dyn Iterator<Item = &'a Entry> + 'a> {
+        if let KeyRange::One(key) = keys {
+            return Box::new(self.get(key, at).into_iter());
+        }
         let Some(bounds) = keys.bounds() else { return Box::new(iter::empty()) };
         let newest = self.newest.range::<_, [u8]>(bounds).map(|(_, entry)| entry);
         if at >= self.revision {
@@ -131,18 +134,25 @@ impl Versions {
         self.revision = self.revision.max(to);
     }
 
-    /// Applies the changes of the next revision.
-    pub(super) fn commit(&mut self, revision: Revision, changes: Vec<Entry>) {
+    /// Applies the changes of the next revision. `moved` gets each key with its old and new lease.
+    pub(super) fn commit(
+        &mut self,
+        revision: Revision,
+        changes: Vec<Entry>,
+        mut moved: impl FnMut(&Key, Option<LeaseId>, Option<LeaseId>),
+    ) {
         assert!(revision >= self.revision, "revisions only rise");
         self.revision = revision;
         for change in &changes {
-            self.add(change.clone());
+            let before = self.add(change.clone());
+            moved(change.key(), before.and_then(|head| head.lease), change.head().lease);
             self.history_bytes += CHANGE_BYTES;
         }
         self.changes.insert(revision, changes.into());
     }
 
-    fn add(&mut self, entry: Entry) {
+    /// Returns the head of the version that `entry` replaces.
+    fn add(&mut self, entry: Entry) -> Option<Head> {
         let key = entry.key().clone();
         let before = if entry.is_deletion() {
             self.keep((key.clone(), entry.modified()), entry);
@@ -150,11 +160,11 @@ impl Versions {
         } else {
             self.bytes += bytes_of(&entry);
             self.newest.insert(key.clone(), entry)
-        };
-        if let Some(before) = before {
-            self.bytes -= bytes_of(&before);
-            self.keep((key, before.modified()), before);
-        }
+        }?;
+        let head = *before.head();
+        self.bytes -= bytes_of(&before);
+        self.keep((key, head.modified), before);
+        Some(head)
     }
 
     fn keep(&mut self, place: (Key, Revision), entry: Entry) {
@@ -172,11 +182,14 @@ impl Versions {
     /// Forgets what only reads of revisions before `to` need.
     pub(super) fn compact(&mut self, to: Revision) {
         assert!(to <= self.revision, "what does not exist cannot be compacted");
-        self.compacted = self.compacted.max(to);
+        let before = self.compacted;
+        self.compacted = before.max(to);
         while let Some((revision, changes)) = self.changes.get_min().cloned()
             && revision < to
         {
-            self.forget_replaced_at(revision);
+            if revision > before {
+                self.forget_replaced_at(revision);
+            }
             for change in changes.iter().filter(|change| change.is_deletion()) {
                 self.forget(&(change.key().clone(), revision));
             }
@@ -190,7 +203,7 @@ impl Versions {
     /// Forgets the versions that `revision` has replaced. Those before them are forgotten already.
     fn forget_replaced_at(&mut self, revision: Revision) {
         let Some(changes) = self.changes.get(&revision).cloned() else { return };
-        for change in changes.iter() {
+        for change in changes.iter().filter(|change| change.head().version != 1) {
             let before = (change.key().clone(), revision.previous());
             if let Some(replaced) = self.older_version(&before).map(Entry::modified) {
                 self.forget(&(before.0, replaced));
@@ -259,8 +272,7 @@ impl Restoring {
             return Some(());
         }
         let has_changes = !self.changes.is_empty() || self.next > self.versions.compacted;
-        let is_repeated = self.versions.newest.contains_key(entry.key());
-        (!has_changes && !is_repeated && !entry.is_deletion()).then(|| self.versions.add(entry))
+        (!has_changes && !entry.is_deletion() && self.versions.add(entry).is_none()).then_some(())
     }
 
     /// Applies the changes of one revision.
@@ -273,7 +285,7 @@ impl Restoring {
         }
         self.next = here.next();
         self.versions.revision = here;
-        self.versions.commit(here, changes);
+        self.versions.commit(here, changes, |_, _, _| {});
         Some(())
     }
 

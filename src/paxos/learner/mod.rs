@@ -170,7 +170,7 @@ pub enum Effect {
     },
     /// The learner continues after this snapshot of another learner. Store it before all slots that
     /// are delivered from now on, and delete everything before it.
-    Restore(Snapshot),
+    Restore(Box<Snapshot>),
     /// The next slot needs a newer program: this one must stop.
     Unreadable(UnreadableSlot),
     /// The states of two learners differ. This learner must not answer reads any more.
@@ -333,10 +333,7 @@ impl Learner {
                 self.report_stored(out);
             }
             Input::Deleted(slot, index) => self.deleted = self.deleted.max((slot, index)),
-            Input::Read(token) => {
-                self.reads.wait(token);
-                self.start_round(now, out);
-            }
+            Input::Read(token) => self.reads.wait(token),
             Input::Forget(token) => self.reads.forget(token),
         }
         if !lagged && self.lag_through().is_some() {
@@ -344,9 +341,11 @@ impl Learner {
         }
     }
 
-    /// Ends a round of inputs. Delivers what is complete, and notifies each gateway once.
+    /// Ends a round of inputs. Delivers what is complete, and notifies each gateway once. All
+    /// reads that have arrived share one question to the acceptors.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.deliver(now, out);
+        self.start_round(now, out);
         if let Some(log) = &self.log {
             self.ticks.follow(now, log.store());
         }

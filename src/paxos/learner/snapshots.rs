@@ -113,7 +113,7 @@ impl Learner {
         }
         let (slot, index) = (log.slot(), log.index());
         out.push(Effect::Event(Event::Restores { slot, learner: from }));
-        out.push(Effect::Restore(log.snapshot()));
+        out.push(Effect::Restore(Box::new(log.snapshot())));
         self.log = Some(log);
         // The values before it are nowhere here, even if the old slots are still on disk.
         self.deleted = self.deleted.max((slot, index));

@@ -662,6 +662,15 @@ fn a_read_that_arrives_during_a_round_waits_for_the_next_and_shares_it() {
 }
 
 #[test]
+fn reads_that_arrive_together_share_one_round() {
+    let mut lab = Lab::formed();
+    lab.learner.step(at(lab.now), Input::Read(ReadToken(1)), &mut Vec::new());
+    let round = lab.read(2);
+    lab.tell(highest_vote(4, round, 0));
+    assert_eq!(ready(&lab.tell(highest_vote(5, round, 0))), [1, 2]);
+}
+
+#[test]
 fn reads_never_go_backwards() {
     let mut lab = Lab::formed();
     let mut before = Index::ZERO;
@@ -928,7 +937,7 @@ fn a_learner_continues_after_a_snapshot_that_came_in_parts() {
     assert!(!asked.is_empty() && asked.iter().all(|it| *it == (8, place(first.len()))));
     lab.tell(part_of(8, 30, &snapshot, first.len(), second));
     let effects = lab.tell(part_of(8, 30, &snapshot, snapshot.len() - third.len(), third));
-    assert!(effects.contains(&Effect::Restore(log.snapshot())));
+    assert!(effects.contains(&Effect::Restore(Box::new(log.snapshot()))));
     assert_eq!(lab.learner.log(), Some(&log));
     assert_eq!(parts_asked(&effects), [(8, None)], "then it fetches the slots after it");
     assert_eq!(delivered(&lab.tell(entries_of(8, 31..=33, 33))), [31, 32, 33]);

@@ -601,3 +601,12 @@ fn a_slot_for_newer_programs_stops_this_one() {
     assert_eq!(refused, UnreadableSlot::Operation { slot: slot(1), operation: 99 });
     assert!(refused.to_string().contains("run the version of the other nodes"), "{refused}");
 }
+
+#[test]
+fn the_keys_get_more_room_only_with_format_version_6() {
+    let mut log = Log::new(LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 });
+    for (version, mebibytes) in [(FormatVersion::KEYS, 64), (FormatVersion::MANY_KEYS, 512)] {
+        log.raise_format(version);
+        assert_eq!(log.store().limits().bytes, mebibytes << 20);
+    }
+}

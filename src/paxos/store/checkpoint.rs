@@ -160,7 +160,7 @@ impl Decoder {
         if let Some(keys) = &mut self.keys {
             return keys.add(piece);
         }
-        self.keys = Some(Restoring::begin(piece)?);
+        self.keys = Some(Restoring::begin(&piece)?);
         Some(())
     }
 

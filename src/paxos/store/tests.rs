@@ -409,6 +409,7 @@ impl Lab {
     }
 
     /// The bytes of a checkpoint of `log`, if there can be one.
+    #[expect(clippy::unwrap_in_result, reason = "an error of the disk fails the test")]
     fn checkpoint_of(&mut self, log: &Snapshot) -> Option<Vec<u8>> {
         let mut files = Shelf::default();
         self.store.as_mut().unwrap().save(&mut files, log, Retention::default(), 0).unwrap();

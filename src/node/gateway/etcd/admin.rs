@@ -5,12 +5,12 @@ use hyper::Request;
 use super::{Etcd, VERSION, unexpected};
 use crate::etcd::messages::{
     AlarmAction, AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest,
-    AuthenticateResponse, DefragmentResponse, HashKVRequest, HashKVResponse, HashResponse,
-    MemberInfo, MemberListResponse, StatusResponse,
+    AuthenticateResponse, HashKVRequest, HashKVResponse, HashResponse, MemberInfo,
+    MemberListResponse, StatusResponse,
 };
 use crate::etcd::{Code, Error};
 use crate::http::{Address, Bearer, Guard, Needs, Right};
-use crate::paxos::keys::{FoundContent, KeyRange, Lookup, Range};
+use crate::paxos::keys::{FoundContent, Lookup};
 use crate::types::{Revision, Role};
 
 /// Any right, to find out whether a token exists.
@@ -26,7 +26,7 @@ impl Etcd {
         let config = shared.config();
         let me = config.node(shared.me.id).unwrap_or(&shared.me);
         let mut nodes = vec![(me.id, Address::new(&me.host, me.api_port))];
-        let directory = shared.peers.directory().borrow().clone();
+        let directory = shared.peers.known().clone();
         nodes.extend(directory.with_role(Role::Client).map(|peer| (peer.id, peer.address.clone())));
         nodes.sort_unstable();
         let scheme = config.scheme();
@@ -67,27 +67,12 @@ impl Etcd {
         Ok(AlarmResponse { header, alarms: Vec::new() })
     }
 
-    /// The keys are in memory, and leave no gaps.
-    pub(super) async fn defragment(&self) -> Result<DefragmentResponse, Error> {
-        Ok(DefragmentResponse { header: self.member().header(self.revision().await?) })
-    }
-
     /// Hashes all keys as they were at a revision.
     pub(super) async fn hash(&self, request: &HashKVRequest) -> Result<HashKVResponse, Error> {
         let at = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
-        let all = KeyRange::From(vec![0].into());
-        let range = Range { at: at.map(Revision::new), ..Range::of(all) };
-        let found = self.look_up(Lookup::Range(range), false).await?;
-        let FoundContent::Range(answer) = found.content else { return Err(unexpected()) };
-        let hash = answer.entries.iter().fold(0, |hash, entry| {
-            let head = entry.head();
-            let numbers = [head.created.get(), head.modified.get(), head.version];
-            let hash = numbers
-                .iter()
-                .fold(hash, |hash, number| crc32c::crc32c_append(hash, &number.to_le_bytes()));
-            let hash = crc32c::crc32c_append(hash, entry.key().as_bytes());
-            crc32c::crc32c_append(hash, entry.value())
-        });
+        let found = self.look_up(Lookup::Hash(at.map(Revision::new)), false).await?;
+        let FoundContent::Hash(hash) = found.content else { return Err(unexpected()) };
+        let hash = u32::try_from(hash).map_err(|_| unexpected())?;
         let long = |revision: Revision| i64::try_from(revision.get()).unwrap_or(i64::MAX);
         Ok(HashKVResponse {
             header: self.member().header(found.revision),

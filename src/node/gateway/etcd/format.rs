@@ -22,6 +22,7 @@ use crate::http::sse::unbuffered;
 use crate::paxos::keys::Refusal;
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+const OK: HeaderValue = HeaderValue::from_static("0");
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
@@ -30,6 +31,9 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The most objects in a request with JSON. A transaction has a few hundred.
 const OBJECTS_MAX: usize = 10_000;
+
+/// Most messages are shorter in JSON, so their buffer need not grow.
+const USUAL_BYTES: usize = 512;
 
 /// How a caller writes messages. The answer is written in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +63,10 @@ impl Format {
         match self {
             Self::Json if body.is_empty() => Ok(T::default()),
             // Each takes hundreds of bytes in memory, however short it is here.
-            Self::Json if body.split(|byte| *byte == b'{').nth(OBJECTS_MAX + 1).is_some() => {
+            Self::Json
+                if body.len() > OBJECTS_MAX
+                    && body.split(|byte| *byte == b'{').nth(OBJECTS_MAX + 1).is_some() =>
+            {
                 Err(Refusal::TooManyOperations.into())
             }
             Self::Json => {
@@ -76,7 +83,7 @@ impl Format {
     /// An answer with one message.
     pub(super) fn answer(self, message: &(impl Message + Serialize)) -> Response<Body> {
         match self {
-            Self::Json => json_bytes(StatusCode::OK, written(message).into()),
+            Self::Json => json_bytes(StatusCode::OK, line(message)),
             Self::Grpc => {
                 let mut response =
                     Response::new(Body::with_trailers(frame(message), trailers(None)));
@@ -105,13 +112,15 @@ impl Format {
 }
 
 fn written(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("messages have only texts and numbers")
+    let mut text = Vec::with_capacity(USUAL_BYTES);
+    serde_json::to_writer(&mut text, value).expect("messages have only texts and numbers");
+    text
 }
 
 /// What gRPC sends after the last message.
 fn trailers(error: Option<&Error>) -> HeaderMap {
     let mut trailers = HeaderMap::new();
-    trailers.insert(STATUS, error.map_or(0, |error| error.code.number()).into());
+    trailers.insert(STATUS, error.map_or(OK, |error| error.code.number().into()));
     if let Some(error) = error {
         let text = utf8_percent_encode(&error.text, ESCAPED).to_string();
         if let Ok(text) = HeaderValue::try_from(text) {

@@ -10,6 +10,7 @@ mod snapshot;
 mod watch;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::format::{Answers, Format, Requests};
 use super::store::{Changed, KeysError};
+use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::body::{check_json, json_bytes, read};
 use crate::http::{Body, BodyLimit, Needs, Problem, Right};
@@ -99,7 +101,7 @@ impl From<KeysError> for Error {
 impl App {
     /// Answers a call of etcd's API.
     pub(in crate::node) async fn etcd(
-        &self,
+        self: &Arc<Self>,
         rpc: Rpc,
         mut request: Request<Incoming>,
     ) -> Response<Body> {
@@ -113,10 +115,10 @@ impl App {
         } else if matches!(rpc, Rpc::Watch | Rpc::Observe | Rpc::Snapshot)
             || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
         {
-            etcd.stream(rpc, request).await
+            Box::pin(etcd.stream(rpc, request)).await
         } else {
             match etcd.body(&mut request).await {
-                Ok(body) => Box::pin(etcd.answer(rpc, format, &body)).await,
+                Ok(body) => etcd.answer(rpc, format, &body).await,
                 Err(error) => Err(error),
             }
         };
@@ -127,7 +129,7 @@ impl App {
 /// Answers etcd's calls.
 #[derive(Debug, Clone)]
 struct Etcd {
-    app: App,
+    app: Arc<App>,
     /// What the caller may do.
     may_read: bool,
     may_write: bool,
@@ -148,7 +150,8 @@ impl Etcd {
         read(request, &limit).await.map_err(|problem| error_of(&problem))
     }
 
-    /// Answers a call with one request and one answer.
+    /// Answers a call with one request and one answer. Large futures are in boxes, so that reads
+    /// and writes need not carry their memory.
     async fn answer(
         &self,
         rpc: Rpc,
@@ -166,20 +169,21 @@ impl Etcd {
             Rpc::LeaseKeepAlive => self.keep_alive_once(body).await?,
             Rpc::LeaseTimeToLive => format.answer(&self.time_to_live(&format.read(body)?).await?),
             Rpc::LeaseLeases => format.answer(&self.leases().await?),
-            Rpc::MemberList => format.answer(&self.members().await?),
-            Rpc::Status => format.answer(&self.status().await?),
+            Rpc::MemberList => format.answer(&Box::pin(self.members()).await?),
+            Rpc::Status => format.answer(&Box::pin(self.status()).await?),
             Rpc::Alarm => format.answer(&self.alarms(&format.read(body)?).await?),
-            Rpc::Defragment => format.answer(&self.defragment().await?),
-            Rpc::HashKv => format.answer(&self.hash(&format.read(body)?).await?),
-            Rpc::Hash => format.answer(&self.hash_all().await?),
+            // The keys are in memory, and leave no gaps. etcd sends no header here either.
+            Rpc::Defragment => format.answer(&DefragmentResponse::default()),
+            Rpc::HashKv => format.answer(&Box::pin(self.hash(&format.read(body)?)).await?),
+            Rpc::Hash => format.answer(&Box::pin(self.hash_all()).await?),
             Rpc::Authenticate => format.answer(&self.authenticate(&format.read(body)?)?),
             Rpc::AuthStatus => format.answer(&self.auth_status()),
-            Rpc::Lock => format.answer(&self.lock(format.read(body)?).await?),
-            Rpc::Unlock => format.answer(&self.unlock(format.read(body)?).await?),
-            Rpc::Campaign => format.answer(&self.campaign(format.read(body)?).await?),
-            Rpc::Proclaim => format.answer(&self.proclaim(format.read(body)?).await?),
-            Rpc::Leader => format.answer(&self.leader(&format.read(body)?).await?),
-            Rpc::Resign => format.answer(&self.resign(format.read(body)?).await?),
+            Rpc::Lock => format.answer(&Box::pin(self.lock(format.read(body)?)).await?),
+            Rpc::Unlock => format.answer(&Box::pin(self.unlock(format.read(body)?)).await?),
+            Rpc::Campaign => format.answer(&Box::pin(self.campaign(format.read(body)?)).await?),
+            Rpc::Proclaim => format.answer(&Box::pin(self.proclaim(format.read(body)?)).await?),
+            Rpc::Leader => format.answer(&Box::pin(self.leader(&format.read(body)?)).await?),
+            Rpc::Resign => format.answer(&Box::pin(self.resign(format.read(body)?)).await?),
             Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::Unknown => {
                 return Err(Error::unimplemented("this call"));
             }

@@ -4,7 +4,6 @@
 //! caller, so an answer never comes after the one that ends its watch.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -17,6 +16,7 @@ use super::format::{Answers, Requests};
 use super::lease::stopped;
 use crate::etcd::messages::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::{self, Error, fragments};
+use crate::http::Seldom;
 use crate::node::gateway::watching::{Forgotten, Watched, Watching};
 use crate::types::Revision;
 
@@ -34,6 +34,7 @@ const NO_WATCH: i64 = -1;
 
 /// What a watch has found.
 struct Report {
+    id: i64,
     /// The number of the watch. Ids can be used again, and numbers cannot.
     number: u64,
     found: Result<Watched, Forgotten>,
@@ -90,9 +91,13 @@ impl Etcd {
             must_tell_progress: None,
             needs_leader,
         };
-        let ended = closing.run_until_cancelled(stream.run(requests, reports)).await;
+        let ended = tokio::select! {
+            biased;
+            () = Seldom::new(closing.cancelled()) => stopped(),
+            error = stream.run(requests, reports) => error,
+        };
         stream.tasks.shutdown().await;
-        stream.answers.end(Err(ended.unwrap_or_else(stopped))).await;
+        stream.answers.end(Err(ended)).await;
     }
 }
 
@@ -199,7 +204,7 @@ impl Stream {
         let number = self.next_number;
         self.next_number += 1;
         let reports = self.reports.clone();
-        let task = self.tasks.spawn(follow(number, first, watching, reports));
+        let task = self.tasks.spawn(follow((id, number), first, watching, reports));
         let open = Open {
             number,
             has_progress: request.progress_notify,
@@ -221,10 +226,11 @@ impl Stream {
         self.next_id - 1
     }
 
-    async fn on_report(&mut self, Report { number, found }: Report) {
-        let mut open = self.open.iter_mut();
+    async fn on_report(&mut self, Report { id, number, found }: Report) {
         // It may have been cancelled meanwhile.
-        let Some((&id, open)) = open.find(|(_, open)| open.number == number) else { return };
+        let Some(open) = self.open.get_mut(&id).filter(|open| open.number == number) else {
+            return;
+        };
         let Watched { revision, events, place } = match found {
             Ok(watched) => watched,
             Err(Forgotten { revision, oldest }) => {
@@ -253,7 +259,6 @@ impl Stream {
             }
             let events = events.events.iter().map(etcd::event).collect();
             let found = WatchResponse { events, ..answer(self.header(through), id) };
-            let place = Arc::new(place);
             for part in fragments(found, has_fragments) {
                 self.answers.send_holding(&part, place.clone()).await;
             }
@@ -287,7 +292,7 @@ fn answer(header: Option<ResponseHeader>, watch_id: i64) -> WatchResponse {
 
 /// Reports what a watch finds, until its revision is forgotten or its stream ends.
 async fn follow(
-    number: u64,
+    (id, number): (i64, u64),
     first: Result<Watched, Forgotten>,
     mut watching: Watching,
     to: mpsc::Sender<Report>,
@@ -295,7 +300,7 @@ async fn follow(
     let mut found = first;
     loop {
         let is_last = found.is_err();
-        if to.send(Report { number, found }).await.is_err() || is_last {
+        if to.send(Report { id, number, found }).await.is_err() || is_last {
             return;
         }
         found = watching.next().await;
