@@ -121,7 +121,7 @@ kind: PersistentVolume
 metadata: {name: machine$machine-$volume}
 spec:
   storageClassName: $class
-  capacity: {storage: 4Gi}
+  capacity: {storage: 5Gi}
   accessModes: [$mode]
   local: {path: /run/volumes/$volume}
   nodeAffinity:

@@ -197,6 +197,14 @@ repository
     all_well
     remove_everything
 
+    shown 'kubectl apply -k k8s/overlays/three'
+    three=(kubectl exec -n paxos-three deploy/machine2 -- /usr/local/bin/paxosd)
+    soon '12 of 12 nodes healthy' "${three[@]}" status
+    kubectl delete pod -n paxos-three -l app=machine1
+    soon '"hello"' "${three[@]}" read --url paxos.paxos-three:6001
+    soon '12 of 12 nodes healthy' "${three[@]}" status
+    kubectl delete namespace paxos-three --wait=false
+
     shown 'paxosd token > node.key'
     all_well
     PAXOSD_TOKEN=$(<token)
