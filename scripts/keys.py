@@ -28,6 +28,7 @@ from steady import CLIENT_PORT, cluster
 #: Keys in one transaction. etcd allows no more either.
 BATCH = 128
 WRITERS = 8
+SAMPLES = 10
 LEARNERS = {"learner1": 5001, "learner2": 5002}
 
 
@@ -59,6 +60,11 @@ def memory(data: Path, node: str, field: str) -> float:
     pid = (data / "run" / f"{node}.pid").read_text().strip()
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return int(next(line for line in lines if line.startswith(field)).split()[1]) / 1024
+
+
+def disk(directory: Path) -> int:
+    """The size of a directory in MiB. Files may vanish meanwhile."""
+    return int(subprocess.run(["du", "-sm", directory], capture_output=True).stdout.split()[0])
 
 
 def fill(count: int, value: str) -> float:
@@ -136,7 +142,7 @@ def main() -> None:
     last, value = options.keys - 1, "x" * options.value_bytes
 
     def kill(node: str) -> None:
-        arguments = [paxosd, "dev", "kill", node, "--data", data]
+        arguments = [paxosd, "dev", "kill", node, "--data", str(data)]
         subprocess.run(arguments, check=True, capture_output=True)
 
     with tempfile.TemporaryDirectory() as directory:
@@ -155,12 +161,15 @@ def main() -> None:
             took = start(paxosd, data, "learner2", last)
             peak = memory(data, "learner2", "VmHWM")
             print(f"a new learner serves after {took:.2f} s, with {peak:.0f} MiB")
-            for minute in range(3):
-                count = overwrite(options.keys, value, options.overwrite_s / 3)
+            count = 0
+            for _ in range(SAMPLES):
+                count += overwrite(options.keys, value, options.overwrite_s / SAMPLES)
                 now = max(memory(data, node, "VmRSS") for node in LEARNERS)
-                disk = subprocess.run(["du", "-sm", data / "learner1"], capture_output=True, check=True)
-                used = int(disk.stdout.split()[0])
-                print(f"{minute + 1}: {count} keys overwritten; {now:.0f} MiB of memory, {used} MiB on disk")
+                used = disk(data / "learner1")
+                print(f"{count} keys overwritten: {now:.0f} MiB of memory, {used} MiB on disk")
+            kill("learner1")
+            took = start(paxosd, data, "learner1", last)
+            print(f"a learner that was killed after that serves after {took:.2f} s")
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ trap 'rm -rf "$source"' EXIT
 git archive "$released" | tar -x -C "$source"
 # In the same place as today's program, because most dependencies are the same.
 target=${CARGO_TARGET_DIR:-$PWD/target}
-(cd "$source" && CARGO_TARGET_DIR="$target" cargo build --locked --release --bin paxosd)
+(cd "$source" && CARGO_TARGET_DIR="$target" cargo build --locked --bin paxosd)
 mkdir -p "$(dirname "$program")"
-cp "$target/release/paxosd" "$program"
+cp "$target/debug/paxosd" "$program"
 printf '%s' "$released" > "$program.commit"

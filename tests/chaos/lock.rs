@@ -41,8 +41,8 @@ impl Lock {
             "if": [{ "key": KEY, "exists": false }],
             "then": [{ "put": { "key": KEY, "value": "taken", "lease": lease["id"] } }],
         });
-        let taken = ask(gateway, "/txn", &take).await.filter(|it| it["succeeded"] == true)?;
-        let (token, since) = (taken["revision"].as_u64()?, Instant::now());
+        let answer = ask(gateway, "/txn", &take).await.filter(|it| it["succeeded"] == true)?;
+        let (token, since) = (answer["revision"].as_u64()?, Instant::now());
         let mut until = sent + ttl(&lease);
         self.hold(token, since..until);
         if let Some(old) = self.token_before(token) {

@@ -1,8 +1,8 @@
 //! Runs real processes with real faults, and checks the recorded history: no answer may turn out
 //! to be wrong. One run has ten processes, and one has the three of `config/three.yaml`.
 //!
-//! Each run lasts 60 s, or `PAXOSD_CHAOS_SECONDS`. `PAXOSD_CHAOS_SEED` repeats the choices of a run,
-//! but not its timing. If a kind of fault had no effect, or the leader never changed, the run
+//! Each run lasts 60 s, or `PAXOSD_CHAOS_SECONDS`. `PAXOSD_CHAOS_SEED` repeats the choices of a
+//! run, but not its timing. If a kind of fault had no effect, or the leader never changed, the run
 //! proves nothing: its verdict is *unknown*, and it does not pass. The same is true for fewer
 //! operations a second than `PAXOSD_CHAOS_RATE_MIN`, if that is set. By default a slow machine is
 //! no reason to fail.

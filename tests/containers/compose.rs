@@ -90,6 +90,19 @@ fn what_compose_starts_serves_and_has_its_data_after_stop_and_start() {
 }
 
 #[test]
+fn three_containers_serve_also_while_one_is_down() {
+    let Some(engine) = Engine::find() else { return };
+    let _turn = Turn::take();
+    let project = Project::start(&engine.image, &config_directory(), "compose.three.yaml");
+    project.wait_for("machine1", "12 of 12 nodes healthy");
+    project.exec("machine1", &["health", "--host", "machine1"]);
+    project.exec("machine1", &["send", "--timeout-ms", "20000", "by three"]);
+    project.compose(&["kill", "machine1"]);
+    let read = project.exec("machine2", &["read", "--node", "client2", "--timeout-ms", "20000"]);
+    assert_eq!(read, "\"by three\"");
+}
+
+#[test]
 fn containers_encrypt_with_the_certificates_that_the_manual_puts_there() {
     let Some(engine) = Engine::find() else { return };
     let _turn = Turn::take();
@@ -129,7 +142,7 @@ tls:
   key_file: /etc/paxosd/tls/{name}.key
 ";
 
-/// The ten of compose.yaml under a name of their own and without ports on this machine, where
+/// The containers of a Compose file under a name of their own and without ports here, where
 /// another cluster may have them. Removed with this.
 struct Project {
     name: String,
@@ -145,11 +158,17 @@ impl Project {
 
     /// Likewise, with another directory `config`.
     fn up_with(image: &str, config: &Path) -> Self {
+        let project = Self::start(image, config, "compose.yaml");
+        project.wait_serving();
+        project
+    }
+
+    fn start(image: &str, config: &Path, shipped: &str) -> Self {
         let plugin = run(Command::new("docker").args(["compose", "version"])).is_ok();
         let compose = if plugin { vec!["docker", "compose"] } else { vec!["docker-compose"] };
         let file = TempDir::new().unwrap();
         let project = Self { name: new_tag(), file, image: image.to_owned(), compose };
-        let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("compose.yaml");
+        let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join(shipped);
         let text = project.run(&shipped, &["config"]);
         let shown = |path: &Path| path.to_str().unwrap().to_owned();
         let text = text.replace(&shown(&config_directory()), &shown(config));
@@ -160,7 +179,6 @@ impl Project {
         }
         fs::write(project.path(), serde_yaml::to_string(&resolved).unwrap()).unwrap();
         project.compose(&["up", "--detach"]);
-        project.wait_serving();
         project
     }
 
@@ -199,11 +217,16 @@ impl Project {
 
     /// Waits until all nodes are healthy.
     fn wait_serving(&self) {
+        self.wait_for("client1", "10 of 10 nodes healthy");
+    }
+
+    /// Waits until `paxosd status` prints `text` in the container of `service`.
+    fn wait_for(&self, service: &str, text: &str) {
         let until = Instant::now() + PATIENCE;
-        let status = ["exec", "-T", "client1", "/usr/local/bin/paxosd", "status"];
+        let status = ["exec", "-T", service, "/usr/local/bin/paxosd", "status"];
         loop {
             let status = self.command(&self.path(), &status);
-            if status.as_ref().is_ok_and(|shown| shown.contains("10 of 10 nodes healthy")) {
+            if status.as_ref().is_ok_and(|shown| shown.contains(text)) {
                 return;
             }
             assert!(Instant::now() < until, "{status:?}");

@@ -148,7 +148,8 @@ fn tokens_are_switched_on_and_changed_while_the_cluster_works() {
         cluster.config = config;
     }
     cluster
-        .poll("callers need a token", || (status(port, "POST", "/send", "") == 401).then_some(()));
+        .poll("callers need a token", || (status(port, "GET", "/read", "") == 401).then_some(()));
+    assert_eq!(status(port, "POST", "/send", ""), 401);
     assert_eq!(status(port, "POST", "/send", WRITER), 200);
     // A node that starts now needs the key for its links.
     cluster.kill9("learner1");

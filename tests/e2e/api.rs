@@ -5,6 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::layout::apart;
 use super::raw::{self, Raw};
 use super::secured::without_tls;
 
@@ -550,6 +551,7 @@ fn values_are_paged_waited_for_and_watched() {
 
 #[test]
 fn a_read_through_a_client_names_its_learner_and_ends_without_one() {
+    apart("it pauses single nodes");
     let mut cluster = Cluster::start();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     let port = cluster.node("client1").api_port;

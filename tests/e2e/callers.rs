@@ -12,6 +12,7 @@ use rustix::process::{Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::layout::apart;
 use super::raw;
 use super::segment::with_segments_of;
 
@@ -22,6 +23,7 @@ const NDJSON: &str = "content-type: application/x-ndjson";
 
 #[test]
 fn idle_callers_take_no_file_from_the_disk_and_the_links() {
+    apart("it needs the process of one node");
     let mut cluster = Cluster::start_with(|config| {
         with_segments_of(config, 512 << 10);
     });
@@ -89,6 +91,7 @@ fn fill(end: &mut File) {
 
 #[test]
 fn a_log_that_nobody_reads_holds_up_neither_a_node_nor_its_end() {
+    apart("it needs the process of one node");
     let mut cluster = Cluster::start();
     cluster.kill9("client2");
     let (_reader, writer) = std::io::pipe().unwrap();

@@ -11,6 +11,7 @@ use rand::seq::IndexedRandom;
 use super::chance;
 use super::cluster::Cluster;
 use super::http::Caller;
+use super::layout::apart;
 use super::load::{Fate, Load, fate};
 
 /// How long nodes are hurt.
@@ -28,6 +29,7 @@ enum Harm {
 
 #[test]
 fn whatever_happens_to_any_node_every_answer_stays_true() {
+    apart("it pauses single nodes");
     let mut chance = chance("whatever_happens_to_any_node_every_answer_stays_true");
     let mut cluster = Cluster::start();
     let load = Load::start(&cluster, "value", 6);

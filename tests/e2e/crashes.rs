@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::chance;
 use super::cluster::Cluster;
+use super::layout::apart;
 use super::load::{Fate, Load};
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
@@ -29,6 +30,7 @@ fn memory(cluster: &Cluster, acceptor: &str) -> [Value; 4] {
 
 #[test]
 fn an_acceptor_that_is_killed_forgets_nothing() {
+    apart("it expects the other nodes of the machine to go on");
     let mut cluster = Cluster::start_with(patient);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
@@ -62,6 +64,7 @@ fn an_acceptor_that_is_killed_forgets_nothing() {
 
 #[test]
 fn a_leader_that_is_killed_is_replaced_and_no_value_is_lost_or_doubled() {
+    apart("it expects the other nodes of the machine to go on");
     let mut cluster = Cluster::start();
     let load = Load::start(&cluster, "value", 8);
     for _ in 0..3 {
@@ -89,6 +92,7 @@ fn a_leader_that_is_killed_is_replaced_and_no_value_is_lost_or_doubled() {
 
 #[test]
 fn a_leader_that_froze_finds_itself_replaced() {
+    apart("it pauses single nodes");
     let cluster = Cluster::start_with(patient);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
@@ -116,6 +120,7 @@ fn a_leader_that_froze_finds_itself_replaced() {
 
 #[test]
 fn learners_that_are_killed_one_after_the_other_catch_up() {
+    apart("it expects the other nodes of the machine to go on");
     let mut cluster = Cluster::start();
     let load = Load::start(&cluster, "value", 4);
     for learner in LEARNERS {
@@ -133,6 +138,7 @@ fn learners_that_are_killed_one_after_the_other_catch_up() {
 
 #[test]
 fn reads_and_writes_go_round_a_learner_that_froze() {
+    apart("it pauses single nodes");
     let cluster = Cluster::start();
     let load = Load::start(&cluster, "value", 4);
     for learner in LEARNERS {
@@ -157,6 +163,7 @@ fn reads_and_writes_go_round_a_learner_that_froze() {
 
 #[test]
 fn an_acceptor_that_froze_costs_nothing_but_its_vote() {
+    apart("it pauses single nodes");
     let cluster = Cluster::start_with(patient);
     let leader = cluster.leader();
     let load = Load::start(&cluster, "value", 4);

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::http::{Stream, TOKEN};
+use super::layout::apart;
 
 #[test]
 fn a_key_is_written_read_changed_and_deleted() {
@@ -109,6 +110,7 @@ fn change(events: &mut Stream) -> (u64, Value) {
 
 #[test]
 fn a_watch_misses_nothing_when_its_learner_stops() {
+    apart("it expects the other nodes of the machine to go on");
     let mut cluster = Cluster::start();
     let put = |cluster: &Cluster, key: &str| {
         let put = cluster.client(1).call(Method::PUT, &format!("/keys/{key}"), &[], "x").unwrap();

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::layout::apart;
 use super::{raw, secured};
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
@@ -237,6 +238,7 @@ fn a_stream_that_is_sent_again_under_its_key_is_applied_once() {
 
 #[test]
 fn only_so_many_lines_are_under_way_at_once() {
+    apart("it pauses single nodes");
     let cluster = Cluster::start();
     // The opening of the client's session would be under way too.
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
@@ -336,6 +338,7 @@ fn a_stream_that_breaks_off_leaves_its_unfinished_line() {
 
 #[test]
 fn lines_that_wait_for_room_go_with_their_caller() {
+    apart("it pauses single nodes");
     const ROOM: usize = 8;
     let cluster = Cluster::start_with(|config| config.client.in_flight_max = ROOM);
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);

@@ -5,12 +5,14 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::http::Caller;
+use super::layout::apart;
 use super::load::Load;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
 #[test]
 fn without_a_quorum_writes_end_as_unknown_or_refused_and_then_go_on_by_themselves() {
+    apart("it pauses single nodes");
     let mut cluster = Cluster::start();
     assert_eq!(cluster.client(1).send("first").unwrap().status, 200);
     cluster.wait_for_format();
@@ -152,6 +154,7 @@ fn writers_outlive_the_loss_of_a_quorum() {
 
 #[test]
 fn a_request_whose_client_died_is_settled_through_another() {
+    apart("it pauses single nodes");
     let mut cluster = Cluster::start();
     assert_eq!(cluster.client(1).send("first").unwrap().status, 200);
     for acceptor in ["acceptor2", "acceptor3"] {

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::backup::{done, paxosd};
 use super::cluster::{Cluster, write_config};
+use super::layout::apart;
 
 /// What a command that failed has said.
 fn refused(output: &Output) -> String {
@@ -18,6 +19,7 @@ fn refused(output: &Output) -> String {
 
 #[test]
 fn a_new_cluster_gets_everything_that_a_learner_had() {
+    apart("it needs the process of one node");
     let mut cluster = Cluster::start();
     let first = cluster.client(1).send_as("order-1", "first").unwrap();
     assert_eq!((first.status, &first.json["index"]), (200, &json!(1)));
@@ -98,6 +100,7 @@ fn a_new_cluster_gets_everything_that_a_learner_had() {
 
 #[test]
 fn a_value_that_only_an_acceptor_has_gets_a_new_index() {
+    apart("it needs the process of one node");
     let mut cluster = Cluster::start();
     assert_eq!(cluster.client(1).send("delivered").unwrap().status, 200);
     assert_eq!(cluster.agreed_values(&["learner1", "learner2"]), [json!("delivered")]);

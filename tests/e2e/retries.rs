@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::cluster::Cluster;
+use super::layout::apart;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -32,6 +33,7 @@ fn a_key_names_one_write_at_every_client_and_across_restarts() {
 
 #[test]
 fn retries_while_the_leader_is_killed_have_one_effect() {
+    apart("it expects the other nodes of the machine to go on");
     let mut cluster = Cluster::start();
     let runtime = cluster.runtime();
     for round in 0..4_u64 {

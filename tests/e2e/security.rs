@@ -9,6 +9,7 @@ use serde_yaml::{Mapping, Value};
 
 use super::cluster::Cluster;
 use super::documents::read;
+use super::layout::apart;
 use super::raw;
 use super::secured::without_tls;
 
@@ -147,6 +148,7 @@ fn python() -> Option<String> {
 
 #[test]
 fn a_cluster_gets_tokens_and_tls_as_the_page_shows() {
+    apart("it reads the log of one node");
     let mut reader = Reader::new();
     let port = reader.cluster.node("client1").api_port;
     assert_eq!(reader.cluster.client(1).send("x").unwrap().status, 200);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::layout::apart;
 use super::secured;
 
 /// Values written, each of a megabyte, and requests for all of them at once.
@@ -18,6 +19,7 @@ const GROWTH_MIB_MAX: u64 = 150;
 
 #[test]
 fn readers_who_take_nothing_cost_a_learner_little() {
+    apart("it needs the process of one node");
     let cluster = Cluster::start_with(|config| {
         // Long values on a busy machine must not depose the leader.
         config.election.heartbeat_ms = 300;

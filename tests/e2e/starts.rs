@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::chance;
 use super::cluster::Cluster;
+use super::layout::apart;
 use super::load::Load;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
@@ -66,6 +67,7 @@ fn a_cluster_is_formed_once_every_acceptor_is_there() {
 
 #[test]
 fn a_leader_that_is_told_to_stop_hands_over_and_no_request_fails() {
+    apart("it expects the other nodes of the machine to go on");
     let mut cluster = Cluster::start();
     let load = Load::start(&cluster, "value", 8);
     for _ in 0..3 {
@@ -94,6 +96,7 @@ fn a_leader_that_is_told_to_stop_hands_over_and_no_request_fails() {
 
 #[test]
 fn every_node_stops_in_good_order_when_told_and_loses_nothing() {
+    apart("it reads the log of each node");
     let mut cluster = Cluster::start();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 100);

@@ -12,6 +12,7 @@ use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::{Value, json};
 
+use super::backup::{done, paxosd};
 use super::cluster::{Cluster, as_released};
 use super::secured::without_tls;
 use super::segment::with_segments_of;
@@ -130,4 +131,37 @@ fn what_the_first_release_stored_opens_whole() {
     let next = u64::try_from(values.len()).unwrap() + 1;
     assert_eq!(client.send_as("order-0", values[0].as_str().unwrap()).unwrap().json["index"], next);
     assert_eq!(cluster.agreed_values(&["learner1", "learner2"]).len(), values.len() + 1);
+}
+
+/// Commit 1851e32 wrote this archive, with the settings of `configure`, `retain_values: 10` and the
+/// cluster name below: `a` was written twice, `held` with a lease, and then 100 values.
+#[test]
+fn the_keys_snapshots_and_backups_of_format_version_5_open_whole() {
+    let mut cluster = Cluster::prepare(|config| {
+        configure(config);
+        "format-5".clone_into(&mut config.cluster.name);
+    });
+    tar(
+        &["-xzf", archive().with_file_name("format-5.tar.gz").to_str().unwrap()],
+        cluster.data_dir(),
+    );
+    let backup = cluster.data_dir().join("old.backup");
+    assert!(done(&paxosd(&cluster, "backup", &backup, &["--check"])).contains("to 100"));
+    // One learner starts from its checkpoint, and the other one from a snapshot of the first.
+    cluster.wipe("learner2");
+    for name in cluster.names() {
+        cluster.start_node(&name);
+    }
+    cluster.wait_serving();
+    cluster.wait_for_format();
+    for learner in cluster.names_of(Role::Learner) {
+        let get = |path| cluster.node_caller(&learner).get(path).unwrap().json;
+        assert_eq!(get("/keys/a")["value"], "new");
+        assert_eq!(get("/keys/a?revision=2")["value"], "old");
+        assert!(get("/get-values?from=1")["oldest_index"].as_u64() > Some(1));
+    }
+    assert_eq!(
+        cluster.client(1).get("/leases/7").unwrap().json["keys"],
+        json!([{ "key": "held" }])
+    );
 }

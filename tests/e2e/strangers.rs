@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, write_config};
+use super::layout::apart;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -178,6 +179,7 @@ fn two_clusters_of_one_name_are_kept_apart() {
 
 #[test]
 fn a_client_that_no_file_lists_goes_on_when_its_cluster_is_formed_again() {
+    apart("it pauses single nodes");
     let mut cluster = Cluster::start();
     let joined = cluster.join(11, Role::Client, "proposer1");
     cluster.poll("it writes", || {

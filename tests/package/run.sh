@@ -43,7 +43,10 @@ on() {
         "$tag-$1" bash -euo pipefail -c "$2"
 }
 
-is_shown() { grep -qF -- "$1" "${pages[@]}" || fail "no page shows this command: $1"; }
+is_shown() {
+    grep -qF -- "$1" "${pages[@]}" || fail "no page shows this command: $1"
+    printf '%s\n' "$1" >>"$work/ran"
+}
 
 # as_shown MACHINE COMMAND: runs a command of the documents there, with the addresses of these
 # machines.
@@ -158,6 +161,22 @@ for machine in "${machines[@]}"; do
 done
 say "upgraded one machine after the other"
 
+as_shown machine1 'sudo systemctl disable --now paxosd@{proposer,acceptor,learner,client}1'
+as_shown machine1 'sudo systemctl enable --now paxosd-host@10.0.0.1'
+soon is_well machine1
+expect 'node{name=learner1}' "$(as_shown machine1 'journalctl -u paxosd-host@10.0.0.1')"
+say "moved the nodes of a machine into one process"
+
+on machine1 "systemctl stop 'paxosd-host@*'; rm -r /var/lib/paxosd/{acceptor,learner}1"
+on machine1 "echo 'acceptor: {replace_on_root_disk: true}' >>/etc/paxosd/cluster.yaml"
+as_shown machine1 'sudo systemctl enable --now paxosd-host@10.0.0.1'
+soon on machine1 "paxosd status | grep '3 of 3 acceptors vote'"
+expect '"hello"' "$(soon on machine1 'paxosd read --node learner1')"
+on machine1 "systemctl stop 'paxosd-host@*'"
+on_each 'sudo systemctl enable --now paxosd@{proposer,acceptor,learner,client}1'
+soon is_well machine1
+say "replaced a lost machine with one command, and went back to four processes"
+
 as_shown machine1 'sudo install -d -o paxosd -m 700 /srv/backup'
 on machine1 'sudo -u paxosd paxosd backup /srv/backup/Mon.backup --config /etc/paxosd/cluster.yaml'
 soon on machine1 'paxosd send "after the backup"'
@@ -252,7 +271,7 @@ docker cp "${archive:-$work/archive}" "$tag-machine3:/root/$directory.tar.gz"
 # The package has left the user that the page creates.
 on machine3 'userdel paxosd'
 while IFS= read -r -d $'\036' block <&4; do
-    [[ $block != *"tar -xzf $directory"* ]] || on machine3 "$block"
+    [[ $block != *"tar -xzf $directory"* ]] || on machine3 "$(tee -a "$work/ran" <<<"$block")"
 done 4< <(blocks docs/operations.md)
 expect 'paxosd run' "$(on machine3 'paxosd --version; systemctl cat paxosd@acceptor3')"
 say "installed from an archive"
@@ -266,3 +285,9 @@ if [[ -n $archive ]]; then
         /paxosd send "from an empty image" --url https://machine1:6001
     say "the static program finds a machine by its name in an empty image"
 fi
+
+for page in "${pages[@]}"; do
+    blocks "$page" | tr -d '\036' | sed -nE 's/ +#.*//; /^(sudo|journalctl) /p'
+done >"$work/shown"
+! grep -vxFf <(sed -E 's/ +#.*//' "$work/ran") "$work/shown" ||
+    fail "the documents show these commands, and this test does not run them"

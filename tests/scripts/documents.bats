@@ -10,7 +10,7 @@ load blocks
 # shellcheck disable=SC2016 # The patterns are for commands as the documents show them.
 ELSEWHERE=(
     'cargo *' '.ci/run runs them, or the whole that they are a part of'
-    'PAXOSD_E2E_TLS=1 cargo *' '.ci/run runs a part of it'
+    'PAXOSD_E2E_*=1 cargo *' '.ci/run runs a part of it'
     'scripts/check.sh' '.ci/run checks the same'
     'scripts/package.sh deb' '.ci/run'
     'rustup component add llvm-tools' '.ci/run'
@@ -21,6 +21,7 @@ ELSEWHERE=(
     'tar -xzf paxosd-*' 'the same'
     'cd paxosd-*' 'the same'
     'docker *' 'tests/containers builds the image, and starts and stops compose.yaml'
+    'PAXOSD_CONFIG=config/three.yaml paxosd status' 'the same with compose.three.yaml'
     './paxos-client.sh --target compose *' 'containers.bats'
     './setup-kubernetes-wsl.sh' 'setup.bats'
     'curl */requests/*' 'the name of a write in another cluster; tests/e2e/api.rs asks for its own'
@@ -100,7 +101,8 @@ as_here() {
         [[ $1 != ${ENDLESS[i]} ]] || printf '%s ' "${ENDLESS[i + 1]}"
     done
     sed -E 's#(127\.0\.0\.1|10\.0\.0\.1):#127.0.0.1:1#g
-        s#/etc/paxosd/cluster.yaml#data/cluster.dev.yaml#g; s#/tmp/#./#g' <<<"$1"
+        s#/etc/paxosd/cluster.yaml#data/cluster.dev.yaml#g; s#/tmp/#./#g
+        s#old-etcd:2379#127.0.0.1:19379#g' <<<"$1"
 }
 
 # for_a_while COMMAND...: it must print something, and not end by itself.
@@ -136,9 +138,17 @@ run_block() {
     bash -euo pipefail -c "PAXOSD_TOKEN=any; $script" 3>&-
 }
 
+# The one that a page imports from.
+start_old_etcd() {
+    etcd --data-dir old.etcd --listen-peer-urls http://127.0.0.1:19380 \
+        --{listen,advertise}-client-urls=http://127.0.0.1:19379 >etcd.log 2>&1 3>&- &
+    started+=("$!")
+}
+
 @test "every command of the documents runs" {
     local page block value i failed=()
     local -A seen=() used=()
+    start_old_etcd
     for page in $(cd "$ROOT" && pages); do
         # Two pages make the same tokens.
         rm -f tokens.yaml

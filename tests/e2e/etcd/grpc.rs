@@ -30,6 +30,7 @@ impl Channel {
     pub(crate) fn open(runtime: Handle, port: u16) -> Self {
         let sender = runtime.block_on(async {
             let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            stream.set_nodelay(true).unwrap();
             let io = TokioIo::new(stream);
             let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
             tokio::spawn(connection);

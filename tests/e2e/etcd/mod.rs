@@ -38,6 +38,7 @@ fn etcd_and_a_cluster_give_the_same_answers() {
         (number("PAXOSD_ETCD_REQUESTS", REQUESTS), number("PAXOSD_ETCD_SEED", 1));
     cluster.deadline += std::time::Duration::from_millis(requests * 50);
     let mut channel = Channel::open(cluster.runtime(), cluster.node("client2").api_port);
+    let mut to_etcd = Channel::open(cluster.runtime(), etcd.port());
     let client = Server::at(cluster.node("client1").api_port);
     compare_streams(&etcd, &client);
     let mut chance = Chance::of_seed(seed);
@@ -47,11 +48,10 @@ fn etcd_and_a_cluster_give_the_same_answers() {
         let request = chance.request(&store);
         store.apply(&request).ok();
         let (path, body) = json::request(&request);
-        let theirs = etcd.ask(path, &body);
-        let (format, ours) = if count % 2 == 0 {
-            ("gRPC", channel.ask(path, &body))
+        let (format, theirs, ours) = if count % 2 == 0 {
+            ("gRPC", without_details(to_etcd.ask(path, &body)), channel.ask(path, &body))
         } else {
-            ("JSON", client.ask(path, &body))
+            ("JSON", etcd.ask(path, &body), client.ask(path, &body))
         };
         let mut ours = without_details(ours);
         if path == "/v3/lease/grant" && ours["TTL"].is_string() {
@@ -73,6 +73,11 @@ fn etcd_and_a_cluster_give_the_same_answers() {
         "key": "AA==", "range_end": "AA==", "prev_kv": true,
         "start_revision": store.compacted().next().get(),
     }});
+    // The last request may have compacted everything.
+    let put = json!({ "key": "YQ==" });
+    for _ in 0..20 {
+        assert_eq!(client.ask("/v3/kv/put", &put), etcd.ask("/v3/kv/put", &put));
+    }
     let theirs = etcd.watch(&start, 20);
     assert_eq!(channel.watch(&start, theirs.len())[..theirs.len()], theirs);
     assert_eq!(client.watch(&start, theirs.len())[..theirs.len()], theirs);
