@@ -69,6 +69,10 @@ impl Lock {
         self.fenced.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn has_changed_hands(&self) -> bool {
+        self.fenced.load(Ordering::Relaxed) > 0
+    }
+
     fn hold(&self, token: u64, time: Range<Instant>) {
         self.held.lock().unwrap().insert(token, time);
     }

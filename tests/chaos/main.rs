@@ -137,6 +137,7 @@ fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -
     cluster.wait_serving();
     let goal = record.applied_so_far() + WRITES_AFTER;
     cluster.poll("writes are applied again", || (record.applied_so_far() >= goal).then_some(()));
+    cluster.poll("the lock changes hands", || workload.lock().has_changed_hands().then_some(()));
     let lasted = began.elapsed();
     let (key_calls, fenced) = workload.finish();
     let learners = cluster.names_of(Role::Learner);
@@ -189,8 +190,8 @@ impl Run {
         if self.leader_changes() == 0 {
             doubts.push("no leader changed".to_owned());
         }
-        if self.key_calls == 0 || self.fenced == 0 {
-            doubts.push("no key was used, or the lock never changed hands".to_owned());
+        if self.key_calls == 0 {
+            doubts.push("no key was used".to_owned());
         }
         let least = number(RATE_MIN).unwrap_or(0);
         let reached = self.operations_per_s();

@@ -1,6 +1,7 @@
 //! Causes one fault after the other, chosen by a seed, and checks that each had an effect.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,7 @@ const PAUSE_MS: std::ops::Range<u64> = 200..1200;
 const DELAY_MS: std::ops::Range<u64> = 20..400;
 
 /// Room that a disk has left when it is about to be full: more than its log will need to say so.
-const ROOM_BYTES: u64 = 16 << 10;
+const ROOM_BYTES: u64 = 96 << 10;
 
 /// How long a node with a full disk may go on, for want of something to write.
 const FULL_WITHIN: Duration = Duration::from_secs(10);
@@ -310,8 +311,11 @@ impl<'a> Nemesis<'a> {
         let Some(name) = self.any_well(&[Role::Acceptor, Role::Learner]) else {
             return self.deeds.miss(Fault::FillDisk);
         };
-        let room = u64::try_from(self.cluster.log(&name).len()).unwrap() + ROOM_BYTES;
-        let limit = Rlimit { current: Some(room), maximum: Some(room) };
+        // The limit is also that of the log, so the log begins again.
+        let log = self.cluster.log_file(&name);
+        fs::copy(&log, log.with_extension(self.began.elapsed().as_millis().to_string())).unwrap();
+        fs::write(log, "").unwrap();
+        let limit = Rlimit { current: Some(ROOM_BYTES), maximum: Some(ROOM_BYTES) };
         prlimit(Some(self.cluster.pid(&name)), Resource::Fsize, limit).unwrap();
         self.say(&format!("{:?} {name}", Fault::FillDisk));
         let process = self.cluster.running.get_mut(&name).unwrap();
@@ -322,7 +326,8 @@ impl<'a> Nemesis<'a> {
         };
         self.cluster.running.remove(&name);
         let log = self.cluster.log(&name);
-        let last = log.lines().last().unwrap_or_default();
+        // Other nodes of the process may still log after it.
+        let last = log.lines().rfind(|line| line.starts_with("paxosd: ")).unwrap_or(&log);
         let says_why =
             last.contains("File too large") && name.split(',').any(|it| last.contains(it));
         assert!(status.code() == Some(1) && says_why, "{name} ended with {status}: {last}");

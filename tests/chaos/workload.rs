@@ -93,6 +93,10 @@ impl Workload {
         Self { shared, callers, runtime }
     }
 
+    pub(crate) fn lock(&self) -> &Lock {
+        &self.shared.lock
+    }
+
     /// Lets every caller finish what it is at, and judges the keys and the lock. Returns how many
     /// calls to the keys were answered, and how many writes with an old token were refused.
     pub(crate) fn finish(self) -> (usize, usize) {

@@ -509,7 +509,7 @@ impl Cluster {
         self.dir.path().join("joining.yaml")
     }
 
-    fn log_file(&self, name: &str) -> PathBuf {
+    pub(crate) fn log_file(&self, name: &str) -> PathBuf {
         self.dir.path().join("logs").join(format!("{name}.log"))
     }
 
