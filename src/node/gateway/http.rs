@@ -12,8 +12,8 @@ use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::oneshot;
 
+use super::get_responses::ResponseBody;
 use super::reads::Unanswered;
-use super::restore::ResponseBody;
 use crate::config::Limits;
 use crate::http::body::{is_ndjson, json as json_answer};
 use crate::http::{Problem, Query, QuorumState};

@@ -3,6 +3,7 @@
 
 pub(in crate::node) mod etcd;
 mod feed;
+pub mod get_responses;
 pub mod http;
 mod key_events;
 mod keys;
@@ -13,7 +14,6 @@ mod questions;
 mod reads;
 mod requests;
 mod responses;
-pub mod restore;
 pub(in crate::node) mod store;
 mod txn;
 mod unreadable;

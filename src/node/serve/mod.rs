@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, info};
 
 use self::files::Port;
-use super::gateway::restore::restore_responses;
+use super::gateway::get_responses::restore_responses;
 use super::gateway::{Feed, etcd as etcd_api};
 use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
