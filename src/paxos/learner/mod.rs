@@ -32,11 +32,11 @@ use super::codec::snapshot::Snapshot;
 use super::epochs::{self, Discovery, Herald, ask};
 use super::event::Event;
 use super::log::{Delivered, Log, UnreadableSlot};
-use super::memory::Memory;
 use super::message::{
     Accepted, Identity, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway, ToLearner,
     ToProposer,
 };
+use super::reminders::Memory;
 
 pub use self::reads::ReadToken;
 pub use self::ticks::DueTick;

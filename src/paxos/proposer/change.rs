@@ -15,8 +15,8 @@ use crate::types::{
 
 use super::{Effect, Event, Phase, Proposer, StepDown, Stranger};
 use crate::paxos::epochs::tell;
-use crate::paxos::memory::Memory;
 use crate::paxos::message::{Identity, Outbound, ToAcceptor, ToLearner};
+use crate::paxos::reminders::Memory;
 
 /// The longest time in which no slot opens. Then the leader goes on writing, and tries again later.
 const DRAIN_MAX: Duration = Duration::from_millis(100);

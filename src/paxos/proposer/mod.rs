@@ -35,10 +35,10 @@ use self::prepare::Preparing;
 use self::queue::Queue;
 use super::epochs::{Herald, tell};
 use super::event::{Event, StepDown};
-use super::memory::Memory;
 use super::message::{
     Outbound, RejectReason, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness,
 };
+use super::reminders::Memory;
 
 /// Settings of a proposer.
 #[derive(Debug, Clone)]
