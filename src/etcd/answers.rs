@@ -1,4 +1,4 @@
-//! The store's answers as etcd's messages.
+//! Converts the answers of the key-value store into etcd's response messages.
 
 use bytes::Bytes;
 use prost::Message as _;

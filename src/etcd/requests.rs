@@ -1,4 +1,4 @@
-//! What etcd's requests mean for the keys.
+//! Converts etcd's request messages into requests to the key-value store.
 
 use bytes::Bytes;
 

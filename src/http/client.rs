@@ -1,4 +1,5 @@
-//! The caller of other nodes: pooled connections, deadlines, and errors that tell what is certain.
+//! The HTTP client for calls to other nodes, with a connection pool and timeouts. Its errors say
+//! whether the request may have arrived.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Waits for something rare beside something frequent, without looking at it each time.
+//! `Seldom`, a wrapper that polls a future only after its own waker has fired.
 //!
 //! `select!` polls all its futures whenever one of them wakes the task. A look at a timer or at a
 //! shutdown signal takes a lock, and a connection would pay for several with each request.

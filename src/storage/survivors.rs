@@ -1,4 +1,4 @@
-//! What is left of a cluster that has lost most of its acceptors, as one backup.
+//! Builds a backup from the surviving nodes of a cluster that has lost most of its acceptors.
 //!
 //! The learners have what was delivered. Acceptors may have votes for later slots. These may have
 //! been chosen, so they are taken too.

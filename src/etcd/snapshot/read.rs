@@ -1,4 +1,4 @@
-//! Reads the keys and leases of such a file, of etcd or of paxosd.
+//! Reads the keys and leases from a file of `etcdctl snapshot save`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};

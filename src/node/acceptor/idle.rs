@@ -1,4 +1,4 @@
-//! Answers the question of a linearizable read without waking the acceptor's thread.
+//! Reports an idle acceptor's highest vote to learners, without waking the acceptor's thread.
 //!
 //! The thread publishes its state after each sync. While it has nothing to do, that state is the
 //! one from which it would answer itself.

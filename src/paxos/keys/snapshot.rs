@@ -1,4 +1,4 @@
-//! A store in pieces, for snapshots. It can be large, so it is never written or read at once.
+//! Splits the key-value store into pieces for a snapshot, and rebuilds it from them.
 
 use std::ops::Bound;
 

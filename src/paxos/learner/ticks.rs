@@ -1,4 +1,4 @@
-//! Proposes ticks while there are leases, so that the time of the log passes.
+//! Writes clock readings (ticks) into the log, so that leases expire.
 //!
 //! One learner does it: the one whose tick counted last. If it falls silent, another one takes its
 //! place. If all of them did it, ticks of different clocks would alternate, and no time would pass.

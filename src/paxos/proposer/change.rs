@@ -1,4 +1,5 @@
-//! Changes the members: the leader ends the epoch with a seal, a command that contains the next.
+//! Changes the voting members. The leader writes the new ones into the log, in a command that is
+//! called a *seal* and ends the epoch.
 //!
 //! The leader first asks the new acceptors who they are, and waits until a majority of the new
 //! learners has nearly everything on disk. Clients write on meanwhile. Then it opens no further

@@ -1,4 +1,4 @@
-//! What clients ask about the servers: who they are, how they are, and who may call them.
+//! Serves etcd's calls for the member list, status, alarms, hashes and login.
 
 use hyper::Request;
 

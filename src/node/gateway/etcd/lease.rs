@@ -1,4 +1,4 @@
-//! Leases.
+//! Serves etcd's calls for leases: grant, revoke, keep alive, time to live and list.
 
 use std::collections::VecDeque;
 use std::future::pending;
