@@ -139,14 +139,19 @@ class Server:
                 os.kill(process, signal.SIGKILL)
         self.patroni.wait()
 
-    def state(self) -> dict[str, Any]:
-        """What Patroni says about its server. Empty if it does not answer."""
+    def state(self, of: str = "patroni") -> dict[str, Any]:
+        """What Patroni says about its server, or of the cluster. Empty if it does not answer."""
         state: dict[str, Any] = {}
         with suppress(OSError, ValueError):
-            url = f"http://127.0.0.1:{9000 + self.number}/patroni"
+            url = f"http://127.0.0.1:{9000 + self.number}/{of}"
             with urllib.request.urlopen(url, timeout=2) as answer:
                 state = json.load(answer)
         return state
+
+    def has_successor(self) -> bool:
+        """Whether Patroni has recorded a synchronous standby. It promotes no other server."""
+        members = self.state("cluster").get("members", [])
+        return any(member.get("role") == "sync_standby" for member in members)
 
     def ask(self, query: str) -> str | None:
         """What PostgreSQL answers."""
@@ -275,6 +280,7 @@ def dev(directory: Path, order: str, node: str) -> None:
 def kill_the_primary(patroni: Patroni, writer: Writer) -> None:
     """Exactly one new primary follows and takes writes."""
     old, timeline = patroni.wait_for_primary()
+    wait_until("Patroni has chosen a synchronous standby", old.has_successor)
     writer.wait_for_rows()
     old.kill()
     say(f"killed {old.name}, the primary")
@@ -344,6 +350,8 @@ def main() -> None:
                     if server.patroni is not None:
                         server.kill()
     except BaseException:
+        for log in sorted(directory.glob("*.log")):
+            print(log.name, *log.read_text().splitlines()[-15:], sep="\n  ", file=sys.stderr)
         print(f"the logs are in {directory}", file=sys.stderr)
         raise
     shutil.rmtree(directory)
