@@ -15,13 +15,7 @@ die() {
     exit 1
 }
 
-if [[ -z ${PAXOSD_BIN:-} ]]; then
-    for built in "$target/release/paxosd" "$target/debug/paxosd"; do
-        [[ ! -x $built ]] || PAXOSD_BIN=$built
-    done
-fi
-[[ -x ${PAXOSD_BIN:-} ]] || die "no paxosd; cargo build --bin paxosd, or set PAXOSD_BIN"
-PAXOSD_BIN=$(cd -- "$(dirname -- "$PAXOSD_BIN")" && pwd)/${PAXOSD_BIN##*/}
+PAXOSD_BIN=$("$root/tests/built.sh")
 command -v chromium >/dev/null || die "chromium is missing (Debian: apt-get install chromium)"
 
 export PAXOSD_BIN PYTHONDONTWRITEBYTECODE=1 PICTURES=$target/browser

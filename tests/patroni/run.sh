@@ -14,15 +14,9 @@ die() {
     exit 1
 }
 
-if [[ -z ${PAXOSD_BIN:-} ]]; then
-    for built in "$target/release/paxosd" "$target/debug/paxosd"; do
-        [[ ! -x $built ]] || PAXOSD_BIN=$built
-    done
-fi
-[[ -x ${PAXOSD_BIN:-} ]] || die "no paxosd; cargo build --bin paxosd, or set PAXOSD_BIN"
 [[ $(id -u) -eq 0 ]] || die "only root can make a network and become the user postgres"
 id postgres >/dev/null 2>&1 || die "PostgreSQL is missing (Debian: apt-get install postgresql)"
-PAXOSD_BIN=$(cd -- "$(dirname -- "$PAXOSD_BIN")" && pwd)/${PAXOSD_BIN##*/}
+PAXOSD_BIN=$("$root/tests/built.sh")
 export PAXOSD_BIN PYTHONDONTWRITEBYTECODE=1
 
 # The system's Python, because the user postgres may not read one in a home directory.

@@ -23,17 +23,7 @@ if ((${#missing[@]} > 0)); then
     exit 1
 fi
 
-target=${CARGO_TARGET_DIR:-$root/target}
-if [[ -z ${PAXOSD_BIN:-} ]]; then
-    for built in "$target/release/paxosd" "$target/debug/paxosd"; do
-        [[ ! -x $built ]] || PAXOSD_BIN=$built
-    done
-fi
-if [[ ! -x ${PAXOSD_BIN:-} ]]; then
-    printf 'tests/scripts/run.sh: no paxosd; cargo build --bin paxosd, or set PAXOSD_BIN\n' >&2
-    exit 1
-fi
-PAXOSD_BIN=$(cd -- "$(dirname -- "$PAXOSD_BIN")" && pwd)/${PAXOSD_BIN##*/}
+PAXOSD_BIN=$("$root/tests/built.sh")
 export PAXOSD_BIN
 
 cd -- "$here"
