@@ -263,7 +263,7 @@ directory=paxosd-0.1.0-linux-x86_64
 if [[ -z $archive ]]; then
     # Nobody could build it here. The commands that install it also work with the other program.
     mkdir "$work/$directory"
-    cp "$work"/next/usr/{bin/paxosd,lib/systemd/system/paxosd@.service} \
+    cp "$work"/next/usr/{bin/paxosd,lib/systemd/system/paxosd{,-host}@.service} \
         "$work/next/etc/paxosd/cluster.yaml" "$work/$directory/"
     tar -C "$work" -czf "$work/archive" "$directory"
 fi
@@ -274,6 +274,7 @@ while IFS= read -r -d $'\036' block <&4; do
     [[ $block != *"tar -xzf $directory"* ]] || on machine3 "$(tee -a "$work/ran" <<<"$block")"
 done 4< <(blocks docs/operations.md)
 expect 'paxosd run' "$(on machine3 'paxosd --version; systemctl cat paxosd@acceptor3')"
+expect '--host' "$(on machine3 'systemctl cat paxosd-host@10.0.0.3')"
 say "installed from an archive"
 
 if [[ -n $archive ]]; then
