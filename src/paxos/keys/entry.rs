@@ -102,18 +102,15 @@ pub struct Head {
     pub lease: Option<LeaseId>,
 }
 
-/// A key with one of its versions, or with its deletion.
+/// A key with one of its versions, or with its deletion. It is one pointer, so maps stay small.
 #[derive(Clone)]
-pub struct Entry {
-    key: Key,
-    state: ThinArc<Head, u8>,
-}
+pub struct Entry(ThinArc<(Key, Head), u8>);
 
 impl Entry {
     /// A version of `key`. The value is copied.
     #[must_use]
     pub fn new(key: Key, head: Head, value: &[u8]) -> Self {
-        Self { key, state: ThinArc::from_header_and_slice(head, value) }
+        Self(ThinArc::from_header_and_slice((key, head), value))
     }
 
     /// The deletion of `key` in the revision `modified`.
@@ -124,20 +121,20 @@ impl Entry {
 
     /// The key.
     #[must_use]
-    pub const fn key(&self) -> &Key {
-        &self.key
+    pub fn key(&self) -> &Key {
+        &self.0.header.header.0
     }
 
     /// The value. Empty for a deletion.
     #[must_use]
     pub fn value(&self) -> &[u8] {
-        &self.state.slice
+        &self.0.slice
     }
 
     /// Everything but the key and the value.
     #[must_use]
     pub fn head(&self) -> &Head {
-        &self.state.header.header
+        &self.0.header.header.1
     }
 
     /// The revision that wrote this version.
@@ -155,19 +152,19 @@ impl Entry {
     /// The same version without its value.
     #[must_use]
     pub fn without_value(&self) -> Self {
-        Self::new(self.key.clone(), *self.head(), &[])
+        Self::new(self.key().clone(), *self.head(), &[])
     }
 
     /// The memory that it takes, in bytes. All learners must agree on it.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.key.as_bytes().len() + self.value().len() + ENTRY_BYTES
+        self.key().as_bytes().len() + self.value().len() + ENTRY_BYTES
     }
 }
 
 impl PartialEq for Entry {
     fn eq(&self, other: &Self) -> bool {
-        (&self.key, self.head(), self.value()) == (&other.key, other.head(), other.value())
+        (self.key(), self.head(), self.value()) == (other.key(), other.head(), other.value())
     }
 }
 
@@ -176,7 +173,7 @@ impl Eq for Entry {}
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Head { created, modified, version, lease } = self.head();
-        write!(f, "{:?}=\"{}\"", self.key, self.value().escape_ascii())?;
+        write!(f, "{:?}=\"{}\"", self.key(), self.value().escape_ascii())?;
         write!(f, " (created {created}, modified {modified}, version {version}")?;
         lease.map_or(Ok(()), |lease| write!(f, ", lease {lease}"))?;
         f.write_str(")")

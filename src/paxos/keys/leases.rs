@@ -1,11 +1,11 @@
 //! Leases, and the time of the log. No learner reads a clock while it applies a command: time
 //! passes with ticks, which learners propose.
 
+use std::ops::Bound;
 use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::snapshot::after;
 use super::{Key, LeaseId};
 use crate::types::{Bug, planted};
 
@@ -84,7 +84,8 @@ impl Leases {
 
     /// The leases after `last`, or all, in the order of their ids.
     pub(super) fn after(&self, last: Option<LeaseId>) -> impl Iterator<Item = (LeaseId, &Lease)> {
-        self.granted.range::<_, LeaseId>(after(last.as_ref())).map(|(id, lease)| (*id, lease))
+        let first = last.map_or(Bound::Unbounded, Bound::Excluded);
+        self.granted.range((first, Bound::Unbounded)).map(|(id, lease)| (*id, lease))
     }
 
     /// All leases, in the order of their ids.

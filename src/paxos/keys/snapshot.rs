@@ -1,10 +1,10 @@
 //! Splits the key-value store into pieces for a snapshot, and rebuilds it from them.
 
-use std::ops::Bound;
+use std::{fmt, iter};
 
 use super::leases::{Due, Lease, Leases};
 use super::versions;
-use super::{Entry, Key, LeaseId, Limits, Store, TTL_MAX, Tick};
+use super::{Entry, LeaseId, Limits, Store, TTL_MAX, Tick};
 use crate::types::{Bug, Revision, planted};
 
 /// A piece ends when its entries take so many bytes.
@@ -47,30 +47,21 @@ pub(in crate::paxos) struct LeaseState {
 
 /// The pieces of a store. It has its own copy of the store, which shares the memory of the first
 /// one. So that one can change meanwhile.
-#[derive(Debug)]
-pub(in crate::paxos) struct Pieces {
-    store: Store,
-    next: Option<Place>,
-}
-
-/// What a piece begins with.
-#[derive(Debug)]
-enum Place {
-    Beginning,
-    /// The leases after this one.
-    Leases(Option<LeaseId>),
-    /// The newest versions after this key, if they are from before the compacted revision.
-    Newest(Option<Key>),
-    /// The same for the versions that were replaced since then.
-    Older(Option<(Key, Revision)>),
-    /// The changes from this revision on.
-    Changes(Revision),
-}
+pub(in crate::paxos) struct Pieces(Box<dyn Iterator<Item = Piece> + Send + Sync>);
 
 impl Store {
     /// All that the store contains.
     pub(in crate::paxos) fn pieces(&self) -> Pieces {
-        Pieces { store: self.clone(), next: Some(Place::Beginning) }
+        let (leases, mut last) = (self.leases.clone(), None);
+        let leases = iter::from_fn(move || {
+            let states: Vec<_> = leases.after(last).take(PIECE_LEASES).map(state_of).collect();
+            last = Some(states.last()?.id);
+            Some(Piece::Leases(states))
+        });
+        let mut entries = self.versions.clone().into_entries();
+        let entries = iter::from_fn(move || next_piece(&mut entries));
+        let beginning = iter::once(Piece::Beginning(self.beginning()));
+        Pieces(Box::new(beginning.chain(leases).chain(entries)))
     }
 
     pub(in crate::paxos) fn beginning(&self) -> Beginning {
@@ -90,66 +81,26 @@ impl Iterator for Pieces {
     type Item = Piece;
 
     fn next(&mut self) -> Option<Piece> {
-        let Store { versions, leases, .. } = &self.store;
-        loop {
-            let (entries, next) = match self.next.take()? {
-                Place::Beginning => {
-                    self.next = Some(Place::Leases(None));
-                    return Some(Piece::Beginning(self.store.beginning()));
-                }
-                Place::Leases(after) => {
-                    let states = leases.after(after).take(PIECE_LEASES).map(state_of);
-                    let states: Vec<LeaseState> = states.collect();
-                    if let Some(last) = states.last() {
-                        self.next = Some(Place::Leases(Some(last.id)));
-                        return Some(Piece::Leases(states));
-                    }
-                    (Vec::new(), Place::Newest(None))
-                }
-                Place::Newest(after) => {
-                    let entries = some(versions.oldest_newest(after.as_ref()));
-                    let last = entries.last().map(|last| last.key().clone());
-                    (entries, last.map_or(Place::Older(None), |last| Place::Newest(Some(last))))
-                }
-                Place::Older(after) => {
-                    let entries = some(versions.oldest_older(after.as_ref()));
-                    let last = entries.last().map(|last| (last.key().clone(), last.modified()));
-                    let changes = Place::Changes(Revision::ZERO);
-                    (entries, last.map_or(changes, |last| Place::Older(Some(last))))
-                }
-                Place::Changes(from) => {
-                    let (mut entries, mut bytes, mut next) = (Vec::new(), 0, from);
-                    for (revision, changes) in versions.changes_from(from) {
-                        if bytes >= PIECE_BYTES {
-                            break;
-                        }
-                        bytes += changes.iter().map(Entry::bytes).sum::<usize>();
-                        entries.extend(changes.iter().cloned());
-                        next = revision.next();
-                    }
-                    if entries.is_empty() {
-                        return None;
-                    }
-                    (entries, Place::Changes(next))
-                }
-            };
-            self.next = Some(next);
-            if !entries.is_empty() {
-                return Some(Piece::Entries(entries));
-            }
-        }
+        self.0.next()
     }
 }
 
-/// The first entries, as many as a piece has.
-fn some<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<Entry> {
-    let mut bytes = 0;
-    let has_room = |entry: &&Entry| {
-        let before = bytes;
+impl fmt::Debug for Pieces {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Pieces")
+    }
+}
+
+/// Takes as many entries as a piece has.
+fn next_piece(entries: &mut impl Iterator<Item = Entry>) -> Option<Piece> {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    while bytes < PIECE_BYTES
+        && let Some(entry) = entries.next()
+    {
         bytes += entry.bytes();
-        before < PIECE_BYTES
-    };
-    entries.take_while(has_room).cloned().collect()
+        taken.push(entry);
+    }
+    (!taken.is_empty()).then_some(Piece::Entries(taken))
 }
 
 fn state_of((id, lease): (LeaseId, &Lease)) -> LeaseState {
@@ -212,9 +163,4 @@ impl Restoring {
         }
         Some(Store { versions, leases, limits })
     }
-}
-
-/// Everything after `last`, or all.
-pub(super) fn after<T: ?Sized>(last: Option<&T>) -> (Bound<&T>, Bound<&T>) {
-    (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }

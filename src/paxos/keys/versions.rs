@@ -7,7 +7,6 @@ use std::{iter, mem};
 
 use imbl::OrdMap;
 
-use super::snapshot::after;
 use super::{Entry, Head, Key, KeyRange, LeaseId};
 use crate::types::Revision;
 
@@ -108,20 +107,14 @@ impl Versions {
         self.changes.range(from..).map(|(revision, changes)| (*revision, changes))
     }
 
-    /// The newest versions of the keys after `last` that are from before the compacted revision.
-    /// The changes do not have them.
-    pub(super) fn oldest_newest(&self, last: Option<&Key>) -> impl Iterator<Item = &Entry> {
-        let entries = self.newest.range::<_, Key>(after(last)).map(|(_, entry)| entry);
-        entries.filter(|entry| entry.modified() < self.compacted)
-    }
-
-    /// The same for versions that were replaced later, after the one at `last`.
-    pub(super) fn oldest_older(
-        &self,
-        last: Option<&(Key, Revision)>,
-    ) -> impl Iterator<Item = &Entry> {
-        let entries = self.older.range::<_, (Key, Revision)>(after(last)).map(|(_, entry)| entry);
-        entries.filter(|entry| entry.modified() < self.compacted)
+    /// The versions from before the compacted revision, one for each key, and then all changes. The
+    /// iterator releases what it has passed, so that the running store need not copy it any more.
+    pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
+        let Self { compacted, newest, older, changes, .. } = self;
+        let newest = newest.into_iter().map(|(_, entry)| entry);
+        let older: Vec<Entry> = older.values().cloned().collect();
+        let oldest = newest.chain(older).filter(move |entry| entry.modified() < compacted);
+        oldest.chain(changes.into_iter().flat_map(|(_, changes)| changes.to_vec()))
     }
 
     /// The newest version of each key.
