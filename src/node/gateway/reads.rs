@@ -231,9 +231,9 @@ fn only_strangers(strangers: &[String]) -> Response<Body> {
 /// The learners: first that of this process, if it has one. After that, each gateway begins with a
 /// different one, to spread the load.
 fn in_turn<'d>(shared: &Shared, directory: &'d Directory) -> impl Iterator<Item = &'d Peer> {
-    let learners = || directory.with_role(Role::Learner);
-    let turn = usize::from(shared.me.id.get()) % learners().count().max(1);
-    let mut learners: Vec<&Peer> = learners().skip(turn).chain(learners().take(turn)).collect();
+    let mut learners: Vec<&Peer> = directory.with_role(Role::Learner).collect();
+    let turn = usize::from(shared.me.id.get()) % learners.len().max(1);
+    learners.rotate_left(turn);
     learners.sort_by_key(|learner| !shared.neighbours.has(learner.id));
     learners.into_iter()
 }

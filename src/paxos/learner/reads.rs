@@ -3,10 +3,18 @@
 //! arrive during a round share the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::types::{AcceptorId, Bug, Index, Instant, Slot, Tally, planted};
 
 use super::{Effect, Learner, Outbound, ToAcceptor};
+
+/// While rounds follow each other, each asks only the quorum that answered the last one. It asks
+/// the other acceptors after this time.
+const QUORUM_PATIENCE: Duration = Duration::from_millis(5);
+
+/// One round of so many asks all acceptors at once, to find the quickest ones again.
+const ASK_ALL_EVERY: u64 = 16;
 
 /// The number that the host uses for a waiting read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -96,6 +104,11 @@ impl Learner {
     /// Starts a round for the waiting reads, unless there is one already or the epoch is not known
     /// yet.
     pub(super) fn start_round(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        self.start_round_with(now, None, out);
+    }
+
+    /// The same. If there is a `quorum` that has just answered, it is asked first.
+    fn start_round_with(&mut self, now: Instant, quorum: Option<&Tally>, out: &mut Vec<Effect>) {
         let can_start = self.membership.is_some()
             && self.reads.round.is_none()
             && !self.reads.next_round.is_empty();
@@ -109,14 +122,17 @@ impl Learner {
             return;
         }
         self.reads.nonce += 1;
+        let quorum = quorum.filter(|_| !self.reads.nonce.is_multiple_of(ASK_ALL_EVERY));
+        let resend = self.config.settings.resend;
         let round = Round {
             nonce: self.reads.nonce,
             tokens: std::mem::take(&mut self.reads.next_round),
             answers: Tally::default(),
             highest: Slot::ZERO,
-            resend_at: now + self.config.settings.resend,
+            resend_at: now + quorum.map_or(resend, |_| resend.min(QUORUM_PATIENCE)),
         };
-        self.ask_highest_votes(&round, out);
+        let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
+        self.ask_highest_votes(round.nonce, is_asked, out);
         self.reads.round = Some(round);
     }
 
@@ -127,7 +143,7 @@ impl Learner {
             Some(mut round) => {
                 if now >= round.resend_at {
                     round.resend_at = now + self.config.settings.resend;
-                    self.ask_highest_votes(&round, out);
+                    self.ask_highest_votes(round.nonce, |it| !round.answers.contains(it), out);
                 }
                 self.reads.round = Some(round);
             }
@@ -159,12 +175,17 @@ impl Learner {
         if let Some(log) = &self.log {
             self.reads.release(log.slot(), log.index(), out);
         }
-        self.start_round(now, out);
+        self.start_round_with(now, Some(&round.answers), out);
     }
 
-    fn ask_highest_votes(&self, round: &Round, out: &mut Vec<Effect>) {
-        for acceptor in self.acceptors().filter(|&acceptor| !round.answers.contains(acceptor)) {
-            let question = ToAcceptor::HighestVote { nonce: round.nonce };
+    fn ask_highest_votes(
+        &self,
+        nonce: u64,
+        is_asked: impl Fn(AcceptorId) -> bool,
+        out: &mut Vec<Effect>,
+    ) {
+        for acceptor in self.acceptors().filter(|&acceptor| is_asked(acceptor)) {
+            let question = ToAcceptor::HighestVote { nonce };
             out.push(Effect::Send(Outbound::Acceptor(acceptor, question)));
         }
     }

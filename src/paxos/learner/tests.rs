@@ -697,6 +697,27 @@ fn a_question_is_repeated_to_acceptors_that_have_not_answered() {
 }
 
 #[test]
+fn a_busy_learner_asks_the_last_quorum_first_and_soon_the_others() {
+    let mut lab = Lab::formed();
+    let asked = |effects: &[Effect]| Vec::from_iter(to_acceptors(effects).iter().map(|it| it.0));
+    let mut nonce = lab.read(0);
+    let mut rounds = Vec::new();
+    for token in 1..=17 {
+        lab.step(Input::Read(ReadToken(token)));
+        lab.tell(highest_vote(4, nonce, 0));
+        let next = lab.tell(highest_vote(6, nonce, 0));
+        nonce = asked_mark(&next).unwrap();
+        rounds.push(asked(&next));
+    }
+    rounds.retain(|acceptors| acceptors != &[4, 6]);
+    assert_eq!(rounds, [[4, 5, 6]]);
+    // Acceptor 6 fails.
+    lab.tell(highest_vote(4, nonce, 0));
+    assert_eq!(asked(&lab.pass(6)), [5, 6]);
+    assert_eq!(ready(&lab.tell(highest_vote(5, nonce, 0))), [17]);
+}
+
+#[test]
 fn a_read_whose_caller_has_gone_is_forgotten_wherever_it_waits() {
     let mut lab = Lab::formed();
     let nonce = lab.read(1);
