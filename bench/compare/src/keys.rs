@@ -9,9 +9,11 @@ use crate::results::{Results, Sample, as_f64};
 use crate::rounds;
 use crate::systems::System;
 
-/// Each way to talk to paxosd, and etcd beside it, in the order in which they take turns.
-const PAIRS: [(System, System); 2] =
-    [(System::KeysHttp, System::EtcdHttp), (System::KeysGrpc, System::EtcdGrpc)];
+/// For each API: ten processes of paxosd, etcd, and three of paxosd. They take turns in this order.
+const SYSTEMS: [[System; 3]; 2] = [
+    [System::KeysHttp, System::EtcdHttp, System::ThreeHttp],
+    [System::KeysGrpc, System::EtcdGrpc, System::ThreeGrpc],
+];
 
 const CELLS: [Cell; 5] = [
     Cell { work: Work::Write, clients: 1 },
@@ -22,17 +24,26 @@ const CELLS: [Cell; 5] = [
 ];
 
 pub(crate) fn measure(options: &Options) -> Result<Results> {
-    let systems = PAIRS.map(|(ours, theirs)| [ours, theirs]).concat();
-    rounds::measure_these(options, &systems, &CELLS)
+    rounds::measure_these(options, SYSTEMS.as_flattened(), &CELLS)
 }
 
 /// All of it, as Markdown.
 pub(crate) fn markdown(results: &Results) -> String {
     let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
-    let heads = ["load", "API", "paxosd", "etcd", "times as fast", "p50, p99 of paxosd", "of etcd"];
+    let heads = [
+        "load",
+        "API",
+        "processes",
+        "paxosd",
+        "etcd",
+        "times as fast",
+        "p50, p99 of paxosd",
+        "of etcd",
+    ];
     let mut table = Markdown::new(heads.map(str::to_owned));
+    let pairs = SYSTEMS.map(|[ten, etcd, three]| [(ten, etcd), (three, etcd)]).concat();
     for cell in CELLS {
-        for (ours, theirs) in PAIRS {
+        for &(ours, theirs) in &pairs {
             let speed = |it: &Sample| it.operations_per_second;
             let median = |system, figure: fn(&Sample) -> f64| results.spread(system, cell, figure);
             let ratio = results.ratio_of((ours, theirs), cell, speed);
@@ -49,6 +60,7 @@ pub(crate) fn markdown(results: &Results) -> String {
             table.row([
                 cell.title(),
                 theirs.title().trim_start_matches("etcd ").to_owned(),
+                if ours.is_three() { "3" } else { "10" }.to_owned(),
                 rounded(mine.median),
                 rounded(other.median),
                 format!("**{:.1}** ({:.1}–{:.1})", ratio.median, ratio.min, ratio.max),

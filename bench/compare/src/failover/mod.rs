@@ -78,7 +78,15 @@ impl Event {
             (Self::Stop, System::Zookeeper) => 30,
             // Requests that were passed on to a silent leader wait for some seconds.
             (Self::Stop, System::EtcdHttp | System::EtcdGrpc) => 15,
-            (Self::Stop, System::Paxosd | System::Three | System::KeysHttp | System::KeysGrpc) => 5,
+            (
+                Self::Stop,
+                System::Paxosd
+                | System::Three
+                | System::KeysHttp
+                | System::KeysGrpc
+                | System::ThreeHttp
+                | System::ThreeGrpc,
+            ) => 5,
             (Self::Kill, System::EtcdHttp | System::EtcdGrpc) => 6,
             (Self::Kill | Self::Terminate, _) => 3,
         };

@@ -46,6 +46,9 @@ pub(crate) enum System {
     KeysGrpc,
     /// paxosd with one process for each of three machines.
     Three,
+    /// Its keys, over the API of etcd.
+    ThreeHttp,
+    ThreeGrpc,
 }
 
 /// The systems that are compared by default, in the order in which they take turns.
@@ -63,6 +66,8 @@ impl System {
             Self::KeysHttp => "keys-http",
             Self::KeysGrpc => "keys-grpc",
             Self::Three => "three",
+            Self::ThreeHttp => "three-http",
+            Self::ThreeGrpc => "three-grpc",
         }
     }
 
@@ -73,18 +78,28 @@ impl System {
             Self::EtcdHttp => "etcd HTTP/JSON",
             Self::EtcdGrpc => "etcd gRPC",
             Self::Zookeeper => "ZooKeeper",
-            Self::KeysHttp => "paxosd HTTP/JSON",
-            Self::KeysGrpc => "paxosd gRPC",
+            Self::KeysHttp | Self::ThreeHttp => "paxosd HTTP/JSON",
+            Self::KeysGrpc | Self::ThreeGrpc => "paxosd gRPC",
             Self::Three => "paxosd, three processes",
         }
     }
 
     pub(crate) const fn product(self) -> Product {
         match self {
-            Self::Paxosd | Self::Three | Self::KeysHttp | Self::KeysGrpc => Product::Paxosd,
+            Self::Paxosd
+            | Self::Three
+            | Self::KeysHttp
+            | Self::KeysGrpc
+            | Self::ThreeHttp
+            | Self::ThreeGrpc => Product::Paxosd,
             Self::EtcdHttp | Self::EtcdGrpc => Product::Etcd,
             Self::Zookeeper => Product::Zookeeper,
         }
+    }
+
+    /// Whether it is paxosd in three processes.
+    pub(crate) const fn is_three(self) -> bool {
+        matches!(self, Self::Three | Self::ThreeHttp | Self::ThreeGrpc)
     }
 
     /// Whether there is such work to ask it for.
@@ -92,7 +107,7 @@ impl System {
         match work {
             Work::Learner => self == Self::Paxosd,
             Work::Leader => matches!(self, Self::Three | Self::EtcdHttp | Self::EtcdGrpc),
-            Work::Watch => matches!(self, Self::KeysGrpc | Self::EtcdGrpc),
+            Work::Watch => matches!(self, Self::KeysGrpc | Self::ThreeGrpc | Self::EtcdGrpc),
             Work::Write | Work::Read | Work::Stale | Work::Bulk => true,
         }
     }
@@ -200,8 +215,12 @@ impl Cluster {
     fn callers(&self, cell: Cell, doors: &[SocketAddr]) -> Vec<Caller> {
         match self.system {
             System::Paxosd | System::Three => paxosd::callers(cell, doors),
-            System::EtcdHttp | System::KeysHttp => etcd::http_callers(cell, doors, self.known),
-            System::EtcdGrpc | System::KeysGrpc => etcd::grpc_callers(cell, doors, self.known),
+            System::EtcdHttp | System::KeysHttp | System::ThreeHttp => {
+                etcd::http_callers(cell, doors, self.known)
+            }
+            System::EtcdGrpc | System::KeysGrpc | System::ThreeGrpc => {
+                etcd::grpc_callers(cell, doors, self.known)
+            }
             System::Zookeeper => zookeeper::callers(cell, doors, self.known),
         }
     }

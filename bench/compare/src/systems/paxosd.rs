@@ -14,7 +14,7 @@ use serde_yaml::Value;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, Elector, System, granted, spread};
+use super::{Cluster, Elector, granted, spread};
 use crate::cell::{BULK_VALUES, Cell, Work};
 use crate::programs::{Programs, root};
 use crate::server::{Server, free_ports, local};
@@ -52,7 +52,7 @@ struct Planned {
 }
 
 pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<()> {
-    let is_three = cluster.system == System::Three;
+    let is_three = cluster.system.is_three();
     let shipped = root().join(if is_three { "config/three.yaml" } else { "config/cluster.yaml" });
     let shipped = fs::read_to_string(&shipped)
         .with_context(|| format!("read the configuration {}", shipped.display()))?;
