@@ -178,7 +178,9 @@ soon is_well machine1
 say "replaced a lost machine with one command, and went back to four processes"
 
 as_shown machine1 'sudo install -d -o paxosd -m 700 /srv/backup'
-on machine1 'sudo -u paxosd paxosd backup /srv/backup/Mon.backup --config /etc/paxosd/cluster.yaml'
+nightly=$(sed -n 's/^30 2 \* \* \*  paxosd  //p' docs/operations.md)
+on machine1 "sudo -u paxosd sh -c '$nightly'"
+on machine1 'sudo sh -c "cd /srv/backup && mv -- *.backup made && mv made Mon.backup"'
 soon on machine1 'paxosd send "after the backup"'
 on_each "sudo systemctl stop 'paxosd@*'"
 on_each 'sudo mkdir /var/lib/paxosd/old'

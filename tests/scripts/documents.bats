@@ -174,6 +174,14 @@ start_old_etcd() {
     done
 }
 
+@test "the script of the page about locks writes only while it has the lock" {
+    ./run.sh 3>&-
+    # shellcheck disable=SC2016 # These are the fences of a block.
+    as_here "$(sed -n '/^```sh$/,/^```$/{/^```/!p}' "$ROOT/docs/locks.md")" >write.sh
+    paxosd lock report -- sh -c 'export -p >held; sh write.sh' | grep '"succeeded":true'
+    sh -c '. ./held; sh write.sh' | grep '"succeeded":false'
+}
+
 # shown COMMAND: runs a command of the page about operations. No file lists the new acceptors here, so
 # they are called by their ids.
 shown() {

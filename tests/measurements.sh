@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Runs each measuring command of docs/PERFORMANCE.md as briefly as it can, to see that it still works.
+# The figures mean nothing. Needs root and etcd; it runs on a loopback network of its own.
+#
+#   tests/measurements.sh     PAXOSD_BIN: the paxosd to test; default the release build
+set -euo pipefail
+
+cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
+export PAXOSD_BIN=${PAXOSD_BIN:-$PWD/target/release/paxosd} PYTHONDONTWRITEBYTECODE=1
+
+if [[ ${1:-} != inside ]]; then
+    # Together with a test, it shares all dependencies with `cargo test --workspace`.
+    cargo build --locked --workspace --bin compare --test tidy
+    exec unshare --net tests/measurements.sh inside
+fi
+ip link set lo up
+
+compare() { target/debug/compare --paxosd "$PAXOSD_BIN" "$@"; }
+briefly=(--rounds 1 --seconds 1 --cells write-64)
+
+set -x
+compare --only paxosd,etcd "${briefly[@]}"
+compare --only paxosd --three "${briefly[@]}"
+compare --only paxosd --keys "${briefly[@]}"
+compare --only paxosd --failover 1
+compare --only paxosd --members 1
+compare --grown 2000000 --seconds 1
+scripts/join.sh 1000000
+scripts/keys.py --keys 20000 --overwrite-s 1
+scripts/distance.py --writes 10 --rounds 1
