@@ -1,4 +1,4 @@
-//! `Seldom`, a wrapper that polls a future only after its own waker has fired.
+//! Saves work on each request: polls a timer or a stop signal only when it has news.
 //!
 //! `select!` polls all its futures whenever one of them wakes the task. A look at a timer or at a
 //! shutdown signal takes a lock, and a connection would pay for several with each request.

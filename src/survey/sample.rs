@@ -1,4 +1,5 @@
-//! Chooses the slots that are shown. A busy cluster has more than a page can draw.
+//! Chooses the slots that the live page shows.
+//! A busy cluster has more than a page can draw.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! One watch of all keys that many watches share.
+//! Gets all changes of keys from a learner once, and passes them to the callers who watch them.
 //!
 //! A learner looks through all changes for each of its watches. So when many callers of this node
 //! watch keys, the node watches all keys once, and passes each change on to those who want it.

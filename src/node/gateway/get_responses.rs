@@ -1,4 +1,5 @@
-//! Answers `GET /get-responses`. After a restart, it gets the older values from a learner.
+//! `GET /get-responses`: lists the newest values that were written through this node.
+//! After a restart, it gets the older values from a learner.
 
 use std::sync::Arc;
 use std::time::Duration;

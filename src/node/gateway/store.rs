@@ -1,5 +1,5 @@
-//! The keys as this node's callers use them: changes go through the log, and a learner answers
-//! questions and watches. All interfaces for keys are built on this.
+//! Sends writes of keys to the leader, and reads of keys to a learner.
+//! All interfaces for keys are built on this.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Reads of keys. The learner's task only hands out a copy of the store, which shares its memory.
+//! Answers HTTP reads of one key, or of the keys with a prefix.
+//! The learner's task only hands out a copy of the store, which shares its memory.
 
 use bytes::Bytes;
 use hyper::body::Incoming;

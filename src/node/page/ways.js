@@ -1,4 +1,4 @@
-// Which way the stage shows next, and what it says about it.
+// Chooses which write or election the page animates next, and writes its caption.
 
 import { leaderOf } from "./history.js";
 import { clock, count, milliseconds, names, say } from "./words.js";

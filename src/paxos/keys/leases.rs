@@ -1,5 +1,6 @@
-//! Leases, and the time of the log. No learner reads a clock while it applies a command: time
-//! passes with ticks, which learners propose.
+//! Leases, which make keys expire unless they are renewed, and the agreed time by which they end.
+//! No learner reads a clock while it applies a command: time passes with ticks, which learners
+//! propose.
 
 use std::ops::Bound;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Linearizable reads without a leader. The learner asks a quorum of acceptors for their highest
-//! vote, delivers every slot through the highest answer, and then answers the reads. Reads that
-//! arrive during a round share the next one.
+//! Linearizable reads: each includes all writes confirmed before it, and none needs the leader.
+//! The learner asks a quorum of acceptors for their highest vote, delivers every slot through the
+//! highest answer, and then answers the reads. Reads that arrive during a round share the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

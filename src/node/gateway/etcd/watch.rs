@@ -1,4 +1,4 @@
-//! Watches: one stream carries any number of them.
+//! Serves etcd's watch call: streams changes of keys, for many watches in one stream.
 //!
 //! Each watch has a task that waits for its events. The task of the stream alone talks to the
 //! caller, so an answer never comes after the one that ends its watch.
