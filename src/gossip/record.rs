@@ -1,4 +1,5 @@
-//! Checks records from other nodes. A valid record can still contradict what is known.
+//! Checks what gossip says about a node: its id, role, address and metadata.
+//! A valid record can still contradict what is known.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;

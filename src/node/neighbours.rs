@@ -1,4 +1,4 @@
-//! The nodes of this process. Their messages to one another pass in memory: nothing is encoded, and
+//! Passes messages in memory between nodes that run in the same process. Nothing is encoded, and
 //! a value is not copied.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Serves surveys and events. All callers share one survey per second and one stream of events.
+//! Shares one survey per second, and one stream of events, among all callers of `/cluster`.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;

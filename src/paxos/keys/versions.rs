@@ -111,10 +111,10 @@ impl Versions {
     /// iterator releases what it has passed, so that the running store need not copy it any more.
     pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
         let Self { compacted, newest, older, changes, .. } = self;
-        let newest = newest.into_iter().map(|(_, entry)| entry);
-        let older: Vec<Entry> = older.values().cloned().collect();
-        let oldest = newest.chain(older).filter(move |entry| entry.modified() < compacted);
-        oldest.chain(changes.into_iter().flat_map(|(_, changes)| changes.to_vec()))
+        let is_oldest = move |entry: &Entry| entry.modified() < compacted;
+        let newest = newest.into_iter().map(|(_, entry)| entry).filter(is_oldest);
+        let older: Vec<Entry> = older.values().filter(|entry| is_oldest(entry)).cloned().collect();
+        newest.chain(older).chain(changes.into_iter().flat_map(|(_, changes)| changes.to_vec()))
     }
 
     /// The newest version of each key.

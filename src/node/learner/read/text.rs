@@ -1,5 +1,5 @@
-//! The text of an answer, written in pieces. A piece may end inside a value, so a long value needs
-//! no more memory than many short ones.
+//! Formats the values of a read as JSON or as server-sent events, piece by piece.
+//! A piece may end inside a value, so a long value needs no more memory than many short ones.
 
 use bytes::Bytes;
 use serde::Serialize;
