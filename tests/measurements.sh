@@ -24,7 +24,7 @@ compare --only paxosd --three "${briefly[@]}"
 compare --only paxosd --keys "${briefly[@]}"
 compare --only paxosd --failover 1
 compare --only paxosd --members 1
-compare --grown 2000000 --seconds 1
+compare --grown 3000000 --seconds 1
 scripts/join.sh 1000000
 scripts/keys.py --keys 20000 --overwrite-s 1
 scripts/distance.py --writes 10 --rounds 1

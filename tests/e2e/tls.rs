@@ -127,10 +127,14 @@ fn certificates_and_their_authority_are_replaced_without_a_failed_request() {
     wait_followed(&cluster, 4);
     // Links that were opened with the old certificates end, and come back with the new ones. Of
     // two nodes, the one that reads its files first ends their link.
-    let has_ended = |name: &str| cluster.log(name).contains("no longer trusts the CA of the peer");
+    let has_ended = |one: &str, other: &str| {
+        let (why, who) = ("no longer trusts the CA of the peer's", format!(" name={other} "));
+        cluster.log(one).lines().any(|line| line.contains(why) && line.contains(&who))
+    };
     for name in cluster.names().iter().filter(|name| *name != "learner1") {
-        let what = format!("{name} or learner1 has ended their link");
-        cluster.poll(&what, || (has_ended(name) || has_ended("learner1")).then_some(()));
+        cluster.poll(&format!("{name} or learner1 has ended their link"), || {
+            (has_ended(name, "learner1") || has_ended("learner1", name)).then_some(())
+        });
     }
     let sent = callers.stop();
     assert!(sent > 0);
