@@ -338,8 +338,8 @@ fn a_stream_that_breaks_off_leaves_its_unfinished_line() {
 
 #[test]
 fn lines_that_wait_for_room_go_with_their_caller() {
-    apart("it pauses single nodes");
     const ROOM: usize = 8;
+    apart("it pauses single nodes");
     let cluster = Cluster::start_with(|config| config.client.in_flight_max = ROOM);
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
     for acceptor in ["acceptor1", "acceptor2"] {

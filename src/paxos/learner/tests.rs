@@ -699,7 +699,8 @@ fn a_question_is_repeated_to_acceptors_that_have_not_answered() {
 #[test]
 fn a_busy_learner_asks_the_last_quorum_first_and_soon_the_others() {
     let mut lab = Lab::formed();
-    let asked = |effects: &[Effect]| Vec::from_iter(to_acceptors(effects).iter().map(|it| it.0));
+    let asked =
+        |effects: &[Effect]| to_acceptors(effects).iter().map(|it| it.0).collect::<Vec<_>>();
     let mut nonce = lab.read(0);
     let mut rounds = Vec::new();
     for token in 1..=17 {
