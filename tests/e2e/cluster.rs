@@ -80,6 +80,7 @@ impl Cluster {
             cluster.start_node(&name);
         }
         cluster.wait_serving();
+        cluster.wait_for_agreed_leader();
         cluster
     }
 
@@ -380,6 +381,19 @@ impl Cluster {
             self.wait_healthy(name);
         }
         self.leader();
+    }
+
+    /// Waits until the first election is over. Proposers that start together may replace each other
+    /// a few times, so all of them must name the same leader in two looks.
+    fn wait_for_agreed_leader(&self) {
+        let look = || {
+            let states = self.names_of(Role::Proposer).into_iter().map(|name| {
+                let state = self.view_logs(&name).filter(|it| it["in_election"] == false)?;
+                state["current_leader"].as_u64()
+            });
+            states.reduce(|one, other| one.filter(|_| one == other))?
+        };
+        self.poll("the proposers agree on the leader", || look().filter(|it| look() == Some(*it)));
     }
 
     /// Whether a process runs the node `name`.
