@@ -50,6 +50,9 @@ use results::{Results, write_json};
 const DOCUMENT: &str = "PERFORMANCE.md";
 const CHART: &str = "performance.svg";
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     match run(&Options::parse()) {
         Ok(()) => ExitCode::SUCCESS,

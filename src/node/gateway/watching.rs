@@ -109,7 +109,8 @@ impl Watching {
                 }
             }
             if self.stream.is_none() {
-                self.open().await;
+                // In a box, so that watches with shared events need not carry its memory.
+                Box::pin(self.open()).await;
             }
             let found = match &mut self.stream {
                 Some(stream) => stream.next().await,

@@ -169,6 +169,10 @@ async fn send(found: Found, bytes: usize, to: &mut BodySender) -> Option<()> {
     let message = found.to_bytes();
     drop(found);
     let length = u32::try_from(message.len()).expect("events are far below 4 GiB");
+    if place.is_none() {
+        // In one piece, it wakes the gateway only once.
+        return to.send_data([&length.to_le_bytes(), &message[..]].concat().into()).await.ok();
+    }
     to.send_data(Bytes::copy_from_slice(&length.to_le_bytes())).await.ok()?;
     to.send_data(hold(message, place)).await.ok()
 }

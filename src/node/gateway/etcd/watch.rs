@@ -1,13 +1,13 @@
 //! Serves etcd's watch call: streams changes of keys, for many watches in one stream.
 //!
-//! Each watch has a task that waits for its events. The task of the stream alone talks to the
-//! caller, so an answer never comes after the one that ends its watch.
+//! One task runs all watches of a stream and talks to the caller. So an answer never comes after
+//! the one that ends its watch, and the watches wait while the caller does not read.
 
 use std::collections::BTreeMap;
+use std::future::{pending, ready};
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use futures_util::stream::{self, AbortHandle, Abortable, BoxStream, SelectAll, StreamExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Etcd;
@@ -26,38 +26,30 @@ const PROGRESS: Duration = Duration::from_secs(5);
 /// How often a stream that needs a leader looks whether there is one.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Events of all watches of a stream that wait for the caller.
-const WAITING_MAX: usize = 1;
-
 /// The watch id for all watches of the stream, and for one that could not begin.
 const NO_WATCH: i64 = -1;
 
 /// What a watch has found.
 struct Report {
     id: i64,
-    /// The number of the watch. Ids can be used again, and numbers cannot.
-    number: u64,
     found: Result<Watched, Forgotten>,
 }
 
 /// A watch, as its caller knows it.
 struct Open {
-    number: u64,
     has_progress: bool,
     has_fragments: bool,
     /// Every event through this revision was sent, and there are no others yet.
     complete_through: Option<Revision>,
     said_at: Instant,
-    task: tokio::task::AbortHandle,
+    reports: AbortHandle,
 }
 
 struct Stream {
     etcd: Etcd,
     answers: Answers,
     open: BTreeMap<i64, Open>,
-    tasks: JoinSet<()>,
-    reports: mpsc::Sender<Report>,
-    next_number: u64,
+    reports: SelectAll<Abortable<BoxStream<'static, Report>>>,
     next_id: i64,
     /// The newest revision that was seen.
     newest: Revision,
@@ -77,14 +69,11 @@ impl Etcd {
         needs_leader: bool,
     ) {
         let closing = self.app.shared.closing.clone();
-        let (to, reports) = mpsc::channel(WAITING_MAX);
         let mut stream = Stream {
             etcd: self,
             answers,
             open: BTreeMap::new(),
-            tasks: JoinSet::new(),
-            reports: to,
-            next_number: 0,
+            reports: SelectAll::new(),
             next_id: 0,
             newest: Revision::ZERO,
             sent: Revision::ZERO,
@@ -94,26 +83,22 @@ impl Etcd {
         let ended = tokio::select! {
             biased;
             () = Seldom::new(closing.cancelled()) => stopped(),
-            error = stream.run(requests, reports) => error,
+            error = stream.run(requests) => error,
         };
-        stream.tasks.shutdown().await;
+        drop(stream.reports);
         stream.answers.end(Err(ended)).await;
     }
 }
 
 impl Stream {
     /// Returns why the stream cannot go on.
-    async fn run(
-        &mut self,
-        mut requests: Requests<WatchRequest>,
-        mut reports: mpsc::Receiver<Report>,
-    ) -> Error {
+    async fn run(&mut self, mut requests: Requests<WatchRequest>) -> Error {
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut may_ask, mut looks_in_vain) = (true, 0);
         loop {
             let done = tokio::select! {
-                Some(report) = reports.recv() => {
+                Some(report) = self.reports.next() => {
                     self.on_report(report).await;
                     Ok(())
                 }
@@ -126,13 +111,14 @@ impl Stream {
                     }
                     Err(error) => Err(error),
                 },
-                Some(_) = self.tasks.join_next() => Ok(()),
                 _ = look.tick(), if self.needs_leader => {
                     let has_leader = self.etcd.app.shared.leader().is_some();
                     looks_in_vain = if has_leader { 0 } else { looks_in_vain + 1 };
                     // One look may come between two leaders.
                     if looks_in_vain < 2 { Ok(()) } else { Err(Error::unavailable(NO_LEADER)) }
                 }
+                // Nothing more can happen, but etcd leaves such a stream open too.
+                else => pending().await,
             };
             if let Err(error) = done {
                 return error;
@@ -147,7 +133,7 @@ impl Stream {
         if let Some(cancel) = request.cancel_request
             && let Some(open) = self.open.remove(&cancel.watch_id)
         {
-            open.task.abort();
+            open.reports.abort();
             let header = self.header(self.newest);
             let canceled = WatchResponse { canceled: true, ..answer(header, cancel.watch_id) };
             self.answers.send(&canceled).await;
@@ -173,13 +159,13 @@ impl Stream {
         let watch = match watch {
             Ok(watch) => watch,
             Err(why) => {
-                let header = self.header(self.etcd.revision().await?);
+                let now = self.etcd.revision().await?;
                 let (created, canceled) = (true, true);
                 let refused = WatchResponse {
                     created,
                     canceled,
                     cancel_reason: why.to_owned(),
-                    ..answer(header, NO_WATCH)
+                    ..answer(self.header(now), NO_WATCH)
                 };
                 self.answers.send(&refused).await;
                 return Ok(());
@@ -201,17 +187,14 @@ impl Stream {
         self.newest = self.newest.max(now);
         let created = WatchResponse { created: true, ..answer(self.header(now), id) };
         self.answers.send(&created).await;
-        let number = self.next_number;
-        self.next_number += 1;
-        let reports = self.reports.clone();
-        let task = self.tasks.spawn(follow((id, number), first, watching, reports));
+        let (found, reports) = stream::abortable(follow(id, first, watching));
+        self.reports.push(found);
         let open = Open {
-            number,
             has_progress: request.progress_notify,
             has_fragments: request.fragment,
             complete_through: None,
             said_at: Instant::now(),
-            task,
+            reports,
         };
         self.open.insert(id, open);
         Ok(())
@@ -226,14 +209,12 @@ impl Stream {
         self.next_id - 1
     }
 
-    async fn on_report(&mut self, Report { id, number, found }: Report) {
-        // It may have been cancelled meanwhile.
-        let Some(open) = self.open.get_mut(&id).filter(|open| open.number == number) else {
-            return;
-        };
+    async fn on_report(&mut self, Report { id, found }: Report) {
+        let Some(open) = self.open.get_mut(&id) else { return };
         let Watched { revision, events, place } = match found {
             Ok(watched) => watched,
             Err(Forgotten { revision, oldest }) => {
+                open.reports.abort();
                 self.open.remove(&id);
                 let compact_revision = i64::try_from(oldest.get()).unwrap_or(i64::MAX);
                 let answer = answer(self.header(revision), id);
@@ -290,19 +271,14 @@ fn answer(header: Option<ResponseHeader>, watch_id: i64) -> WatchResponse {
     WatchResponse { header, watch_id, ..WatchResponse::default() }
 }
 
-/// Reports what a watch finds, until its revision is forgotten or its stream ends.
-async fn follow(
-    (id, number): (i64, u64),
+/// Everything that a watch finds, beginning with `first`.
+fn follow(
+    id: i64,
     first: Result<Watched, Forgotten>,
-    mut watching: Watching,
-    to: mpsc::Sender<Report>,
-) {
-    let mut found = first;
-    loop {
-        let is_last = found.is_err();
-        if to.send(Report { id, number, found }).await.is_err() || is_last {
-            return;
-        }
-        found = watching.next().await;
-    }
+    watching: Watching,
+) -> BoxStream<'static, Report> {
+    let rest = stream::unfold(Box::new(watching), |mut watching| async move {
+        Some((watching.next().await, watching))
+    });
+    stream::once(ready(first)).chain(rest).map(move |found| Report { id, found }).boxed()
 }
