@@ -26,26 +26,38 @@ impl Frames {
     /// # Errors
     /// When it is compressed or too long. The rest of the stream cannot be read then.
     pub fn take<T: Message + Default>(&mut self) -> Result<Option<T>, Error> {
-        let Some(&[flags, a, b, c, d]) = self.0.first_chunk::<HEAD_BYTES>() else {
-            return Ok(None);
-        };
-        if flags != 0 {
-            return Err(Error::unimplemented("compressed messages"));
-        }
-        let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
-        if length > MESSAGE_BYTES_MAX {
-            let text = format!(
-                "grpc: received message larger than max ({length} vs. {MESSAGE_BYTES_MAX})"
-            );
-            return Err(Error::new(Code::ResourceExhausted, text));
-        }
-        if self.0.len() < HEAD_BYTES + length {
-            return Ok(None);
-        }
-        self.0.advance(HEAD_BYTES);
-        let message = T::decode(self.0.split_to(length).freeze());
-        message.map(Some).map_err(|error| Error::invalid(error.to_string()))
+        let Some(length) = first_length(&self.0)? else { return Ok(None) };
+        unframe(self.0.split_to(HEAD_BYTES + length).freeze()).map(Some)
     }
+}
+
+/// The length of the first message in `bytes`, if it is complete.
+fn first_length(bytes: &[u8]) -> Result<Option<usize>, Error> {
+    let Some((&[flags, a, b, c, d], rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
+        return Ok(None);
+    };
+    if flags != 0 {
+        return Err(Error::unimplemented("compressed messages"));
+    }
+    let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
+    if length > MESSAGE_BYTES_MAX {
+        let text =
+            format!("grpc: received message larger than max ({length} vs. {MESSAGE_BYTES_MAX})");
+        return Err(Error::new(Code::ResourceExhausted, text));
+    }
+    Ok((rest.len() >= length).then_some(length))
+}
+
+/// The first message in `bytes`. It shares their memory.
+///
+/// # Errors
+/// When it is incomplete, invalid, compressed or too long.
+pub fn unframe<T: Message + Default>(mut bytes: Bytes) -> Result<T, Error> {
+    let length =
+        first_length(&bytes)?.ok_or_else(|| Error::invalid("the message is not complete"))?;
+    bytes.advance(HEAD_BYTES);
+    bytes.truncate(length);
+    T::decode(bytes).map_err(|error| Error::invalid(error.to_string()))
 }
 
 /// A message as a part of a stream.

@@ -24,6 +24,6 @@ mod snapshot;
 pub use self::answers::{Member, event, fragments};
 pub use self::calls::{Rpc, route_of};
 pub use self::error::{Code, Error};
-pub use self::frames::{Frames, frame};
+pub use self::frames::{Frames, frame, unframe};
 pub use self::requests::watch;
 pub use self::snapshot::{Saved, SavedError, Snapshot};

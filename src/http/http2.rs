@@ -1,22 +1,23 @@
 //! HTTP/2 connections, which clients with gRPC use, and browsers with TLS. Each carries many
 //! requests at the same time.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
-use hyper::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderValue, UPGRADE};
+use hyper::header::{
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, DATE, HOST, HeaderMap, HeaderValue, UPGRADE,
+};
 use hyper::rt::Executor;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioTimer;
+use slab::Slab;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -115,9 +116,7 @@ impl Http2 {
                     }
                     *answer.body_mut() = super::Body::empty();
                 }
-                // They are about HTTP/1.1 connections.
-                answer.headers_mut().remove(CONNECTION);
-                answer.headers_mut().remove(UPGRADE);
+                finish_headers(answer.headers_mut());
                 Ok::<_, Infallible>(
                     answer.map(|body| Parts::new(Answering::new(body, busy), unread)),
                 )
@@ -126,6 +125,7 @@ impl Http2 {
         let running = Arc::default();
         let connection = http2::Builder::new(Tasks { tracker, running: Arc::downgrade(&running) })
             .timer(TokioTimer::new())
+            .auto_date_header(false)
             .max_concurrent_streams(REQUESTS_MAX)
             .initial_connection_window_size(ALL_UNREAD_BYTES_MAX)
             .initial_stream_window_size(UNREAD_BYTES_MAX)
@@ -182,6 +182,18 @@ fn name_host(request: &mut Request<Incoming>) {
     }
 }
 
+/// Adds the date, and removes what is about HTTP/1.1 connections. gRPC uses neither.
+fn finish_headers(headers: &mut HeaderMap) {
+    if headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "application/grpc") {
+        return;
+    }
+    headers.remove(CONNECTION);
+    headers.remove(UPGRADE);
+    if let Ok(now) = httpdate::fmt_http_date(SystemTime::now()).try_into() {
+        headers.entry(DATE).or_insert(now);
+    }
+}
+
 /// Runs the requests of a connection, at most until it ends.
 #[derive(Debug, Clone)]
 struct Tasks {
@@ -202,17 +214,17 @@ where
     }
 }
 
-/// The answers of which the connection has a part that the caller has not taken, and since when.
+/// The parts of answers that the connection has and the caller has not taken, and since when.
 #[derive(Debug, Clone, Default)]
-struct Unread(Arc<(AtomicU64, Mutex<BTreeMap<u64, Instant>>)>);
+struct Unread(Arc<Mutex<Slab<Instant>>>);
 
 impl Unread {
-    fn parts(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
-        self.0.1.lock().unwrap_or_else(PoisonError::into_inner)
+    fn parts(&self) -> MutexGuard<'_, Slab<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_any_older_than(&self, age: Duration) -> bool {
-        self.parts().values().any(|since| since.elapsed() > age)
+        self.parts().iter().any(|(_, since)| since.elapsed() > age)
     }
 }
 
@@ -221,20 +233,26 @@ impl Unread {
 struct Parts {
     body: Answering,
     rest: Bytes,
-    number: u64,
+    /// Where its last part is in `unread`, until the caller has taken it.
+    last: Option<usize>,
     unread: Unread,
 }
 
 impl Parts {
-    fn new(body: Answering, unread: Unread) -> Self {
-        let number = unread.0.0.fetch_add(1, Ordering::Relaxed);
-        Self { body, rest: Bytes::new(), number, unread }
+    const fn new(body: Answering, unread: Unread) -> Self {
+        Self { body, rest: Bytes::new(), last: None, unread }
+    }
+
+    fn forget_last(&mut self) {
+        if let Some(last) = self.last.take() {
+            self.unread.parts().remove(last);
+        }
     }
 }
 
 impl Drop for Parts {
     fn drop(&mut self) {
-        self.unread.parts().remove(&self.number);
+        self.forget_last();
     }
 }
 
@@ -247,9 +265,9 @@ impl HttpBody for Parts {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
+        // The caller has taken everything so far.
+        this.forget_last();
         if this.rest.is_empty() {
-            // The caller has taken everything so far.
-            this.unread.parts().remove(&this.number);
             match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => this.rest = data,
@@ -259,7 +277,7 @@ impl HttpBody for Parts {
             }
         }
         let part = this.rest.split_to(this.rest.len().min(PART_BYTES));
-        this.unread.parts().insert(this.number, Instant::now());
+        this.last = Some(this.unread.parts().insert(Instant::now()));
         Poll::Ready(Some(Ok(Frame::data(part))))
     }
 

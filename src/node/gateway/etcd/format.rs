@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::etcd::{Error, Frames, frame};
+use crate::etcd::{Error, Frames, frame, unframe};
 use crate::http::Body;
 use crate::http::body::{BodySender, JSON, json_bytes};
 use crate::http::room::hold;
@@ -72,11 +72,7 @@ impl Format {
             Self::Json => {
                 serde_json::from_slice(body).map_err(|error| Error::invalid(error.to_string()))
             }
-            Self::Grpc => {
-                let mut frames = Frames::default();
-                frames.add(body);
-                frames.take()?.ok_or_else(|| Error::invalid("the message is not complete"))
-            }
+            Self::Grpc => unframe(body.clone()),
         }
     }
 
