@@ -1,6 +1,7 @@
 //! Commands: what a caller wants done, such as writing values. Each has an id that never changes.
 //! Also batches of commands.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -14,8 +15,21 @@ use super::{Epoch, FormatVersion, Index, NodeId};
 ///
 /// A gateway draws the first 96 bits at its start. The last 32 bits count the sessions that it has
 /// replaced since then.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SessionId(pub Uuid);
+
+impl Ord for SessionId {
+    /// The order of the bytes. Comparing them as one number is faster.
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.as_u128().cmp(&other.0.as_u128())
+    }
+}
+
+impl PartialOrd for SessionId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 /// The bits that count the sessions since the gateway started.
 const OPENING_BITS: u128 = 0xffff_ffff;

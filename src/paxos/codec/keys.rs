@@ -36,6 +36,13 @@ impl Input {
         }
     }
 
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let missing = || DecodeError::Truncated(N - self.bytes.len());
+        let array = *self.bytes.first_chunk().ok_or_else(missing)?;
+        self.bytes.advance(N);
+        Ok(array)
+    }
+
     /// Takes something that may contain others of its kind, but not without end.
     fn nested<T>(
         &mut self,
@@ -327,7 +334,7 @@ impl Coded for u8 {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        Ok(from.bytes(1)?.get_u8())
+        from.array().map(Self::from_le_bytes)
     }
 }
 
@@ -359,7 +366,7 @@ impl Coded for u64 {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        Ok(from.bytes(8)?.get_u64_le())
+        from.array().map(Self::from_le_bytes)
     }
 }
 
@@ -373,7 +380,7 @@ impl Coded for i64 {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        Ok(from.bytes(8)?.get_i64_le())
+        from.array().map(Self::from_le_bytes)
     }
 }
 
@@ -450,9 +457,13 @@ impl<T: Coded> Coded for Vec<T> {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        // The length may be wrong, so no memory is reserved for it.
+        // The length may be wrong, so memory is reserved for one item only.
         let length = take_length(from)?;
-        (0..length).map(|_| from.take()).collect()
+        let mut items = Self::with_capacity(length.min(1));
+        for _ in 0..length {
+            items.push(from.take()?);
+        }
+        Ok(items)
     }
 }
 
@@ -466,6 +477,6 @@ fn put_length(out: &mut impl BufMut, length: usize) {
 }
 
 fn take_length(from: &mut Input) -> Result<usize, DecodeError> {
-    let length = from.bytes(4)?.get_u32_le();
+    let length = u32::from_le_bytes(from.array()?);
     Ok(usize::try_from(length).unwrap_or(usize::MAX))
 }

@@ -96,7 +96,9 @@ impl Sessions {
             return Some(Outcome::Refused);
         }
         session.lowest_open = session.lowest_open.max(command.lowest_open.min(sequence));
-        session.settled = session.settled.split_off(&session.lowest_open);
+        if session.settled.keys().next().is_some_and(|first| *first < session.lowest_open) {
+            session.settled = session.settled.split_off(&session.lowest_open);
+        }
         None
     }
 
