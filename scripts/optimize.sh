@@ -103,6 +103,14 @@ load() {
         fail "this load failed: $(<"$work/load")"
 }
 
+# Prints the changes of all keys, through the API of etcd, until the nodes stop.
+watch_keys() {
+    local body='{"create_request": {"key": "AA==", "range_end": "AA=="}}'
+    exec 3<>/dev/tcp/127.0.0.1/26001
+    printf 'POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: %s\r\n\r\n%s' "${#body}" "$body" >&3
+    exec cat <&3
+}
+
 # The compiler makes code small and slow if no load has run it.
 for cluster in config/{cluster,three}.yaml; do
     start "$cluster"
@@ -114,6 +122,8 @@ for cluster in config/{cluster,three}.yaml; do
     load read-stale --clients 64
     load mixed --clients 16
     load write --clients 8 --values 100
+    for _ in {1..50}; do watch_keys &>/dev/null & done
+    load write --clients 1 --api etcd-grpc
     stop
 done
 profile=$target/counting/paxosd.profdata
