@@ -342,6 +342,7 @@ mod tests {
         let mut caller = open(&server.address).await;
         let never = tokio::spawn(caller.send_request(get("/never")));
         let response = in_time(caller.send_request(get("/"))).await.unwrap();
+        httpdate::parse_http_date(response.headers()[DATE].to_str().unwrap()).unwrap();
         assert_eq!(text(response).await, b"node\n");
         let long = in_time(caller.send_request(get("/long"))).await.unwrap();
         assert_eq!(in_time(text(long)).await.len(), (8 << 20) + 1);

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
+use tokio_util::task::AbortOnDropHandle;
 
 /// Bytes that many callers or messages may hold together. One that finds it empty always fits,
 /// however long it is.
@@ -74,6 +75,12 @@ impl Room {
             self.add(bytes).await;
         }
         Place { room: self, bytes }
+    }
+
+    /// The same for a future that may not be polled for a while. It waits in a task of its own, so
+    /// it does not block those behind it. Returns `None` if the runtime stops.
+    pub async fn take_in_task(&'static self, bytes: usize) -> Option<Place> {
+        AbortOnDropHandle::new(tokio::spawn(self.take(bytes))).await.ok()
     }
 
     fn try_add(&self, bytes: usize) -> bool {
@@ -158,6 +165,20 @@ mod tests {
         assert_eq!(room.waiting.load(Ordering::SeqCst), 0);
         assert_eq!(room.taken.load(Ordering::SeqCst), 0);
     }
+
+    #[tokio::test]
+    async fn a_waiter_that_nobody_polls_does_not_block_the_next() {
+        let room = room(10);
+        let held = room.take(10).await;
+        let mut neglected = Box::pin(room.take_in_task(5));
+        assert!(is_pending(neglected.as_mut()));
+        tokio::task::yield_now().await;
+        drop(held);
+        drop(in_time(room.take(5)).await);
+        drop(neglected);
+        in_time(room.take(10)).await;
+    }
+
     #[tokio::test]
     async fn who_needs_much_is_not_kept_waiting_by_those_who_need_little() {
         let room = room(10);

@@ -167,7 +167,8 @@ impl Stream {
                     return None;
                 }
                 if length > SHORT_BYTES && self.place.is_none() {
-                    self.place = Some(EVENTS.take(length).await);
+                    // Nobody polls a watch while its caller reads the events of another one.
+                    self.place = Some(EVENTS.take_in_task(length).await?);
                 }
                 if self.unread.len() >= 4 + length {
                     self.unread.advance(4);

@@ -220,7 +220,8 @@ impl Etcd {
         } else if rpc == Rpc::Snapshot {
             Box::pin(self.save(answers))
         } else {
-            let asked = format.read(&self.body(&mut request).await?)?;
+            // A copy, because the stream must not keep memory that is reserved for requests.
+            let asked = format.read(&Bytes::copy_from_slice(&self.body(&mut request).await?))?;
             Box::pin(self.observe(asked, answers))
         };
         shared.tracker.spawn(async move { gone.run_until_cancelled(stream).await });
