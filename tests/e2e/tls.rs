@@ -43,7 +43,12 @@ fn replace(file: &Path, text: &str) {
 fn wait_followed(cluster: &Cluster, nth: usize) {
     for name in cluster.names() {
         cluster.poll(&format!("{name} follows"), || {
-            (cluster.log(&name).matches(FOLLOWED).count() >= nth).then_some(())
+            // Nodes that share a process share its log.
+            let is_own =
+                |line: &&str| !line.contains(" node{") || line.contains(&format!("={name}}}"));
+            let log = cluster.log(&name);
+            let count = log.lines().filter(is_own).filter(|line| line.contains(FOLLOWED)).count();
+            (count >= nth).then_some(())
         });
     }
 }
