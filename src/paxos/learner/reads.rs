@@ -9,8 +9,8 @@ use crate::types::{AcceptorId, Bug, Index, Instant, Slot, Tally, planted};
 
 use super::{Effect, Learner, Outbound, ToAcceptor};
 
-/// While rounds follow each other, each asks only the quorum that answered the last one. It asks
-/// the other acceptors after this time.
+/// A round that begins within this time of the last one asks only the quorum that answered then. It
+/// asks the other acceptors after the same time.
 const QUORUM_PATIENCE: Duration = Duration::from_millis(5);
 
 /// One round of so many asks all acceptors at once, to find the quickest ones again.
@@ -37,13 +37,21 @@ pub(super) struct Reads {
     /// the acceptors before they arrived.
     next_round: BTreeSet<ReadToken>,
     round: Option<Round>,
+    /// Who answered the last round, and when.
+    last_quorum: Option<(Tally, Instant)>,
     /// Reads that wait until a slot is delivered.
     until_delivered: BTreeMap<Slot, BTreeSet<ReadToken>>,
 }
 
 impl Reads {
     pub(super) fn new(nonce: u64) -> Self {
-        Self { nonce, next_round: BTreeSet::new(), round: None, until_delivered: BTreeMap::new() }
+        Self {
+            nonce,
+            next_round: BTreeSet::new(),
+            round: None,
+            last_quorum: None,
+            until_delivered: BTreeMap::new(),
+        }
     }
 
     pub(super) fn wait(&mut self, token: ReadToken) {
@@ -56,6 +64,7 @@ impl Reads {
     /// The learner has left its epoch. Answers of the old acceptors do not cover what is written in
     /// the new one, so all reads wait for a new round.
     pub(super) fn restart(&mut self) {
+        self.last_quorum = None;
         self.next_round.extend(self.round.take().into_iter().flat_map(|round| round.tokens));
         if !planted(Bug::AnswerAtSeal) {
             let waiting = std::mem::take(&mut self.until_delivered);
@@ -104,11 +113,6 @@ impl Learner {
     /// Starts a round for the waiting reads, unless there is one already or the epoch is not known
     /// yet.
     pub(super) fn start_round(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        self.start_round_with(now, None, out);
-    }
-
-    /// The same. If there is a `quorum` that has just answered, it is asked first.
-    fn start_round_with(&mut self, now: Instant, quorum: Option<&Tally>, out: &mut Vec<Effect>) {
         let can_start = self.membership.is_some()
             && self.reads.round.is_none()
             && !self.reads.next_round.is_empty();
@@ -122,7 +126,11 @@ impl Learner {
             return;
         }
         self.reads.nonce += 1;
-        let quorum = quorum.filter(|_| !self.reads.nonce.is_multiple_of(ASK_ALL_EVERY));
+        let recent =
+            self.reads.last_quorum.take().filter(|(_, at)| now.since(*at) < QUORUM_PATIENCE);
+        let quorum = recent
+            .map(|(quorum, _)| quorum)
+            .filter(|_| !self.reads.nonce.is_multiple_of(ASK_ALL_EVERY));
         let resend = self.config.settings.resend;
         let round = Round {
             nonce: self.reads.nonce,
@@ -175,7 +183,8 @@ impl Learner {
         if let Some(log) = &self.log {
             self.reads.release(log.slot(), log.index(), out);
         }
-        self.start_round_with(now, Some(&round.answers), out);
+        self.reads.last_quorum = Some((round.answers, now));
+        self.start_round(now, out);
     }
 
     fn ask_highest_votes(

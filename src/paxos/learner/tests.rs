@@ -716,6 +716,14 @@ fn a_busy_learner_asks_the_last_quorum_first_and_soon_the_others() {
     lab.tell(highest_vote(4, nonce, 0));
     assert_eq!(asked(&lab.pass(6)), [5, 6]);
     assert_eq!(ready(&lab.tell(highest_vote(5, nonce, 0))), [17]);
+    // The new quorum counts after a short pause, but not after a long one.
+    for (pause, acceptors) in [(1, &[4, 5][..]), (6, &[4, 5, 6])] {
+        lab.pass(pause);
+        let next = lab.step(Input::Read(ReadToken(18)));
+        assert_eq!(asked(&next), acceptors);
+        lab.tell(highest_vote(4, asked_mark(&next).unwrap(), 0));
+        lab.tell(highest_vote(5, asked_mark(&next).unwrap(), 0));
+    }
 }
 
 #[test]
