@@ -10,8 +10,17 @@ const VALUES_PART: u64 = 2;
 /// Requests to the keys are replayed slowly. So this part is enough, however few slots it takes.
 const REQUESTS_PART: u64 = 16;
 
-/// But they must have at least so many bytes.
-const REQUEST_BYTES_MIN: u64 = 16 << 20;
+/// Bytes of such requests that a restart replays in about a second and a half.
+const RESTART_BYTES: u64 = 48 << 20;
+
+/// A restart loads keys about so many times as fast as it replays requests.
+const LOADING_SPEEDUP: u64 = 8;
+
+/// After how many bytes of requests a checkpoint is due. Few keys load quickly, which leaves more
+/// time to replay.
+fn request_bytes_max(keys_bytes: u64) -> u64 {
+    RESTART_BYTES.saturating_sub(keys_bytes / LOADING_SPEEDUP).max(keys_bytes / REQUESTS_PART)
+}
 
 /// What has happened since the last checkpoint.
 #[derive(Debug, Default)]
@@ -50,7 +59,7 @@ impl Checkpoints {
     pub(super) fn begins(&mut self, slot: Slot, every: u64, keys_bytes: u64) -> bool {
         let is_due = self.is_wanted
             || slot.beyond(self.slot) >= every && self.bytes >= keys_bytes / VALUES_PART
-            || self.request_bytes >= REQUEST_BYTES_MIN.max(keys_bytes / REQUESTS_PART);
+            || self.request_bytes >= request_bytes_max(keys_bytes);
         // A second one would stop the log until the first one is written.
         if !is_due || self.written < self.begun {
             return false;
@@ -83,10 +92,11 @@ mod tests {
 
     #[test]
     fn with_many_keys_the_bytes_decide_and_not_the_slots() {
-        let (bytes, keys) = (REQUEST_BYTES_MIN, REQUEST_BYTES_MIN * REQUESTS_PART);
+        let (bytes, keys) = (16 << 20, 256 << 20);
         let mut checkpoints = Checkpoints { bytes, ..Checkpoints::default() };
         assert!(!checkpoints.begins(Slot::new(99), 10, keys));
         checkpoints.request_bytes = bytes;
+        assert!(!checkpoints.begins(Slot::FIRST, 10, keys / 2), "fewer keys leave time to replay");
         assert!(checkpoints.begins(Slot::FIRST, 10, keys));
     }
 }
