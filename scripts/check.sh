@@ -6,5 +6,5 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 cargo fmt --all --check
-cargo clippy --locked --package paxosd --all-targets -- -D warnings
-cargo test --locked --package paxosd --lib --test tidy
+cargo clippy --locked --workspace --all-targets -- -D warnings
+cargo test --locked --workspace --lib --test tidy

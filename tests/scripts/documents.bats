@@ -11,7 +11,7 @@ load blocks
 ELSEWHERE=(
     'cargo *' '.ci/run runs them, or the whole that they are a part of'
     'PAXOSD_E2E_*=1 cargo *' '.ci/run runs a part of it'
-    'scripts/check.sh' '.ci/run checks the same'
+    'scripts/check.sh' '.ci/run'
     'scripts/package.sh deb' '.ci/run'
     'rustup component add llvm-tools' '.ci/run'
     'scripts/optimize.sh' '.ci/run'
