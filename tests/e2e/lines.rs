@@ -270,7 +270,6 @@ fn only_so_many_lines_are_under_way_at_once() {
 
 #[test]
 fn a_reader_that_stops_stalls_the_sender_and_costs_no_memory() {
-    apart("it measures the memory of one node");
     let cluster = Cluster::start();
     let (mut sender, mut answers) = open(&cluster, "", "", 4096);
     answers.head();

@@ -33,6 +33,9 @@ static PROTECTED: Mutex<Vec<(Range<u16>, Tls)>> = Mutex::new(Vec::new());
 /// What may wait at each step on the way to a node.
 const BUFFER_BYTES: usize = 64 << 10;
 
+/// Bytes of data in one packet of a usual network.
+const ETHERNET_MSS: u32 = 1460;
+
 /// Runs the tasks that encrypt.
 static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 
@@ -133,6 +136,9 @@ pub(crate) fn connect_with(port: u16, receive_bytes: Option<usize>) -> TcpStream
         let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).unwrap();
         if let Some(bytes) = receive_bytes {
             socket.set_recv_buffer_size(bytes).unwrap();
+            // The node's send buffer grows with the size of packets. With those of the loopback, a
+            // slow node could not fill it before it disconnects a caller who does not read.
+            socket.set_tcp_mss(ETHERNET_MSS).unwrap();
         }
         socket.connect(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).unwrap();
         TcpStream::from(socket)
