@@ -9,6 +9,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::layout::apart;
 use super::raw;
 use super::secured::without_tls;
 use super::segment::written;
@@ -45,6 +46,7 @@ fn send_ten(cluster: &Cluster, what: &str) {
 
 #[test]
 fn a_torn_tail_is_cut_and_its_acceptor_votes_again() {
+    apart("the nodes that remember the vote must not restart with the acceptor");
     let mut cluster = Cluster::start_healing();
     send_ten(&cluster, "before");
     cluster.wait_for_spares();
