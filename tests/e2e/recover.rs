@@ -102,7 +102,9 @@ fn a_new_cluster_gets_everything_that_a_learner_had() {
 fn a_value_that_only_an_acceptor_has_gets_a_new_index() {
     apart("it needs the process of one node");
     let mut cluster = Cluster::start();
-    let slot = cluster.client(1).send("delivered").unwrap().json["slot"].as_u64().unwrap();
+    let delivered = cluster.client(1).send("delivered").unwrap();
+    assert_eq!(delivered.status, 200);
+    let slot = delivered.json["slot"].as_u64().unwrap();
     // A learner that stops does not wait for its disk.
     cluster.poll("learner1 has stored the value", || {
         cluster.number("learner1", "stored_slot").filter(|stored| *stored >= slot)
