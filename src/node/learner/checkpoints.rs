@@ -10,10 +10,10 @@ const VALUES_PART: u64 = 2;
 /// Requests to the keys are replayed slowly. So this part is enough, however few slots it takes.
 const REQUESTS_PART: u64 = 16;
 
-/// Bytes of such requests that a restart replays in about a second and a half.
+/// Bytes of such requests that a restart may have to replay if there are few keys.
 const RESTART_BYTES: u64 = 48 << 20;
 
-/// A restart loads keys about so many times as fast as it replays requests.
+/// An estimate: a restart loads keys so many times as fast as it replays requests.
 const LOADING_SPEEDUP: u64 = 8;
 
 /// After how many bytes of requests a checkpoint is due. Few keys load quickly, which leaves more
