@@ -52,12 +52,20 @@ fn first_length(bytes: &[u8]) -> Result<Option<usize>, Error> {
 ///
 /// # Errors
 /// When it is incomplete, invalid, compressed or too long.
-pub fn unframe<T: Message + Default>(mut bytes: Bytes) -> Result<T, Error> {
+pub fn unframe<T: Message + Default>(bytes: Bytes) -> Result<T, Error> {
+    T::decode(message_in(bytes)?).map_err(|error| Error::invalid(error.to_string()))
+}
+
+/// The first message in `bytes`, still encoded.
+///
+/// # Errors
+/// When it is incomplete, compressed or too long.
+pub fn message_in(mut bytes: Bytes) -> Result<Bytes, Error> {
     let length =
         first_length(&bytes)?.ok_or_else(|| Error::invalid("the message is not complete"))?;
     bytes.advance(HEAD_BYTES);
     bytes.truncate(length);
-    T::decode(bytes).map_err(|error| Error::invalid(error.to_string()))
+    Ok(bytes)
 }
 
 /// A message as a part of a stream.

@@ -2,7 +2,8 @@
 //!
 //! - `messages` has the messages. Each is written as protobuf and as JSON, out of one definition:
 //!   `schema` makes both out of the types of the fields, which `field` has.
-//! - `requests` translates requests for the keys, and `answers` the answers.
+//! - `requests` translates requests for the keys, and `answers` the answers. `weight` refuses
+//!   requests that would take too much memory.
 //! - [`Rpc`] lists the calls, and [`Error`] is every error. [`Frames`] cuts a gRPC stream into its
 //!   messages.
 //! - [`Snapshot`] writes a file that etcd can restore, [`Saved`] reads one, and `bolt` has their
@@ -20,10 +21,12 @@ pub mod messages;
 mod requests;
 mod schema;
 mod snapshot;
+mod weight;
 
 pub use self::answers::{Member, event, fragments};
 pub use self::calls::{Rpc, route_of};
 pub use self::error::{Code, Error};
-pub use self::frames::{Frames, frame, unframe};
+pub use self::frames::{Frames, frame, message_in, unframe};
 pub use self::requests::watch;
 pub use self::snapshot::{Saved, SavedError, Snapshot};
+pub use self::weight::{weigh_json, weigh_txn};

@@ -14,12 +14,12 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::etcd::{Error, Frames, frame, unframe};
+use crate::etcd::messages::TxnRequest;
+use crate::etcd::{Error, Frames, frame, message_in, unframe, weigh_json, weigh_txn};
 use crate::http::Body;
 use crate::http::body::{BodySender, JSON, json_bytes};
 use crate::http::room::hold;
 use crate::http::sse::unbuffered;
-use crate::paxos::keys::Refusal;
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const OK: HeaderValue = HeaderValue::from_static("0");
@@ -28,9 +28,6 @@ const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// What cannot stand in the text of an error.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
-
-/// The most objects in a request with JSON. A transaction has a few hundred.
-const OBJECTS_MAX: usize = 10_000;
 
 /// Most messages are shorter in JSON, so their buffer need not grow.
 const USUAL_BYTES: usize = 512;
@@ -62,18 +59,20 @@ impl Format {
     {
         match self {
             Self::Json if body.is_empty() => Ok(T::default()),
-            // Each takes hundreds of bytes in memory, however short it is here.
-            Self::Json
-                if body.len() > OBJECTS_MAX
-                    && body.split(|byte| *byte == b'{').nth(OBJECTS_MAX + 1).is_some() =>
-            {
-                Err(Refusal::TooManyOperations.into())
-            }
             Self::Json => {
+                weigh_json(body)?;
                 serde_json::from_slice(body).map_err(|error| Error::invalid(error.to_string()))
             }
             Self::Grpc => unframe(body.clone()),
         }
+    }
+
+    /// Reads a transaction.
+    pub(super) fn read_txn(self, body: &Bytes) -> Result<TxnRequest, Error> {
+        if self == Self::Grpc {
+            weigh_txn(&message_in(body.clone())?)?;
+        }
+        self.read(body)
     }
 
     /// An answer with one message.
@@ -255,4 +254,22 @@ fn line(value: &impl Serialize) -> Bytes {
     let mut line = written(value);
     line.push(b'\n');
     line.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::messages::RequestOp;
+    use crate::paxos::keys::Refusal;
+
+    #[test]
+    fn a_transaction_with_very_many_empty_operations_is_not_read_into_memory() {
+        let of = |op| TxnRequest { success: vec![op; 250], ..TxnRequest::default() };
+        let inner = Some(of(RequestOp::default()));
+        let txn = of(RequestOp { request_txn: inner, ..RequestOp::default() });
+        for (format, body) in [(Format::Grpc, frame(&txn)), (Format::Json, line(&txn))] {
+            let error = format.read_txn(&body).err();
+            assert_eq!(error, Some(Refusal::TooManyOperations.into()), "{format:?}");
+        }
+    }
 }

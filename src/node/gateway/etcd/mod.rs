@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, ORIGIN};
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::{Request, Response, StatusCode};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
@@ -39,6 +39,9 @@ const REQUEST_BYTES_MAX: usize = 3 << 20;
 /// How long a request may take to arrive.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The header in which clients of etcd show their token.
+const TOKEN: HeaderName = HeaderName::from_static("token");
+
 /// The answer to `GET /version`.
 pub(in crate::node) fn version() -> Response<Body> {
     let versions = json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" });
@@ -48,7 +51,7 @@ pub(in crate::node) fn version() -> Response<Body> {
 /// Lets a caller show its token in the way of etcd's clients: as `token`, or as `Authorization`
 /// without a scheme.
 pub(in crate::node) fn take_token(headers: &mut HeaderMap) {
-    let shown = headers.get("token").or_else(|| headers.get(AUTHORIZATION));
+    let shown = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
     let text = shown.and_then(|it| it.to_str().ok()).map(str::trim);
     let Some(text) = text.filter(|text| !text.is_empty() && !text.contains(' ')) else { return };
     if let Ok(mut bearer) = HeaderValue::try_from(format!("Bearer {text}")) {
@@ -162,7 +165,7 @@ impl Etcd {
             Rpc::Range => format.answer(&self.range(format.read(body)?).await?),
             Rpc::Put => format.answer(&self.put(format.read(body)?).await?),
             Rpc::DeleteRange => format.answer(&self.delete(format.read(body)?).await?),
-            Rpc::Txn => format.answer(&self.txn(format.read(body)?).await?),
+            Rpc::Txn => format.answer(&self.txn(format.read_txn(body)?).await?),
             Rpc::Compact => format.answer(&self.compact(&format.read(body)?).await?),
             Rpc::LeaseGrant => format.answer(&self.grant(&format.read(body)?).await?),
             Rpc::LeaseRevoke => format.answer(&self.revoke(&format.read(body)?).await?),
