@@ -66,7 +66,7 @@ impl Channel {
         Q: Message + DeserializeOwned,
         A: Message + Default + Serialize,
     {
-        let response = self.send::<Q>(rpc, body);
+        let response = self.send::<Q>(&format!("etcdserverpb.{rpc}"), body);
         let status = |headers: &hyper::HeaderMap| {
             let text = |name| Some(headers.get(name)?.to_str().unwrap().to_owned());
             let code: u64 = text("grpc-status")?.parse().unwrap();
@@ -83,13 +83,14 @@ impl Channel {
         serde_json::to_value(frames.take::<A>().unwrap().unwrap()).unwrap()
     }
 
-    fn send<Q: Message + DeserializeOwned>(
+    /// Begins a call. `rpc` is its path, without the first slash.
+    pub(crate) fn send<Q: Message + DeserializeOwned>(
         &mut self,
         rpc: &str,
         body: &Value,
     ) -> Response<Incoming> {
         let message: Q = serde_json::from_value(body.clone()).unwrap();
-        let request = Request::post(format!("http://127.0.0.1:{}/etcdserverpb.{rpc}", self.port))
+        let request = Request::post(format!("http://127.0.0.1:{}/{rpc}", self.port))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(Full::new(frame(&message)))
@@ -102,7 +103,7 @@ impl Channel {
 
     /// The first events of a watch.
     pub(crate) fn watch(&mut self, start: &Value, count: usize) -> Vec<Value> {
-        let mut body = self.send::<WatchRequest>("Watch/Watch", start).into_body();
+        let mut body = self.send::<WatchRequest>("etcdserverpb.Watch/Watch", start).into_body();
         let (mut frames, mut events) = (Frames::default(), Vec::new());
         while events.len() < count {
             let frame = self.runtime.block_on(body.frame()).expect("more events come").unwrap();

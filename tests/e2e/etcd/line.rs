@@ -4,10 +4,13 @@ use std::thread;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use paxosd::etcd::messages::LeaderRequest;
 use serde_json::{Value, json};
 
 use super::super::cluster::Cluster;
 use super::super::http::Caller;
+use super::super::secured::without_tls;
+use super::grpc::Channel;
 
 fn base64(text: &str) -> String {
     STANDARD.encode(text)
@@ -60,6 +63,22 @@ fn an_election_has_one_leader_at_a_time() {
     assert_eq!(leader(), base64("bob"));
     let late = one.post("/v3/election/proclaim", &change).unwrap();
     assert_eq!((late.status, &late.json["error"]), (500, &json!("election: not leader")));
+}
+
+#[test]
+fn observers_of_an_election_leave_the_memory_for_requests_to_others() {
+    without_tls("the channel for gRPC does not encrypt");
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    let mut channel = Channel::open(cluster.runtime(), cluster.node("client1").api_port);
+    // Together they are longer than the 32 MiB that a node has for such requests.
+    let asked = json!({ "name": base64(&"x".repeat(1_000_000)) });
+    let mut observers = Vec::new();
+    for _ in 0..36 {
+        let answer = channel.send::<LeaderRequest>("v3electionpb.Election/Observe", &asked);
+        assert_eq!(answer.headers().get("grpc-message"), None, "after {}", observers.len());
+        observers.push(answer);
+    }
 }
 
 #[test]
