@@ -86,11 +86,10 @@ impl<'de, T: Field> Deserialize<'de> for OfJson<T> {
 
 /// Whether a field of this name is meant. Names may also be written `likeThis`.
 pub(super) fn is_named(written: &str, field: &str) -> bool {
-    let letters = |text: &str| {
-        let letters = text.bytes().filter(|byte| *byte != b'_');
-        letters.map(|byte| byte.to_ascii_lowercase()).collect::<Vec<u8>>()
-    };
-    written == field || letters(written) == letters(field)
+    fn letters(text: &str) -> impl Iterator<Item = u8> {
+        text.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
+    }
+    written == field || letters(written).eq(letters(field))
 }
 
 /// The name of a field, which may be a word of Rust.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, HeaderName};
 use hyper::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -27,6 +27,9 @@ use crate::types::{Batch, CommandId, IdempotencyKey, Index, Operation, Role};
 
 /// How long a caller should wait before it retries a request that was certainly not applied.
 pub(in crate::node) const RETRY: Duration = Duration::from_secs(1);
+
+/// The header with the idempotency key.
+const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The longest `Idempotency-Key`, in bytes.
 const KEY_BYTES_MAX: usize = 255;
@@ -102,7 +105,7 @@ impl Write {
 /// The text of the caller's `Idempotency-Key`. It may be a quoted string as in RFC 8941:
 /// `"order-1"` is the same key as `order-1`.
 pub(in crate::node) fn key_of(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
-    let Some(header) = headers.get("idempotency-key") else { return Ok(None) };
+    let Some(header) = headers.get(KEY) else { return Ok(None) };
     let wrong = |why: String| Problem::bad_request("Bad Idempotency-Key").detail(why);
     let key = match header.as_bytes() {
         [b'"', quoted @ ..] => Cow::Owned(unquoted(quoted).ok_or_else(|| {

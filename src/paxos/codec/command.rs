@@ -40,6 +40,9 @@ pub enum DecodeError {
 /// The bytes of a command before its operation: its id, the lowest open sequence and the origin.
 const HEAD_BYTES: usize = 24 + 8 + 1;
 
+/// Without their values, most commands are no longer than this. So their buffer need not grow.
+const USUAL_BYTES: usize = 64;
+
 const OPEN: u8 = 1;
 const WRITE: u8 = 2;
 const WRITE_WITH_KEY: u8 = 3;
@@ -107,7 +110,16 @@ impl Command {
     /// The encoded command.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
-        let mut out = BytesMut::new();
+        let values = match &self.operation {
+            Operation::Write { values, .. } => values.iter().map(|value| 4 + value.len()).sum(),
+            Operation::Keys { request } => request.len(),
+            Operation::Open
+            | Operation::Cancel { .. }
+            | Operation::RaiseFormat { .. }
+            | Operation::Seal { .. }
+            | Operation::Skip { .. } => 0,
+        };
+        let mut out = BytesMut::with_capacity(USUAL_BYTES + values);
         self.encode(&mut out);
         out.freeze()
     }
