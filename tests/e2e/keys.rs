@@ -49,6 +49,33 @@ fn a_key_is_written_read_changed_and_deleted() {
 }
 
 #[test]
+fn a_client_answers_the_read_of_a_key_as_a_learner_does() {
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    let (client, learner) = (cluster.client(1), cluster.node_caller("learner1"));
+    // The second value is too long for a link.
+    for (path, value) in [("/keys/a%FF/", "short".to_owned()), ("/keys/b", "x".repeat(20_000))] {
+        assert_eq!(client.call(Method::PUT, path, &[], &value).unwrap().status, 200);
+    }
+    for (path, status) in [
+        ("/keys/a%FF/", 200),
+        ("/keys/b", 200),
+        ("/keys/", 200),
+        ("/keys/c", 404),
+        ("/keys/c?consistency=stale", 404),
+        ("/keys/b?revision=2", 404),
+        ("/keys/b?revision=9", 400),
+        ("/keys/b?revision=x", 400),
+        ("/keys/b?consistency=x", 400),
+    ] {
+        let (ours, theirs) = (client.get(path).unwrap(), learner.get(path).unwrap());
+        assert_eq!((ours.status, &ours.json), (status, &theirs.json), "{path}");
+        assert_eq!(ours.headers.get("etag"), theirs.headers.get("etag"), "{path}");
+        assert!(ours.headers["paxos-served-by"].as_bytes().starts_with(b"learner"), "{path}");
+    }
+}
+
+#[test]
 fn a_cluster_that_keeps_an_old_format_refuses_keys_at_once() {
     let cluster = Cluster::start_with(|config| config.cluster.format_max = 4);
     let begin = Instant::now();

@@ -1,4 +1,4 @@
-//! `GET /read`: forwards a read to a learner that answers.
+//! `GET /read` and `GET /keys`: forwards a read to a learner that answers.
 
 use std::time::Duration;
 
@@ -17,7 +17,9 @@ use crate::node::Shared;
 use crate::node::gateway::Call;
 use crate::node::learner::http::{is_linearizable, no_learners};
 use crate::node::peers::{Directory, Peer};
+use crate::node::serve::keys::{key_in, one, range_of};
 use crate::node::serve::{Answer, App, timeout_of};
+use crate::paxos::keys::{Found, FoundContent, Lookup};
 use crate::paxos::message::{Reading, Subject};
 use crate::types::{FormatVersion, Index, LearnerId, Role};
 
@@ -61,8 +63,12 @@ impl App {
     pub(in crate::node) async fn read_keys(&self, request: &Request<Incoming>) -> Answer {
         let query = Query::of(request.uri());
         let timeout = timeout_of(query, self.shared.config().client.timeout_ms)?;
+        let slow = match self.read_key_over_link(key_in(request.uri()), query, timeout).await {
+            Ok(response) => return Ok(response),
+            Err(slow) => slow,
+        };
         let path = request.uri().path_and_query().map_or("/keys", |path| path.as_str());
-        Ok(self.forwarded(None, path, timeout).await)
+        Ok(Box::pin(self.forwarded(slow, path, timeout)).await)
     }
 
     /// The answer of the first learner that has a final one.
@@ -125,20 +131,42 @@ impl App {
         }
     }
 
-    /// Looks up a key over the link to the nearest learner, as [`App::read_over_link`] reads
-    /// values.
+    /// Reads one key in the same way. Lists, wrong options and refusals are left to HTTP: the
+    /// learner explains them there, and another learner may have what this one lacks.
+    async fn read_key_over_link(
+        &self,
+        key: Bytes,
+        query: Query<'_>,
+        timeout: Duration,
+    ) -> Result<Response<Body>, Option<LearnerId>> {
+        let (Ok(linearizable), Ok(range), false) =
+            (is_linearizable(query), range_of(key.clone(), query), key.is_empty())
+        else {
+            return Err(None);
+        };
+        let lookup = Lookup::Range(range).to_bytes();
+        let (learner, found) = self.look_up_over_link(lookup, linearizable, timeout).await?;
+        let Ok(Found { content: FoundContent::Range(found), .. }) = Found::decode(found) else {
+            return Err(None);
+        };
+        let response = one(&key, &found).unwrap_or_else(Problem::into_response);
+        Ok(served_by(self.name_of(learner.node()), response))
+    }
+
+    /// Sends an encoded lookup over the link to the nearest learner. Returns that learner and its
+    /// answer, or the error of [`App::read_over_link`].
     pub(super) async fn look_up_over_link(
         &self,
         lookup: Bytes,
         linearizable: bool,
         timeout: Duration,
-    ) -> Result<Bytes, Option<LearnerId>> {
+    ) -> Result<(LearnerId, Bytes), Option<LearnerId>> {
         let learner = nearest_learner(&self.shared).ok_or(None)?;
         if self.shared.peers.is_too_old(learner.node(), || FormatVersion::MANY_KEYS) {
             return Err(None);
         }
         let subject = Subject::Keys { linearizable, lookup };
-        self.ask_over_link(learner, subject, timeout).await?.ok_or(None)
+        Ok((learner, self.ask_over_link(learner, subject, timeout).await?.ok_or(None)?))
     }
 
     /// Asks `learner` over its link. Returns `None` if it answers only over HTTP.

@@ -96,7 +96,7 @@ impl App {
         let mut slow = None;
         if lookup.is_quick() {
             match self.look_up_over_link(body.clone(), is_linearizable, timeout).await {
-                Ok(found) => return readable(found),
+                Ok((_, found)) => return readable(found),
                 Err(learner) => slow = learner,
             }
         }

@@ -9,9 +9,9 @@ use super::Call;
 use super::http::{is_linearizable, too_many_reads};
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
-use crate::node::serve::keys::{decoded, describe, key_in, list, no_key, refused, with_etag};
+use crate::node::serve::keys::{decoded, key_in, list, one, range_of, refused};
 use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{Entry, KeyRange, Range, Refusal, Store};
+use crate::paxos::keys::{Entry, KeyRange, Refusal, Store};
 use crate::types::Revision;
 
 /// Keys of one answer, unless asked for fewer or more.
@@ -28,12 +28,7 @@ impl App {
     pub(in crate::node) async fn key(&self, request: &Request<Incoming>) -> Answer {
         let (key, query) = (key_in(request.uri()), Query::of(request.uri()));
         let store = self.store(query).await?;
-        let at = query.parse("revision")?.map(Revision::new);
-        let range = Range { at, ..Range::of(KeyRange::One(key.clone())) };
-        let found = store.range(&range).map_err(refused)?;
-        let entry = found.entries.first().ok_or_else(|| no_key(&key))?;
-        let response = json_answer(StatusCode::OK, &describe(entry, true));
-        Ok(with_etag(response, entry.modified()))
+        one(&key, &store.range(&range_of(key.clone(), query)?).map_err(refused)?)
     }
 
     /// The keys with a prefix, a page of them.

@@ -8,8 +8,10 @@ use hyper::{Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
-use crate::http::{Body, Problem};
-use crate::paxos::keys::{Entry, Head, LeaseId, Refusal};
+use super::Answer;
+use crate::http::body::json as json_answer;
+use crate::http::{Body, Problem, Query};
+use crate::paxos::keys::{Entry, Head, KeyRange, LeaseId, Range, RangeAnswer, Refusal};
 use crate::types::Revision;
 
 /// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
@@ -20,6 +22,18 @@ pub(in crate::node) fn key_in(uri: &Uri) -> Bytes {
 /// The bytes that a part of a URL stands for.
 pub(in crate::node) fn decoded(text: &str) -> Bytes {
     percent_decode_str(text).collect::<Vec<u8>>().into()
+}
+
+/// The read of one key: of its newest version, unless the query names a revision.
+pub(in crate::node) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
+    let at = query.parse("revision")?.map(Revision::new);
+    Ok(Range { at, ..Range::of(KeyRange::One(key)) })
+}
+
+/// The answer to the read of one key.
+pub(in crate::node) fn one(key: &[u8], found: &RangeAnswer) -> Answer {
+    let entry = found.entries.first().ok_or_else(|| no_key(key))?;
+    Ok(with_etag(json_answer(StatusCode::OK, &describe(entry, true)), entry.modified()))
 }
 
 /// A key as an object: with `value` if it is text, else with `value_base64`.
