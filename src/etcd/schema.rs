@@ -1,4 +1,4 @@
-//! Makes messages and enumerations out of lists of their fields, as protobuf and as JSON.
+//! Macros that generate the messages and enums of etcd, with their forms in protobuf and JSON.
 
 /// Each field is written as `TAG NAME: TYPE`. As in protobuf, a field that has its default value is
 /// not sent, and unknown fields are ignored.

@@ -171,7 +171,8 @@ impl Http2 {
     }
 }
 
-/// HTTP/2 names the host in another place. All others look for it in the headers.
+/// HTTP/2 names the host in another place. The check for calls from other websites looks for it in
+/// the headers.
 fn name_host(request: &mut Request<Incoming>) {
     if request.headers().contains_key(HOST) {
         return;

@@ -1,4 +1,5 @@
-//! Ballots, the numbers of proposals. They are totally ordered, and no ballot is used twice.
+//! Ballots: numbers that rank the attempts to lead, so that acceptors can refuse older ones. They
+//! are totally ordered, and no ballot is used twice.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! The acceptor's thread, and the witness task beside it. The thread takes all requests that wait,
-//! handles them, syncs the journal once, and only then replies.
+//! Runs an acceptor: a thread saves its votes to disk, and a task answers heartbeats. The thread
+//! takes all requests that wait, handles them, syncs the journal once, and only then replies.
 
 pub mod http;
 mod idle;

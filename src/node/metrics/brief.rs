@@ -1,4 +1,4 @@
-//! The metrics that surveys use.
+//! The few metrics that a node reports when it is asked for the status of the cluster.
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::info::Info;

@@ -1,5 +1,5 @@
-//! Short answers of `/view-logs`, for surveys. A survey asks all nodes each second, so its requests
-//! must be cheap.
+//! Short forms of `/view-logs`, for those who poll the status of the cluster. They ask all nodes
+//! each second, so these answers must be cheap.
 
 use std::time::Duration;
 

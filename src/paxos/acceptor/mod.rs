@@ -1,5 +1,5 @@
-//! The acceptor: a function from a request to one reply. A reply leaves only after its record is on
-//! disk.
+//! The acceptor's rules: which leader it promises to follow, and which writes it votes for. Each
+//! request gets one reply, which leaves only after its record is on disk.
 //!
 //! `member` decides in which epoch it votes, and `answer` turns a reply into messages.
 

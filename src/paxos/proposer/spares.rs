@@ -1,4 +1,4 @@
-//! The spares: acceptors that get accept requests a little later than the others.
+//! Sends each write at once to just enough acceptors, and a little later to the others, the spares.
 //!
 //! Any phase-2 quorum can choose a value (Paxos Made Simple §2.2), so the leader sends each request
 //! at once only to one such quorum, the *front*. The spares get the requests of many slots
