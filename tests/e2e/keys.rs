@@ -57,6 +57,21 @@ fn a_client_answers_the_read_of_a_key_as_a_learner_does() {
     for (path, value) in [("/keys/a%FF/", "short".to_owned()), ("/keys/b", "x".repeat(20_000))] {
         assert_eq!(client.call(Method::PUT, path, &[], &value).unwrap().status, 200);
     }
+    let http_calls = || {
+        let metrics = ["learner1", "learner2"].map(|it| cluster.node_caller(it).text("/metrics"));
+        let lines = metrics.iter().flat_map(|text| text.as_ref().unwrap().lines());
+        lines.filter(|line| line.contains(r#"route="/keys""#)).collect::<String>()
+    };
+    // A slow machine may use HTTP now and then.
+    let needs_http = |path| {
+        let before = http_calls();
+        client.get(path).unwrap();
+        http_calls() != before
+    };
+    for short in ["/keys/a%FF/", "/keys/c"] {
+        cluster.poll("a read uses only the link", || (!needs_http(short)).then_some(()));
+    }
+    assert!(needs_http("/keys/b"));
     for (path, status) in [
         ("/keys/a%FF/", 200),
         ("/keys/b", 200),

@@ -358,9 +358,19 @@ impl Task {
             Subject::Keys { linearizable, lookup } => (linearizable, Lookup::decode(lookup)),
         };
         match lookup {
-            Ok(lookup) => self.on_call(now, Call::Ask(linearizable, lookup, gateway, number)),
-            Err(_) => self.decline(asker),
+            Ok(lookup) if !self.is_long(&lookup) => {
+                self.on_call(now, Call::Ask(linearizable, lookup, gateway, number));
+            }
+            Ok(_) | Err(_) => self.decline(asker),
         }
+    }
+
+    /// Whether the answer would be too long for a link, if it were given now. Then the gateway
+    /// should use HTTP at once, and not wait for a quorum twice.
+    fn is_long(&self, lookup: &Lookup) -> bool {
+        let (Some(log), Lookup::Range(range)) = (self.learner.log(), lookup) else { return false };
+        let found = log.store().range(range);
+        found.is_ok_and(|found| found.entries.iter().any(|it| it.value().len() > SHORT_BYTES_MAX))
     }
 
     fn on_read(&mut self, now: Instant, reading: Reading, asker: Asker) {
