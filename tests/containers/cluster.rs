@@ -366,13 +366,15 @@ impl Cluster {
         for name in self.names() {
             self.wait_healthy(&name);
         }
-        let leader = self.leader_among(&self.names_of(Role::Proposer));
-        let leader = u64::from(self.config.named(&leader).unwrap().id.get());
-        for client in self.names_of(Role::Client) {
-            self.poll(&format!("{client} knows who leads"), || {
-                (self.view_logs(&client)?["current_leader"] == leader).then_some(())
-            });
-        }
+        // Proposers that start together may replace each other, so each look asks them again.
+        self.poll("both clients know who leads", || {
+            let leader = self.leader_of(&self.names_of(Role::Proposer))?;
+            let leader = u64::from(self.config.named(&leader).unwrap().id.get());
+            let knows = |client: &String| {
+                self.view_logs(client).is_some_and(|state| state["current_leader"] == leader)
+            };
+            self.names_of(Role::Client).iter().all(knows).then_some(())
+        });
     }
 
     /// Waits until `name` is healthy.
