@@ -42,14 +42,16 @@ fn commands_under_one_lock_run_one_after_another_in_the_order_of_their_start() {
                   echo $0 $PAXOSD_LOCK_REVISION $PAXOSD_LOCK_KEY >> order; sleep 0.3; rmdir busy";
     let mut children = Vec::new();
     for name in ["first", "second", "third"] {
-        children.push(lock(&cluster, &["job", "--", "sh", "-c", script, name]));
-        let queued = children.len();
-        cluster.poll("it waits in the queue", || {
+        let child = lock(&cluster, &["job", "--", "sh", "-c", script, name]);
+        // The value of its key ends with its process id.
+        let pid = format!(":{}", child.id());
+        cluster.poll("it waits in the queue, or has run", || {
             let keys = cluster.client(1).get("/keys?prefix=job/").ok()?.json;
-            let has_begun = fs::read_to_string(dir.join("order")).unwrap_or_default();
-            let seen = keys["keys"].as_array()?.len() + has_begun.lines().count();
-            (seen >= queued).then_some(())
+            let mut holders = keys["keys"].as_array()?.iter().filter_map(|it| it["value"].as_str());
+            let begun = fs::read_to_string(dir.join("order")).unwrap_or_default();
+            (holders.any(|holder| holder.ends_with(&pid)) || begun.contains(name)).then_some(())
         });
+        children.push(child);
     }
     assert_eq!(children.iter_mut().map(code).collect::<Vec<_>>(), [Some(0); 3]);
     let order = fs::read_to_string(dir.join("order")).unwrap();
