@@ -22,10 +22,9 @@ pub(super) struct Evaluation<'a> {
     at: Revision,
     /// Whether a lease exists.
     is_alive: &'a dyn Fn(LeaseId) -> bool,
-    /// What was written, in order.
-    changes: Vec<Entry>,
-    /// The same by key. It is brought up to date only before a read: most transactions have none.
     written: BTreeMap<Key, Entry>,
+    /// The same in the order in which it was written.
+    changes: Vec<Entry>,
     /// By how much the writes let the store grow, and how much they free.
     grown: u64,
     freed: u64,
@@ -56,9 +55,6 @@ impl<'a> Evaluation<'a> {
     }
 
     fn apply(&mut self, op: &Op) -> Result<OpAnswer, Refusal> {
-        if matches!(op, Op::Range(_) | Op::Delete(_)) {
-            self.index_changes();
-        }
         Ok(match op {
             Op::Range(range) => {
                 let answer = self.range(range)?;
@@ -121,15 +117,9 @@ impl<'a> Evaluation<'a> {
     fn write(&mut self, entry: Entry, before: Option<&Entry>) {
         self.freed += before.map_or(0, |before| count(before.bytes()));
         self.grown += if entry.is_deletion() { 0 } else { count(entry.bytes()) };
-        self.changes.push(entry);
-    }
-
-    /// Lets the next operation see what was written so far.
-    fn index_changes(&mut self) {
-        for entry in self.changes.iter().skip(self.written.len()) {
-            let former = self.written.insert(entry.key().clone(), entry.clone());
-            assert!(former.is_none(), "a transaction that was checked changes a key once");
-        }
+        self.changes.push(entry.clone());
+        let former = self.written.insert(entry.key().clone(), entry);
+        assert!(former.is_none(), "a transaction that was checked changes a key once");
     }
 
     /// Reads keys. An operation sees the writes before it, unless it names a revision.

@@ -281,12 +281,23 @@ impl Store {
 
     /// Continues `hash` with everything that has changed after the revision `before`.
     pub(super) fn chain(&self, hash: u128, before: Revision) -> u128 {
-        let next = before.next();
-        if self.revision() <= next {
-            // This is the usual case, and needs no search for further revisions.
-            return chain(hash, self.versions.changes_at(next).iter());
+        let mut changes = self.versions.changes_from(before.next()).peekable();
+        if changes.peek().is_none() {
+            return hash;
         }
-        chain(hash, self.versions.changes_from(next).flat_map(|(_, changes)| changes.iter()))
+        let mut chained = Xxh3::new();
+        chained.update(&hash.to_le_bytes());
+        for entry in changes.flat_map(|(_, changes)| changes.iter()) {
+            let Head { created, modified, version, lease } = *entry.head();
+            let lease = lease.map_or(0, LeaseId::get).unsigned_abs();
+            let length = count(entry.key().as_bytes().len());
+            for number in [created.get(), modified.get(), version, lease, length] {
+                chained.update(&number.to_le_bytes());
+            }
+            chained.update(entry.key().as_bytes());
+            chained.update(entry.value());
+        }
+        chained.digest128()
     }
 
     fn commit(&mut self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
@@ -362,24 +373,4 @@ impl Store {
             self.versions.compact(self.compacted().next());
         }
     }
-}
-
-/// Continues `hash` with `changes`. Without any, it stays the same.
-fn chain<'a>(hash: u128, changes: impl Iterator<Item = &'a Entry>) -> u128 {
-    let mut changes = changes.peekable();
-    if changes.peek().is_none() {
-        return hash;
-    }
-    let mut chained = Xxh3::new();
-    chained.update(&hash.to_le_bytes());
-    for entry in changes {
-        let Head { created, modified, version, lease } = *entry.head();
-        let lease = lease.map_or(0, LeaseId::get).unsigned_abs();
-        let length = count(entry.key().as_bytes().len());
-        let numbers = [created.get(), modified.get(), version, lease, length];
-        chained.update(numbers.map(u64::to_le_bytes).as_flattened());
-        chained.update(entry.key().as_bytes());
-        chained.update(entry.value());
-    }
-    chained.digest128()
 }

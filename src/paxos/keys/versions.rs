@@ -107,11 +107,6 @@ impl Versions {
         self.changes.range(from..).map(|(revision, changes)| (*revision, changes))
     }
 
-    /// What `revision` has changed.
-    pub(super) fn changes_at(&self, revision: Revision) -> &[Entry] {
-        self.changes.get(&revision).map_or(&[], |changes| changes)
-    }
-
     /// The versions from before the compacted revision, one for each key, and then all changes. The
     /// iterator releases what it has passed, so that the running store need not copy it any more.
     pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
@@ -183,14 +178,10 @@ impl Versions {
         let before = self.compacted;
         self.compacted = before.max(to);
         while let Some((revision, changes)) = self.changes.get_min().cloned()
-            && revision <= to
+            && revision < to
         {
             if revision > before {
-                self.forget_replaced_at(revision, &changes);
-            }
-            if revision == to {
-                // A watch may still begin at this revision, so its changes stay, deletions too.
-                break;
+                self.forget_replaced_at(revision);
             }
             for change in changes.iter().filter(|change| change.is_deletion()) {
                 self.forget(&(change.key().clone(), revision));
@@ -198,10 +189,13 @@ impl Versions {
             self.changes.remove(&revision);
             self.history_bytes -= CHANGE_BYTES * count(changes.len());
         }
+        // A watch may still begin at this revision, so its changes stay, deletions too.
+        self.forget_replaced_at(to);
     }
 
     /// Forgets the versions that `revision` has replaced. Those before them are forgotten already.
-    fn forget_replaced_at(&mut self, revision: Revision, changes: &[Entry]) {
+    fn forget_replaced_at(&mut self, revision: Revision) {
+        let Some(changes) = self.changes.get(&revision).cloned() else { return };
         for change in changes.iter().filter(|change| change.head().version != 1) {
             let before = (change.key().clone(), revision.previous());
             if let Some(replaced) = self.older_version(&before).map(Entry::modified) {
