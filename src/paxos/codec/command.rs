@@ -110,16 +110,7 @@ impl Command {
     /// The encoded command.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
-        let values = match &self.operation {
-            Operation::Write { values, .. } => values.iter().map(|value| 4 + value.len()).sum(),
-            Operation::Keys { request } => request.len(),
-            Operation::Open
-            | Operation::Cancel { .. }
-            | Operation::RaiseFormat { .. }
-            | Operation::Seal { .. }
-            | Operation::Skip { .. } => 0,
-        };
-        let mut out = BytesMut::with_capacity(USUAL_BYTES + values);
+        let mut out = BytesMut::with_capacity(USUAL_BYTES + self.value_bytes());
         self.encode(&mut out);
         out.freeze()
     }
