@@ -1,5 +1,5 @@
-//! `paxosd get`: prints what one node answers, or a part of it. A stream of events is printed as it
-//! arrives.
+//! `paxosd get`: sends an HTTP GET to one node, and prints the answer or a part of it.
+//! A stream of events is printed as it arrives.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Finds the nodes that share one process: those of a host, or several names.
+//! Finds the nodes that one process runs: all nodes of a host, or those given by name.
 
 use std::collections::BTreeSet;
 

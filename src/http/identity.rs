@@ -1,5 +1,4 @@
-//! Which cluster a call is for: a node names its own in every HTTP call of another node, and the
-//! other names its own in the answer.
+//! Keeps nodes from calling the wrong cluster: both sides of an HTTP call name theirs in headers.
 //!
 //! ```text
 //!  caller                                          node

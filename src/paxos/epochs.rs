@@ -1,5 +1,5 @@
-//! How proposers and learners find out which epoch the cluster is in: when they start, and when
-//! another node is in an earlier or later epoch than they are.
+//! How proposers and learners find out which acceptors vote now: the current *epoch*.
+//! They ask when they start, and when another node is in an earlier or later epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The witness of an acceptor: tells proposers whether there is a leader, even if the disk is slow.
+//! The part of an acceptor that tells proposers whether the leader is alive.
+//! It answers even while the disk is slow.
 
 use std::time::Duration;
 

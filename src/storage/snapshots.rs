@@ -1,4 +1,5 @@
-//! The snapshots of a learner. Each is a file of its own, whose name says where it belongs.
+//! Reads and writes snapshot files: a learner's state at the points where its log may be cut.
+//! Each file's name says which point that is.
 
 use std::fs::{self, File};
 use std::io;

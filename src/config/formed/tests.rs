@@ -1,4 +1,4 @@
-//! Tests with the file that formed a cluster, and with one that differs from it everywhere.
+//! Tests that a node notices when its file differs from the settings that formed the cluster.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Answers gateways that look up keys or watch them. Callers of a gateway see neither call.
+//! A learner's internal HTTP routes, by which other nodes read and watch keys for their callers.
 
 use std::time::Duration;
 

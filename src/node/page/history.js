@@ -1,4 +1,4 @@
-// What the page remembers of the events: the way of each slot, the leaders, and what each node did.
+// Remembers events for the page: how each slot was decided, who led, and what each node did.
 
 const SLOTS_MAX = 300;
 const EVENTS_OF_NODE_MAX = 30;

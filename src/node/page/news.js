@@ -1,4 +1,4 @@
-// What happened lately, without the many events of single slots.
+// Shows recent notable events, such as a node that restarted. Single slots are left out.
 
 import { byId, element, keep, setText, visible } from "./dom.js";
 import { clock, sayEvent } from "./words.js";

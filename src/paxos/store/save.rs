@@ -1,4 +1,4 @@
-//! Writes a learner's checkpoints, deletes old slots, and continues after snapshots.
+//! Saves a learner's state to disk (a checkpoint), deletes old slots, and installs snapshots.
 
 use super::checkpoint::Encoder;
 use super::retention::Cuts;

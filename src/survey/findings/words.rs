@@ -1,4 +1,4 @@
-//! Parts of sentences: lists of names, and reasons.
+//! Words for problem reports: lists of node names, and why a node did not answer.
 
 use super::super::ask::{Seen, Silence};
 
