@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::{iter, mem};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, Vector};
 
 use super::{Entry, Head, Key, KeyRange, LeaseId};
 use crate::types::Revision;
@@ -24,7 +24,7 @@ pub(super) struct Versions {
     /// Versions that were replaced, and deletions, by the revision that wrote them.
     older: OrdMap<(Key, Revision), Entry>,
     /// What each revision from `compacted` on has changed, in order.
-    changes: OrdMap<Revision, Arc<[Entry]>>,
+    changes: Vector<(Revision, Arc<[Entry]>)>,
     /// Memory that `newest` takes, in bytes.
     bytes: u64,
     /// Memory that `older` and `changes` take, in bytes.
@@ -38,7 +38,7 @@ impl Default for Versions {
             compacted: Revision::ZERO,
             newest: OrdMap::new(),
             older: OrdMap::new(),
-            changes: OrdMap::new(),
+            changes: Vector::new(),
             bytes: 0,
             history_bytes: 0,
         }
@@ -104,7 +104,11 @@ impl Versions {
         &self,
         from: Revision,
     ) -> impl Iterator<Item = (Revision, &Arc<[Entry]>)> {
-        self.changes.range(from..).map(|(revision, changes)| (*revision, changes))
+        // A revision has at most one place, so those from `from` on are among the last ones.
+        let most = usize::try_from(self.revision.next().beyond(from)).unwrap_or(usize::MAX);
+        let places = self.changes.len().saturating_sub(most)..self.changes.len();
+        let last = places.filter_map(|place| self.changes.get(place));
+        last.map(|(revision, changes)| (*revision, changes)).filter(move |(it, _)| *it >= from)
     }
 
     /// The versions from before the compacted revision, one for each key, and then all changes. The
@@ -134,14 +138,15 @@ impl Versions {
         changes: Vec<Entry>,
         mut moved: impl FnMut(&Key, Option<LeaseId>, Option<LeaseId>),
     ) {
-        assert!(revision >= self.revision, "revisions only rise");
+        let is_new = self.changes.back().is_none_or(|(last, _)| revision > *last);
+        assert!(is_new && revision >= self.revision, "revisions only rise");
         self.revision = revision;
         for change in &changes {
             let before = self.add(change.clone());
             moved(change.key(), before.and_then(|head| head.lease), change.head().lease);
             self.history_bytes += CHANGE_BYTES;
         }
-        self.changes.insert(revision, changes.into());
+        self.changes.push_back((revision, changes.into()));
     }
 
     /// Returns the head of the version that `entry` replaces.
@@ -177,25 +182,26 @@ impl Versions {
         assert!(to <= self.revision, "what does not exist cannot be compacted");
         let before = self.compacted;
         self.compacted = before.max(to);
-        while let Some((revision, changes)) = self.changes.get_min().cloned()
-            && revision < to
+        while let Some((revision, changes)) = self.changes.front().cloned()
+            && revision <= to
         {
             if revision > before {
-                self.forget_replaced_at(revision);
+                self.forget_replaced(revision, &changes);
+            }
+            if revision == to {
+                // A watch may still begin at this revision, so its changes stay, deletions too.
+                break;
             }
             for change in changes.iter().filter(|change| change.is_deletion()) {
                 self.forget(&(change.key().clone(), revision));
             }
-            self.changes.remove(&revision);
+            self.changes.pop_front();
             self.history_bytes -= CHANGE_BYTES * count(changes.len());
         }
-        // A watch may still begin at this revision, so its changes stay, deletions too.
-        self.forget_replaced_at(to);
     }
 
     /// Forgets the versions that `revision` has replaced. Those before them are forgotten already.
-    fn forget_replaced_at(&mut self, revision: Revision) {
-        let Some(changes) = self.changes.get(&revision).cloned() else { return };
+    fn forget_replaced(&mut self, revision: Revision, changes: &[Entry]) {
         for change in changes.iter().filter(|change| change.head().version != 1) {
             let before = (change.key().clone(), revision.previous());
             if let Some(replaced) = self.older_version(&before).map(Entry::modified) {

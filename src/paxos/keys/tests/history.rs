@@ -144,6 +144,27 @@ fn an_event_has_the_version_before_it_unless_that_is_compacted() {
 }
 
 #[test]
+fn a_watch_finds_its_first_revision_anywhere_in_a_long_history() {
+    let mut store = Store::default();
+    let limits = Limits { history_revisions: 5_000, ..Limits::default() };
+    store.apply(&Request::Limit(limits)).unwrap();
+    let mut copy = store.clone();
+    for number in 2..=20_000 {
+        assert_eq!(put(&mut store, "a", &number.to_string()), revision(number));
+        if number == 12_000 {
+            copy = store.clone();
+        }
+    }
+    for (store, oldest) in [(&store, 15_000), (&copy, 7_000)] {
+        assert_eq!(events(store, oldest - 1), Err(Refusal::Compacted));
+        for from in (oldest..=oldest + 5_000).step_by(125) {
+            assert_eq!(events(store, from).unwrap()[0], (from, format!("a={from}")));
+        }
+        assert_eq!(events(store, oldest + 5_001), Ok(Vec::new()));
+    }
+}
+
+#[test]
 fn history_is_limited_in_revisions_and_in_bytes() {
     let mut store = Store::default();
     let limits = Limits { history_revisions: 10, ..Limits::default() };
