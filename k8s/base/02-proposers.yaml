@@ -136,7 +136,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # Idle it uses 10 MiB. What may wait in it (client.in_flight_bytes_max of its own callers,
+          # Idle it uses 25 MiB. What may wait in it (client.in_flight_bytes_max of its own callers,
           # proposer.queue_bytes_max of the others) was seen to take 0.9 GB.
           resources:
             requests:

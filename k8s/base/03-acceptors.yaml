@@ -165,7 +165,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # Idle it uses 10 MiB. Votes that learners have not taken over stay in memory, small ones
+          # Idle it uses 25 MiB. Votes that learners have not taken over stay in memory, small ones
           # at up to three times their bytes in the journal (journal.max_bytes).
           resources:
             requests:

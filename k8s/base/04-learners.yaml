@@ -161,7 +161,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # Idle it uses 10 MiB. A full memory of idempotency keys (limits.idempotency_window) takes
+          # Idle it uses 25 MiB. A full memory of idempotency keys (limits.idempotency_window) takes
           # some 0.6 GB, with the copy of it for a checkpoint.
           resources:
             requests:

@@ -135,7 +135,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # Idle it uses 10 MiB. What may be in flight (client.in_flight_bytes_max) was seen to take
+          # Idle it uses 25 MiB. What may be in flight (client.in_flight_bytes_max) was seen to take
           # 0.6 GB.
           resources:
             requests:
