@@ -1,8 +1,10 @@
-//! The segment files of a journal. They get their full size in advance, and are reused.
+//! The segment files of a journal. They get their full size in advance and are reused, so a sync
+//! writes no metadata.
 //!
 //! The file `segments/00000000000000000007.seg` is segment 7. A spare file such as `spare-3` is
-//! ready for the next segment. Each file ends with a mark, so paxosd notices if it was cut short. A
-//! separate thread prepares spare files, and deletes or reuses old segments, the oldest first.
+//! ready for the next segment. All its blocks are already written. Each file ends with a mark, so
+//! paxosd notices if it was cut short. A separate thread prepares spare files, and deletes or
+//! reuses old segments, the oldest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -50,6 +52,7 @@ pub struct Segments {
     live: BTreeSet<Generation>,
     /// The segment that is being written.
     current: Option<(Generation, Writer)>,
+    route: Route,
     reader: Reader,
     recycler: SegmentRecycler,
     observer: Option<SyncObserver>,
@@ -86,7 +89,6 @@ struct Open {
 struct Shelf {
     dir: PathBuf,
     segment_bytes: u64,
-    route: Route,
     spares: Mutex<Spares>,
     /// The error that ended the recycler.
     failure: Mutex<Option<DiskError>>,
@@ -133,14 +135,22 @@ impl Segments {
         let shelf = Arc::new(Shelf {
             dir: dir.clone(),
             segment_bytes,
-            route,
             spares: Mutex::new(spares),
             failure: Mutex::new(None),
         });
         let recycler = SegmentRecycler::start(&shelf)?;
         recycler.order(&shelf, Order::Prepare)?;
         let reader = Reader { dir: dir.into(), files: Arc::default() };
-        Ok(Self { shelf, live, current: None, reader, recycler, observer: None, _lock: lock })
+        Ok(Self {
+            shelf,
+            live,
+            current: None,
+            route,
+            reader,
+            recycler,
+            observer: None,
+            _lock: lock,
+        })
     }
 
     /// Calls `observer` after each sync, with its duration.
@@ -163,7 +173,7 @@ impl Segments {
                 let path = path_of(&self.shelf.dir, generation);
                 let open = self.reader.file(generation, &path)?;
                 let (Extent::Whole(end) | Extent::Cut(end)) = open.extent;
-                Writer::open(&path, end, self.shelf.route).map_err(DiskError::io("open", &path))?
+                Writer::open(&path, end, self.route).map_err(DiskError::io("open", &path))?
             }
         };
         Ok(&mut self.current.insert((generation, file)).1)
@@ -213,15 +223,17 @@ impl Storage for Segments {
         offset: u64,
         bytes: &[u8],
     ) -> Result<(), StorageError> {
+        let path = path_of(&self.shelf.dir, generation);
         let count = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         let file = self.file(generation)?;
-        Ok(file.write(offset, bytes).map_err(DiskError::room("write", file.path(), count))?)
+        Ok(file.write(offset, bytes, &path).map_err(DiskError::room("write", &path, count))?)
     }
 
     fn sync(&mut self, generation: Generation) -> Result<(), StorageError> {
+        let path = path_of(&self.shelf.dir, generation);
         let file = self.file(generation)?;
         let started = Instant::now();
-        file.sync().map_err(DiskError::io("sync", file.path()))?;
+        file.sync().map_err(DiskError::io("sync", &path))?;
         if let Some(SyncObserver(observer)) = &self.observer {
             observer(started.elapsed());
         }
@@ -313,7 +325,8 @@ impl Shelf {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Creates a spare file that reads as zeros.
+    /// Creates a spare file. It writes all blocks, because a sync would have to write metadata if
+    /// they were only reserved.
     fn write_spare(&self) -> Result<PathBuf, DiskError> {
         let number = self.take_number();
         let spare = self.dir.join(format!("{SPARE}{number}"));
@@ -331,17 +344,12 @@ impl Shelf {
     fn write_zeros(&self, path: &Path) -> Result<(), DiskError> {
         let bytes = self.segment_bytes + END_BYTES;
         let file = File::create(path).map_err(DiskError::room("create", path, bytes))?;
-        let is_reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-            Ok(()) => true,
+        match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             // Some file systems cannot reserve space. Writing the zeros works there too.
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => false,
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
             Err(error) => return Err(DiskError::room("reserve", path, bytes)(error)),
-        };
-        // A sync of blocks that are only reserved must write metadata too. Callers wait for the
-        // syncs of an acceptor, but not for those of a learner.
-        if self.route == Route::Direct || !is_reserved {
-            self.fill(path).map_err(DiskError::room("write", path, bytes))?;
         }
+        self.fill(path).map_err(DiskError::room("write", path, bytes))?;
         file.write_all_at(&END, self.segment_bytes)
             .map_err(DiskError::room("write", path, bytes))?;
         file.sync_all().map_err(DiskError::room("sync", path, bytes))
@@ -355,7 +363,7 @@ impl Shelf {
         for offset in (0..self.segment_bytes).step_by(ZEROS) {
             let left = usize::try_from(self.segment_bytes - offset).map_err(io::Error::other)?;
             let (piece, _) = zeros.split_at(left.min(ZEROS));
-            writer.write(offset, piece)?;
+            writer.write(offset, piece, path)?;
         }
         Ok(())
     }
@@ -670,17 +678,15 @@ mod tests {
 
     #[test]
     fn a_segment_has_its_full_length_from_the_start_and_reads_as_zeros() {
-        for role in [Role::Acceptor, Role::Learner] {
-            let temp = tempfile::tempdir().unwrap();
-            let mut segments = open_as(role, temp.path(), 3 << 20);
-            segments.create(Generation::FIRST).unwrap();
-            let path = path_of(&temp.path().join(DIRECTORY), Generation::FIRST);
-            assert_eq!(fs::metadata(path).unwrap().len(), (3 << 20) + END_BYTES);
-            let bytes = segments.read(Generation::FIRST, 0, 4 << 20).unwrap();
-            assert_eq!((bytes.len(), bytes.iter().all(|byte| *byte == 0)), (3 << 20, true));
-            assert!(segments.read(Generation::FIRST, 3 << 20, 9).unwrap().is_empty());
-            assert!(segments.read(Generation::FIRST.next(), 0, 9).is_err());
-        }
+        let temp = tempfile::tempdir().unwrap();
+        let mut segments = open(temp.path(), 3 << 20);
+        segments.create(Generation::FIRST).unwrap();
+        let path = path_of(&temp.path().join(DIRECTORY), Generation::FIRST);
+        assert_eq!(fs::metadata(path).unwrap().len(), (3 << 20) + END_BYTES);
+        let bytes = segments.read(Generation::FIRST, 0, 4 << 20).unwrap();
+        assert_eq!((bytes.len(), bytes.iter().all(|byte| *byte == 0)), (3 << 20, true));
+        assert!(segments.read(Generation::FIRST, 3 << 20, 9).unwrap().is_empty());
+        assert!(segments.read(Generation::FIRST.next(), 0, 9).is_err());
     }
 
     #[test]
