@@ -104,7 +104,7 @@ impl Versions {
         &self,
         from: Revision,
     ) -> impl Iterator<Item = (Revision, &Arc<[Entry]>)> {
-        // A revision has at most one place, so those from `from` on are among the last ones.
+        // Each revision is in the queue at most once, so only its last entries need a look.
         let most = usize::try_from(self.revision.next().beyond(from)).unwrap_or(usize::MAX);
         let places = self.changes.len().saturating_sub(most)..self.changes.len();
         let last = places.filter_map(|place| self.changes.get(place));
