@@ -10,7 +10,7 @@ use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, pwritev, retry_on_intr};
@@ -35,6 +35,7 @@ pub(super) enum Route {
 #[derive(Debug)]
 pub(super) struct Writer {
     file: File,
+    path: PathBuf,
     /// The writer never writes at or after this offset.
     end: u64,
     /// `None` if the page cache is used.
@@ -62,7 +63,8 @@ impl Writer {
     }
 
     fn cached(path: &Path, end: u64) -> io::Result<Self> {
-        Ok(Self { file: File::options().write(true).open(path)?, end, blocks: None })
+        let file = File::options().write(true).open(path)?;
+        Ok(Self { file, path: path.into(), end, blocks: None })
     }
 
     fn direct(path: &Path, end: u64) -> io::Result<Self> {
@@ -73,7 +75,10 @@ impl Writer {
         // The first write needs to read one block.
         let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
         match rustix::fs::open(path, flags, Mode::empty()) {
-            Ok(file) => Ok(Self { file: file.into(), end, blocks: Some(Blocks::new(BLOCK)) }),
+            Ok(file) => {
+                let blocks = Some(Blocks::new(BLOCK));
+                Ok(Self { file: file.into(), path: path.into(), end, blocks })
+            }
             Err(Errno::INVAL | Errno::OPNOTSUPP) => Self::refused(path, end),
             Err(error) => Err(error.into()),
         }
@@ -84,16 +89,19 @@ impl Writer {
         Self::cached(path, end)
     }
 
-    /// Writes `batch` at `offset`, and fills the rest of the last block with zeros. `path` is the
-    /// path of this file.
-    pub(super) fn write(&mut self, offset: u64, batch: &[u8], path: &Path) -> io::Result<()> {
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Writes `batch` at `offset`, and fills the rest of the last block with zeros.
+    pub(super) fn write(&mut self, offset: u64, batch: &[u8]) -> io::Result<()> {
         if let Some(blocks) = &mut self.blocks {
             match blocks.write(&self.file, offset, batch) {
                 // The disk needs larger blocks. Write everything again through the cache.
                 Err(error)
                     if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) =>
                 {
-                    *self = Self::refused(path, self.end)?;
+                    *self = Self::refused(&self.path, self.end)?;
                 }
                 written => return written,
             }
@@ -242,7 +250,7 @@ mod tests {
                     writer = Writer::open(&path, 4 << 20, route).unwrap();
                 }
                 let start = usize::try_from(offset).unwrap();
-                writer.write(offset, &vec![nth; length], &path).unwrap();
+                writer.write(offset, &vec![nth; length]).unwrap();
                 writer.sync().unwrap();
                 expected[start..start + length].fill(nth);
                 let end = (start + length).next_multiple_of(BLOCK);
@@ -275,7 +283,7 @@ mod tests {
                 }
                 let content = u8::try_from(nth + 100).unwrap();
                 let batch = [vec![content; length], vec![0; BEHIND]].concat();
-                writer.write(bytes(end), &batch, &path).unwrap();
+                writer.write(bytes(end), &batch).unwrap();
                 expected.truncate(end);
                 expected.extend(batch);
                 end += length.next_multiple_of(8);
@@ -293,8 +301,8 @@ mod tests {
         std::fs::write(&path, vec![7; 4 * BLOCK]).unwrap();
         let mut writer = Writer::open(&path, bytes(4 * BLOCK), Route::Direct).unwrap();
         writer.blocks = Some(Blocks::new(8));
-        writer.write(16, &[1; 100], &path).unwrap();
-        writer.write(116, &[2; 100], &path).unwrap();
+        writer.write(16, &[1; 100]).unwrap();
+        writer.write(116, &[2; 100]).unwrap();
         let read = std::fs::read(&path).unwrap();
         assert_eq!(read[..16], [7; 16]);
         assert_eq!((&read[16..116], &read[116..216]), (&[1; 100][..], &[2; 100][..]));
@@ -308,7 +316,7 @@ mod tests {
         let path = temp.path().join("7.seg");
         std::fs::write(&path, vec![7; 5000]).unwrap();
         let mut writer = Writer::open(&path, 4992, Route::Direct).unwrap();
-        writer.write(4984, &[1; 8], &path).unwrap();
+        writer.write(4984, &[1; 8]).unwrap();
         assert_eq!(
             std::fs::read(&path).unwrap()[4980..],
             [[7; 4].as_slice(), &[1; 8], &[7; 8]].concat()

@@ -223,17 +223,15 @@ impl Storage for Segments {
         offset: u64,
         bytes: &[u8],
     ) -> Result<(), StorageError> {
-        let path = path_of(&self.shelf.dir, generation);
         let count = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         let file = self.file(generation)?;
-        Ok(file.write(offset, bytes, &path).map_err(DiskError::room("write", &path, count))?)
+        Ok(file.write(offset, bytes).map_err(DiskError::room("write", file.path(), count))?)
     }
 
     fn sync(&mut self, generation: Generation) -> Result<(), StorageError> {
-        let path = path_of(&self.shelf.dir, generation);
         let file = self.file(generation)?;
         let started = Instant::now();
-        file.sync().map_err(DiskError::io("sync", &path))?;
+        file.sync().map_err(DiskError::io("sync", file.path()))?;
         if let Some(SyncObserver(observer)) = &self.observer {
             observer(started.elapsed());
         }
@@ -363,7 +361,7 @@ impl Shelf {
         for offset in (0..self.segment_bytes).step_by(ZEROS) {
             let left = usize::try_from(self.segment_bytes - offset).map_err(io::Error::other)?;
             let (piece, _) = zeros.split_at(left.min(ZEROS));
-            writer.write(offset, piece, path)?;
+            writer.write(offset, piece)?;
         }
         Ok(())
     }
