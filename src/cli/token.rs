@@ -1,5 +1,4 @@
-//! `paxosd token`: makes a token for a caller, or a key for the nodes. And where the other verbs
-//! find the token that they show, and the nodes that they trust.
+//! `paxosd token` makes tokens and node keys; other commands get their token and TLS setup here.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};

@@ -1,4 +1,6 @@
-//! The tasks of a node, whose log lines carry its name if the process runs several nodes.
+//! Starts and tracks the async tasks of a node.
+//!
+//! Their log lines carry the node's name if the process runs several nodes.
 
 use std::ops::Deref;
 

@@ -1,5 +1,6 @@
-//! Reads that a gateway sends to learners over links. Reads that wait for the same learner share a
-//! message.
+//! Sends a gateway's reads to the learners, and matches their answers to the reads.
+//!
+//! Reads that wait for the same learner share a message.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-// The figures: writes and reads per second with their latencies, the length of the list, the term.
+// Shows write and read rates, latencies, the length of the list, and how long the leader has led.
 
 import { byId, setText, svg } from "./dom.js";
 import { clock, count, milliseconds, say, span } from "./words.js";

@@ -1,4 +1,4 @@
-//! Requests and questions to the keys, their answers, and snapshots of the keys as bytes.
+//! Encodes and decodes the requests, answers and snapshots of the key-value store.
 //!
 //! All numbers have a fixed width and are little-endian. Lists, keys and values begin with their
 //! length, and alternatives with their number. So a value has only one encoding.

@@ -1,4 +1,4 @@
-//! Encodes the state of a learner, for checkpoints and snapshots.
+//! The Protobuf messages that hold a learner's state in checkpoints and snapshots.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! A learner's state as bytes: its checkpoint on disk, and what another learner gets as a snapshot.
+//! Encodes and decodes a learner's checkpoint piece by piece, because the keys can make it large.
 //!
-//! The keys can make it large, so it is written and read piece by piece. It is one Protobuf message
-//! all the same, and without keys it is the one that every earlier version reads and writes.
+//! Another learner gets the same bytes as a snapshot. They are one Protobuf message, and without
+//! keys it is the one that every earlier version reads and writes.
 
 use std::fmt;
 
