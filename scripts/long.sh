@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The long runs of which .ci/run takes samples. docs/RELIABILITY.md has their results.
 #
-#   scripts/long.sh [simulator] [suites] [requests] [crate]      without a word, all of them
+#   scripts/long.sh [simulator] [suites] [requests] [crate] [packages]      without a word, all
 set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
@@ -35,10 +35,17 @@ crate() {
     tests/etcd-client/run.sh
 }
 
-(($# > 0)) || set -- simulator suites requests crate
+# The packages as they are shipped: the optimised program, and the static one. Needs Docker and root.
+packages() {
+    tests/containers/base.sh
+    scripts/package.sh
+    tests/package/run.sh
+}
+
+(($# > 0)) || set -- simulator suites requests crate packages
 for part in "$@"; do
     case $part in
-        simulator | suites | requests | crate) "$part" ;;
+        simulator | suites | requests | crate | packages) "$part" ;;
         *)
             sed -n '2,4s/^# \?//p' scripts/long.sh >&2
             exit 2

@@ -21,6 +21,7 @@ ports 23001 to 26003 and 2901 to 29012 of the loopback.
 
 Environment:
   OPTIMIZE_SECONDS   how long each load lasts; default 3
+  OPTIMIZE_TRIAL     if set, only tries the steps on a debug build; the result is slow
   CARGO_TARGET_DIR   where Cargo builds; default target
   RUSTFLAGS          further flags of the compiler
 TEXT
@@ -59,11 +60,16 @@ clean_up() {
 }
 trap clean_up EXIT
 
-# build NAME FLAGS: builds the program into NAME/release. The rest of the target folder stays as it
-# is.
+# build NAME FLAG...: builds the program into NAME/release.
 build() {
-    RUSTFLAGS="${RUSTFLAGS:-} $2" CARGO_TARGET_DIR=$target/$1 \
-        cargo build --release --locked --bin paxosd
+    if [[ -z ${OPTIMIZE_TRIAL:-} ]]; then
+        RUSTFLAGS="${RUSTFLAGS:-} ${*:2}" CARGO_TARGET_DIR=$target/$1 \
+            cargo build --release --locked --bin paxosd
+    else
+        # Only main.rs gets the flags, so nothing else is built again.
+        cargo rustc --locked --bin paxosd -- "${@:2}"
+        install -D -t "$target/$1/release" "$target/debug/paxosd"
+    fi
 }
 
 say "building with counters"
@@ -130,6 +136,6 @@ profile=$target/counting/paxosd.profdata
 "$profdata" merge -o "$profile" "$counts"
 
 say "building with what was counted"
-build optimized "-Cprofile-use=$profile --cfg profiled"
+build optimized "-Cprofile-use=$profile" --cfg profiled
 program=$target/optimized/release/paxosd
 say "$program is $("$program" --version)"
