@@ -81,6 +81,7 @@ pub struct Reader {
 #[derive(Debug)]
 struct Open {
     file: File,
+    path: PathBuf,
     extent: Extent,
 }
 
@@ -170,10 +171,10 @@ impl Segments {
         let file = match self.current.take() {
             Some((current, file)) if current == generation => file,
             Some(_) | None => {
-                let path = path_of(&self.shelf.dir, generation);
-                let open = self.reader.file(generation, &path)?;
+                let open = self.reader.file(generation)?;
                 let (Extent::Whole(end) | Extent::Cut(end)) = open.extent;
-                Writer::open(&path, end, self.route).map_err(DiskError::io("open", &path))?
+                let path = &open.path;
+                Writer::open(path, end, self.route).map_err(DiskError::io("open", path))?
             }
         };
         Ok(&mut self.current.insert((generation, file)).1)
@@ -277,7 +278,7 @@ impl Reader {
     }
 
     pub(super) fn extent(&self, generation: Generation) -> Result<Extent, DiskError> {
-        Ok(self.file(generation, &path_of(&self.dir, generation))?.extent)
+        Ok(self.file(generation)?.extent)
     }
 
     pub(super) fn bytes(
@@ -286,19 +287,19 @@ impl Reader {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, DiskError> {
-        let path = path_of(&self.dir, generation);
-        let open = self.file(generation, &path)?;
-        read_at(&open, offset, length).map_err(DiskError::io("read", &path))
+        let open = self.file(generation)?;
+        read_at(&open, offset, length).map_err(DiskError::io("read", &open.path))
     }
 
-    fn file(&self, generation: Generation, path: &Path) -> Result<Arc<Open>, DiskError> {
+    fn file(&self, generation: Generation) -> Result<Arc<Open>, DiskError> {
         let mut files = self.lock_files();
         if let Some(open) = files.get(&generation) {
             return Ok(Arc::clone(open));
         }
-        let file = File::open(path).map_err(DiskError::io("open", path))?;
-        let extent = extent(&file).map_err(DiskError::io("inspect", path))?;
-        let open = Arc::new(Open { file, extent });
+        let path = path_of(&self.dir, generation);
+        let file = File::open(&path).map_err(DiskError::io("open", &path))?;
+        let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
+        let open = Arc::new(Open { file, path, extent });
         if files.len() >= OPEN_FILES_MAX {
             files.pop_first();
         }
@@ -533,7 +534,7 @@ fn extent(file: &File) -> io::Result<Extent> {
 }
 
 /// Reads up to `length` bytes from `offset`, and fewer only at the end of the segment.
-fn read_at(Open { file, extent }: &Open, offset: u64, length: usize) -> io::Result<Bytes> {
+fn read_at(Open { file, extent, .. }: &Open, offset: u64, length: usize) -> io::Result<Bytes> {
     let (Extent::Whole(end) | Extent::Cut(end)) = *extent;
     let left = end.saturating_sub(offset);
     let length = usize::try_from(left).map_or(length, |left| left.min(length));
