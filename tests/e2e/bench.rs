@@ -33,6 +33,9 @@ fn a_load_on_the_keys_writes_them_through_both_apis_of_etcd() {
         assert_eq!([&report["writes"]["granted"], &report["reads"]["granted"]], [50, 50]);
         assert_eq!(cluster.client(1).get("/keys").unwrap().json["revision"], revision);
     }
+    report(&cluster, &["write", "--requests=300", "--api=etcd-grpc", "--keys=120"]);
+    let listed = cluster.client(1).get("/keys").unwrap().json;
+    assert_eq!(listed["keys"].as_array().unwrap().len(), 120);
     let file = cluster.config_file();
     let long = ["write", "--requests=1", "--api=etcd-grpc", "--value-bytes=1600000", "--config"];
     let refused = bench(&[&long[..], &[file.to_str().unwrap()]].concat());

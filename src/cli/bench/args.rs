@@ -12,7 +12,7 @@ pub struct BenchArgs {
     pub work: Work,
     /// The API to use.
     ///
-    /// The APIs of etcd write and read 1000 keys that begin with `paxosd-bench/`.
+    /// The APIs of etcd write and read keys that begin with `paxosd-bench/`.
     #[arg(long, value_enum, default_value_t = Api::List)]
     pub api: Api,
     /// How many callers send requests at the same time.
@@ -67,6 +67,14 @@ pub struct BenchArgs {
         value_parser = clap::value_parser!(u32).range(1..=1_000_000)
     )]
     pub values: u32,
+    /// With an API of etcd: how many different keys to use. They stay in the cluster.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1000,
+        value_parser = clap::value_parser!(u64).range(1..=100_000_000)
+    )]
+    pub keys: u64,
     /// With `mixed`: how many of 100 requests are reads.
     #[arg(
         long,

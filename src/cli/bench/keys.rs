@@ -8,10 +8,7 @@ use crate::cli::args::Api;
 use crate::etcd::frame;
 use crate::etcd::messages::{PutRequest, RangeRequest};
 
-/// A load overwrites so many keys again and again, so that it does not fill the store.
-const KEYS: u64 = 1000;
-
-/// The path and the body of the write with this `number`.
+/// The path and the body of a write to the key with this `number`.
 pub(super) fn put(api: Api, number: u64, value: Bytes) -> (&'static str, Bytes) {
     let put = PutRequest { key: key(number), value, ..PutRequest::default() };
     encode(api, ["/v3/kv/put", "/etcdserverpb.KV/Put"], &put)
@@ -24,7 +21,7 @@ pub(super) fn get(api: Api, number: u64, serializable: bool) -> (&'static str, B
 }
 
 fn key(number: u64) -> Bytes {
-    format!("paxosd-bench/{:03}", number % KEYS).into()
+    format!("paxosd-bench/{number:03}").into()
 }
 
 fn encode(

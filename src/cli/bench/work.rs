@@ -31,6 +31,7 @@ pub(super) struct Requests {
     run: String,
     value_bytes: usize,
     values: u64,
+    keys: u64,
     bearer: Bearer,
 }
 
@@ -45,6 +46,7 @@ impl Requests {
             run: Uuid::new_v4().simple().to_string(),
             value_bytes: usize::try_from(args.value_bytes).unwrap_or(usize::MAX),
             values: args.values.into(),
+            keys: args.keys,
             bearer,
         }
     }
@@ -105,13 +107,14 @@ impl Requests {
     }
 
     fn to_keys(&self, number: u64) -> (Method, String, Bytes) {
+        let key = number % self.keys;
         let (path, body) = match self.kind(number) {
             Kind::Write => {
                 let mut value = String::with_capacity(self.value_bytes);
                 self.push_value(&mut value, number);
-                keys::put(self.api, number, value.into())
+                keys::put(self.api, key, value.into())
             }
-            Kind::Read => keys::get(self.api, number, self.work == Work::ReadStale),
+            Kind::Read => keys::get(self.api, key, self.work == Work::ReadStale),
         };
         (Method::POST, path.to_owned(), body)
     }
@@ -164,6 +167,7 @@ mod tests {
             run,
             value_bytes: 100,
             values,
+            keys: 1,
             bearer,
         }
     }
