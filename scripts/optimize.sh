@@ -99,7 +99,6 @@ stop() {
     "$counting" dev stop --data "$work/data" >/dev/null || fail "the nodes do not stop"
     wait "$dev" || fail "paxosd dev failed: $(tail -n 5 -- "$work/log")"
     dev=
-    rm -r -- "$work/data"
 }
 
 # load WORK OPTION...: runs one kind of load.
@@ -124,13 +123,18 @@ for cluster in config/{cluster,three}.yaml; do
         load write --clients 64 --api "$api"
         load read --clients 64 --api "$api"
     done
+    load write --clients 64 --api etcd-grpc --keys 1000000
     load write --clients 1
     load read-stale --clients 64
     load mixed --clients 16
     load write --clients 8 --values 100
     for _ in {1..50}; do watch_keys &>/dev/null & done
     load write --clients 1 --api etcd-grpc
+    # Learners load their keys when they start.
     stop
+    start "$cluster"
+    stop
+    rm -r -- "$work/data"
 done
 profile=$target/counting/paxosd.profdata
 "$profdata" merge -o "$profile" "$counts"
