@@ -41,6 +41,7 @@ fn a_load_on_the_keys_writes_them_through_both_apis_of_etcd() {
     let refused = bench(&[&long[..], &[file.to_str().unwrap()]].concat());
     assert!(String::from_utf8_lossy(&refused.stderr).contains("gRPC status 3"), "{refused:?}");
     assert_eq!(bench(&["write", "--api=etcd-json", "--values=2"]).status.code(), Some(2));
+    assert_eq!(bench(&["write", "--keys=2", "--url=127.0.0.1:1"]).status.code(), Some(2));
 }
 
 #[test]

@@ -72,6 +72,7 @@ pub struct BenchArgs {
         long,
         value_name = "N",
         default_value_t = 1000,
+        requires = "api",
         value_parser = clap::value_parser!(u64).range(1..=100_000_000)
     )]
     pub keys: u64,
