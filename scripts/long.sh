@@ -35,10 +35,12 @@ crate() {
     tests/etcd-client/run.sh
 }
 
-# The packages as they are shipped: the optimised program, and the static one. Needs Docker and root.
+# The packages as they are shipped: the optimised program, and the static one. Needs Docker, root,
+# and the tools that `scripts/package.sh --help` names.
 packages() {
     tests/containers/base.sh
-    scripts/package.sh
+    scripts/package.sh archive
+    scripts/package.sh deb
     tests/package/run.sh
 }
 

@@ -21,7 +21,7 @@ ports 23001 to 26003 and 2901 to 29012 of the loopback.
 
 Environment:
   OPTIMIZE_SECONDS   how long each load lasts; default 3
-  OPTIMIZE_TRIAL     if set, only tries the steps on a debug build; the result is slow
+  OPTIMIZE_TRIAL     if set, only tries the steps on a debug build, which replaces the fast one
   CARGO_TARGET_DIR   where Cargo builds; default target
   RUSTFLAGS          further flags of the compiler
 TEXT

@@ -187,10 +187,12 @@ fn planted_bugs_have_one_door_and_no_daemon_has_it() {
     let door = "src/types/planted.rs";
     // In two halves, so that this file does not find itself.
     let mark = ["cfg(", "planted)"].concat();
+    // The roots of the crate only leave the daemon out.
+    let allowed = [door, "src/lib.rs", "src/main.rs"];
     let mut wrong = Vec::new();
-    for file in rust().iter().filter(|file| file.name != door && file.name != "src/main.rs") {
+    for file in rust().iter().filter(|file| !allowed.contains(&file.name.as_str())) {
         for (number, line) in numbered(&without_comments_and_texts(&file.text)) {
-            if line.contains(&mark) {
+            if line.contains("cfg") && line.contains("(planted") {
                 wrong.push(format!("{}:{number}: ask planted() instead", file.name));
             }
         }

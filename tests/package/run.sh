@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the package of dist/ on three clean containers with systemd, and uses their cluster by
-# the commands of the documents. Then it runs the static program of the archive in an empty one.
-# Needs Docker, root, and what scripts/package.sh has built.
+# the commands of the documents. If dist/ has the archive, it also runs its static program in an
+# empty container. Needs Docker, root, and what scripts/package.sh has built.
 set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.."
@@ -263,7 +263,7 @@ as_shown machine1 'sudo chown -R 65532 config/tls'
 archive=$(find dist -name "paxosd-$version-linux-*.tar.gz")
 directory=paxosd-0.1.0-linux-x86_64
 if [[ -z $archive ]]; then
-    # Nobody could build it here. The commands that install it also work with the other program.
+    # Only scripts/long.sh builds it. The commands that install it also work with the other program.
     mkdir "$work/$directory"
     cp "$work"/next/usr/{bin/paxosd,lib/systemd/system/paxosd{,-host}@.service} \
         "$work/next/etc/paxosd/cluster.yaml" "$work/$directory/"
