@@ -185,21 +185,20 @@ fn to_answer_before_the_disk_does_not_compile() {
 #[test]
 fn planted_bugs_have_one_door_and_no_daemon_has_it() {
     let door = "src/types/planted.rs";
-    // In two halves, so that this file does not find itself.
-    let mark = ["cfg(", "planted)"].concat();
-    // The roots of the crate only leave the daemon out.
-    let allowed = [door, "src/lib.rs", "src/main.rs"];
     let mut wrong = Vec::new();
-    for file in rust().iter().filter(|file| !allowed.contains(&file.name.as_str())) {
+    for file in rust().iter().filter(|file| file.name != door && file.name != "src/main.rs") {
         for (number, line) in numbered(&without_comments_and_texts(&file.text)) {
-            if line.contains("cfg") && line.contains("(planted") {
+            let leaves_the_daemon_out = file.name == "src/lib.rs"
+                && (line == "#[cfg(not(planted))]"
+                    || line.starts_with("#![cfg_attr(planted, allow("));
+            if line.contains("cfg") && line.contains("(planted") && !leaves_the_daemon_out {
                 wrong.push(format!("{}:{number}: ask planted() instead", file.name));
             }
         }
     }
     none(&wrong);
-    let refusal = format!("#[{mark}]\ncompile_error!(");
-    assert!(read("src/main.rs").contains(&refusal), "a daemon with planted bugs would compile");
+    let refusal = "#[cfg(planted)]\ncompile_error!(";
+    assert!(read("src/main.rs").contains(refusal), "a daemon with planted bugs would compile");
 }
 
 #[test]
