@@ -42,6 +42,8 @@ fn a_load_on_the_keys_writes_them_through_both_apis_of_etcd() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("gRPC status 3"), "{refused:?}");
     assert_eq!(bench(&["write", "--api=etcd-json", "--values=2"]).status.code(), Some(2));
     assert_eq!(bench(&["write", "--keys=2", "--url=127.0.0.1:1"]).status.code(), Some(2));
+    let on_the_list = bench(&["write", "--api=list", "--keys=2", "--url=127.0.0.1:1"]);
+    assert_eq!(on_the_list.status.code(), Some(2));
 }
 
 #[test]

@@ -67,15 +67,11 @@ pub struct BenchArgs {
         value_parser = clap::value_parser!(u32).range(1..=1_000_000)
     )]
     pub values: u32,
-    /// With an API of etcd: how many different keys to use. They stay in the cluster.
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 1000,
-        requires = "api",
-        value_parser = clap::value_parser!(u64).range(1..=100_000_000)
-    )]
-    pub keys: u64,
+    /// With an API of etcd: how many different keys to use. Default: 1000.
+    ///
+    /// The keys stay in the cluster afterwards.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    pub keys: Option<u64>,
     /// With `mixed`: how many of 100 requests are reads.
     #[arg(
         long,

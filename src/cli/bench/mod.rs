@@ -41,6 +41,10 @@ pub(super) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
     if args.api != Api::List && args.values > 1 {
         return Err(Failure::new(Exit::Usage, "--values works only with --api list"));
     }
+    if args.api == Api::List && args.keys.is_some() {
+        let problem = "--keys works only with --api etcd-json or etcd-grpc";
+        return Err(Failure::new(Exit::Usage, problem));
+    }
     let Gateways { endpoints, config, .. } =
         gateways(&args.gateways, &[(Role::Client, "/send")], env)?;
     let requests = Requests::new(&args, bearer(config.as_ref(), env)?);

@@ -20,6 +20,9 @@ const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 /// How many digits make a value unique in its run.
 const DIGITS: usize = 16;
 
+/// A load overwrites so many keys again and again, so that it does not fill the store.
+const KEYS_DEFAULT: u64 = 1000;
+
 /// The requests of a load.
 #[derive(Debug)]
 pub(super) struct Requests {
@@ -46,7 +49,7 @@ impl Requests {
             run: Uuid::new_v4().simple().to_string(),
             value_bytes: usize::try_from(args.value_bytes).unwrap_or(usize::MAX),
             values: args.values.into(),
-            keys: args.keys,
+            keys: args.keys.unwrap_or(KEYS_DEFAULT),
             bearer,
         }
     }
