@@ -1,0 +1,89 @@
+//! The options of `backup`, `restore`, `recover` and `keys import`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::GatewayArgs;
+
+/// What to import.
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// The file.
+    pub file: PathBuf,
+    /// Replace keys that exist with another value. Without this, they stay as they are.
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Only read the file, and say what it contains.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The nodes to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+}
+
+/// The backup to write or to check.
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    /// The file. `-` is standard output, or with --check standard input.
+    pub file: PathBuf,
+    /// Only check whether the backup in FILE is complete and unchanged.
+    #[arg(long)]
+    pub check: bool,
+    /// The configuration file. Its learners are asked. Default: `PAXOSD_CONFIG`, or else the local
+    /// cluster of `paxosd dev`.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Ask only this learner.
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Take what one learner has; the newest writes may be missing.
+    ///
+    /// The learner does not ask the acceptors, so this works without a quorum.
+    #[arg(long, conflicts_with = "check")]
+    pub stale: bool,
+}
+
+/// The backup to restore, and the learner that gets it.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// The backup. `-` is standard input.
+    pub file: PathBuf,
+    /// The learner that gets it.
+    #[command(flatten)]
+    pub founder: FounderArgs,
+}
+
+/// What is left of the old cluster, and the learner that gets it.
+#[derive(Debug, Args)]
+pub struct RecoverArgs {
+    /// The directories of the old learners and acceptors, or a directory that contains them. They
+    /// are not changed.
+    #[arg(required = true, value_name = "DIR")]
+    pub places: Vec<PathBuf>,
+    /// The learner that gets it.
+    #[command(flatten)]
+    pub founder: FounderArgs,
+    /// Do not ask.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// The learner with which a new cluster begins.
+#[derive(Debug, Args)]
+pub struct FounderArgs {
+    /// The configuration file of the new cluster. Default: `PAXOSD_CONFIG`, or else
+    /// config/cluster.yaml.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The name of the learner in the configuration. Default: `PAXOSD_NAME`, `NODE_ID`, or `name`
+    /// in the file.
+    #[arg(long)]
+    pub name: Option<String>,
+    /// The index of the next value. The indices before it that are missing stay without a value.
+    ///
+    /// Use it if callers may have seen higher indices than those that are left. `paxosd recover`
+    /// then gives the indices from this one on to the values that only acceptors have.
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..=1 << 53))]
+    pub skip_to: Option<u64>,
+}

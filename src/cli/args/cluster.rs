@@ -1,0 +1,165 @@
+//! The options of the verbs that inspect a cluster or change its members.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::Format;
+use crate::cli::endpoint::Endpoint;
+
+/// Who votes.
+#[derive(Debug, Args)]
+pub struct MembersArgs {
+    /// The configuration file. Its proposers are asked. Default: `PAXOSD_CONFIG`, or else the local
+    /// cluster.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub config: Option<PathBuf>,
+    /// How long to wait for a change, in milliseconds.
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 30_000,
+        value_parser = clap::value_parser!(u64).range(1..=3_600_000),
+        global = true
+    )]
+    pub timeout_ms: u64,
+    /// How to print the answer.
+    #[arg(short, long, value_enum, default_value_t = Format::Text, global = true)]
+    pub output: Format,
+    /// What to change. Without it, nothing changes.
+    #[command(subcommand)]
+    pub order: Option<MembersOrder>,
+}
+
+/// A change of the acceptors that vote.
+#[derive(Debug, Subcommand)]
+pub enum MembersOrder {
+    /// Replace an acceptor, or take the new directory of one whose disk was lost.
+    Replace {
+        /// The acceptor that votes now.
+        old: String,
+        /// The acceptor that takes its place. Default: the same one, with its new directory.
+        new: Option<String>,
+    },
+    /// Add acceptors.
+    Add {
+        /// Their names.
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Remove acceptors.
+    Remove {
+        /// Their names.
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+/// Whose events to show.
+#[derive(Debug, Args)]
+pub struct LogsArgs {
+    /// The names of the nodes. Default: all nodes.
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    /// Go on with new events as they happen, until Ctrl-C. If a node stops, wait for it.
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Only events with a higher number than this. Each node numbers its events, and begins at 1
+    /// again when it restarts.
+    #[arg(long, value_name = "SEQ")]
+    pub since: Option<u64>,
+    /// Print at most N events per node: the newest, or with --since the oldest after SEQ. Default:
+    /// 10, with --since all. On a terminal, the default is what fits on the screen.
+    #[arg(long, value_name = "N")]
+    pub limit: Option<u32>,
+    /// The configuration file that lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
+    /// cluster of `paxosd dev`.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+}
+
+/// What to get, and from whom.
+#[derive(Debug, Args)]
+pub struct GetArgs {
+    /// The name of the node.
+    pub name: String,
+    /// The path, with its query, such as /health. Put it in quotes if it has a `?` or `&`.
+    pub path: String,
+    /// Print only one part of the JSON answer, named by a JSON pointer (RFC 6901) such as
+    /// /events/0. Arrays and objects are printed one element per line.
+    #[arg(long, value_name = "POINTER")]
+    pub pick: Option<String>,
+    /// The configuration file that lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
+    /// cluster of `paxosd dev`.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// How long to wait, in milliseconds. A stream of events only has to begin in this time; it
+    /// then goes on until Ctrl-C.
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 5_000,
+        value_parser = clap::value_parser!(u64).range(1..=3_600_000)
+    )]
+    pub timeout_ms: u64,
+}
+
+/// Whose state to show.
+#[derive(Debug, Args)]
+pub struct StatusArgs {
+    /// The configuration file that lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
+    /// cluster of `paxosd dev`.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// How to print it.
+    #[arg(short, long, value_enum, default_value_t = StatusFormat::Table)]
+    pub output: StatusFormat,
+}
+
+/// How the state of a cluster is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum StatusFormat {
+    /// For people. A narrow terminal shows fewer columns.
+    Table,
+    /// One JSON document.
+    Json,
+}
+
+/// Whose trouble to explain.
+#[derive(Debug, Args)]
+pub struct WhyArgs {
+    /// The configuration file that lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
+    /// cluster of `paxosd dev`.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// How to print it.
+    #[arg(short, long, value_enum, default_value_t = WhyFormat::Text)]
+    pub output: WhyFormat,
+}
+
+/// How findings are printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum WhyFormat {
+    /// For people.
+    Text,
+    /// One JSON document.
+    Json,
+}
+
+/// The node to check.
+#[derive(Debug, Args)]
+pub struct HealthArgs {
+    /// The URL of a node, with its monitor or API port. Default: the node that --name names.
+    #[arg(long, value_name = "URL")]
+    pub url: Option<Endpoint>,
+    /// The configuration file that lists the node. Default: `PAXOSD_CONFIG`, or else the local
+    /// cluster of `paxosd dev`, or else config/cluster.yaml.
+    #[arg(long, value_name = "FILE", conflicts_with = "url")]
+    pub config: Option<PathBuf>,
+    /// The name of the node. Default: `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.
+    #[arg(long, conflicts_with = "url")]
+    pub name: Option<String>,
+    /// Check all nodes of this host, as `paxosd run --host` runs them.
+    #[arg(long, conflicts_with_all = ["url", "name"])]
+    pub host: Option<String>,
+}

@@ -1,0 +1,71 @@
+//! The options of the verbs that make credentials: `token` and `certs`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+
+use crate::http::Right;
+
+/// Whom the token is for.
+#[derive(Debug, Args)]
+pub struct TokenArgs {
+    /// The name of the caller, for the file and the log. Without it, the file is not changed.
+    #[arg(requires = "may", requires = "file")]
+    pub name: Option<String>,
+    /// What the caller may do.
+    #[arg(long, value_name = "RIGHTS", value_enum, value_delimiter = ',', requires = "name")]
+    pub may: Vec<May>,
+    /// The file of tokens, which `api.tokens_file` names in the configuration. It gets the hash of
+    /// the token, not the token itself.
+    #[arg(long, value_name = "FILE", requires = "name")]
+    pub file: Option<PathBuf>,
+}
+
+/// Which certificates to make.
+#[derive(Debug, Args)]
+pub struct CertsArgs {
+    /// The directory for the certificates and keys. It is made if it does not exist.
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// The configuration file, which lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
+    /// cluster.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Make only the certificates of these nodes. They need not be in the configuration.
+    #[arg(long = "node", value_name = "NAME,NAME", value_delimiter = ',')]
+    pub nodes: Vec<String>,
+    /// For how many days the certificates of the nodes are valid.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 365,
+        value_parser = clap::value_parser!(u32).range(1..=3650)
+    )]
+    pub days: u32,
+    /// More names and addresses at which callers reach the nodes, such as that of a load balancer.
+    #[arg(long = "host", value_name = "HOST,HOST", value_delimiter = ',')]
+    pub hosts: Vec<String>,
+}
+
+/// What a caller may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum May {
+    /// Read values, and the state of the nodes.
+    Read,
+    /// Write values.
+    Write,
+    /// Change the cluster itself.
+    Administer,
+}
+
+impl May {
+    /// The right in the file of tokens.
+    #[must_use]
+    pub const fn right(self) -> Right {
+        match self {
+            Self::Read => Right::Read,
+            Self::Write => Right::Write,
+            Self::Administer => Right::Administer,
+        }
+    }
+}

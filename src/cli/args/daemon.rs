@@ -1,0 +1,78 @@
+//! The options of the verbs that run nodes: `run`, `dev` and `check`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::DATA_DEFAULT;
+
+/// Which nodes to run.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    /// The configuration file. The node follows its changes while it runs. Default:
+    /// `PAXOSD_CONFIG`, or else config/cluster.yaml.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The name of this node in the configuration, or several names of one host. Default:
+    /// `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.
+    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
+    pub name: Vec<String>,
+    /// Run all nodes that have this `host` in the configuration.
+    #[arg(long, conflicts_with = "name")]
+    pub host: Option<String>,
+    /// Stop when this process ends. `paxosd dev` sets it for its nodes.
+    #[arg(long, value_name = "PID", hide = true)]
+    pub parent: Option<u32>,
+}
+
+/// The cluster to run on this machine.
+#[derive(Debug, Args)]
+pub struct DevArgs {
+    /// The configuration file. Default: `PAXOSD_CONFIG`, or else config/cluster.yaml, or else the
+    /// configuration that is built in. All hosts become 127.0.0.1. Where nodes share ports, the
+    /// monitor ports become 8001, 8002 and so on.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The directory for the data, logs and configuration of the cluster. It is kept when the
+    /// cluster stops.
+    #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT, global = true)]
+    pub data: PathBuf,
+    /// Encrypt. The certificates are in the directory `tls` of the data. Callers need not encrypt.
+    #[arg(long)]
+    pub tls: bool,
+    /// Start only these nodes. Start others later with `paxosd dev start`.
+    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
+    pub nodes: Vec<String>,
+    /// What a running cluster should do. Without it, a cluster is started.
+    #[command(subcommand)]
+    pub order: Option<Order>,
+}
+
+/// Commands for a running `paxosd dev`, from another terminal.
+#[derive(Debug, Subcommand)]
+pub enum Order {
+    /// Start a node that was stopped or killed, or that crashed.
+    Start {
+        /// The name of the node.
+        name: String,
+    },
+    /// Kill a node at once, like kill -9.
+    Kill {
+        /// The name of the node.
+        name: String,
+    },
+    /// Stop a node, or the whole cluster.
+    Stop {
+        /// The name of the node. Without it, all nodes stop.
+        name: Option<String>,
+    },
+    /// List the nodes and their process ids.
+    Status,
+}
+
+/// What to check.
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    /// The configuration file. Default: `PAXOSD_CONFIG`, or else config/cluster.yaml.
+    pub file: Option<PathBuf>,
+}

@@ -1,0 +1,188 @@
+//! The options of the verbs that write and read: `send`, `read` and `keys`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::ImportArgs;
+use crate::cli::endpoint::Endpoint;
+
+/// The nodes to ask: options that `send`, `read`, `keys` and `bench` share.
+#[derive(Debug, Args)]
+pub struct GatewayArgs {
+    /// The URL of a client node. Default: the local cluster.
+    ///
+    /// Repeat it to name more nodes, which are tried in turn. Without it, the clients in --config
+    /// are asked, or else those in `PAXOSD_ENDPOINTS` (URLs, separated by commas), or else those in
+    /// the file `PAXOSD_CONFIG`, or else those of `paxosd dev`.
+    #[arg(long = "url", value_name = "URL")]
+    pub urls: Vec<Endpoint>,
+    /// A configuration file. Its client nodes are asked.
+    #[arg(long, value_name = "FILE", conflicts_with = "urls")]
+    pub config: Option<PathBuf>,
+    /// Ask only this node of the configuration.
+    ///
+    /// Clients take all requests, proposers take writes, learners take reads.
+    #[arg(long, value_name = "NAME", conflicts_with = "urls")]
+    pub node: Option<String>,
+    /// How long to wait, in milliseconds.
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 5_000,
+        value_parser = clap::value_parser!(u64).range(1..=3_600_000)
+    )]
+    pub timeout_ms: u64,
+    /// How to print the answer.
+    #[arg(short, long, value_enum, default_value_t = Format::Text)]
+    pub output: Format,
+}
+
+/// How an answer is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// For people.
+    Text,
+    /// The JSON that the node sent, errors too.
+    Json,
+}
+
+/// What to do with keys.
+#[derive(Debug, Args)]
+pub struct KeysArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub order: KeysOrder,
+}
+
+/// What to do with keys.
+#[derive(Debug, Subcommand)]
+pub enum KeysOrder {
+    /// Write a key.
+    Put {
+        /// The key. It may contain slashes.
+        key: String,
+        /// The value, stored as it is. `-` reads it from standard input.
+        #[arg(allow_negative_numbers = true)]
+        value: String,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Print the value of a key.
+    Get {
+        /// The key.
+        key: String,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Print the keys, in order.
+    List {
+        /// Only keys that begin like this.
+        #[arg(default_value = "")]
+        prefix: String,
+        /// How many keys to print at most.
+        #[arg(long, value_name = "N", default_value_t = 1000)]
+        limit: u64,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Print changes of keys as they happen, until Ctrl-C.
+    Watch {
+        /// Only keys that begin like this.
+        #[arg(default_value = "")]
+        prefix: String,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Delete a key.
+    Delete {
+        /// The key.
+        key: String,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Copy the keys of an etcd, out of a file of `etcdctl snapshot save`.
+    Import(ImportArgs),
+}
+
+/// What to write.
+#[derive(Debug, Args)]
+pub struct SendArgs {
+    /// The value, as text. `-` reads it from standard input.
+    ///
+    /// It is stored as a JSON string, exactly as given.
+    #[arg(allow_negative_numbers = true)]
+    pub value: String,
+    /// The value is JSON, such as 7, `[1,2]` or {"a":null}.
+    ///
+    /// With --lines, each line is a JSON value.
+    #[arg(long)]
+    pub json: bool,
+    /// VALUE names a file; each of its lines is a value.
+    ///
+    /// `-` is standard input. Empty lines are skipped. Up to 1000 lines go in one request, and are
+    /// written together or not at all.
+    #[arg(long)]
+    pub lines: bool,
+    /// With --lines, begin at line N, to continue after an error.
+    #[arg(
+        long,
+        value_name = "N",
+        requires = "lines",
+        default_value_t = 1,
+        hide_default_value = true,
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
+    pub from_line: u64,
+    /// Write the value only once under this key.
+    ///
+    /// Use a key of your own, such as an order number. If you are not sure that the value was
+    /// written, send it again with the same key. Default: a random key.
+    #[arg(long)]
+    pub key: Option<String>,
+    /// Whom to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+}
+
+/// What to read.
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
+pub struct ReadArgs {
+    /// The index of the first value to print, from 1 on.
+    ///
+    /// Without it, the newest values are printed.
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    pub from: Option<u64>,
+    /// Print at most N values. Default: 1000.
+    ///
+    /// With --follow, 0 prints new values only.
+    #[arg(long, value_name = "N")]
+    pub limit: Option<u64>,
+    /// Print all values, from the first one or from --from on.
+    ///
+    /// With --output json, each line is one answer, with many values.
+    #[arg(long)]
+    pub all: bool,
+    /// Go on with new values as they are written, until Ctrl-C.
+    ///
+    /// With --from or --all, --limit ends it.
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Print what one learner has; new values may be missing.
+    ///
+    /// The learner does not ask the acceptors, so this works without a quorum.
+    #[arg(long)]
+    pub stale: bool,
+    /// Print the index and a tab before each value.
+    #[arg(long)]
+    pub numbered: bool,
+    /// Whom to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+}

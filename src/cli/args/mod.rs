@@ -1,0 +1,369 @@
+//! Defines the command line: every verb with its examples, and the exit codes.
+
+mod backup;
+mod cluster;
+mod credentials;
+mod daemon;
+mod data;
+
+use std::ffi::OsString;
+
+use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+pub use self::backup::*;
+pub use self::cluster::*;
+pub use self::credentials::*;
+pub use self::daemon::*;
+pub use self::data::*;
+pub use super::bench::args::{Api, BenchArgs, Work};
+pub use super::lock::{LockArgs, UnderArgs};
+use super::manual::{CompletionsArgs, ManArgs};
+
+/// The end of every `--help`.
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  done
+  1  an error, or a node is unhealthy
+  2  the command line is wrong
+  3  not possible now: no node was reached, there is no leader or no quorum,
+     or the nodes are too busy (503, 429). Nothing was changed. Try again later.
+  4  refused by a node (any other 4xx), or a port or a directory is in use
+  5  unknown: the value may have been written (504, or the connection broke).
+     It is safe to send it again with the same --key.";
+
+/// The section with examples in the help of a verb. It is a macro because `concat!` takes only
+/// literals.
+macro_rules! example {
+    ($($line:literal)+) => {
+        concat!("Example:", $("\n  ", $line,)+)
+    };
+}
+
+/// What `--version` prints. It says so if `scripts/optimize.sh` has built the program.
+const VERSION: &str = if cfg!(profiled) {
+    concat!(env!("CARGO_PKG_VERSION"), " (optimised by a profile)")
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
+/// Where `paxosd dev` keeps the data of its cluster.
+pub(super) const DATA_DEFAULT: &str = "./data";
+
+/// The greatest width of a help text: longer lines are hard to read.
+const HELP_COLUMNS_MAX: usize = 100;
+
+/// Keep an ordered list of values, the same on several machines (Multi-Paxos).
+#[derive(Debug, Parser)]
+#[command(
+    name = "paxosd",
+    version = VERSION,
+    arg_required_else_help = true,
+    disable_help_subcommand = true,
+    max_term_width = HELP_COLUMNS_MAX,
+    help_template = "{about}\n{usage-heading} {usage}\n\n{all-args}{after-help}",
+    after_help = example!(
+        "paxosd dev                       # start ten nodes here; Ctrl-C stops them"
+        "paxosd send hello; paxosd read   # in another terminal: write and read"
+        "paxosd help read                 # explain a command"
+    )
+)]
+pub struct Cli {
+    /// What to do.
+    #[command(subcommand)]
+    pub verb: Verb,
+}
+
+impl Cli {
+    /// Parses the command line `args`. The first of them is the name of the program.
+    ///
+    /// # Errors
+    /// When the command line is wrong, and when it asks for help or the version.
+    pub fn parse_line(
+        args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    ) -> Result<Self, clap::Error> {
+        let mut command = Self::definition();
+        let matches = command.try_get_matches_from_mut(args)?;
+        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+    }
+
+    /// The definition of the command line. `-h` prints the options and examples, in short; `--help`
+    /// and the manual pages have all details and the exit codes.
+    #[must_use]
+    pub fn definition() -> Command {
+        with_exit_codes(Self::command())
+    }
+}
+
+fn with_exit_codes(command: Command) -> Command {
+    let example = command.get_after_help().map(|example| format!("{example}\n\n"));
+    let help = format!("{}{EXIT_CODES}", example.unwrap_or_default());
+    command.after_long_help(help).mut_subcommands(with_exit_codes)
+}
+
+/// What to do.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Run a whole cluster on this machine, for development and tests.
+    #[command(after_help = example!(
+        "paxosd dev                   # start all nodes; Ctrl-C stops them"
+        "paxosd dev kill acceptor1    # in another terminal: kill a node"
+        "paxosd dev start acceptor1   # start it again with its data"
+    ))]
+    Dev(DevArgs),
+    /// Write a value and wait until the cluster has stored it.
+    #[command(after_help = example!(
+        "paxosd send 'any text, \"quoted\" or not'"
+        "paxosd send --json '{\"rack\": 7}'"
+        "printf 'two\\nlines' | paxosd send -"
+        "paxosd send --lines --json values.ndjson    # one value per line"
+    ))]
+    Send(SendArgs),
+    /// Print values in order, one JSON text per line.
+    #[command(after_help = example!(
+        "paxosd read                        # the newest 1000 values"
+        "paxosd read --from 1 --limit 10    # the first ten"
+        "paxosd read --all > values.ndjson  # all values"
+        "paxosd read --follow               # and new values as they come"
+    ))]
+    Read(ReadArgs),
+    /// Write, print, list, watch and delete keys.
+    #[command(after_help = example!(
+        "paxosd keys put config/greeting hello"
+        "paxosd keys get config/greeting"
+        "paxosd keys list config/"
+        "paxosd keys watch config/"
+        "paxosd keys delete config/greeting"
+    ))]
+    Keys(KeysArgs),
+    /// Run a command while holding a lock of the cluster.
+    ///
+    /// At any time, only one command runs under a lock, on all machines together. If the cluster
+    /// does not confirm the lock in time, the command gets SIGTERM, and later SIGKILL. The exit
+    /// code is that of the command.
+    #[command(after_help = example!(
+        "paxosd lock nightly-report -- ./report.sh"
+        "paxosd lock deploy --wait 0 -- ./deploy.sh   # not if another one runs"
+    ))]
+    Lock(LockArgs),
+    /// Show what the nodes did: elections, votes, values.
+    #[command(after_help = example!(
+        "paxosd logs                              # the newest events of all nodes"
+        "paxosd logs --limit 50                   # more of them"
+        "paxosd logs acceptor1 learner1 --follow  # two nodes, as it happens"
+    ))]
+    Logs(LogsArgs),
+    /// Send a GET request to one node and print the answer.
+    #[command(after_help = example!(
+        "paxosd get client1 /get-responses"
+        "paxosd get client1 /get-responses --pick /responses  # one per line"
+        "paxosd get acceptor2 '/view-logs?limit=0'            # the state of a node"
+        "paxosd get learner1 '/watch?from=1'                  # values as they come"
+    ))]
+    Get(GetArgs),
+    /// Show all nodes, their state, and the leader.
+    #[command(after_help = example!("paxosd status --output json"))]
+    Status(StatusArgs),
+    /// Say what is wrong with the cluster, and what to do.
+    ///
+    /// The exit code is 0 if all is well, 3 if nothing can be written now, and 1 if something else
+    /// is wrong. A note, such as about an upgrade that is not complete, is no trouble.
+    #[command(after_help = example!(
+        "paxosd why"
+        "paxosd why --output json"
+    ))]
+    Why(WhyArgs),
+    /// Show which acceptors vote, and replace, add or remove some.
+    ///
+    /// The cluster goes on while the members change. You need a token that may administer. Without
+    /// tokens, the proposers must allow such changes, with `api.admin_calls` in the configuration;
+    /// `paxosd dev` does.
+    #[command(after_help = example!(
+        "paxosd members"
+        "paxosd members replace acceptor1             # its disk is new and empty"
+        "paxosd members replace acceptor1 acceptor4   # another node takes its place"
+        "paxosd members add acceptor4 acceptor5       # from three to five, at once"
+    ))]
+    Members(MembersArgs),
+    /// Check whether one node, or all nodes of a host, are healthy: exit code 0 or 1.
+    #[command(after_help = example!(
+        "paxosd health --name acceptor1   # a node of the local cluster"
+        "paxosd health --url http://127.0.0.1:8001"
+        "paxosd health                    # in a container: the node that runs there"
+    ))]
+    Health(HealthArgs),
+    /// Write everything that the cluster has into one file, while it runs.
+    ///
+    /// The backup contains all values with their indices, idempotency keys and the outcomes of
+    /// requests, as they were at one moment. Every write that was answered before is in it.
+    #[command(after_help = example!(
+        "paxosd backup monday.backup          # write it, and check it"
+        "paxosd backup --check monday.backup  # check it again, without a cluster"
+        "paxosd backup - | gpg -e -r ops > monday.gpg"
+    ))]
+    Backup(BackupArgs),
+    /// Begin a new cluster with the contents of a backup.
+    ///
+    /// Run it once, for one learner, before the first start of the nodes. The other learners get
+    /// everything from that one.
+    #[command(after_help = example!(
+        "paxosd restore monday.backup --config new.yaml --name learner1"
+        "paxosd restore monday.backup --skip-to 5000000"
+    ))]
+    Restore(RestoreArgs),
+    /// Begin a new cluster with what is left, after most acceptors were lost for good.
+    ///
+    /// It reads the directories of all learners and acceptors that are left, says what the new
+    /// cluster will have and what may be missing, and asks before it begins. Stop the old nodes
+    /// first. Then continue as after a restore.
+    #[command(after_help = example!(
+        "paxosd recover /var/lib/paxosd/old --config new.yaml --name learner1"
+    ))]
+    Recover(RecoverArgs),
+    /// Load-test a cluster and report throughput and latency.
+    #[command(after_help = example!(
+        "paxosd bench write --clients 64"
+        "paxosd bench mixed --rate 1000 --seconds 60     # 1000 requests a second"
+        "paxosd bench write --values 1000 --clients 8    # 1000 values a request"
+    ))]
+    Bench(BenchArgs),
+    /// Check a configuration file and print every mistake with its line.
+    #[command(after_help = example!("paxosd check config/cluster.yaml"))]
+    Check(CheckArgs),
+    /// Make a token for a caller, or a key for the nodes, and print it.
+    ///
+    /// Other commands show the token in `PAXOSD_TOKEN`, or in the file `PAXOSD_TOKEN_FILE`.
+    #[command(after_help = example!(
+        "paxosd token orders --may read,write --file tokens.yaml"
+        "paxosd token > node.key    # a key that all nodes have"
+    ))]
+    Token(TokenArgs),
+    /// Make a certificate for each node, and a CA that vouches for them.
+    ///
+    /// If the directory has a CA, it is used again. So this also renews the certificates.
+    #[command(after_help = example!(
+        "paxosd certs tls --config config/cluster.yaml"
+    ))]
+    Certs(CertsArgs),
+    /// Run one node of a cluster, or all nodes of a machine, until SIGTERM or SIGINT.
+    #[command(after_help = example!(
+        "paxosd run --config config/cluster.yaml --name acceptor1"
+        "paxosd run --config /etc/paxosd/cluster.yaml --host machine1"
+    ))]
+    Run(RunArgs),
+    /// Print the completions of a shell, for it to load.
+    #[command(after_help = example!(
+        "paxosd completions bash > ~/.local/share/bash-completion/completions/paxosd"
+    ))]
+    Completions(CompletionsArgs),
+    /// Write the manual pages into a directory, for a package to install.
+    #[command(hide = true, after_help = example!("paxosd man target/man"))]
+    Man(ManArgs),
+    /// Run a command that is killed when the process PID ends. `paxosd lock` uses it.
+    #[command(hide = true, after_help = example!("paxosd under 4711 -- ./report.sh"))]
+    Under(UnderArgs),
+    /// Wait, and do nothing else. Kubernetes runs it before it stops a pod.
+    #[command(hide = true, after_help = example!("paxosd sleep 3"))]
+    Sleep {
+        /// How long.
+        #[arg(value_parser = clap::value_parser!(u64).range(..=3_600))]
+        seconds: u64,
+    },
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    fn parse(line: &[&str]) -> Result<Verb, clap::Error> {
+        Cli::parse_line(["paxosd"].iter().chain(line)).map(|cli| cli.verb)
+    }
+
+    #[test]
+    fn the_definition_is_sound() {
+        Cli::definition().debug_assert();
+    }
+
+    #[test]
+    fn every_verb_shows_an_example_and_the_exit_codes() {
+        let mut command = Cli::definition();
+        for verb in command.get_subcommands_mut() {
+            let name = verb.get_name().to_owned();
+            let help = verb.render_long_help().to_string();
+            assert!(help.contains(&format!("Example:\n  paxosd {name}")), "{help}");
+            assert!(help.contains("Exit codes:\n  0  done"), "{help}");
+            let help = verb.render_help().to_string();
+            assert!(help.contains("Example:") && !help.contains("Exit codes:"), "{help}");
+        }
+    }
+
+    #[test]
+    fn every_help_text_fits_into_80_columns() {
+        fn check(command: &mut Command) {
+            for help in [command.render_long_help(), command.render_help()] {
+                for line in help.to_string().lines() {
+                    assert!(line.chars().count() <= 80, "{}: {line}", command.get_name());
+                }
+            }
+            command.get_subcommands_mut().for_each(check);
+        }
+        check(&mut Cli::definition().term_width(80));
+    }
+
+    #[test]
+    fn options_stand_before_and_after_a_value() {
+        for line in [["send", "--key", "k", "x"], ["send", "x", "--key", "k"]] {
+            let Verb::Send(send) = parse(&line).unwrap() else { panic!("not send") };
+            assert_eq!((send.value.as_str(), send.key.as_deref()), ("x", Some("k")));
+        }
+        let Verb::Send(send) = parse(&["send", "-5", "--json"]).unwrap() else {
+            panic!("not send")
+        };
+        assert_eq!((send.value.as_str(), send.json), ("-5", true));
+    }
+
+    #[test]
+    fn a_value_arrives_as_it_was_typed() {
+        for value in ["-", "", "two words", "\"it's\" $(ok)", "größer ✓", "{\"a\":1}"] {
+            let Verb::Send(send) = parse(&["send", value]).unwrap() else { panic!("not send") };
+            assert_eq!((send.value.as_str(), send.json), (value, false));
+        }
+        let Verb::Send(send) = parse(&["send", "--json", "--", "-5"]).unwrap() else {
+            panic!("not send")
+        };
+        assert_eq!((send.value.as_str(), send.json), ("-5", true));
+    }
+
+    #[test]
+    fn urls_may_be_given_again_but_not_beside_a_file() {
+        let line = ["read", "--url", "http://a:1", "--url", "b:2", "--from", "3", "--stale"];
+        let Verb::Read(read) = parse(&line).unwrap() else { panic!("not read") };
+        let urls: Vec<String> = read.gateways.urls.iter().map(ToString::to_string).collect();
+        assert_eq!(urls, ["http://a:1", "http://b:2"]);
+        assert_eq!((read.from, read.limit, read.stale), (Some(3), None, true));
+        assert!(parse(&["read", "--url", "a:1", "--config", "f"]).is_err());
+        assert!(parse(&["read", "--from", "0"]).is_err());
+        assert!(parse(&["read", "--node", "client1", "--config", "f"]).is_ok());
+        assert!(parse(&["read", "--node", "client1", "--url", "a:1"]).is_err());
+    }
+
+    #[test]
+    fn dev_takes_its_directory_before_and_after_an_order() {
+        for line in [&["dev", "--data", "d", "kill", "a"][..], &["dev", "kill", "a", "--data", "d"]]
+        {
+            let Verb::Dev(dev) = parse(line).unwrap() else { panic!("not dev") };
+            assert_eq!(dev.data, PathBuf::from("d"));
+            assert!(matches!(dev.order, Some(Order::Kill { name }) if name == "a"));
+        }
+        let Verb::Dev(dev) = parse(&["dev", "--nodes", "a,b"]).unwrap() else { panic!("not dev") };
+        assert_eq!(dev.nodes, ["a", "b"]);
+    }
+
+    #[test]
+    fn nothing_at_all_gets_the_help() {
+        let error = parse(&[]).unwrap_err();
+        assert_eq!(error.exit_code(), 2);
+        assert!(error.to_string().contains("Usage: paxosd"), "{error}");
+    }
+}
