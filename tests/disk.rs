@@ -85,12 +85,10 @@ fn run(program: &str, args: &[&str], paths: &[&Path]) -> Option<String> {
 }
 
 #[test]
+#[ignore = "needs root, mkfs.ext4 and a loop device"]
 fn what_a_failed_sync_left_in_the_cache_is_not_taken_for_durable() {
     for role in [Role::Learner, Role::Acceptor] {
-        let Some(disk) = Disk::mount() else {
-            eprintln!("skipped: a disk that fails needs root, mkfs.ext4 and a loop device");
-            return;
-        };
+        let disk = Disk::mount().expect("root mounts a file system on a loop device");
         let home = disk.root().join(role.as_str());
         let (journal, _) = Journal::open(open(&home, role), None, |_, _| Ok(())).unwrap();
         // All that is written in advance is there once the journal is dropped.

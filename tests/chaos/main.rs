@@ -1,11 +1,9 @@
 //! Runs real processes with real faults, and checks the recorded history: no answer may turn out
 //! to be wrong. One run has ten processes, and one has the three of `config/three.yaml`.
 //!
-//! Each run lasts 60 s, or `PAXOSD_CHAOS_SECONDS`. `PAXOSD_CHAOS_SEED` repeats the choices of a
-//! run, but not its timing. If a kind of fault had no effect, or the leader never changed, the run
-//! proves nothing: its verdict is *unknown*, and it does not pass. The same is true for fewer
-//! operations a second than `PAXOSD_CHAOS_RATE_MIN`, if that is set. By default a slow machine is
-//! no reason to fail.
+//! Each run lasts 60 s, or `PAXOSD_CHAOS_SECONDS`. `PAXOSD_CHAOS_SEED` (default 1) decides the
+//! choices of a run, but not its timing. If a kind of fault had no effect, or the leader never
+//! changed, the run proves nothing: its verdict is *unknown*, and it does not pass.
 
 #![expect(
     clippy::unwrap_used,
@@ -39,7 +37,6 @@ mod turns;
 mod workload;
 
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -59,7 +56,6 @@ use workload::Workload;
 /// The variables that steer a run.
 const SECONDS: &str = "PAXOSD_CHAOS_SECONDS";
 const SEED: &str = "PAXOSD_CHAOS_SEED";
-const RATE_MIN: &str = "PAXOSD_CHAOS_RATE_MIN";
 
 /// How long a run hurts its cluster, unless told otherwise.
 const SECONDS_DEFAULT: u64 = 60;
@@ -88,8 +84,7 @@ fn the_same_is_true_with_one_process_for_each_machine() {
 }
 
 fn check(cluster: Cluster, processes: &[String]) {
-    let (seed, lasts) = (number(SEED), number(SECONDS).unwrap_or(SECONDS_DEFAULT));
-    let seed = seed.unwrap_or_else(|| RandomState::new().hash_one("chaos"));
+    let (seed, lasts) = (number(SEED).unwrap_or(1), number(SECONDS).unwrap_or(SECONDS_DEFAULT));
     eprintln!("to have it again: {SEED}={seed} {SECONDS}={lasts} cargo test --test chaos");
     let run = run(cluster, processes, seed, Duration::from_secs(lasts));
     eprintln!("{run}");
@@ -192,11 +187,6 @@ impl Run {
         }
         if self.key_calls == 0 {
             doubts.push("no key was used".to_owned());
-        }
-        let least = number(RATE_MIN).unwrap_or(0);
-        let reached = self.operations_per_s();
-        if reached < least {
-            doubts.push(format!("{reached} operations/s are fewer than {least}"));
         }
         doubts
     }

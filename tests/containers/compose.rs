@@ -72,8 +72,9 @@ fn every_machine_has_a_service_with_all_its_ports_and_its_volume() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn what_compose_starts_serves_and_has_its_data_after_stop_and_start() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let _turn = Turn::take();
     let project = Project::up(&engine.image);
     let sent = project.exec("client1", &["send", "--timeout-ms", "20000", "by compose"]);
@@ -90,8 +91,9 @@ fn what_compose_starts_serves_and_has_its_data_after_stop_and_start() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn three_containers_serve_also_while_one_is_down() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let _turn = Turn::take();
     let project = Project::start(&engine.image, &config_directory(), "compose.three.yaml");
     project.wait_for("machine1", "12 of 12 nodes healthy");
@@ -103,8 +105,9 @@ fn three_containers_serve_also_while_one_is_down() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn containers_encrypt_with_the_certificates_that_the_manual_puts_there() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let _turn = Turn::take();
     let home = TempDir::new().unwrap();
     let config = home.path().join("config");

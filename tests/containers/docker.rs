@@ -9,12 +9,6 @@ use std::sync::OnceLock;
 
 use tempfile::TempDir;
 
-/// Set: a machine without Docker fails the tests instead of skipping them.
-const REQUIRED: &str = "PAXOSD_DOCKER_REQUIRED";
-
-/// Set: they are skipped wherever they run.
-const SKIP: &str = "PAXOSD_DOCKER_SKIP";
-
 /// The image that the node's image is built upon, of `base.sh`.
 const BARE: &str = "paxosd-test-bare";
 
@@ -39,21 +33,10 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// The engine; `None` where a test has to be skipped, which is said aloud.
-    pub(crate) fn find() -> Option<&'static Self> {
+    /// The engine. The first call builds the image.
+    pub(crate) fn find() -> &'static Self {
         static FOUND: OnceLock<Result<Engine, String>> = OnceLock::new();
-        if is_set(SKIP) {
-            say(&format!("SKIPPED, NOTHING WAS TESTED: {SKIP} is set"));
-            return None;
-        }
-        match FOUND.get_or_init(|| run(base_script()).map(|_| Self::build())) {
-            Ok(engine) => Some(engine),
-            Err(why) if is_set(REQUIRED) => panic!("{REQUIRED} is set, but {why}"),
-            Err(why) => {
-                say(&format!("SKIPPED, NOTHING WAS TESTED: {why}"));
-                None
-            }
-        }
+        FOUND.get_or_init(|| run(base_script()).map(|_| Self::build())).as_ref().unwrap()
     }
 
     /// Builds the image as a person would who has a finished program.
@@ -89,10 +72,6 @@ impl Engine {
         let (bytes, base_bytes) = (size_of(&image), size_of(BARE));
         Self { image, bytes, base_bytes }
     }
-}
-
-fn is_set(variable: &str) -> bool {
-    std::env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
 fn size_of(image: &str) -> u64 {

@@ -14,8 +14,9 @@ use super::load::Load;
 const SOME: usize = 50;
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn an_acceptor_off_the_network_is_not_missed_and_votes_again_at_another_address() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let mut cluster = Cluster::start(engine);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, SOME);
@@ -32,8 +33,9 @@ fn an_acceptor_off_the_network_is_not_missed_and_votes_again_at_another_address(
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn a_leader_parted_from_the_rest_is_replaced_and_follows_when_it_is_back() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let cluster = Cluster::start(engine);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, SOME);
@@ -56,8 +58,9 @@ fn a_leader_parted_from_the_rest_is_replaced_and_follows_when_it_is_back() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn a_partition_into_three_stops_writes_clearly_and_they_return_by_themselves() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let cluster = Cluster::start(engine);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, SOME);
@@ -81,8 +84,9 @@ fn a_partition_into_three_stops_writes_clearly_and_they_return_by_themselves() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn killed_containers_come_back_with_all_they_had() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let cluster = Cluster::start(engine);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, SOME);
@@ -100,8 +104,9 @@ fn killed_containers_come_back_with_all_they_had() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn nodes_that_start_at_another_address_are_found_there() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let mut cluster = Cluster::start(engine);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, SOME);

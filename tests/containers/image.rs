@@ -17,8 +17,9 @@ const PAXOSD: &str = "/usr/local/bin/paxosd";
 const AWKWARD: &str = r#"--it's "quoted", $(whoami) {{.Size}} ü\n"#;
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn the_image_is_small_and_says_what_it_is() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let added = engine.bytes - engine.base_bytes;
     say(&format!("the image is {} bytes, {added} over its base", engine.bytes));
     assert!(added < BYTES_MAX, "{added} bytes over its base");
@@ -34,8 +35,9 @@ fn the_image_is_small_and_says_what_it_is() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn ten_containers_agree_on_what_is_written_and_read_through_both_clients() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let cluster = Cluster::start(engine);
     assert_eq!(cluster.addresses_by_docker().len(), 10, "each has an address of its own");
     for client in [1, 2] {

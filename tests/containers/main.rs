@@ -1,9 +1,8 @@
 //! Tests of ten containers on their own Docker network, one test for each promise.
 //!
-//! They need Linux, root, Docker, debootstrap, iptables and nsenter. Without Docker or the images
-//! of `base.sh` they say so and pass; where `PAXOSD_DOCKER_REQUIRED` is set they fail, and where
-//! `PAXOSD_DOCKER_SKIP` is set they are skipped. Each removes what it made; what a run left behind
-//! that was itself killed has the label `paxosd-test`.
+//! They need Linux, root, Docker, debootstrap, iptables and nsenter. Run them with
+//! `cargo test --test containers -- --ignored`. Each removes what it made; what a killed run left
+//! behind has the label `paxosd-test`.
 
 #![expect(
     clippy::unwrap_used,
@@ -35,15 +34,12 @@ mod turns;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-/// The variable that repeats a test's chance.
+/// The variable that chooses another seed than 1.
 const SEED: &str = "PAXOSD_CONTAINERS_SEED";
 
 /// Chance for a test, which tells its seed so that it can be had again.
 fn chance(test: &str) -> ChaCha8Rng {
-    let seed = std::env::var(SEED).ok().map_or_else(
-        || std::hash::BuildHasher::hash_one(&std::collections::hash_map::RandomState::new(), test),
-        |seed| seed.parse().expect("the seed is a number"),
-    );
-    docker::say(&format!("to have it again: {SEED}={seed} cargo test --test containers {test}"));
+    let seed = std::env::var(SEED).map_or(1, |seed| seed.parse().expect("the seed is a number"));
+    docker::say(&format!("again: {SEED}={seed} cargo test --test containers {test} -- --ignored"));
     ChaCha8Rng::seed_from_u64(seed)
 }

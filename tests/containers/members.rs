@@ -14,8 +14,9 @@ use super::load::Load;
 const SPREAD: &str = "PAXOSD_EDIT_SPREAD_S";
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn an_edit_that_reaches_the_nodes_far_apart_ends_in_one_change() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let spread = std::env::var(SPREAD).map_or(9, |text| text.parse().unwrap());
     let pause = Duration::from_secs(spread) / 9;
     let mut cluster = Cluster::prepare_with_own_files(engine);

@@ -26,8 +26,9 @@ const BETWEEN_MS: std::ops::Range<u64> = 0..200;
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn an_acceptor_scaled_to_nothing_and_back_to_one_loses_nothing() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let cluster = Cluster::start(engine);
     cluster.write(1, "with three");
     assert_eq!(cluster.stop("acceptor1"), "0");
@@ -42,8 +43,9 @@ fn an_acceptor_scaled_to_nothing_and_back_to_one_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn a_second_container_on_the_volume_of_the_first_refuses_and_says_who_has_it() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let mut cluster = Cluster::start(engine);
     for name in ["acceptor1", "learner1"] {
         let twin = cluster.run_twin(name);
@@ -61,8 +63,9 @@ fn a_second_container_on_the_volume_of_the_first_refuses_and_says_who_has_it() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn a_leader_whose_container_is_stopped_hands_over_and_no_request_fails() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let cluster = Cluster::start(engine);
     let load = Load::start(&cluster, "value", 4);
     for _ in 0..3 {
@@ -89,8 +92,9 @@ fn a_leader_whose_container_is_stopped_hands_over_and_no_request_fails() {
 }
 
 #[test]
+#[ignore = "needs root and Docker"]
 fn a_cold_start_leads_to_a_leader_in_any_order() {
-    let Some(engine) = Engine::find() else { return };
+    let engine = Engine::find();
     let mut chance = chance("a_cold_start_leads_to_a_leader_in_any_order");
     let mut cluster = Cluster::prepare(engine);
     let mut written = Vec::new();

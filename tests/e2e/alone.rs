@@ -17,7 +17,7 @@ nodes:
 
 /// Forms a cluster of them, with one that listens nowhere else, and writes a value.
 const FORM: &str = r#"
-ip link set lo up && ip -6 addr add fd00::1/128 dev lo nodad || exit 77
+ip link set lo up && ip -6 addr add fd00::1/128 dev lo nodad || exit
 for name in p1 a1 l1; do
     "$PAXOSD" run --config six.yaml --name $name --parent $$ 2>$name.log &
 done
@@ -33,20 +33,15 @@ unset PAXOSD__LISTEN_ADDRESS
 "#;
 
 #[test]
+#[ignore = "needs unshare -rn, ip and IPv6"]
 fn a_cluster_forms_where_all_addresses_are_ipv6() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("six.yaml"), SIX).unwrap();
-    let unshare = |script: &str| {
-        let mut command = Command::new("timeout");
-        command.args(["50", "unshare", "-rn", "sh", "-c", script]).current_dir(dir.path());
-        command.env("PAXOSD", env!("CARGO_BIN_EXE_paxosd")).env_remove("PAXOSD_CONFIG");
-        command.output().unwrap()
-    };
-    let output = if unshare("true").status.success() { Some(unshare(FORM)) } else { None };
-    let Some(output) = output.filter(|output| output.status.code() != Some(77)) else {
-        eprintln!("skipped: a network of its own needs `unshare -rn`, `ip` and IPv6");
-        return;
-    };
+    let mut command = Command::new("timeout");
+    command.args(["50", "unshare", "-rn", "sh", "-c", FORM]).current_dir(dir.path());
+    command.env("PAXOSD", env!("CARGO_BIN_EXE_paxosd")).env_remove("PAXOSD_CONFIG");
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
     let told = String::from_utf8(output.stdout).unwrap();
     let log = || fs::read_to_string(dir.path().join("c1.log")).unwrap();
     assert_eq!(told, "\"six\"\nhealthy\nhealthy\nhealthy\n", "{}", log());

@@ -333,6 +333,7 @@ fn a_directory_serves_one_process_and_only_the_node_it_belongs_to() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a small disk"]
 fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
     let mut cluster = Cluster::prepare(|config| {
         config.limits.value_bytes = 256 << 10;
@@ -344,10 +345,7 @@ fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
     });
     let home = cluster.data_dir().join("acceptor1");
     fs::create_dir(&home).unwrap();
-    let Some(disk) = SmallDisk::mount(&home) else {
-        eprintln!("skipped: mounting a small tmpfs needs root");
-        return;
-    };
+    let disk = SmallDisk::mount(&home);
     for name in cluster.names() {
         cluster.start_node(&name);
     }
@@ -379,12 +377,11 @@ fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// `None` where this process may not mount.
-    fn mount(at: &Path) -> Option<Self> {
+    fn mount(at: &Path) -> Self {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=5m", "tmpfs"]).arg(at);
-        let is_mounted = mount.output().is_ok_and(|output| output.status.success());
-        is_mounted.then(|| Self(at.to_owned()))
+        assert!(mount.status().unwrap().success(), "only root can mount");
+        Self(at.to_owned())
     }
 
     fn enlarge(&self) {

@@ -13,7 +13,7 @@ use super::layout::apart;
 use super::raw;
 use super::secured::without_tls;
 
-/// A Python with `requests`. Without this variable, the one of this machine is used if it has them.
+/// A Python with `requests`. Default: python3.
 const PYTHON: &str = "PAXOSD_PYTHON";
 
 /// The page, the cluster, and the machine of somebody who follows the page.
@@ -124,7 +124,7 @@ impl Reader {
             let shown = self.shell(&script, "");
             assert!(shown.contains(r#""values":["x"]"#), "{script}: {shown}");
         }
-        let Some(python) = python() else { return };
+        let python = std::env::var(PYTHON).unwrap_or_else(|_| "python3".to_owned());
         for call in self.blocks(heading, "python") {
             let before = "import os, requests\ntoken = os.environ['PAXOSD_TOKEN']\n";
             let script = self.here(&format!("{before}print({call}.json()['values'])"));
@@ -133,20 +133,8 @@ impl Reader {
     }
 }
 
-/// A Python with `requests`.
-fn python() -> Option<String> {
-    if let Ok(python) = std::env::var(PYTHON) {
-        return Some(python);
-    }
-    let has_it = Command::new("python3").args(["-c", "import requests"]).output();
-    if has_it.is_ok_and(|output| output.status.success()) {
-        return Some("python3".to_owned());
-    }
-    eprintln!("skipped: python3 has no requests; {PYTHON} can name one that has");
-    None
-}
-
 #[test]
+#[ignore = "needs Python with requests"]
 fn a_cluster_gets_tokens_and_tls_as_the_page_shows() {
     apart("it reads the log of one node");
     let mut reader = Reader::new();

@@ -69,7 +69,7 @@ fn answers(cluster: &Cluster, requests: &[String]) -> Value {
 #[ignore = "it writes the data that the other test reads"]
 fn make_the_stored_data() {
     without_tls("the released program has neither");
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released/paxosd");
+    let released = super::released::program(super::released::FIRST);
     let mut cluster = Cluster::prepare(configure);
     let file = fs::read_to_string(cluster.config_file()).unwrap();
     fs::write(cluster.config_file(), as_released(&file)).unwrap();

@@ -7,8 +7,8 @@ use paxosd::types::Role;
 use serde_json::Value;
 
 use super::cluster::{Cluster, as_released};
+use super::released;
 use super::secured::without_tls;
-use super::upgrade::released;
 
 /// The kinds of all findings of a survey.
 fn kinds(survey: &Value) -> Vec<&str> {
@@ -74,9 +74,10 @@ fn the_events_of_all_nodes_show_the_way_of_a_value() {
 }
 
 #[test]
+#[ignore = "needs the released programs: tests/released.sh"]
 fn nodes_of_the_released_version_are_surveyed_too() {
     without_tls("the released program has neither");
-    let Some(released) = released() else { return };
+    let released = released::program(released::FIRST);
     let mut cluster = Cluster::prepare(|_| {});
     let text = fs::read_to_string(cluster.config_file()).unwrap();
     fs::write(cluster.config_file(), as_released(&text)).unwrap();

@@ -1,10 +1,7 @@
 //! Upgrades from the released version, node by node, and back, while clients write.
-//!
-//! `tests/released.sh` builds the released program. Without it these tests are skipped, unless
-//! `PAXOSD_RELEASED_REQUIRED` is set.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use hyper::Method;
@@ -15,24 +12,11 @@ use serde_yaml::Value as Yaml;
 use super::chance;
 use super::cluster::{Cluster, as_released};
 use super::load::Load;
+use super::released;
 use super::secured::without_tls;
-
-/// Where `tests/released.sh` puts the program.
-const RELEASED: &str = "target/released/paxosd";
 
 /// Writers at each client.
 const WRITERS: usize = 4;
-
-pub(crate) fn released() -> Option<PathBuf> {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join(RELEASED);
-    if program.exists() {
-        return Some(program);
-    }
-    let is_required = std::env::var_os("PAXOSD_RELEASED_REQUIRED").is_some();
-    assert!(!is_required, "{} is missing: run tests/released.sh", program.display());
-    eprintln!("skipped: run tests/released.sh first");
-    None
-}
 
 /// The program of a node, and the highest format version that its file allows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,9 +114,10 @@ impl Rollout {
 }
 
 #[test]
+#[ignore = "needs the released programs: tests/released.sh"]
 fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
     without_tls("the released program has neither");
-    let Some(released) = released() else { return };
+    let released = released::program(released::FIRST);
     let mut rollout = Rollout::start(released);
     rollout.stop_writing_through(1);
     rollout.cluster.terminate("client1");
@@ -153,9 +138,10 @@ fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
 }
 
 #[test]
+#[ignore = "needs the released programs: tests/released.sh"]
 fn a_cluster_is_upgraded_node_by_node_and_back_without_a_failed_write() {
     without_tls("the released program has neither");
-    let Some(released) = released() else { return };
+    let released = released::program(released::FIRST);
     let mut chance = chance("a_cluster_is_upgraded_node_by_node_and_back_without_a_failed_write");
     let mut rollout = Rollout::start(released);
     rollout.replace_all(Version::Held, &mut chance);

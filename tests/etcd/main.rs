@@ -1,5 +1,5 @@
 //! Sends the same random requests to etcd and to the store of keys, and compares all answers field
-//! by field. It is skipped where `etcd` is not installed.
+//! by field.
 //!
 //! The requests go through the messages of etcd's API, as those of clients do.
 //!
@@ -32,11 +32,9 @@ use server::Etcd;
 const REQUESTS: u64 = 1_500;
 
 #[test]
+#[ignore = "needs etcd and etcdctl"]
 fn etcd_and_the_store_give_the_same_answers() {
-    let Some(etcd) = Etcd::start() else {
-        println!("skipped: etcd is not installed (Debian: apt-get install etcd-server)");
-        return;
-    };
+    let etcd = Etcd::start();
     let (requests, seed) =
         (number("PAXOSD_ETCD_REQUESTS", REQUESTS), number("PAXOSD_ETCD_SEED", 1));
     let mut chance = Chance::of_seed(seed);
@@ -82,10 +80,7 @@ fn compare_events(etcd: &Etcd, store: &Store) {
 fn compare_restored(store: &mut Store) {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     Snapshot::of(store).for_each(|part| file.write_all(&part).unwrap());
-    let Some(etcd) = Etcd::restored(file.path()) else {
-        eprintln!("skipped: etcdctl is not installed (Debian: apt-get install etcd-client)");
-        return;
-    };
+    let etcd = Etcd::restored(file.path());
     let all = json!({ "key": "AA==", "range_end": "AA==" });
     let theirs = etcd.ask("/v3/kv/range", &all);
     assert_eq!(theirs, answers::answer(store, "/v3/kv/range", &all));

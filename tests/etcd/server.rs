@@ -95,23 +95,23 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Returns `None` if there is no etcd on this machine.
-    pub(crate) fn start() -> Option<Self> {
+    pub(crate) fn start() -> Self {
         Self::start_with(None)
     }
 
     /// An etcd with what `etcdctl` restores from a snapshot.
-    pub(crate) fn restored(snapshot: &Path) -> Option<Self> {
+    pub(crate) fn restored(snapshot: &Path) -> Self {
         Self::start_with(Some(snapshot))
     }
 
-    fn start_with(snapshot: Option<&Path>) -> Option<Self> {
+    fn start_with(snapshot: Option<&Path>) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("data");
         if let Some(snapshot) = snapshot {
             let mut restore = Command::new("etcdctl");
             restore.args(["snapshot", "restore"]).arg(snapshot).arg("--data-dir").arg(&data);
-            let restored = restore.env("ETCDCTL_API", "3").output().ok()?;
+            let restored = restore.env("ETCDCTL_API", "3").output();
+            let restored = restored.expect("etcdctl is installed (Debian: etcd-client)");
             assert!(restored.status.success(), "{restored:?}");
         }
         let ports = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -128,14 +128,14 @@ impl Etcd {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .ok()?;
+            .expect("etcd is installed (Debian: etcd-server)");
         let etcd = Self { process, _directory: directory, server: Server::at(port) };
         let since = Instant::now();
         while etcd.post("/v3/kv/range", r#"{"key": "AA=="}"#.to_owned()).is_none() {
             assert!(since.elapsed() < PATIENCE, "etcd does not start");
             std::thread::sleep(Duration::from_millis(50));
         }
-        Some(etcd)
+        etcd
     }
 }
 

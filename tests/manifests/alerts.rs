@@ -1,6 +1,5 @@
 //! The alert rules and the dashboard, tested with made-up metrics by `promtool`, which comes with
-//! Prometheus: `PROMTOOL` names one, else the one on the path. Without any, these tests say that
-//! they skipped; where `PAXOSD_PROMTOOL_REQUIRED` is set, they fail instead.
+//! Prometheus: `PROMTOOL` names one, else the one on the path.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -278,17 +277,9 @@ fn promtool(arguments: [&str; 2], files: &[(&str, Value)]) {
     }
     let mut command = Command::new(&promtool);
     command.args(arguments).args(files.first().map(|(name, _)| name)).current_dir(dir.path());
-    match command.output() {
-        Ok(output) => {
-            let said = [output.stdout, output.stderr].concat();
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
-        }
-        Err(error) => {
-            let is_required = env::var_os("PAXOSD_PROMTOOL_REQUIRED").is_some();
-            assert!(!is_required, "{promtool} does not start: {error}");
-            eprintln!("SKIPPED: {promtool} does not start: {error}");
-        }
-    }
+    let output = command.output().expect("promtool starts");
+    let said = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
 }
 
 /// Runs tests of the rules that are shipped.
@@ -299,6 +290,7 @@ fn test_rules(tests: &[Value]) {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn each_alert_fires_for_its_own_trouble_and_alone() {
     let mut tests = Vec::new();
     for scraper in [Scraper::Plain, Scraper::Operator] {
@@ -315,6 +307,7 @@ fn each_alert_fires_for_its_own_trouble_and_alone() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn a_healthy_cluster_and_an_upgrade_wake_nobody() {
     let mut tests = Vec::new();
     for scraper in [Scraper::Plain, Scraper::Operator] {
@@ -340,6 +333,7 @@ fn each_alert_says_how_bad_it_is_and_what_to_do() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn prometheus_understands_every_query_of_the_dashboard() {
     let queries = panels();
     assert!(queries.len() > 10, "the dashboard has only {} queries", queries.len());

@@ -36,8 +36,9 @@ const RESTARTS: usize = 2;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
+#[ignore = "needs Docker, and the image in PAXOSD_IMAGE"]
 fn the_pods_bear_large_values_slow_readers_idle_callers_and_restarts() {
-    let Some(image) = image() else { return };
+    let image = image();
     let pods = Pods::start(base(), &image);
     pods.wait_ready();
     let names = pods.names();

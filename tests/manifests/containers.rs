@@ -1,7 +1,6 @@
 //! Runs the pods of the base as Docker containers, because there is no kubelet: with the same
 //! image, arguments, variables, user, limits, mounts and probes, a read-only root, and a
-//! `ConfigMap` as the kubelet writes it. `PAXOSD_IMAGE` names the image. Without it the test is
-//! skipped; where `PAXOSD_DOCKER_REQUIRED` is set it fails instead.
+//! `ConfigMap` as the kubelet writes it. `PAXOSD_IMAGE` names the image.
 
 use std::env;
 use std::fs::{self, Permissions};
@@ -23,8 +22,9 @@ use super::{base, configuration};
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "needs Docker, and the image in PAXOSD_IMAGE"]
 fn the_pods_serve_and_go_away_and_back() {
-    let Some(image) = image() else { return };
+    let image = image();
     let pods = Pods::start(base(), &image);
     pods.wait_ready();
     pods.exec("client1", &["send", "hello"]);
@@ -43,15 +43,9 @@ fn the_pods_serve_and_go_away_and_back() {
     assert_eq!(values, "\"hello\"\n\"with one acceptor missing\"");
 }
 
-/// The image to test; `None` where the test has to be skipped, which is said.
-pub(crate) fn image() -> Option<String> {
-    let image = env::var("PAXOSD_IMAGE").ok();
-    if image.is_none() {
-        let is_required = env::var_os("PAXOSD_DOCKER_REQUIRED").is_some();
-        assert!(!is_required, "PAXOSD_IMAGE names no image");
-        eprintln!("SKIPPED: PAXOSD_IMAGE names no image");
-    }
-    image
+/// The image to test.
+pub(crate) fn image() -> String {
+    env::var("PAXOSD_IMAGE").expect("PAXOSD_IMAGE names the image")
 }
 
 /// Containers, their network, volumes and configuration. All are removed when it is dropped.

@@ -1,6 +1,5 @@
 //! Tests the overlays as `kubectl kustomize` renders them. This needs kubectl 1.21 or newer: the
-//! one that `KUBECTL` names, or the one on the path. Without any, the test is skipped; where
-//! `PAXOSD_KUBECTL_REQUIRED` is set it fails instead.
+//! one that `KUBECTL` names, or the one on the path.
 
 use std::env;
 use std::process::{Command, Output};
@@ -15,21 +14,16 @@ use super::{base, configuration, none};
 /// The oldest kubectl that knows the overlays' language, as the second number of its version.
 const MINOR_LEAST: u32 = 21;
 
-/// The objects that kubectl makes of `folder`; none when there is no kubectl.
-fn rendered(folder: &str) -> Option<Set> {
+/// The objects that kubectl makes of `folder`.
+fn rendered(folder: &str) -> Set {
     let kubectl = env::var("KUBECTL").unwrap_or_else(|_| "kubectl".to_owned());
-    if let Err(why) = check_version(&kubectl) {
-        let is_required = env::var_os("PAXOSD_KUBECTL_REQUIRED").is_some();
-        assert!(!is_required, "{why}");
-        eprintln!("SKIPPED {folder}: {why}");
-        return None;
-    }
+    assert_eq!(check_version(&kubectl), Ok(()));
     let Output { status, stdout, stderr } =
         Command::new(&kubectl).arg("kustomize").arg(path(folder)).output().expect("it starts");
     let said = String::from_utf8_lossy(&stderr);
     assert!(status.success(), "{kubectl} kustomize {folder}: {said}");
     assert_eq!(said, "", "{kubectl} kustomize {folder} warns");
-    Some(Set::parse(&String::from_utf8_lossy(&stdout)))
+    Set::parse(&String::from_utf8_lossy(&stdout))
 }
 
 /// Why `kubectl` will not do, if so.
@@ -48,6 +42,7 @@ fn check_version(kubectl: &str) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs kubectl"]
 fn every_overlay_keeps_every_rule() {
     for (folder, flavour) in [
         ("k8s/base", Flavour::Base),
@@ -55,15 +50,16 @@ fn every_overlay_keeps_every_rule() {
         ("k8s/overlays/minikube-tls", Flavour::MinikubeTls),
         ("k8s/overlays/production", Flavour::Production),
     ] {
-        let Some(set) = rendered(folder) else { return };
+        let set = rendered(folder);
         let found = complaints(&set, flavour, &configuration());
         none(&found.iter().map(|complaint| format!("{folder}: {complaint}")).collect::<Vec<_>>());
     }
 }
 
 #[test]
+#[ignore = "needs kubectl"]
 fn kustomize_leaves_the_base_as_it_is() {
-    let Some(set) = rendered("k8s/base") else { return };
+    let set = rendered("k8s/base");
     let sorted = |Set(objects): Set| {
         let mut texts: Vec<String> = objects.iter().map(ToString::to_string).collect();
         texts.sort();

@@ -1,4 +1,4 @@
-//! `etcdctl`, the command line of etcd, with a cluster. Skipped where it is not installed.
+//! `etcdctl`, the command line of etcd, with a cluster.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Output, Stdio};
@@ -19,14 +19,9 @@ struct Etcdctl {
 }
 
 impl Etcdctl {
-    /// `None` if it is not installed.
-    fn of(cluster: &Cluster, client: &str) -> Option<Self> {
-        if Command::new("etcdctl").arg("version").output().is_err() {
-            eprintln!("skipped: etcdctl is not installed (Debian: apt-get install etcd-client)");
-            return None;
-        }
+    fn of(cluster: &Cluster, client: &str) -> Self {
         let endpoint = format!("127.0.0.1:{}", cluster.node(client).api_port);
-        Some(Self { endpoint, options: Vec::new() })
+        Self { endpoint, options: Vec::new() }
     }
 
     fn command(&self, args: &[&str]) -> Command {
@@ -38,7 +33,7 @@ impl Etcdctl {
     }
 
     fn start(&self, args: &[&str]) -> Child {
-        self.command(args).spawn().unwrap()
+        self.command(args).spawn().expect("etcdctl is installed (Debian: etcd-client)")
     }
 
     /// What a command prints, which must succeed.
@@ -65,12 +60,13 @@ fn lines(child: &mut Child) -> impl Iterator<Item = String> + use<> {
 }
 
 #[test]
+#[ignore = "needs etcd and etcdctl"]
 fn etcdctl_writes_reads_and_watches() {
     without_tls("another test covers tokens");
     let cluster = Cluster::start();
     cluster.wait_for_format();
-    let Some(one) = Etcdctl::of(&cluster, "client1") else { return };
-    let other = Etcdctl::of(&cluster, "client2").unwrap();
+    let one = Etcdctl::of(&cluster, "client1");
+    let other = Etcdctl::of(&cluster, "client2");
 
     assert_eq!(one.run(&["put", "a", "1"]), "OK\n");
     assert_eq!(other.run(&["get", "a"]), "a\n1\n");
@@ -98,12 +94,13 @@ fn etcdctl_writes_reads_and_watches() {
 }
 
 #[test]
+#[ignore = "needs etcd and etcdctl"]
 fn etcdctl_uses_leases_locks_and_elections() {
     without_tls("another test covers tokens");
     let cluster = Cluster::start();
     cluster.wait_for_format();
-    let Some(one) = Etcdctl::of(&cluster, "client1") else { return };
-    let other = Etcdctl::of(&cluster, "client2").unwrap();
+    let one = Etcdctl::of(&cluster, "client1");
+    let other = Etcdctl::of(&cluster, "client2");
 
     // If an answer takes long, it tells a shorter time.
     let granted = one.run(&["lease", "grant", "600"]);
@@ -146,11 +143,12 @@ fn etcdctl_uses_leases_locks_and_elections() {
 }
 
 #[test]
+#[ignore = "needs etcd and etcdctl"]
 fn etcdctl_shows_the_cluster() {
     without_tls("another test covers tokens");
     let cluster = Cluster::start();
     cluster.wait_for_format();
-    let Some(etcdctl) = Etcdctl::of(&cluster, "client1") else { return };
+    let etcdctl = Etcdctl::of(&cluster, "client1");
     let members = etcdctl.run(&["member", "list"]);
     for client in ["client1", "client2"] {
         let url = format!("http://127.0.0.1:{}", cluster.node(client).api_port);
@@ -174,11 +172,12 @@ fn etcdctl_shows_the_cluster() {
 }
 
 #[test]
+#[ignore = "needs etcd and etcdctl"]
 fn etcd_restores_what_etcdctl_saves() {
     without_tls("another test covers tokens");
     let cluster = Cluster::start();
     cluster.wait_for_format();
-    let Some(etcdctl) = Etcdctl::of(&cluster, "client1") else { return };
+    let etcdctl = Etcdctl::of(&cluster, "client1");
     let granted = etcdctl.run(&["lease", "grant", "600"]);
     let lease = granted.split(' ').nth(1).unwrap();
     etcdctl.run(&["put", "temporary", "1", "--lease", lease]);
@@ -194,10 +193,7 @@ fn etcd_restores_what_etcdctl_saves() {
     let status = etcdctl.run(&["snapshot", "status", name, "--write-out", "json"]);
     let status: Value = serde_json::from_str(&status).unwrap();
     assert_eq!(status["revision"], 23, "{status}");
-    let Some(etcd) = Etcd::restored(&file) else {
-        eprintln!("skipped: etcd is not installed (Debian: apt-get install etcd-server)");
-        return;
-    };
+    let etcd = Etcd::restored(&file);
     let client = Server::at(cluster.node("client1").api_port);
     let all = json!({ "key": "AA==", "range_end": "AA==" });
     let kept = client.ask("/v3/kv/range", &all);
@@ -210,12 +206,10 @@ fn etcd_restores_what_etcdctl_saves() {
 }
 
 #[test]
+#[ignore = "needs etcd and etcdctl"]
 fn the_keys_of_an_etcd_are_imported() {
     without_tls("another test covers tokens");
-    let Some(etcd) = Etcd::start() else {
-        eprintln!("skipped: etcd is not installed (Debian: apt-get install etcd-server)");
-        return;
-    };
+    let etcd = Etcd::start();
     etcd.ask("/v3/lease/grant", &json!({ "ID": 255, "TTL": 600 }));
     for page in 0..3 {
         let put = |number: usize| {
@@ -235,7 +229,7 @@ fn the_keys_of_an_etcd_are_imported() {
 
     let cluster = Cluster::start();
     cluster.wait_for_format();
-    let Some(mut etcdctl) = Etcdctl::of(&cluster, "client1") else { return };
+    let mut etcdctl = Etcdctl::of(&cluster, "client1");
     etcdctl.endpoint = format!("127.0.0.1:{}", etcd.port());
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("etcd.db");
@@ -279,11 +273,12 @@ fn the_keys_of_an_etcd_are_imported() {
 }
 
 #[test]
+#[ignore = "needs etcd and etcdctl"]
 fn the_password_of_etcdctl_is_a_token() {
     without_tls("certificates would need a file for etcdctl");
     let cluster = Cluster::start_with(ask_for_tokens);
     cluster.wait_for_format();
-    let Some(mut etcdctl) = Etcdctl::of(&cluster, "client1") else { return };
+    let mut etcdctl = Etcdctl::of(&cluster, "client1");
     let refused = |etcdctl: &Etcdctl, text: &str| {
         let output = etcdctl.output(&["put", "a", "1"], "");
         let told = String::from_utf8(output.stderr).unwrap();

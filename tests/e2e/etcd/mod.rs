@@ -26,12 +26,10 @@ use super::secured::without_tls;
 const REQUESTS: u64 = 400;
 
 #[test]
+#[ignore = "needs etcd and etcdctl"]
 fn etcd_and_a_cluster_give_the_same_answers() {
     without_tls("the channel for gRPC does not encrypt");
-    let Some(etcd) = Etcd::start() else {
-        eprintln!("skipped: etcd is not installed (Debian: apt-get install etcd-server)");
-        return;
-    };
+    let etcd = Etcd::start();
     let mut cluster = Cluster::start();
     cluster.wait_for_format();
     let (requests, seed) =

@@ -1,0 +1,1 @@
+//! Many gRPC calls on one connection do not harm each other.

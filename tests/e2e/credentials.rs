@@ -1,0 +1,1 @@
+//! Wrong, refused and expiring certificates and tokens are explained.

@@ -1,0 +1,1 @@
+//! Cut links, and machines that are cut off from the others.

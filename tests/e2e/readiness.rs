@@ -1,0 +1,1 @@
+//! When a node is healthy, and when it may serve callers.

@@ -1,0 +1,18 @@
+//! The released programs, which `tests/released.sh` builds from the git history.
+
+use std::path::{Path, PathBuf};
+
+/// The first release. It has format 1: no keys, no TLS and no tokens.
+pub(crate) const FIRST: &str = "6700370";
+
+/// The second release. It has the formats 2 to 6.
+pub(crate) const SECOND: &str = "d7d1685";
+
+/// The program of a release. Mark each test that calls this with
+/// `#[ignore = "needs the released programs: tests/released.sh"]`.
+pub(crate) fn program(commit: &str) -> PathBuf {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released");
+    let program = released.join(commit).join("paxosd");
+    assert!(program.exists(), "{} is missing: run tests/released.sh", program.display());
+    program
+}

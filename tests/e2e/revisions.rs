@@ -1,0 +1,1 @@
+//! Revisions never go back: not after a restore, a recovery or an import.

@@ -1,0 +1,1 @@
+//! Requests with sizes around every limit: each is applied or refused, and no node ends.

@@ -1,0 +1,1 @@
+//! A machine that was replaced starts again beside its replacement.
