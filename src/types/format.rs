@@ -27,8 +27,11 @@ impl FormatVersion {
     /// The version in which the keys may take 512 MiB, and gateways look them up over links.
     pub const MANY_KEYS: Self = Self(6);
 
+    /// The version in which the revision of the keys can jump, and proposers pass messages on.
+    pub const JUMPS: Self = Self(7);
+
     /// The highest version that this program reads and writes.
-    pub const NEWEST: Self = Self::MANY_KEYS;
+    pub const NEWEST: Self = Self::JUMPS;
 
     /// The version that has this number. Programs of the first release name none, which reads as 0.
     #[must_use]
