@@ -28,7 +28,7 @@ data_dir: ./data                # (restart)
 
 cluster:
   name: paxos                   # (fixed) nodes refuse messages from a cluster with another name
-  # format_max: 6               # 1 keeps the way back to the version before an upgrade open
+  # format_max: 7               # 1 keeps the way back to the version before an upgrade open
 
 # The nodes of the cluster:
 #

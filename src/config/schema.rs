@@ -126,7 +126,7 @@ section! {
         name: String = "paxos".to_owned(), [text], never;
         /// The highest format version to put in force. A lower one than the default keeps the way
         /// back to an older version of paxosd open.
-        format_max: u64 = 6, [1..=6], now;
+        format_max: u64 = 7, [1..=7], now;
     }
 }
 
