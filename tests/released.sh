@@ -4,12 +4,14 @@
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-# The same directory as for today's program, because most dependencies are the same.
-target=${CARGO_TARGET_DIR:-$PWD/target}
 source=$(mktemp -d)
+# They share the dependencies of today's program, but must not replace the program.
+export CARGO_BUILD_BUILD_DIR=${CARGO_TARGET_DIR:-$PWD/target} CARGO_TARGET_DIR=$source/target
+units=16
 trap 'rm -rf "$source"' EXIT
 
 for released in 6700370 d7d1685; do
+    units=$((units + 1))
     program=target/released/$released/paxosd
     [ ! -x "$program" ] || continue
     if ! git cat-file -e "$released^{commit}" 2>/dev/null; then
@@ -18,6 +20,11 @@ for released in 6700370 d7d1685; do
         exit 1
     fi
     git archive --prefix="$released/" "$released" | tar -x -C "$source"
-    (cd "$source/$released" && CARGO_TARGET_DIR="$target" cargo build --locked --bin paxosd)
-    install -D "$target/debug/paxosd" "$program"
+    # All these crates have one name and version. Cargo keeps them apart only if a setting differs.
+    # With `--test`, the dependencies have the same features as in `cargo test`.
+    cargo build --locked --manifest-path "$source/$released/Cargo.toml" --workspace \
+        --bin paxosd --test tidy \
+        --config "profile.dev.package.paxosd.codegen-units=$units" \
+        --config=profile.dev.package.{paxosd,sim}.opt-level=0
+    install -D "$source/target/debug/paxosd" "$program"
 done

@@ -4,6 +4,7 @@
 #
 #   tests/browser/run.sh [ARGUMENT OF PYTEST...]     PAXOSD_BIN: the paxosd to test; default a built one
 #   tests/browser/run.sh picture                     also renews the picture in the README
+#   tests/browser/run.sh lint                        only checks all Python with ruff and mypy
 set -euo pipefail
 
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
@@ -15,10 +16,7 @@ die() {
     exit 1
 }
 
-PAXOSD_BIN=$("$root/tests/built.sh")
-command -v chromium >/dev/null || die "chromium is missing (Debian: apt-get install chromium)"
-
-export PAXOSD_BIN PYTHONDONTWRITEBYTECODE=1 PICTURES=$target/browser
+export PYTHONDONTWRITEBYTECODE=1 PICTURES=$target/browser
 venv=$PICTURES/venv
 if ! cmp -s "$here/requirements.txt" "$venv/installed.txt"; then
     python3 -m venv --clear "$venv" || die "python3-venv is missing (Debian: apt-get install it)"
@@ -26,16 +24,21 @@ if ! cmp -s "$here/requirements.txt" "$venv/installed.txt"; then
     cp "$here/requirements.txt" "$venv/installed.txt"
 fi
 
+cd -- "$here"
+if [[ ${1:-} == lint ]]; then
+    others=("$root"/scripts/*.py "$root"/tests/patroni/*.py)
+    "$venv/bin/ruff" check --no-cache --config pyproject.toml . "${others[@]}"
+    "$venv/bin/ruff" format --no-cache --config pyproject.toml --check . "${others[@]}"
+    exec "$venv/bin/mypy" --cache-dir "$PICTURES/mypy" . "${others[@]}"
+fi
+
+PAXOSD_BIN=$("$root/tests/built.sh")
+export PAXOSD_BIN
+command -v chromium >/dev/null || die "chromium is missing (Debian: apt-get install chromium)"
 picture=
 if [[ ${1:-} == picture ]]; then
     picture=yes
     shift
 fi
-cd -- "$here"
-# Also the other programs in Python.
-others=("$root"/scripts/*.py "$root"/tests/patroni/*.py)
-"$venv/bin/ruff" check --no-cache --config pyproject.toml . "${others[@]}"
-"$venv/bin/ruff" format --no-cache --config pyproject.toml --check . "${others[@]}"
-"$venv/bin/mypy" --cache-dir "$PICTURES/mypy" . "${others[@]}"
 "$venv/bin/pytest" "$@"
 [[ -z $picture ]] || cp "$PICTURES/readme.png" "$root/docs/images/page.png"

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Runs the commands that the documents show for Kubernetes, on a real one with three machines. It is
-# skipped where cluster.sh cannot start one. It replaces the image paxos-node:latest, and deletes it at
-# the end.
+# Runs the commands that the documents show for Kubernetes, on a real one with three machines. It
+# replaces the image paxos-node:latest, and deletes it at the end.
 #
 #   tests/kubernetes/run.sh      PAXOSD_BIN: the paxosd to test; default the release build
 set -euo pipefail
@@ -11,8 +10,8 @@ if [[ -z ${KUBERNETES:-} ]]; then
     export KUBERNETES=$root/tests/kubernetes
     missing=$("$KUBERNETES/cluster.sh" missing)
     if [[ -n $missing ]]; then
-        printf 'kubernetes: SKIPPED, NOTHING WAS TESTED: %s\n' "$missing"
-        exit
+        printf 'kubernetes: FAILED: %s\n' "$missing" >&2
+        exit 1
     fi
     "$root/tests/containers/base.sh"
     TOOLS=$("$KUBERNETES/tools.sh")

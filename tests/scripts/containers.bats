@@ -1,23 +1,15 @@
 #!/usr/bin/env bats
 # Tests paxos-client.sh and monitor.sh with ten containers of compose.yaml, in a real terminal. Needs
 # Docker and Compose. PAXOS_IMAGE names the image. Without it, the tests build one from the paxosd
-# under test and the libraries that it needs. If that is not possible they are skipped, or fail with
-# PAXOSD_DOCKER_REQUIRED=1.
+# under test and the libraries that it needs.
 
 load common
 
 setup_file() {
-    export LACKS=
     export COMPOSE=docker-compose
     ! docker compose version >/dev/null 2>&1 || COMPOSE='docker compose'
-    $COMPOSE version >/dev/null 2>&1 || LACKS=Compose
-    docker info >/dev/null 2>&1 || LACKS='Docker engine'
-    [[ -f $ROOT/compose.yaml ]] || LACKS=compose.yaml
-    if [[ -n $LACKS ]]; then
-        printf 'there is no %s\n' "$LACKS" >&2
-        [[ ${PAXOSD_DOCKER_REQUIRED:-} != 1 ]]
-        return
-    fi
+    $COMPOSE version
+    docker info >/dev/null
     export COMPOSE_PROJECT_NAME=paxosscripts$RANDOM PAXOS_TARGET=compose SEES_S=90
     export FILE=$BATS_FILE_TMPDIR/compose.yaml
     # Without ports of this machine, which others may have; and with patience for a slow one.
@@ -37,8 +29,6 @@ teardown_file() {
     compose down --volumes 3>&-
     [[ ${PAXOS_IMAGE:-} != "$COMPOSE_PROJECT_NAME:test" ]] || docker rmi "$PAXOS_IMAGE"
 }
-
-setup() { [[ -z $LACKS ]] || skip "there is no $LACKS"; }
 
 teardown() { close_terminal; }
 

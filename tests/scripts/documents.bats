@@ -9,13 +9,15 @@ load blocks
 # Pairs: a pattern of commands, and what runs them, or what they need.
 # shellcheck disable=SC2016 # The patterns are for commands as the documents show them.
 ELSEWHERE=(
-    'cargo *' '.ci/run runs them, or the whole that they are a part of'
+    'cargo *' '.ci/run or scripts/long.sh runs them, or the whole that they are a part of'
     'PAXOSD_E2E_*=1 cargo *' '.ci/run runs a part of it'
-    'scripts/check.sh' '.ci/run'
+    'scripts/check.sh' '.ci/run runs its commands'
+    '.ci/run*' 'this test is a part of it'
+    'scripts/long.sh *' 'too long for the gate'
     'scripts/package.sh deb' '.ci/run'
-    'rustup component add llvm-tools' '.ci/run'
-    'scripts/optimize.sh' '.ci/run'
-    'target/optimized/release/paxosd *' '.ci/run'
+    'rustup component add llvm-tools' 'scripts/long.sh packages'
+    'scripts/optimize.sh' 'the same'
+    'target/optimized/release/paxosd *' 'the same'
     'sudo *' 'tests/package/run.sh, on three containers with systemd'
     'journalctl *' 'the same'
     'tar -xzf paxosd-*' 'the same'

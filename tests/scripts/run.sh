@@ -28,6 +28,10 @@ export PAXOSD_BIN
 
 cd -- "$here"
 if (($# == 0)); then
-    set -- ./*.bats
+    printf '# left out, because it needs Docker: tests/scripts/run.sh containers.bats\n'
+    shopt -s extglob
+    files='!(containers).bats'
+    # shellcheck disable=SC2086 # It is a pattern.
+    set -- $files
 fi
 exec bats "$@"
