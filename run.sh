@@ -21,6 +21,8 @@ if [[ -n ${PAXOSD_CONFIG:-} ]]; then
     PAXOSD_CONFIG=$(absolute "$PAXOSD_CONFIG")
     export PAXOSD_CONFIG
 fi
+# This script is about the cluster that it starts, not about one that the shell names.
+unset PAXOSD_ENDPOINTS
 
 # shellcheck source=scripts/lib.sh
 source "$root/scripts/lib.sh"

@@ -26,7 +26,7 @@ choose_target() {
 
 # discover_target: looks for a cluster on this machine first, then on Kubernetes, then on Compose.
 discover_target() {
-    if find_binary && { [[ -n ${PAXOSD_CONFIG:-} ]] || local_runs; }; then
+    if find_binary && { [[ -n ${PAXOSD_CONFIG:-}${PAXOSD_ENDPOINTS:-} ]] || local_runs; }; then
         target=local
     elif namespace_is_there; then
         target=k8s
@@ -106,9 +106,10 @@ at() {
     esac
 }
 
-# at_local VERB ARG...: runs paxosd on this machine, with the configuration of the local cluster.
+# at_local VERB ARG...: runs paxosd on this machine, with the configuration of the local cluster
+# unless the environment names another cluster.
 at_local() {
-    if [[ -z ${PAXOSD_CONFIG:-} && -f $data/cluster.dev.yaml ]]; then
+    if [[ -z ${PAXOSD_CONFIG:-}${PAXOSD_ENDPOINTS:-} && -f $data/cluster.dev.yaml ]]; then
         PAXOSD_CONFIG=$data/cluster.dev.yaml "$bin" "$@"
     else
         "$bin" "$@"

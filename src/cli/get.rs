@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::args::GetArgs;
 use super::ask::{self, Answer, SILENCE_MAX};
-use super::endpoint::{api_of, cluster, named, told_cluster};
+use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
@@ -19,22 +19,18 @@ use crate::http::{Body, sse};
 
 /// Sends the request and prints the answer.
 pub(super) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
-    let config = cluster(args.config.as_deref(), env)?;
-    let node = named(&config, &args.name)?;
     if !args.path.starts_with('/') || args.path.parse::<PathAndQuery>().is_err() {
         return Err(Failure::new(Exit::Usage, format!("`{}` is not a path", args.path))
             .hint("a path begins with a slash, such as /health or /view-logs?limit=5"));
     }
-    let endpoint = api_of(node, env).of(told_cluster(&config, args.config.as_deref(), env));
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let endpoint = &nodes.named(&args.name)?.api;
     let patience = Duration::from_millis(args.timeout_ms);
-    let reply =
-        match ask::get(&ask::http_client(Some(&config), env)?, &endpoint, &args.path, patience)
-            .await
-        {
-            Ok(Answer::Events(stream)) => return follow(stream, &args).await,
-            Ok(Answer::Whole(reply)) => Ok(reply),
-            Err(failure) => Err(failure),
-        };
+    let reply = match ask::get(&nodes.client, endpoint, &args.path, patience).await {
+        Ok(Answer::Events(stream)) => return follow(stream, &args).await,
+        Ok(Answer::Whole(reply)) => Ok(reply),
+        Err(failure) => Err(failure),
+    };
     match args.pick {
         None => output::raw(reply),
         Some(pointer) => output::bytes(part(&reply?.body, &pointer)?.as_bytes()),

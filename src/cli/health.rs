@@ -6,11 +6,14 @@ use std::time::Duration;
 use super::args::HealthArgs;
 use super::ask::{anonymous_client, why};
 use super::dev;
-use super::endpoint::{Endpoint, check_ca, config_file, is_file_named, own_host, shipped_dev};
+use super::endpoint::{
+    Endpoint, Node, Nodes, Source, check_ca, config_file, is_file_named, own_host, shipped_dev,
+    told_urls,
+};
 use super::exit::{Exit, Failure};
 use super::output;
 use super::token::trusted;
-use crate::config::{Config, Env, NodeConfig};
+use crate::config::{Config, Env, NodeConfig, variable};
 use crate::http::{Address, Tls};
 use crate::survey::ailment;
 
@@ -20,15 +23,14 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Prints `healthy`, or fails. Every failure is an [`Exit::Error`], because Docker knows no other
 /// code.
 pub(super) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
-    let endpoints = match args.url.clone() {
-        Some(url) => vec![url],
-        None => own_monitors(&args, env)?,
-    };
-    check_ca(&endpoints, env).map_err(|failure| Failure { exit: Exit::Error, ..failure })?;
+    let as_error = |failure| Failure { exit: Exit::Error, ..failure };
+    let endpoints = endpoints(&args, env).await.map_err(as_error)?;
+    check_ca(&endpoints, env).map_err(as_error)?;
     for endpoint in &endpoints {
         let unhealthy = match &endpoint.name {
-            Some(name) if endpoints.len() > 1 => format!("{name} is unhealthy"),
-            Some(_) | None => "unhealthy".to_owned(),
+            _ if endpoints.len() == 1 => "unhealthy".to_owned(),
+            Some(name) => format!("{name} is unhealthy"),
+            None => format!("{endpoint} is unhealthy"),
         };
         if let Some(ailment) = ailment_of(endpoint, env).await? {
             return Err(Failure::new(Exit::Error, format!("{unhealthy}: {ailment}")));
@@ -37,11 +39,44 @@ pub(super) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
     output::line("healthy")
 }
 
+/// The nodes to check.
+async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
+    if let Some(url) = &args.url {
+        return Ok(vec![url.clone()]);
+    }
+    let is_named = args.name.is_some() || args.host.is_some();
+    // The health check of a container is about its own node, whatever else its environment has.
+    let is_own =
+        !is_named && ["PAXOSD_NAME", "NODE_ID"].iter().any(|it| variable(env, it).is_some());
+    let urls = if is_own { None } else { told_urls(&[], args.config.as_deref(), env)? };
+    let Some(urls) = urls else { return own_monitors(args, env) };
+    if !is_named {
+        return Ok(urls);
+    }
+    let nodes = Nodes::find(&urls, None, env).await?;
+    if matches!(nodes.source, Source::File(_)) {
+        return own_monitors(args, env);
+    }
+    if let Some(name) = &args.name {
+        return Ok(vec![nodes.named(name)?.monitor.clone()]);
+    }
+    let host = args.host.as_deref().unwrap_or_default();
+    let is_there = |node: &&Node| node.api.address.host == host;
+    let found: Vec<_> = nodes.all.iter().filter(is_there).map(|it| it.monitor.clone()).collect();
+    if found.is_empty() {
+        return Err(Failure::new(Exit::Error, format!("the cluster has no node at `{host}`"))
+            .hint("`paxosd status` shows all nodes"));
+    }
+    Ok(found)
+}
+
 /// What is wrong with the node at `endpoint`, if anything is.
 async fn ailment_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Failure> {
     // Probes need no TLS, and a certificate is rarely valid for the address that they use.
     let tls = if endpoint.is_https { trusted(None, env)? } else { Tls::default() };
-    let reply = anonymous_client(tls)
+    let client = anonymous_client(tls);
+    let client = endpoint.cluster.clone().map_or(client.clone(), |it| client.within(it));
+    let reply = client
         .get(&endpoint.address, &endpoint.path("/health"), PATIENCE)
         .await
         .map_err(|error| Failure::new(Exit::Error, why(endpoint.name.as_deref(), &error)))?;

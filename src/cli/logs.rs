@@ -10,12 +10,12 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::args::LogsArgs;
-use super::ask::{SILENCE_MAX, http_client_of, why};
-use super::endpoint::{cluster, host_of, named};
+use super::ask::{SILENCE_MAX, why};
+use super::endpoint::{Endpoint, Node, Nodes, refusal};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::output;
-use crate::config::{Config, Env, NodeConfig};
-use crate::http::{Address, Body, HttpClient, sse};
+use crate::config::Env;
+use crate::http::{Body, HttpClient, sse};
 
 /// How long a node may take until its answer begins.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -68,12 +68,15 @@ struct Page {
     events: Vec<Event>,
 }
 
+/// The events of one node, or why it did not send them.
+type Paged = Result<Vec<Event>, Failure>;
+
 /// A node whose events are shown.
 #[derive(Clone)]
 struct Source {
     http: HttpClient,
     name: String,
-    monitor: Address,
+    monitor: Endpoint,
 }
 
 /// The last event that was printed.
@@ -93,22 +96,23 @@ enum Said {
 
 /// Prints the newest events, and with `--follow` also new ones.
 pub(super) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
-    let config = cluster(args.config.as_deref(), env)?;
-    let http = http_client_of(&config, args.config.as_deref(), env)?;
-    let source = |node: &NodeConfig| Source {
-        http: http.clone(),
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let source = |node: &Node| Source {
+        http: nodes.client.clone(),
         name: node.name.clone(),
-        monitor: Address::new(host_of(node, env), node.monitor_port),
+        monitor: node.monitor.clone(),
     };
-    let sources: Vec<Source> = chosen(&config, &args.names)?.into_iter().map(source).collect();
+    let sources: Vec<Source> = chosen(&nodes, &args.names)?.into_iter().map(source).collect();
     let columns = output::width();
     let narrowest = if columns.is_some() { NODE.len() } else { 0 };
     let names = sources.iter().map(|source| source.name.len()).fold(narrowest, usize::max);
     let layout = Layout { names, columns };
 
     let pages = pages(&sources, &args).await;
-    if !args.follow && pages.iter().all(Result::is_err) {
-        return Err(nobody(&pages));
+    let is_refused = |page: &Paged| page.as_ref().is_err_and(|it| it.exit == Exit::Refused);
+    // `--follow` waits for nodes that are down, but waiting brings no token.
+    if pages.iter().all(Result::is_err) && (!args.follow || pages.iter().any(is_refused)) {
+        return Err(nobody(pages));
     }
     let mut events: Vec<(&Source, &Event)> = Vec::new();
     for (source, page) in sources.iter().zip(&pages) {
@@ -117,7 +121,7 @@ pub(super) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
                 events.extend(page.iter().map(|event| (source, event)));
             }
             Ok(_) => {}
-            Err(why) => output::complain(why),
+            Err(failure) => output::complain(&failure.message),
         }
     }
     // The clocks of the nodes may differ a little, and then so does the order.
@@ -139,11 +143,16 @@ pub(super) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The failure when no node answered. The first reason stands for all.
-fn nobody(pages: &[Result<Vec<Event>, String>]) -> Failure {
-    let why = pages.iter().find_map(|page| page.as_ref().err()).map_or("", String::as_str);
-    let message = match pages.len() {
-        1 => why.to_owned(),
+/// The failure when no node answered. A refusal stands for all, or else the first reason.
+fn nobody(pages: Vec<Paged>) -> Failure {
+    let count = pages.len();
+    let failures = pages.into_iter().filter_map(Result::err);
+    let why = match failures.min_by_key(|failure| failure.exit != Exit::Refused) {
+        Some(refusal) if refusal.exit == Exit::Refused => return refusal,
+        other => other.map(|failure| failure.message).unwrap_or_default(),
+    };
+    let message = match count {
+        1 => why,
         count => format!("none of the {count} nodes answers\n  {why}"),
     };
     Failure::new(Exit::Unavailable, message).hint(IS_IT_RUNNING)
@@ -165,11 +174,11 @@ fn keep_newest(lines: &mut Vec<String>, height: Option<usize>) {
 }
 
 /// The nodes called `names`; all nodes if there are none.
-fn chosen<'c>(config: &'c Config, names: &[String]) -> Result<Vec<&'c NodeConfig>, Failure> {
+fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
     if names.is_empty() {
-        return Ok(config.nodes.iter().collect());
+        return Ok(nodes.all.iter().collect());
     }
-    names.iter().map(|name| named(config, name)).collect()
+    names.iter().map(|name| nodes.named(name)).collect()
 }
 
 impl Layout {
@@ -215,7 +224,7 @@ fn line(name: &str, layout: Layout, event: &Event) -> String {
 }
 
 /// The events of each source, or why it did not answer. All are asked at the same time.
-async fn pages(sources: &[Source], args: &LogsArgs) -> Vec<Result<Vec<Event>, String>> {
+async fn pages(sources: &[Source], args: &LogsArgs) -> Vec<Paged> {
     let limit = match (args.limit, args.since) {
         // At least one, to know after which event to continue.
         (Some(limit), _) => limit.max(1),
@@ -237,7 +246,7 @@ async fn pages(sources: &[Source], args: &LogsArgs) -> Vec<Result<Vec<Event>, St
 /// Prints new events of `sources` until nobody reads the output any more.
 async fn follow(
     sources: Vec<Source>,
-    pages: &[Result<Vec<Event>, String>],
+    pages: &[Paged],
     since: Option<u64>,
     layout: Layout,
 ) -> Result<(), Failure> {
@@ -274,15 +283,17 @@ impl Mark {
 }
 
 impl Source {
-    async fn page(&self, query: &str) -> Result<Vec<Event>, String> {
-        let path = format!("/view-logs?{query}");
-        let reply = self.http.get(&self.monitor, &path, PATIENCE).await;
-        let reply = reply.map_err(|error| why(Some(&self.name), &error))?;
+    async fn page(&self, query: &str) -> Paged {
+        let failed = |why: String| Failure::new(Exit::Unavailable, why);
+        let path = self.monitor.path(&format!("/view-logs?{query}"));
+        let reply = self.http.get(&self.monitor.address, &path, PATIENCE).await;
+        let reply = reply.map_err(|error| failed(why(Some(&self.name), &error)))?;
         if !reply.status.is_success() {
-            return Err(format!("{} answers {}", self.name, reply.status.as_u16()));
+            let other = || failed(format!("{} answers {}", self.name, reply.status.as_u16()));
+            return Err(refusal(&self.name, &reply).unwrap_or_else(other));
         }
         let page: Page = serde_json::from_slice(&reply.body).map_err(|error| {
-            format!("{} gave an answer that is not understood: {error}", self.name)
+            failed(format!("{} gave an answer that is not understood: {error}", self.name))
         })?;
         Ok(page.events)
     }
@@ -328,7 +339,8 @@ impl Source {
         // This is checked after the stream was opened: the node could have restarted between the
         // two.
         if let Some(Mark { seq, at: Some(at) }) = mark {
-            let page = self.page(&format!("since={}&limit=1", seq.saturating_sub(1))).await?;
+            let page = self.page(&format!("since={}&limit=1", seq.saturating_sub(1))).await;
+            let page = page.map_err(|failure| failure.message)?;
             if is_another_life(*seq, at, page.first()) {
                 *mark = None;
                 return self.stream(None).await;
@@ -340,7 +352,8 @@ impl Source {
     async fn stream(&self, mark: Option<&Mark>) -> Result<Body, String> {
         let path = format!("/view-logs?follow=true&since={}", mark.map_or(0, |mark| mark.seq));
         let request = Request::new(Full::default());
-        let answer = self.http.proxy(&self.monitor, &path, request, STREAM_MAX);
+        let path = self.monitor.path(&path);
+        let answer = self.http.proxy(&self.monitor.address, &path, request, STREAM_MAX);
         let answer = timeout(PATIENCE, answer).await;
         let answer = answer.map_err(|_| format!("{} does not answer", self.name))?;
         let answer = answer.map_err(|error| why(Some(&self.name), &error))?;

@@ -10,8 +10,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::args::{Format, MembersArgs, MembersOrder};
-use super::ask::{Effect, ask, http_client};
-use super::endpoint::{Endpoint, api_of, cluster, told_cluster};
+use super::ask::{Effect, ask};
+use super::endpoint::{Endpoint, Nodes};
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
@@ -49,21 +49,20 @@ struct Edit {
 
 /// Prints who votes. If there is an order, carries it out first.
 pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure> {
-    let config = cluster(args.config.as_deref(), env)?;
-    let told = told_cluster(&config, args.config.as_deref(), env);
-    let proposers = config.with_role(Role::Proposer);
-    let proposers: Vec<Endpoint> = proposers.map(|it| api_of(it, env).of(told.clone())).collect();
-    let client = http_client(Some(&config), env)?;
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let proposers: Vec<Endpoint> =
+        nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();
+    let client = &nodes.client;
     let get = |_| (PATH.to_owned(), Request::new(Full::default()));
-    let mut reply = ask(&client, &proposers, ANSWER_MAX, Effect::None, get).await?;
+    let mut reply = ask(client, &proposers, ANSWER_MAX, Effect::None, get).await?;
     let seen = read(&reply)?;
     let mut leader =
-        config.with_role(Role::Proposer).filter(|it| Some(&it.name) == seen.leader.as_ref());
+        nodes.with_role(Role::Proposer).filter(|it| Some(&it.name) == seen.leader.as_ref());
     if args.order.is_none()
         && seen.unused_acceptors.is_none()
         && let Some(leader) = leader.next()
         && let Ok(better) =
-            ask(&client, &[api_of(leader, env).of(told)], ANSWER_MAX, Effect::None, get).await
+            ask(client, std::slice::from_ref(&leader.api), ANSWER_MAX, Effect::None, get).await
     {
         reply = better;
     }
@@ -85,7 +84,7 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
             (format!("{PATH}?timeout_ms={}", left.as_millis().max(1)), request)
         };
         let patience = Duration::from_millis(args.timeout_ms);
-        reply = ask(&client, &proposers, patience, Effect::Write, post).await?;
+        reply = ask(client, &proposers, patience, Effect::Write, post).await?;
     }
     match args.output {
         Format::Json => output::raw(Ok(reply)),

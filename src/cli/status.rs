@@ -1,8 +1,7 @@
 //! `paxosd status`: prints the state of all nodes, and which one is the leader.
 
 use super::args::{StatusArgs, StatusFormat};
-use super::ask::http_client_of;
-use super::endpoint::cluster;
+use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output;
 use super::survey::{check_writes, headline, remark, state_of, strangers, table};
@@ -11,9 +10,8 @@ use crate::survey::Kind;
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
 pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
-    let config = cluster(args.config.as_deref(), env)?;
-    let client = http_client_of(&config, args.config.as_deref(), env)?;
-    let mut cluster = state_of(&client, &config, env).await;
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let mut cluster = state_of(&nodes, env).await?;
     match args.output {
         StatusFormat::Table => {
             let (colour, width) = (output::takes_colour(env), output::width());

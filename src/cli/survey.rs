@@ -1,47 +1,61 @@
 //! Gets the state of the cluster, and shows it as a table.
 
-use std::time::Duration;
-
-use hyper::StatusCode;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-
-use super::endpoint::host_of;
+use super::endpoint::{self, Answers, Nodes, Source, host_of};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
 use crate::config::{Config, Env, NodeConfig, variable};
 use crate::http::{Address, HttpClient};
 use crate::node::clock::rfc3339;
 use crate::survey::cluster::{Node, Severity};
-use crate::survey::{Cluster, Kind, Plan, Surveyor};
+use crate::survey::{Cluster, Kind, Plan, Surveyor, Target};
 use crate::types::Role;
-
-/// How long a node may take to answer for the whole cluster. If another node hangs, it needs more
-/// than a second.
-const PATIENCE: Duration = Duration::from_secs(4);
-
-/// If a node has not answered after this time, the next one is asked too.
-const NEXT_NODE: Duration = Duration::from_millis(400);
 
 /// The state of the cluster. One node answers for all. If it says that nothing can be written, it
 /// may just be cut off from the others; then this process asks all nodes itself.
-pub(super) async fn state_of(client: &HttpClient, config: &Config, env: &Env) -> Cluster {
-    let told = told(client, config, env).await;
+///
+/// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
+pub(super) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
+    let (told, plan) = match &nodes.source {
+        Source::File(config) => (told(nodes, config, env).await?, plan_of(config, env)),
+        Source::Report(report) => (Some((**report).clone()), plan_for(nodes, &report.cluster)),
+        Source::Gossip(cluster) => (None, plan_for(nodes, cluster)),
+    };
     if let Some(told) = told.as_ref().filter(|told| told.can_write) {
-        return told.clone();
+        return Ok(told.clone());
     }
-    let seen = survey(client, config, env).await;
+    let seen = Surveyor::new(nodes.client.clone()).look(&plan).await;
     let rank = |cluster: &Cluster| (cluster.can_choose(), cluster.healthy());
-    told.filter(|told| rank(told) >= rank(&seen)).unwrap_or(seen)
+    Ok(told.filter(|told| rank(told) >= rank(&seen)).unwrap_or(seen))
 }
 
 /// Asks all nodes of `config`.
 pub(super) async fn survey(client: &HttpClient, config: &Config, env: &Env) -> Cluster {
+    Surveyor::new(client.clone()).look(&plan_of(config, env)).await
+}
+
+fn plan_of(config: &Config, env: &Env) -> Plan {
     let mut plan = Plan::of(config, rfc3339(unix_ms()));
     for (target, node) in plan.nodes.iter_mut().zip(&config.nodes) {
         target.ask_at = Address::new(host_of(node, env), node.monitor_port);
     }
-    Surveyor::new(client.clone()).look(&plan).await
+    plan
+}
+
+/// The plan for nodes that were found by a URL.
+fn plan_for(nodes: &Nodes, cluster: &str) -> Plan {
+    let target = |node: &endpoint::Node| Target {
+        id: node.id,
+        name: node.name.clone(),
+        role: node.role,
+        scheme: if node.api.is_https { "https" } else { "http" },
+        api: node.api.address.clone(),
+        monitor: None,
+        ask_at: node.monitor.address.clone(),
+        votes: true,
+        is_paused: false,
+    };
+    let nodes = nodes.all.iter().map(target).collect();
+    Plan { cluster: cluster.to_owned(), at: rfc3339(unix_ms()), nodes, ..Plan::default() }
 }
 
 pub(super) fn unix_ms() -> u64 {
@@ -51,37 +65,19 @@ pub(super) fn unix_ms() -> u64 {
 
 /// Asks one node after another until one answers for the whole cluster. Nodes of older versions
 /// cannot do that; `None` if there are no others.
-async fn told(client: &HttpClient, config: &Config, env: &Env) -> Option<Cluster> {
+async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluster>, Failure> {
     // If this process runs beside a node, such as in its container, that node is asked first.
-    let is_beside = |node: &&NodeConfig| variable(env, "PAXOSD_NAME") == Some(&node.name);
-    let beside = config.nodes.iter().filter(is_beside);
+    let beside = nodes.all.iter().filter(|node| variable(env, "PAXOSD_NAME") == Some(&node.name));
     let roles = [Role::Client, Role::Learner, Role::Proposer, Role::Acceptor];
-    let others = roles.into_iter().flat_map(|role| config.with_role(role));
-    let mut rest = beside.chain(others);
-    let mut asked = JoinSet::new();
-    let first = async {
-        loop {
-            match rest.next() {
-                Some(node) => {
-                    let client = client.clone();
-                    let monitor = Address::new(host_of(node, env), node.monitor_port);
-                    asked.spawn(async move { ask(&client, &monitor).await });
-                }
-                None if asked.is_empty() => return None,
-                None => {}
-            }
-            tokio::select! {
-                Some(answer) = asked.join_next() => {
-                    let cluster = answer.ok().flatten().filter(|cluster| lists(cluster, config));
-                    if cluster.is_some() {
-                        return cluster;
-                    }
-                }
-                () = sleep(NEXT_NODE) => {}
-            }
-        }
+    let others = roles.into_iter().flat_map(|role| nodes.with_role(role));
+    let monitors = beside.chain(others).map(|node| node.monitor.clone()).collect();
+    let mut answers = Answers::collect(&nodes.client, monitors, |it| lists(it, config)).await;
+    let Some((_, mut cluster)) = answers.reports.pop() else {
+        return answers.refusal.map_or(Ok(None), Err);
     };
-    let mut cluster = timeout(PATIENCE, first).await.ok().flatten()?;
+    if !lists(&cluster, config) {
+        return Ok(None);
+    }
     for node in &mut cluster.nodes {
         // The nodes may use addresses that do not work from here.
         if let Some(known) = config.nodes.iter().find(|known| known.id.get() == node.id) {
@@ -90,13 +86,7 @@ async fn told(client: &HttpClient, config: &Config, env: &Env) -> Option<Cluster
             node.monitor = Some(url(known.monitor_port));
         }
     }
-    Some(cluster)
-}
-
-async fn ask(client: &HttpClient, monitor: &Address) -> Option<Cluster> {
-    let reply = client.get(monitor, "/cluster?fresh=true", PATIENCE).await.ok()?;
-    let is_answer = reply.status == StatusCode::OK;
-    serde_json::from_slice(&reply.body).ok().filter(|_| is_answer)
+    Ok(Some(cluster))
 }
 
 /// Whether `cluster` has all nodes of the user's file. If not, the file is about other nodes.

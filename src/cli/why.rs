@@ -3,8 +3,7 @@
 use serde::Serialize;
 
 use super::args::{WhyArgs, WhyFormat};
-use super::ask::http_client_of;
-use super::endpoint::cluster;
+use super::endpoint::Nodes;
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::output::{self, Tone, printable};
 use super::survey::{headline, state_of};
@@ -21,9 +20,8 @@ struct Document<'c> {
 
 /// Prints what is wrong. The exit code says how bad it is.
 pub(super) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
-    let config = cluster(args.config.as_deref(), env)?;
-    let client = http_client_of(&config, args.config.as_deref(), env)?;
-    let cluster = state_of(&client, &config, env).await;
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let cluster = state_of(&nodes, env).await?;
     if args.output == WhyFormat::Json {
         let document = Document { can_write: cluster.can_write, findings: &cluster.findings };
         let json = serde_json::to_string(&document).map_err(|error| {

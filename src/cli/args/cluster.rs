@@ -7,11 +7,25 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::Format;
 use crate::cli::endpoint::Endpoint;
 
+/// The URLs of a cluster, for the verbs that need more of its nodes than the clients.
+#[derive(Debug, Args)]
+pub struct UrlArgs {
+    /// The URL of any node of the cluster. It names the other nodes.
+    ///
+    /// Repeat it to name more nodes, which are tried in turn. Without it, the cluster is that of
+    /// --config, or else of `PAXOSD_ENDPOINTS` (URLs, separated by commas), or else of the file
+    /// `PAXOSD_CONFIG`, or else that of `paxosd dev`.
+    #[arg(long = "url", value_name = "URL", conflicts_with = "config", global = true)]
+    pub urls: Vec<Endpoint>,
+}
+
 /// Who votes.
 #[derive(Debug, Args)]
 pub struct MembersArgs {
-    /// The configuration file. Its proposers are asked. Default: `PAXOSD_CONFIG`, or else the local
-    /// cluster.
+    /// The cluster to ask.
+    #[command(flatten)]
+    pub at: UrlArgs,
+    /// A configuration file. Its proposers are asked.
     #[arg(long, value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
     /// How long to wait for a change, in milliseconds.
@@ -72,8 +86,10 @@ pub struct LogsArgs {
     /// 10, with --since all. On a terminal, the default is what fits on the screen.
     #[arg(long, value_name = "N")]
     pub limit: Option<u32>,
-    /// The configuration file that lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
-    /// cluster of `paxosd dev`.
+    /// The cluster to ask.
+    #[command(flatten)]
+    pub at: UrlArgs,
+    /// A configuration file that lists the nodes.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -89,8 +105,10 @@ pub struct GetArgs {
     /// /events/0. Arrays and objects are printed one element per line.
     #[arg(long, value_name = "POINTER")]
     pub pick: Option<String>,
-    /// The configuration file that lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
-    /// cluster of `paxosd dev`.
+    /// The cluster to ask.
+    #[command(flatten)]
+    pub at: UrlArgs,
+    /// A configuration file that lists the nodes.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// How long to wait, in milliseconds. A stream of events only has to begin in this time; it
@@ -107,8 +125,10 @@ pub struct GetArgs {
 /// Whose state to show.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// The configuration file that lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
-    /// cluster of `paxosd dev`.
+    /// The cluster to ask.
+    #[command(flatten)]
+    pub at: UrlArgs,
+    /// A configuration file that lists the nodes.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// How to print it.
@@ -128,8 +148,10 @@ pub enum StatusFormat {
 /// Whose trouble to explain.
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// The configuration file that lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
-    /// cluster of `paxosd dev`.
+    /// The cluster to ask.
+    #[command(flatten)]
+    pub at: UrlArgs,
+    /// A configuration file that lists the nodes.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// How to print it.
@@ -149,11 +171,12 @@ pub enum WhyFormat {
 /// The node to check.
 #[derive(Debug, Args)]
 pub struct HealthArgs {
-    /// The URL of a node, with its monitor or API port. Default: the node that --name names.
+    /// The URL of a node, with its monitor or API port. Default: the node that --name names,
+    /// or else all in `PAXOSD_ENDPOINTS`.
     #[arg(long, value_name = "URL")]
     pub url: Option<Endpoint>,
-    /// The configuration file that lists the node. Default: `PAXOSD_CONFIG`, or else the local
-    /// cluster of `paxosd dev`, or else config/cluster.yaml.
+    /// The configuration file that lists the node. Default: the cluster of `PAXOSD_ENDPOINTS` or
+    /// `PAXOSD_CONFIG`, or else that of `paxosd dev`, or else config/cluster.yaml.
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     pub config: Option<PathBuf>,
     /// The name of the node. Default: `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.

@@ -26,7 +26,7 @@ use self::tally::Tally;
 use self::work::Requests;
 use super::args::{Api, BenchArgs, Format};
 use super::ask::http_client_of;
-use super::endpoint::{Gateways, gateways};
+use super::endpoint::{Gateways, find_gateways};
 use super::exit::{Exit, Failure};
 use super::output;
 use super::token::{bearer, trusted};
@@ -46,7 +46,7 @@ pub(super) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Usage, problem));
     }
     let Gateways { endpoints, config, .. } =
-        gateways(&args.gateways, &[(Role::Client, "/send")], env)?;
+        find_gateways(&args.gateways, &[(Role::Client, "/send")], env).await?;
     let requests = Requests::new(&args, bearer(config.as_ref(), env)?);
     let tls = trusted(config.as_ref(), env)?;
     if args.api == Api::EtcdGrpc && tls.now().is_some() {

@@ -1,10 +1,19 @@
 //! Finds the nodes that a command asks: by URL, by a configuration file, or in the local cluster.
+//!
+//! - `nodes`: all nodes of that cluster. `discover` finds them from a URL.
+//! - `ask`: asks nodes for their report on the whole cluster.
+
+mod ask;
+mod discover;
+mod nodes;
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+pub(super) use self::ask::{Answers, refusal};
+pub(super) use self::nodes::{Node, Nodes, Source};
 use super::args::GatewayArgs;
 use super::exit::{Exit, Failure};
 use super::token::PAXOSD_CA_FILE;
@@ -13,7 +22,7 @@ use crate::http::{Address, ClusterId};
 use crate::types::Role;
 
 /// The configuration that is built into this program.
-const SHIPPED: &str = include_str!("../../config/cluster.yaml");
+const SHIPPED: &str = include_str!("../../../config/cluster.yaml");
 
 /// The usual path of the configuration file.
 const USUAL_FILE: &str = "config/cluster.yaml";
@@ -153,16 +162,16 @@ pub(super) fn told_cluster(config: &Config, flag: Option<&Path>, env: &Env) -> O
     named_file(flag, env).map(|_| ClusterId::new(&config.cluster.name))
 }
 
-/// The clients that are named by URL; `None` if a configuration names them.
-fn told_urls(args: &GatewayArgs, env: &Env) -> Result<Option<Vec<Endpoint>>, Failure> {
-    if args.node.is_some() {
-        return Ok(None);
+/// The URLs that name the cluster: `urls`, or else `PAXOSD_ENDPOINTS` unless `flag` names a file.
+pub(super) fn told_urls(
+    urls: &[Endpoint],
+    flag: Option<&Path>,
+    env: &Env,
+) -> Result<Option<Vec<Endpoint>>, Failure> {
+    if !urls.is_empty() {
+        return Ok(Some(urls.to_vec()));
     }
-    if !args.urls.is_empty() {
-        return Ok(Some(args.urls.clone()));
-    }
-    let list = variable(env, PAXOSD_ENDPOINTS).filter(|_| args.config.is_none());
-    list.map(listed).transpose()
+    variable(env, PAXOSD_ENDPOINTS).filter(|_| flag.is_none()).map(listed).transpose()
 }
 
 /// The node of `config` called `name`.
@@ -216,6 +225,29 @@ pub(super) struct Gateways {
 }
 
 /// The nodes that `args` or the environment name. `calls` has the path of each role.
+pub(super) async fn find_gateways(
+    args: &GatewayArgs,
+    calls: &[Call],
+    env: &Env,
+) -> Result<Gateways, Failure> {
+    let Some(name) = &args.node else { return gateways(args, calls, env) };
+    let nodes = Nodes::find(&args.urls, args.config.as_deref(), env).await?;
+    let node = nodes.named(name)?;
+    let path = calls.iter().find(|(role, _)| *role == node.role).ok_or_else(|| {
+        let roles: Vec<&str> = calls.iter().map(|(role, _)| role.as_str()).collect();
+        let message =
+            format!("{name} is {}; ask a {}", with_article(node.role), roles.join(" or a "));
+        Failure::new(Exit::Usage, message)
+    })?;
+    let endpoints = vec![node.api.clone()];
+    let config = match nodes.source {
+        Source::File(config) => Some(*config),
+        Source::Report(_) | Source::Gossip(_) => None,
+    };
+    Ok(Gateways { endpoints, path: path.1, config })
+}
+
+/// The same, but only a configuration can give the address of `--node`.
 pub(super) fn gateways(args: &GatewayArgs, calls: &[Call], env: &Env) -> Result<Gateways, Failure> {
     let path_of = |wanted| calls.iter().find(|(role, _)| *role == wanted).map(|(_, path)| *path);
     let Some(name) = &args.node else {
@@ -237,7 +269,7 @@ pub(super) fn gateways(args: &GatewayArgs, calls: &[Call], env: &Env) -> Result<
 }
 
 fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
-    if let Some(told) = told_urls(args, env)? {
+    if let Some(told) = told_urls(&args.urls, args.config.as_deref(), env)? {
         check_ca(&told, env)?;
         return Ok((told, None));
     }
@@ -343,12 +375,6 @@ mod tests {
         let failure = asked("client9", &Env::new()).unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);
         assert!(failure.message.contains("the nodes are proposer1, proposer2"), "{failure}");
-
-        let told = |name| {
-            let env = Env::from([(PAXOSD_ENDPOINTS.to_owned(), "a:1".to_owned())]);
-            told_urls(&args(Vec::new(), None, name), &env).unwrap().is_some()
-        };
-        assert!(told(None) && !told(Some("client2")), "a name goes before the environment's URLs");
 
         let inside = [(PAXOSD_CONFIG, USUAL_FILE), (PAXOSD_NAME, "client2")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))

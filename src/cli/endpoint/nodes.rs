@@ -1,0 +1,105 @@
+//! The nodes of the cluster that a command means, whether a file lists them or a URL leads to them.
+
+use std::path::Path;
+
+use super::{Endpoint, api_of, cluster, discover, host_of, told_cluster, told_urls};
+use crate::cli::ask::http_client_of;
+use crate::cli::exit::{Exit, Failure};
+use crate::config::{Config, Env, NodeConfig};
+use crate::http::{Address, HttpClient};
+use crate::survey::Cluster;
+use crate::types::{NodeId, Role};
+
+/// The nodes of one cluster.
+#[derive(Debug)]
+pub(in crate::cli) struct Nodes {
+    /// Calls them with the user's token. It accepts no node of another cluster.
+    pub client: HttpClient,
+    /// All nodes whose address is known.
+    pub all: Vec<Node>,
+    /// How they were found.
+    pub source: Source,
+}
+
+/// How the nodes were found.
+#[derive(Debug)]
+pub(in crate::cli) enum Source {
+    /// This configuration lists them.
+    File(Box<Config>),
+    /// The node at a URL has listed them in this report.
+    Report(Box<Cluster>),
+    /// The node at a URL runs the first release, and has listed them from gossip. This is the name
+    /// of its cluster.
+    Gossip(String),
+}
+
+/// A node, and how this machine reaches it.
+#[derive(Debug, Clone)]
+pub(in crate::cli) struct Node {
+    pub name: String,
+    pub id: NodeId,
+    pub role: Role,
+    /// Its API port.
+    pub api: Endpoint,
+    /// Where to ask for its state. The API port answers that too.
+    pub monitor: Endpoint,
+}
+
+impl Nodes {
+    /// The cluster at `urls`, or else that of the file `flag`, of `PAXOSD_ENDPOINTS`, of
+    /// `PAXOSD_CONFIG`, or else the local one. If the URLs lead to no cluster, this fails: it never
+    /// takes another cluster instead.
+    pub(in crate::cli) async fn find(
+        urls: &[Endpoint],
+        flag: Option<&Path>,
+        env: &Env,
+    ) -> Result<Self, Failure> {
+        let Some(urls) = told_urls(urls, flag, env)? else {
+            return Self::of(cluster(flag, env)?, flag, env);
+        };
+        // A file that lists these very addresses means the same cluster. It also has the CA and the
+        // key of the nodes, and it helps when the nodes at the URLs are down.
+        let file = super::is_file_named(None, env).then(|| cluster(None, env).ok()).flatten();
+        match file.filter(|config| urls.iter().all(|url| lists(config, url))) {
+            Some(config) => Self::of(config, None, env),
+            None => discover::nodes_at(urls, env).await,
+        }
+    }
+
+    fn of(config: Config, flag: Option<&Path>, env: &Env) -> Result<Self, Failure> {
+        let cluster = told_cluster(&config, flag, env);
+        let node = |node: &NodeConfig| {
+            let is_https = config.scheme() == "https";
+            let api = Endpoint { is_https, ..api_of(node, env) }.of(cluster.clone());
+            let address = Address::new(host_of(node, env), node.monitor_port);
+            let monitor = Endpoint { address, ..api.clone() };
+            Node { name: node.name.clone(), id: node.id, role: node.role, api, monitor }
+        };
+        Ok(Self {
+            client: http_client_of(&config, flag, env)?,
+            all: config.nodes.iter().map(node).collect(),
+            source: Source::File(Box::new(config)),
+        })
+    }
+
+    /// The nodes of `role`.
+    pub(in crate::cli) fn with_role(&self, role: Role) -> impl Iterator<Item = &Node> {
+        self.all.iter().filter(move |node| node.role == role)
+    }
+
+    /// The node called `name`.
+    pub(in crate::cli) fn named(&self, name: &str) -> Result<&Node, Failure> {
+        self.all.iter().find(|node| node.name == name).ok_or_else(|| {
+            let names: Vec<&str> = self.all.iter().map(|node| node.name.as_str()).collect();
+            let message = format!("there is no node `{name}`; the nodes are {}", names.join(", "));
+            Failure::new(Exit::Usage, message)
+        })
+    }
+}
+
+/// Whether `url` is the API port of a node of `config`.
+fn lists(config: &Config, url: &Endpoint) -> bool {
+    let is_it = |node: &NodeConfig| url.address == Address::new(&node.host, node.api_port);
+    let is_https = config.scheme() == "https";
+    url.prefix.is_empty() && (is_https || !url.is_https) && config.nodes.iter().any(is_it)
+}
