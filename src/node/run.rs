@@ -264,6 +264,7 @@ async fn start(
         failed,
         local: OnceLock::new(),
         leader: watch::Sender::new(None),
+        cut_off: watch::Sender::new(false),
         chance: Mutex::new(chance),
     });
     shared.ring.name_nodes(&shared.config());

@@ -9,7 +9,7 @@ use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::Rng as _;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::access::Access;
 use super::clock::Clock;
@@ -28,6 +28,10 @@ use crate::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
 
 /// A leader is no longer shown after this many election timeouts without a sign of it.
 const LEADER_PATIENCE: u32 = 4;
+
+/// How long a read may still take on a node that is cut off. Reads need no leader, so they work if
+/// only the proposers are gone.
+const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What all parts of a node share.
 #[derive(Debug)]
@@ -65,6 +69,8 @@ pub struct Shared {
     /// Delivers messages from this node to itself.
     pub(super) local: OnceLock<Local>,
     pub(super) leader: watch::Sender<Option<Seen>>,
+    /// Whether the gateway is cut off.
+    pub(super) cut_off: watch::Sender<bool>,
     /// A random generator with a seed from the operating system. Locked only to draw a number.
     pub(super) chance: Mutex<ChaCha20Rng>,
 }
@@ -188,6 +194,57 @@ impl Shared {
     #[must_use]
     pub(super) fn leader_changes(&self) -> watch::Receiver<Option<Seen>> {
         self.leader.subscribe()
+    }
+
+    /// Whether this node reaches no leader that works, neither directly nor through another node.
+    /// It then refuses new writes. Never true for acceptors and learners, which have no gateway.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        *self.cut_off.borrow()
+    }
+
+    /// Returns as soon as this node is cut off, and at once if it is already. Cancel-safe.
+    pub async fn until_cut_off(&self) {
+        // The sender is part of `self`, so the channel stays open.
+        drop(self.cut_off.subscribe().wait_for(|&is_cut_off| is_cut_off).await);
+    }
+
+    /// The result of a linearizable read, or `None` if this node is cut off and the read does not
+    /// end soon.
+    pub async fn unless_cut_off<T>(&self, read: impl Future<Output = T>) -> Option<T> {
+        let too_long = async {
+            loop {
+                self.until_cut_off().await;
+                tokio::time::sleep(CUT_OFF_READ_TIMEOUT).await;
+                if self.is_cut_off() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = read => Some(result),
+            () = too_long => None,
+        }
+    }
+
+    /// Publishes a change of what the gateway has decided.
+    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
+        self.cut_off.send_replace(is_cut_off);
+        if is_cut_off {
+            let text = "this node reaches no leader, and refuses writes until it does";
+            // Before the first leader, the cluster is probably starting.
+            if self.leader_seen().is_some() {
+                warn!("{text}");
+            } else {
+                info!("{text}");
+            }
+            self.ring.note("cut-off", None, text.to_owned());
+        } else {
+            let text = "this node reaches a leader";
+            info!("{text}");
+            self.ring.note("cut-off-ended", None, text.to_owned());
+        }
     }
 
     /// The learners that this node has a link to. They are asked first.

@@ -201,6 +201,8 @@ bugs! {
     ReopenSession,
     /// A gateway with an evicted session repeats a possibly applied command under a new name.
     RenameInDoubt,
+    /// A gateway that was cut off does not notice that a leader is back.
+    StayCutOff,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -204,6 +204,8 @@ struct Task {
     questions: Questions,
     /// Messages to send at the end of the turn.
     sends: Vec<Outbound>,
+    /// What the rest of the node was told last.
+    is_cut_off: bool,
 }
 
 /// Memory that a value takes besides its bytes. It counts because one request can have ten thousand
@@ -232,6 +234,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
         reporter: None,
         questions: Questions::new(shared.chance_u64()),
         sends: Vec::new(),
+        is_cut_off: false,
     };
     shared.tracker.spawn(task.run(inbox));
 }
@@ -250,6 +253,7 @@ impl Task {
         let mut wakeups = Wakeups::new(&self.shared);
         let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
         self.set_proposers();
+        self.set_settings(&self.shared.config());
         loop {
             let arrived = inbox.recv_many(&mut inputs, INPUTS_PER_TURN);
             match wakeups.next(arrived, self.gateway.deadline()).await {
@@ -269,6 +273,10 @@ impl Task {
                 self.gateway.tick(now, &mut self.out);
             }
             self.gateway.flush(now, &mut self.out);
+            if self.gateway.is_cut_off() != self.is_cut_off {
+                self.is_cut_off = !self.is_cut_off;
+                self.shared.set_cut_off(self.is_cut_off);
+            }
             self.perform();
             self.ask_questions();
             self.shared.send_now(self.gateway.epoch(), std::mem::take(&mut self.sends));
@@ -277,8 +285,10 @@ impl Task {
 
     fn set_settings(&mut self, config: &Arc<Config>) {
         self.config = config.clone();
-        let input = gateway::Input::Settings(settings_of(config));
-        self.gateway.step(self.shared.clock.now(), input, &mut self.out);
+        let now = self.shared.clock.now();
+        self.gateway.step(now, gateway::Input::Settings(settings_of(config)), &mut self.out);
+        let timeout = Duration::from_millis(config.election.timeout_ms);
+        self.gateway.step(now, gateway::Input::ElectionTimeout(timeout), &mut self.out);
     }
 
     fn ask_questions(&mut self) {
@@ -346,7 +356,7 @@ impl Task {
             Call::Send { values, key, timeout, wait, reply } => {
                 match self.submit(now, &values, key, timeout) {
                     Ok(id) => {
-                        let waiter = if wait {
+                        let waiter = if wait || self.gateway.refuses_writes() {
                             Some(Waiter::Write(reply))
                         } else {
                             super::answer(reply, Ok(WriteReply { id, answer: None }));
@@ -413,7 +423,8 @@ impl Task {
         timeout: Duration,
     ) -> Result<CommandId, TooManyInFlight> {
         let most = self.config.client.in_flight_bytes_max;
-        if self.open_bytes > 0 && self.open_bytes + bytes_of(values) > most {
+        let is_full = self.open_bytes > 0 && self.open_bytes + bytes_of(values) > most;
+        if is_full && !self.gateway.refuses_writes() {
             return Err(TooManyInFlight::Bytes(self.open_bytes));
         }
         Ok(self.gateway.submit(now, values.to_vec(), key, now + timeout)?)
@@ -426,7 +437,8 @@ impl Task {
         timeout: Duration,
     ) -> Result<CommandId, TooManyInFlight> {
         let most = self.config.client.in_flight_bytes_max;
-        if self.open_bytes > 0 && self.open_bytes + request.len() > most {
+        let is_full = self.open_bytes > 0 && self.open_bytes + request.len() > most;
+        if is_full && !self.gateway.refuses_writes() {
             return Err(TooManyInFlight::Bytes(self.open_bytes));
         }
         Ok(self.gateway.request(now, request.clone(), now + timeout)?)

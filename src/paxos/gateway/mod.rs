@@ -1,7 +1,8 @@
 //! The gateway: sends the callers' commands to the leader, and finds out their outcome. It repeats
 //! a command with the same id until the outcome is known. It says "not applied" only if that is
-//! certain.
+//! certain. `silence` decides when the gateway is cut off from every leader.
 
+mod silence;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use crate::types::{
     Operation, ProposerId, Sequence, SessionId, Slot, planted,
 };
 
+use self::silence::Silence;
 use super::event::Event;
 use super::log::Outcome;
 use super::message::{Notice, Outbound, RejectReason, Submission, ToGateway, ToProposer};
@@ -62,6 +64,10 @@ pub enum Input {
     Proposers(BTreeSet<ProposerId>),
     /// The settings have changed.
     Settings(GatewaySettings),
+    /// The election timeout of the cluster. A gateway that does not know it is never cut off.
+    ElectionTimeout(Duration),
+    /// The leader that this node reaches through another node, if any.
+    Detour(Option<NodeId>),
 }
 
 /// What the gateway's host must do.
@@ -183,6 +189,7 @@ pub struct Gateway {
     last_reason: Option<RejectReason>,
     /// How many sessions were replaced since the last one that could be opened.
     renewals: u32,
+    silence: Silence,
 }
 
 /// The sequence number of the command that opens a session.
@@ -243,6 +250,7 @@ impl Gateway {
             timers: BTreeSet::new(),
             last_reason: None,
             renewals: 0,
+            silence: Silence::default(),
         };
         gateway.insert(now, OPENING, Operation::Open, Purpose::Session);
         gateway
@@ -259,10 +267,7 @@ impl Gateway {
         key: Option<IdempotencyKey>,
         deadline: Instant,
     ) -> Result<CommandId, InFlightError> {
-        if self.open.len() >= self.config.settings.in_flight_max {
-            return Err(InFlightError(self.config.settings.in_flight_max));
-        }
-        Ok(self.add(now, Operation::Write { key, values }, Purpose::Caller { deadline }))
+        self.accept(now, Operation::Write { key, values }, deadline)
     }
 
     /// Accepts a request to the keys, encoded, from a caller that waits until `deadline`.
@@ -275,10 +280,7 @@ impl Gateway {
         request: Bytes,
         deadline: Instant,
     ) -> Result<CommandId, InFlightError> {
-        if self.open.len() >= self.config.settings.in_flight_max {
-            return Err(InFlightError(self.config.settings.in_flight_max));
-        }
-        Ok(self.add(now, Operation::Keys { request }, Purpose::Caller { deadline }))
+        self.accept(now, Operation::Keys { request }, deadline)
     }
 
     /// Settles the outcome of `target`: if it was not applied yet, it never will be.
@@ -291,10 +293,22 @@ impl Gateway {
         target: CommandId,
         deadline: Instant,
     ) -> Result<CommandId, InFlightError> {
+        self.accept(now, Operation::Cancel { target }, deadline)
+    }
+
+    fn accept(
+        &mut self,
+        now: Instant,
+        operation: Operation,
+        deadline: Instant,
+    ) -> Result<CommandId, InFlightError> {
+        if self.refuses_writes() && !matches!(operation, Operation::Cancel { .. }) {
+            return Ok(self.refuse());
+        }
         if self.open.len() >= self.config.settings.in_flight_max {
             return Err(InFlightError(self.config.settings.in_flight_max));
         }
-        Ok(self.add(now, Operation::Cancel { target }, Purpose::Caller { deadline }))
+        Ok(self.add(now, operation, Purpose::Caller { deadline }))
     }
 
     /// Handles one input. When no more inputs wait, call [`Gateway::flush`].
@@ -309,11 +323,14 @@ impl Gateway {
             Input::LinkDown(node) => self.on_link_down(now, node),
             Input::Proposers(proposers) => self.proposers = proposers,
             Input::Settings(settings) => self.on_settings(now, settings),
+            Input::ElectionTimeout(timeout) => self.silence.set_timeout(now, timeout),
+            Input::Detour(leader) => self.silence.detour = leader,
         }
     }
 
     /// Handles everything that is due at `now`. Call [`Gateway::flush`] afterwards.
     pub fn tick(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        self.check_silence(now, out);
         while let Some(&(at, sequence)) = self.timers.first() {
             if at > now {
                 break;
@@ -346,11 +363,12 @@ impl Gateway {
     /// When to call [`Gateway::tick`] next.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        self.timers.first().map(|&(at, _)| at)
+        self.timers.first().map(|&(at, _)| at).into_iter().chain(self.silence.check_at).min()
     }
 
     /// Sends all waiting commands in as few messages as possible.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        self.answer_refused(out);
         if self.unsent.is_empty() && self.next_held(now).is_none() {
             return;
         }
@@ -481,6 +499,7 @@ impl Gateway {
                 for notice in notices {
                     let (slot, ballot) = (notice.slot, notice.ballot);
                     if self.on_notice(now, &notice, out) && told.replace(slot) != Some(slot) {
+                        self.silence.end(now);
                         out.push(Effect::Event(Event::Answered { slot, ballot }));
                     }
                 }
@@ -512,6 +531,7 @@ impl Gateway {
             ToGateway::Leading { ballot } => {
                 if ballot.proposer.node() == from {
                     self.epoch = epoch;
+                    self.on_heartbeat(now, from);
                     self.on_leading(ballot);
                 }
             }
@@ -538,6 +558,9 @@ impl Gateway {
         if was_leader && !is_leader {
             self.leader = None;
             self.retry_all_soon(now);
+        }
+        if !is_leader {
+            self.silence.reason = Some(reason.clone());
         }
         // This one concerns only requests to the keys.
         if reason != RejectReason::OldPrograms {
