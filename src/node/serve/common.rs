@@ -32,6 +32,10 @@ const EVENTS_DEFAULT: usize = 100;
 /// in memory.
 const EVENTS_PAGE: usize = 64;
 
+/// Why an acceptor with an empty directory is not healthy.
+const NOT_YET_A_MEMBER: &str = "its directory is empty, and no proposer has made it a voting \
+                                member yet";
+
 /// One condition that a healthy node meets.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Check {
@@ -123,10 +127,17 @@ impl App {
             },
             Role::Acceptor => match self.roles.acceptor.as_ref().map(AcceptorHandle::status) {
                 None => checks.push(stuck()),
-                Some(status) => checks.push(match status.state.fault() {
-                    None => Check::passed("journal"),
-                    Some(why) => Check::failed("journal", why),
-                }),
+                Some(status) => {
+                    checks.push(match status.state.fault() {
+                        None => Check::passed("journal"),
+                        Some(why) => Check::failed("journal", why),
+                    });
+                    // It may have lost its directory. Whoever waits for its health before stopping
+                    // the next acceptor must wait until this one votes again.
+                    if status.state == AcceptorState::Unformed {
+                        checks.push(Check::failed("epoch", NOT_YET_A_MEMBER));
+                    }
+                }
             },
             Role::Learner => self.learner_checks(&mut checks).await,
             Role::Client => match self.gateway_status().await {
