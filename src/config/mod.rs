@@ -20,6 +20,7 @@ mod origin;
 mod rules;
 mod schema;
 mod shape;
+mod sizes;
 mod source;
 mod text;
 mod together;

@@ -45,6 +45,9 @@ const TURNS_WAITING_MAX: usize = 1024;
 /// Bytes of values that may wait for the disk. A single request may be longer.
 const BYTES_WAITING_MAX: usize = 64 << 20;
 
+/// Bytes that a segment needs besides one batch: its summary, and the heads of the records.
+const AROUND_BATCH_BYTES: u64 = 4 << 10;
+
 /// The queue of requests for an acceptor.
 #[derive(Debug, Clone)]
 pub struct AcceptorInbox {
@@ -329,6 +332,7 @@ struct Worker {
 
 impl Worker {
     fn run(mut self, mut durable: Durable<Segments>) -> Result<(), JournalError> {
+        let mut warned = None;
         while let Some(mut turn) = self.turns.blocking_recv() {
             let config = self.shared.config();
             let settings = &config.acceptor;
@@ -340,6 +344,11 @@ impl Worker {
             {
                 bytes += turn_bytes(&more);
                 turn.extend(more);
+            }
+            if let Some((slot, bytes)) = drop_too_large(&mut turn, config.journal.segment_bytes)
+                && warned.replace(slot) != Some(slot)
+            {
+                warn!(%slot, bytes, "{TOO_LARGE}");
             }
             let was = durable.acceptor().standing();
             let started = std::time::Instant::now();
@@ -425,6 +434,25 @@ impl Worker {
         };
         self.shared.ring.event(event);
     }
+}
+
+const TOO_LARGE: &str = "no vote for a batch that does not fit into journal.segment_bytes; give \
+                         all nodes the same limits and version, and restart the leader";
+
+/// Drops the proposals that would not fit into a segment, because the journal would fail. Only a
+/// leader with other limits or an older version sends one. Returns the slot and size of the last.
+fn drop_too_large(turn: &mut Turn, segment_bytes: u64) -> Option<(Slot, usize)> {
+    let most = segment_bytes.saturating_sub(AROUND_BATCH_BYTES);
+    let most = usize::try_from(most).unwrap_or(usize::MAX);
+    let mut dropped = None;
+    turn.retain(|(_, request)| {
+        let ToAcceptor::Accept { slot, batch, .. } = &request.message else { return true };
+        if batch.len() > most {
+            dropped = Some((*slot, batch.len()));
+        }
+        batch.len() <= most
+    });
+    dropped
 }
 
 fn turn_bytes(turn: &Turn) -> usize {
@@ -523,6 +551,13 @@ mod tests {
         };
         let request = Request { from: NodeId::new(1).unwrap(), epoch: None, message };
         vec![(Caller::Peer, request)]
+    }
+
+    #[test]
+    fn a_proposal_that_does_not_fit_into_a_segment_is_dropped() {
+        let mut turn: Turn = [60_000, 65_500, 1].into_iter().flat_map(accept).collect();
+        assert_eq!(drop_too_large(&mut turn, 65_536), Some((Slot::FIRST, 65_500)));
+        assert_eq!(turn_bytes(&turn), turn_bytes(&accept(60_000)) + turn_bytes(&accept(1)));
     }
 
     #[test]

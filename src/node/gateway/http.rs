@@ -19,6 +19,7 @@ use crate::http::body::{is_ndjson, json as json_answer};
 use crate::http::{Problem, Query, QuorumState};
 use crate::node::gateway::{Call, GatewayHandle, TooManyInFlight, WriteReply};
 use crate::node::serve::common::{Fields, missing_information, parse_object};
+use crate::node::serve::sizes::{check_values, too_many_values, value_too_large};
 use crate::node::serve::{Answer, App, stopping};
 use crate::paxos::gateway::Answer as Answered;
 use crate::paxos::log::Outcome;
@@ -85,7 +86,7 @@ impl Write {
                 .hint("send {\"value\": …} with any JSON value but null"));
         }
         if given.len() > limits.request_values {
-            return Err(too_many_values(limits.request_values, given.len()));
+            return Err(too_many_values(limits, given.len()));
         }
         for value in &given {
             check_value(limits, value)?;
@@ -134,21 +135,13 @@ fn unquoted(quoted: &[u8]) -> Option<Vec<u8>> {
     Some(text)
 }
 
-fn too_many_values(most: usize, count: usize) -> Problem {
-    let most = u64::try_from(most).unwrap_or(u64::MAX);
-    let count = u64::try_from(count).unwrap_or(u64::MAX);
-    Problem::payload_too_large("limits.request_values", most, Some(count))
-}
-
 /// Checks the length of one value.
 pub(in crate::node) fn check_value(limits: &Limits, value: &RawValue) -> Result<(), Problem> {
     let bytes = value.get().len();
     if bytes <= limits.value_bytes {
         return Ok(());
     }
-    let most = u64::try_from(limits.value_bytes).unwrap_or(u64::MAX);
-    let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-    Err(Problem::payload_too_large("limits.value_bytes", most, Some(bytes)))
+    Err(value_too_large(limits, bytes))
 }
 
 /// The values of a batch: one as it is, several as a list, `None` for a no-op.
@@ -269,6 +262,7 @@ impl App {
     /// Hands a write to the gateway, which keeps the order of these calls.
     pub(in crate::node) async fn submit(&self, write: Write) -> Result<Submitted, Problem> {
         let gateway = self.gateway()?;
+        check_values(&self.shared.config(), &write.values)?;
         let timeout = self.patience(write.timeout_ms);
         let Write { values, key, wait, is_list, .. } = write;
         let (reply, received) = oneshot::channel();

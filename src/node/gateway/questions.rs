@@ -13,6 +13,13 @@ use crate::types::LearnerId;
 /// Reads that may wait for answers. Further ones use HTTP.
 const WAITING_MAX: usize = 8192;
 
+/// Bytes of the questions in one message. The smallest allowed frame is twice as long. A read with
+/// a longer key uses HTTP.
+const MESSAGE_BYTES_MAX: usize = 32 << 10;
+
+/// The most bytes that a question needs in a message besides its lookup.
+const QUESTION_BYTES: usize = 64;
+
 /// The reads that a gateway has sent or will send at the end of the turn.
 #[derive(Debug)]
 pub(super) struct Questions {
@@ -38,7 +45,7 @@ impl Questions {
         if self.waiting.len() >= WAITING_MAX {
             self.waiting.retain(|_, (_, reply)| !reply.is_closed());
         }
-        if self.waiting.len() >= WAITING_MAX {
+        if self.waiting.len() >= WAITING_MAX || bytes_of(&subject) > MESSAGE_BYTES_MAX {
             crate::node::answer(reply, None);
             return;
         }
@@ -48,9 +55,21 @@ impl Questions {
         self.unsent.entry(learner).or_default().push(Question { number, subject });
     }
 
-    /// The questions to send now, by learner.
-    pub(super) fn take(&mut self) -> BTreeMap<LearnerId, Vec<Question>> {
-        std::mem::take(&mut self.unsent)
+    /// The messages to send now, each with its learner.
+    pub(super) fn take(&mut self) -> Vec<(LearnerId, Vec<Question>)> {
+        let mut messages = Vec::new();
+        for (learner, mut questions) in std::mem::take(&mut self.unsent) {
+            while !questions.is_empty() {
+                let mut bytes = 0;
+                let too_many = questions.iter().position(|question| {
+                    bytes += bytes_of(&question.subject);
+                    bytes > MESSAGE_BYTES_MAX
+                });
+                let rest = too_many.map_or_else(Vec::new, |at| questions.split_off(at));
+                messages.push((learner, std::mem::replace(&mut questions, rest)));
+            }
+        }
+        messages
     }
 
     /// Passes an answer to the caller that asked.
@@ -69,6 +88,13 @@ impl Questions {
         for (_, reply) in gone.into_values() {
             crate::node::answer(reply, None);
         }
+    }
+}
+
+fn bytes_of(subject: &Subject) -> usize {
+    match subject {
+        Subject::Values(_) => QUESTION_BYTES,
+        Subject::Keys { lookup, .. } => QUESTION_BYTES + lookup.len(),
     }
 }
 
@@ -93,8 +119,9 @@ mod tests {
     fn a_question_is_sent_once_and_answered_by_its_number() {
         let mut questions = Questions::new(0);
         let mut told = [ask(&mut questions, learner(7)), ask(&mut questions, learner(7))];
-        let sent = questions.take();
-        let numbers: Vec<u64> = sent[&learner(7)].iter().map(|it| it.number).collect();
+        let [(to, sent)] = &questions.take()[..] else { panic!("not one message") };
+        assert_eq!(*to, learner(7));
+        let numbers: Vec<u64> = sent.iter().map(|it| it.number).collect();
         assert_eq!(numbers, [1, 2]);
         assert!(questions.take().is_empty());
         let body = Bytes::from_static(b"{}");
@@ -111,13 +138,26 @@ mod tests {
     fn an_answer_from_before_a_restart_matches_no_new_question() {
         let mut earlier = Questions::new(3);
         ask(&mut earlier, learner(7));
-        let asked: Vec<Question> = earlier.take().into_values().flatten().collect();
+        let asked: Vec<Question> = earlier.take().into_iter().flat_map(|it| it.1).collect();
         let mut questions = Questions::new(1 << 40);
         let mut told = ask(&mut questions, learner(7));
         for Question { number, .. } in asked {
             questions.on_page(Page { number, body: Some(Bytes::from_static(b"{}")) });
         }
         assert!(told.try_recv().is_err());
+    }
+
+    #[test]
+    fn questions_with_long_keys_take_several_messages_or_http() {
+        let mut questions = Questions::new(0);
+        let mut told = [10_000, 10_000, MESSAGE_BYTES_MAX, 20_000, 1].map(|length| {
+            let (reply, told) = oneshot::channel();
+            let lookup = Bytes::from(vec![0; length]);
+            questions.ask(learner(7), Subject::Keys { linearizable: true, lookup }, reply);
+            told
+        });
+        assert_eq!(told[2].try_recv().unwrap(), None);
+        assert_eq!(questions.take().iter().map(|it| it.1.len()).collect::<Vec<_>>(), [2, 2]);
     }
 
     #[test]
@@ -128,7 +168,7 @@ mod tests {
         questions.on_down(learner(7));
         assert_eq!(lost.try_recv().unwrap(), None);
         assert!(kept.try_recv().is_err());
-        assert_eq!(questions.take().keys().copied().collect::<Vec<_>>(), [learner(8)]);
+        assert_eq!(questions.take().iter().map(|it| it.0).collect::<Vec<_>>(), [learner(8)]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use super::watching::STREAM;
 use crate::http::{Body, Problem, Reply};
 use crate::node::gateway::WriteReply;
 use crate::node::serve::keys::refused;
+use crate::node::serve::sizes::{check_change, check_lookup};
 use crate::node::serve::{App, stopping};
 use crate::paxos::keys::{Answer, Found, FoundContent, Lookup, Refusal, Request as Change};
 use crate::paxos::log::Outcome;
@@ -63,8 +64,10 @@ impl App {
         change: Change,
         timeout: Duration,
     ) -> Result<Changed, KeysError> {
+        let request = encoded(change)?;
+        check_change(&self.shared.config(), &request).map_err(KeysError::Failed)?;
         let (reply, received) = oneshot::channel();
-        let call = Call::Keys { request: encoded(change)?, timeout, reply };
+        let call = Call::Keys { request: request.clone(), timeout, reply };
         let stopping = || KeysError::Failed(stopping());
         if !self.gateway().map_err(KeysError::Failed)?.tell(call).await {
             return Err(stopping());
@@ -81,7 +84,25 @@ impl App {
         let Outcome::Keys { before, after } = answer.outcome else {
             return Err(KeysError::Failed(self.not_written(id, answer.outcome, answer.reason)));
         };
-        Ok(Changed { answer: Answer::decode(answer.keys).ok(), before, after })
+        let answer = match Answer::decode(answer.keys) {
+            Ok(answer) => Some(answer),
+            // In a box, so that other writes need not carry its memory.
+            Err(_) => Box::pin(self.fetch_answer(request, before, timeout)).await,
+        };
+        Ok(Changed { answer, before, after })
+    }
+
+    /// Asks a learner for the answer to an encoded request that was applied after the revision
+    /// `before`. The notice lacks the answer if it is too long for a message between nodes.
+    async fn fetch_answer(
+        &self,
+        request: Bytes,
+        before: Revision,
+        timeout: Duration,
+    ) -> Option<Answer> {
+        let path = format!("/answers?before={before}&timeout_ms={}", timeout.as_millis());
+        let reply = self.post_to_learners(None, &path, request, timeout).await.ok()?;
+        Answer::decode(reply.body).ok()
     }
 
     /// Asks a learner about the keys. The answer contains every change that was answered before,
@@ -93,6 +114,7 @@ impl App {
         timeout: Duration,
     ) -> Result<Found, KeysError> {
         let body = lookup.to_bytes();
+        check_lookup(&self.shared.config(), &body).map_err(KeysError::Failed)?;
         let mut slow = None;
         if lookup.is_quick() {
             match self.look_up_over_link(body.clone(), is_linearizable, timeout).await {
@@ -113,10 +135,24 @@ impl App {
     ) -> Result<Found, KeysError> {
         let consistency = if is_linearizable { "linearizable" } else { "stale" };
         let path = format!("/keys?consistency={consistency}&timeout_ms={}", timeout.as_millis());
+        match self.post_to_learners(slow, &path, body, timeout).await {
+            Ok(reply) => readable(reply.body),
+            Err(Unanswered { last, .. }) => Err(KeysError::Failed(unanswered(last))),
+        }
+    }
+
+    /// Posts `body` to one learner after the other, until one answers with 200.
+    async fn post_to_learners(
+        &self,
+        slow: Option<LearnerId>,
+        path: &str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, Unanswered<Reply>> {
         let asked = self.ask_learners(
             slow,
             |http, _, address| {
-                let (path, request) = (path.clone(), post(&body));
+                let (path, request) = (path.to_owned(), post(&body));
                 async move {
                     http.reading(MESSAGE_BYTES_MAX)
                         .call(&address, &path, request, timeout + RETRY)
@@ -125,10 +161,7 @@ impl App {
             },
             |reply: &Reply| reply.status == StatusCode::OK,
         );
-        match asked.await {
-            Ok(reply) => readable(reply.body),
-            Err(Unanswered { last, .. }) => Err(KeysError::Failed(unanswered(last))),
-        }
+        asked.await
     }
 
     /// The keys as a file that etcd can restore, with every change that was answered before.

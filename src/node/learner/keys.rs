@@ -34,7 +34,6 @@ impl App {
     /// The keys with a prefix, a page of them.
     pub(in crate::node) async fn keys(&self, request: &Request<Incoming>) -> Answer {
         let query = Query::of(request.uri());
-        let timeout = timeout_of(query, self.shared.config().client.timeout_ms)?;
         let with_values = query.flag("values", true)?;
         let limit = query.parse("limit")?.unwrap_or(KEYS_DEFAULT);
         if !(1..=KEYS_MAX).contains(&limit) {
@@ -45,19 +44,12 @@ impl App {
         let keys = following(&option("after"), option("prefix"));
         let at = query.parse("revision")?.map(Revision::new);
         let store = self.store(query).await?;
-        let reading = self.learner()?.reading.clone();
-        let read = async {
-            let turn = reading.acquire_owned().await.ok()?;
-            let read = tokio::task::spawn_blocking(move || {
-                // Held to the end, even if the caller has gone.
-                let _turn = turn;
-                let (entries, has_more) = page(store.entries(&keys, at)?, limit, with_values);
-                let facts = (has_more, at.unwrap_or(store.revision()));
-                Ok::<_, Refusal>(json_answer(StatusCode::OK, &list(&entries, with_values, facts)))
-            });
-            read.await.ok()
+        let read = move || {
+            let (entries, has_more) = page(store.entries(&keys, at)?, limit, with_values);
+            let facts = (has_more, at.unwrap_or(store.revision()));
+            Ok::<_, Refusal>(json_answer(StatusCode::OK, &list(&entries, with_values, facts)))
         };
-        self.within(timeout, read).await?.map_err(refused)
+        self.read_aside(query, read).await?.map_err(refused)
     }
 
     /// The keys as they are now, with every write that was answered before, unless the caller takes

@@ -14,8 +14,9 @@ use super::read::cut_unless;
 use crate::http::body::BodySender;
 use crate::http::room::{Room, hold};
 use crate::http::{Body, Problem, Query};
+use crate::node::serve::keys::refused;
 use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{Found, FoundContent, Lookup, Store, Watch};
+use crate::paxos::keys::{Found, FoundContent, Lookup, Request as Change, Store, Watch};
 use crate::types::Revision;
 
 /// How often a watch says how far it is, even if nothing changes.
@@ -50,12 +51,35 @@ const MESSAGES_WAITING_MAX: usize = 1;
 impl App {
     /// Answers a [`Lookup`] of a gateway.
     pub(in crate::node) async fn look_up_keys(&self, mut request: Request<Incoming>) -> Answer {
-        let lookup = Lookup::decode(self.any_body(&mut request).await?).map_err(unreadable)?;
+        let lookup = Lookup::decode(self.node_body(&mut request).await?).map_err(unreadable)?;
         let query = Query::of(request.uri());
         let store = self.store(query).await?;
         if lookup.is_quick() {
             return Ok(found(&store.look_up(&lookup)));
         }
+        self.read_aside(query, move || found(&store.look_up(&lookup))).await
+    }
+
+    /// Builds the answer to a change again, which was applied after the revision `?before=`.
+    pub(in crate::node) async fn recall_answer(&self, mut request: Request<Incoming>) -> Answer {
+        let change = Change::decode(self.node_body(&mut request).await?).map_err(unreadable)?;
+        change.check().map_err(refused)?;
+        let query = Query::of(request.uri());
+        let before = query.parse("before")?.ok_or_else(|| unreadable("`before` is missing"))?;
+        let store = self.store(query).await?;
+        let before = Some(Revision::new(before)).filter(|before| *before <= store.revision());
+        let recall = move || Some(store.recall(&change, before?)?.to_bytes());
+        let answer = self.read_aside(query, recall).await?;
+        let answer = answer.ok_or_else(|| Problem::gone("The answer is lost"))?;
+        Ok(Response::new(Body::full(answer)))
+    }
+
+    /// Runs `read`, which looks at many keys, on a thread that may block.
+    pub(super) async fn read_aside<T: Send + 'static>(
+        &self,
+        query: Query<'_>,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Problem> {
         let timeout = timeout_of(query, self.shared.config().client.timeout_ms)?;
         let reading = self.learner()?.reading.clone();
         let read = async {
@@ -63,7 +87,7 @@ impl App {
             let read = tokio::task::spawn_blocking(move || {
                 // Held to the end, even if the caller has gone.
                 let _turn = turn;
-                found(&store.look_up(&lookup))
+                read()
             });
             read.await.ok()
         };
@@ -73,7 +97,7 @@ impl App {
     /// Streams the events of a [`Watch`] to a gateway, each message with its length before it. The
     /// first one comes at once, and then at least one every [`PROGRESS`].
     pub(in crate::node) async fn watch_keys(&self, mut request: Request<Incoming>) -> Answer {
-        let watch = Watch::decode(self.any_body(&mut request).await?).map_err(unreadable)?;
+        let watch = Watch::decode(self.node_body(&mut request).await?).map_err(unreadable)?;
         let from = Query::of(request.uri()).parse("from")?.map(Revision::new);
         let turn = self.learner()?.watches.clone().try_acquire_owned();
         let turn = turn.map_err(|_| {

@@ -8,6 +8,7 @@ pub mod http;
 mod keys;
 mod log_writer;
 mod lookups;
+mod notices;
 mod read;
 mod saved_keys;
 
@@ -82,6 +83,8 @@ struct Task {
     after: BTreeMap<(Index, u64), Waiting>,
     next_token: u64,
     pages: Pages,
+    /// The most bytes of notices in one message.
+    notices_bytes_max: usize,
     delivered: watch::Sender<Index>,
     oldest: watch::Sender<Index>,
     deleted_slot: watch::Sender<Slot>,
@@ -175,11 +178,10 @@ pub fn start(
         after: BTreeMap::new(),
         next_token: 0,
         pages: Pages::default(),
-        delivered,
-        oldest,
-        deleted_slot,
-        fault,
-        keys,
+        notices_bytes_max: config.command_bytes_max(),
+        deleted_slot: watch::Sender::new(deleted.slot),
+        fault: watch::Sender::new(None),
+        keys: watch::Sender::new(None),
         reader,
         snapshots,
         inbox: sender.downgrade(),
@@ -458,7 +460,9 @@ impl Task {
         let (mut sends, mut entries) = (Vec::new(), Vec::new());
         for effect in std::mem::take(&mut self.out) {
             match effect {
-                Effect::Send(outbound) => sends.push(outbound),
+                Effect::Send(outbound) => {
+                    notices::push_fitting(outbound, self.notices_bytes_max, &mut sends);
+                }
                 Effect::Tick(tick) => sends.push(tick.read_at(self.shared.clock.steady_us())),
                 Effect::Event(event) => self.shared.ring.event(event),
                 Effect::Epoch(epoch) => {

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{Answer, App, stopping};
 use crate::gossip::GossipMessage;
-use crate::http::body::{json as json_answer, parse_json};
+use crate::http::body::{check_json, json as json_answer, parse_json};
 use crate::http::{Body, Problem, Query, sse};
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
 use crate::node::ring::Entry;
@@ -300,7 +300,8 @@ impl App {
     }
 
     pub(in crate::node) async fn gossip(&self, request: &mut Request<Incoming>) -> Answer {
-        let body = self.json_body(request).await?;
+        check_json(request.headers())?;
+        let body = self.node_body(request).await?;
         let refuse = |refusal: crate::gossip::Refusal| {
             let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST);
             json_answer(status, &refusal.body())

@@ -7,6 +7,7 @@ mod etcd;
 pub mod files;
 pub(in crate::node) mod keys;
 pub(in crate::node) mod outcome;
+pub(in crate::node) mod sizes;
 
 use std::future::ready;
 use std::net::IpAddr;
@@ -24,6 +25,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, info};
 
 use self::files::Port;
+use self::sizes::node_call_bytes_max;
 use super::gateway::get_responses::restore_responses;
 use super::gateway::{Feed, etcd as etcd_api};
 use super::gossip::GossipHandle;
@@ -109,6 +111,7 @@ enum Endpoint {
     Keys,
     Key,
     LookUpKeys,
+    RecallAnswer,
     SaveKeys,
     WatchKeys,
     ReadKeys,
@@ -187,6 +190,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/keys", READ, Endpoint::Keys),
             (Method::GET, "/keys/{*key}", READ, Endpoint::Key),
             (Method::POST, "/keys", Needs::Node, Endpoint::LookUpKeys),
+            (Method::POST, "/answers", Needs::Node, Endpoint::RecallAnswer),
             (Method::POST, "/watch", Needs::Node, Endpoint::WatchKeys),
             (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
         ],
@@ -387,6 +391,7 @@ impl Endpoint {
             Self::Keys
             | Self::Key
             | Self::LookUpKeys
+            | Self::RecallAnswer
             | Self::SaveKeys
             | Self::ReadKeys
             | Self::PutKey
@@ -479,6 +484,7 @@ impl App {
             Endpoint::PutKey => Box::pin(self.put_key(request)),
             Endpoint::DeleteKey => Box::pin(self.delete_key(request)),
             Endpoint::LookUpKeys => Box::pin(self.look_up_keys(request)),
+            Endpoint::RecallAnswer => Box::pin(self.recall_answer(request)),
             Endpoint::WatchKeys => Box::pin(self.watch_keys(request)),
             Endpoint::SaveKeys => Box::pin(async move { self.save_keys(&request).await }),
             Endpoint::Txn => Box::pin(self.txn(request)),
@@ -510,6 +516,20 @@ impl App {
     pub(super) async fn any_body(&self, request: &mut Request<Incoming>) -> Result<Bytes, Problem> {
         check_coding(request.headers())?;
         read(request, &self.body_limit()).await
+    }
+
+    /// The body of a call from another node.
+    pub(super) async fn node_body(
+        &self,
+        request: &mut Request<Incoming>,
+    ) -> Result<Bytes, Problem> {
+        check_coding(request.headers())?;
+        let limit = BodyLimit {
+            name: "limits.frame_bytes_max",
+            bytes_max: node_call_bytes_max(&self.shared.config()),
+            read_timeout: BODY_TIMEOUT,
+        };
+        read(request, &limit).await
     }
 
     fn body_limit(&self) -> BodyLimit {
@@ -604,7 +624,7 @@ mod tests {
 
     /// Who may make each call: the rights of which one is needed, `node`, or nothing if everybody
     /// may. A new route needs a line.
-    const DECISIONS: [(&str, &str); 72] = [
+    const DECISIONS: &[(&str, &str)] = &[
         ("GET /health", ""),
         ("GET /livez", ""),
         ("GET /readyz", ""),
@@ -639,6 +659,7 @@ mod tests {
         ("PUT /keys/{*key}", "write"),
         ("DELETE /keys/{*key}", "write"),
         ("POST /keys", "node"),
+        ("POST /answers", "node"),
         ("POST /watch", "node"),
         ("POST /saved-keys", "node"),
         ("POST /txn", "read+write"),
@@ -687,7 +708,7 @@ mod tests {
         let key = "0123456789abcdef0123456789abcdef";
         let keys = Some(NodeKeys::parse(key).unwrap());
         let guard = Guard { tokens, keys, needs_tls: false };
-        let mut missing: BTreeMap<&str, &str> = DECISIONS.into();
+        let mut missing: BTreeMap<&str, &str> = DECISIONS.iter().copied().collect();
         for (method, path, needs, _) in all_routes() {
             let call = format!("{method} {path}");
             let decision = DECISIONS.iter().find(|(it, _)| *it == call);

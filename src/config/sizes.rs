@@ -1,0 +1,16 @@
+//! Sizes that follow from the settings.
+
+use super::Config;
+
+/// Bytes that a message or a segment needs besides a single command. The largest part is the
+/// summary at the start of a segment, which names up to 99 members.
+const AROUND_COMMAND_BYTES: usize = 8 << 10;
+
+impl Config {
+    /// The longest encoded command, in bytes. It fits into a message between nodes, and into a
+    /// segment, because no segment is smaller than a message.
+    #[must_use]
+    pub const fn command_bytes_max(&self) -> usize {
+        self.limits.frame_bytes_max.saturating_sub(AROUND_COMMAND_BYTES)
+    }
+}

@@ -1,0 +1,95 @@
+//! Splits the notices for a gateway into messages that fit into a frame.
+//!
+//! A link drops a message that is too long. The gateway would repeat its commands, and get the
+//! same message again.
+
+use bytes::Bytes;
+
+use crate::paxos::message::{Notice, Outbound, ToGateway};
+
+/// The most bytes that a notice needs in a message besides the answer of the keys.
+const NOTICE_BYTES: usize = 160;
+
+/// Appends `outbound` to `sends`; notices in messages of at most `bytes_max` bytes. An answer of
+/// the keys that is too long for any message is left out. The gateway fetches it over HTTP.
+pub(super) fn push_fitting(outbound: Outbound, bytes_max: usize, sends: &mut Vec<Outbound>) {
+    match outbound {
+        Outbound::Gateway(gateway, ToGateway::Notices { learner, notices })
+            if notices.iter().map(bytes_of).sum::<usize>() > bytes_max =>
+        {
+            let message = |notices| ToGateway::Notices { learner, notices };
+            let parts = split(notices, bytes_max).into_iter();
+            sends.extend(parts.map(|part| Outbound::Gateway(gateway, message(part))));
+        }
+        Outbound::Acceptor(..)
+        | Outbound::Witness(..)
+        | Outbound::Proposer(..)
+        | Outbound::Learner(..)
+        | Outbound::Gateway(..) => sends.push(outbound),
+    }
+}
+
+fn split(notices: Vec<Notice>, bytes_max: usize) -> Vec<Vec<Notice>> {
+    let (mut parts, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for mut notice in notices {
+        if bytes_of(&notice) > bytes_max {
+            notice.keys = Bytes::new();
+        }
+        if bytes + bytes_of(&notice) > bytes_max {
+            parts.push(std::mem::take(&mut part));
+            bytes = 0;
+        }
+        bytes += bytes_of(&notice);
+        part.push(notice);
+    }
+    parts.push(part);
+    parts
+}
+
+fn bytes_of(notice: &Notice) -> usize {
+    NOTICE_BYTES + notice.keys.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::codec::frame::encode;
+    use crate::paxos::log::Outcome;
+    use crate::paxos::message::{Envelope, Message};
+    use crate::types::{Ballot, CommandId, LearnerId, NodeId, Revision, Sequence, SessionId, Slot};
+
+    const BYTES_MAX: usize = 50_000;
+
+    #[test]
+    fn every_notice_arrives_in_a_message_that_fits() {
+        let node = NodeId::new(99).unwrap();
+        let lengths = [vec![0; 2000], vec![30_000, 30_000, BYTES_MAX, 7]].concat();
+        let notices = lengths.iter().map(|length| longest_notice(*length)).collect();
+        let message = ToGateway::Notices { learner: LearnerId(node), notices };
+
+        let mut sends = Vec::new();
+        push_fitting(Outbound::Gateway(node, message), BYTES_MAX, &mut sends);
+
+        let mut arrived = Vec::new();
+        for outbound in sends {
+            let envelope = Envelope::new(node, None, outbound.into_parts().1);
+            assert!(encode(&envelope).len() <= BYTES_MAX);
+            let Message::Gateway(ToGateway::Notices { notices, .. }) = envelope.message else {
+                panic!("these are no notices")
+            };
+            arrived.extend(notices.iter().map(|notice| notice.keys.len()));
+        }
+        assert_eq!(arrived, [vec![0; 2000], vec![30_000, 30_000, 0, 7]].concat());
+    }
+
+    fn longest_notice(answer_bytes: usize) -> Notice {
+        let revision = Revision::new(u64::MAX);
+        Notice {
+            id: CommandId { session: SessionId::by_hand(u128::MAX), sequence: Sequence(u64::MAX) },
+            outcome: Outcome::Keys { before: revision, after: revision },
+            slot: Slot::new(u64::MAX),
+            ballot: Ballot { round: u64::MAX, ..Ballot::from_proposal_number(199).unwrap() },
+            keys: Bytes::from(vec![0; answer_bytes]),
+        }
+    }
+}
