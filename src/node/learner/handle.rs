@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::backup::Start;
+use super::log_writer::Progress;
 use super::read::{Plan, Room, Search};
 use crate::node::inbox::Input;
 use crate::paxos::keys::{Lookup, Store};
@@ -90,6 +91,10 @@ pub struct LearnerHandle {
     pub fault: watch::Receiver<Option<String>>,
     /// Limits the memory of answers that callers have not read yet.
     pub room: Room,
+    /// Whether the learner has caught up once. It never becomes false again.
+    pub(super) caught_up: watch::Receiver<bool>,
+    /// What the log's thread has written and deleted.
+    pub(super) progress: Arc<Progress>,
     /// Allows one search of the log at a time.
     pub(super) searching: Arc<Semaphore>,
     /// Limits how many answers read the log at the same time, because each needs megabytes.
@@ -101,6 +106,12 @@ pub struct LearnerHandle {
 }
 
 impl LearnerHandle {
+    /// Whether the learner has caught up once since its directory was empty.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        *self.caught_up.borrow()
+    }
+
     /// Asks the task; `None` while the node stops.
     pub async fn ask<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Option<T> {
         let (reply, answer) = oneshot::channel();

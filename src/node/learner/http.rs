@@ -39,6 +39,10 @@ const DELIVERIES_SEARCHED: u64 = 10_000;
 /// Bytes of those values together.
 const DELIVERIES_BYTES_MAX: usize = 4 << 20;
 
+/// Why a new learner does not serve.
+pub(in crate::node) const NOT_CAUGHT_UP: &str =
+    "it began with an empty directory, and has not caught up with a majority of the acceptors yet";
+
 #[derive(Deserialize)]
 struct LearnBody<'a> {
     acceptor_id: Option<u64>,
@@ -193,7 +197,7 @@ impl App {
             Problem::bad_request("Bad client id").detail(format!("`{client}` is no node id"))
         })?;
         let limit = Query::of(request.uri()).parse("limit")?.unwrap_or(PAGE_DEFAULT);
-        let learner = self.learner()?;
+        let learner = self.learner_for(false)?;
         let delivered = *learner.delivered.borrow();
         let wanted = Wanted {
             from: Index::new(delivered.get().saturating_sub(DELIVERIES_SEARCHED)).next(),
@@ -233,6 +237,18 @@ impl App {
         }
     }
 
+    /// The learner, if it may answer this kind of read. A linearizable read can always wait,
+    /// because it gets its answer only when the learner has caught up.
+    pub(super) fn learner_for(&self, is_linearizable: bool) -> Result<&LearnerHandle, Problem> {
+        let learner = self.learner()?;
+        if is_linearizable || learner.has_caught_up() {
+            return Ok(learner);
+        }
+        Err(Problem::unavailable("This learner does not serve yet", READ_RETRY)
+            .detail(NOT_CAUGHT_UP)
+            .hint("read from another learner, or wait until this one is healthy"))
+    }
+
     fn default_timeout(&self) -> Duration {
         Duration::from_millis(self.shared.config().client.timeout_ms)
     }
@@ -256,7 +272,7 @@ impl App {
 
     /// Where the values are that are asked for.
     pub(super) async fn plan(&self, query: &ReadQuery) -> Result<Plan, Problem> {
-        let learner = self.learner()?;
+        let learner = self.learner_for(query.linearizable)?;
         let ReadQuery { linearizable, after, from, limit, timeout } = *query;
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let reading = Reading { linearizable, after, from, limit };

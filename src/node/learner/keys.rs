@@ -57,7 +57,8 @@ impl App {
     pub(super) async fn store(&self, query: Query<'_>) -> Result<Store, Problem> {
         let is_linearizable = is_linearizable(query)?;
         let timeout = timeout_of(query, self.shared.config().client.timeout_ms)?;
-        let asked = self.learner()?.ask(|reply| Call::Keys(is_linearizable, reply));
+        let learner = self.learner_for(is_linearizable)?;
+        let asked = learner.ask(|reply| Call::Keys(is_linearizable, reply));
         self.within(timeout, asked).await?.map_err(too_many_reads)
     }
 }

@@ -88,6 +88,12 @@ impl Progress {
         Kept { marks: std::mem::take(&mut kept.marks), ..*kept }
     }
 
+    /// Whether the log is deleted at `mark`. This is true before the files disappear, so an error
+    /// of a reader at another mark is a real one.
+    pub(super) fn is_deleted(&self, mark: Mark) -> bool {
+        mark.slot <= self.kept.lock().unwrap_or_else(PoisonError::into_inner).deleted.slot
+    }
+
     fn update(&self, change: impl FnOnce(&mut Kept)) {
         change(&mut self.kept.lock().unwrap_or_else(PoisonError::into_inner));
         self.changed.notify_one();
@@ -230,6 +236,8 @@ fn keep_all(
             }
             // There is always some progress, however much is delivered.
             saving = continue_save(&mut store, directory, saving)?;
+            // The next write deletes the files, and readers must know why before that.
+            progress.update(|kept| kept.deleted = store.deleted());
             backlog.first_now()
         } else {
             backlog.first()

@@ -2,6 +2,7 @@
 //! log writer.
 
 mod backup;
+mod catching_up;
 mod checkpoints;
 mod handle;
 pub mod http;
@@ -21,6 +22,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::{error, info};
 
 pub use self::backup::Start;
+use self::catching_up::Marker;
 use self::checkpoints::Checkpoints;
 pub use self::handle::{Asker, Call, Known, LearnerHandle, TooManyReads};
 use self::log_writer::LogWriter;
@@ -89,6 +91,9 @@ struct Task {
     oldest: watch::Sender<Index>,
     deleted_slot: watch::Sender<Slot>,
     fault: watch::Sender<Option<String>>,
+    caught_up: watch::Sender<bool>,
+    /// Present until what the learner has caught up with is on disk.
+    marker: Option<Marker>,
     keys: watch::Sender<Option<Keys>>,
     reader: Reader,
     snapshots: Snapshots,
@@ -142,35 +147,21 @@ pub fn start(
     if let Some((epoch, _)) = kept.state.as_ref().filter(|(epoch, _)| epoch.has_members()) {
         shared.compare_with_file(epoch);
     }
-    let learner = Learner::new(learner_config, now, kept.state);
+    let mut learner = Learner::new(learner_config, now, kept.state);
+    let marker = Marker::restore(&path, &mut learner).context("mark the directory as new")?;
     let log_writer = LogWriter::start(shared, directory, store)?;
     let tail = Tail::after(learner.status().delivered_index);
-    let delivered = watch::Sender::new(tail.delivered());
-    let oldest = watch::Sender::new(tail.oldest());
-    let deleted_slot = watch::Sender::new(deleted.slot);
-    let fault = watch::Sender::new(None);
-    let keys = watch::Sender::new(None);
-    let handle = LearnerHandle {
-        inbox: sender.clone(),
-        delivered: delivered.subscribe(),
-        oldest: oldest.subscribe(),
-        deleted: deleted_slot.subscribe(),
-        keys: keys.clone(),
-        reader: reader.clone(),
-        fault: fault.subscribe(),
-        room: Room::default(),
-        searching: Arc::new(Semaphore::new(1)),
-        reading: Arc::new(Semaphore::new(READING_MAX)),
-        watches: Arc::new(Semaphore::new(lookups::WATCHES_MAX)),
-        backups: Arc::new(Semaphore::new(1)),
-    };
     let mut task = Task {
         shared: shared.clone(),
         epoch: learner.epoch(),
+        caught_up: watch::Sender::new(learner.has_caught_up()),
+        marker,
         learner,
         out: Vec::new(),
         log_writer,
         marks: Marks::default(),
+        delivered: watch::Sender::new(tail.delivered()),
+        oldest: watch::Sender::new(tail.oldest()),
         tail,
         durable,
         deleted: Cut::default(),
@@ -194,6 +185,7 @@ pub fn start(
     if let Some(log) = task.learner.log() {
         task.tail.set_gaps(log.gaps().clone());
     }
+    let handle = task.handle(sender.clone());
     shared.tracker.spawn(task.run(inbox));
     Ok(handle)
 }
@@ -213,6 +205,25 @@ fn settings_of(config: &Config) -> LearnerSettings {
 }
 
 impl Task {
+    fn handle(&self, inbox: mpsc::Sender<Input<ToLearner, Call>>) -> LearnerHandle {
+        LearnerHandle {
+            inbox,
+            delivered: self.delivered.subscribe(),
+            oldest: self.oldest.subscribe(),
+            deleted: self.deleted_slot.subscribe(),
+            keys: self.keys.clone(),
+            reader: self.reader.clone(),
+            fault: self.fault.subscribe(),
+            room: Room::default(),
+            caught_up: self.caught_up.subscribe(),
+            progress: self.log_writer.progress(),
+            searching: Arc::new(Semaphore::new(1)),
+            reading: Arc::new(Semaphore::new(READING_MAX)),
+            watches: Arc::new(Semaphore::new(lookups::WATCHES_MAX)),
+            backups: Arc::new(Semaphore::new(1)),
+        }
+    }
+
     async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToLearner, Call>>) {
         let _guard = self.shared.failed.on_panic("learner");
         let mut wakeups = Wakeups::new(&self.shared);
@@ -246,6 +257,7 @@ impl Task {
             }
             self.learner.flush(now, &mut self.out);
             self.perform().await;
+            self.show_caught_up();
             self.show_keys();
             if now >= self.look_at {
                 self.look_at = now + LOOK_EVERY;
@@ -301,8 +313,7 @@ impl Task {
             Call::LookUp(_, reply) if self.is_full() => super::answer(reply, Err(TooManyReads)),
             Call::Keys(false, reply) => super::answer(reply, Ok(self.keys())),
             Call::Keys(_, reply) if self.is_full() => super::answer(reply, Err(TooManyReads)),
-            // Another learner can answer sooner, so the gateway should ask that one first.
-            Call::Ask(_, _, gateway, number) if self.learner.is_far_behind() || self.is_full() => {
+            Call::Ask(_, _, gateway, number) if self.is_behind() || self.is_full() => {
                 self.decline(Asker::Gateway { gateway, number });
             }
             Call::Ask(false, ..) => self.answer_waiting(Waiting { call, since: now }),
@@ -376,8 +387,7 @@ impl Task {
     }
 
     fn on_read(&mut self, now: Instant, reading: Reading, asker: Asker) {
-        // Another learner can answer sooner, so the gateway should ask that one first.
-        let passes_on = matches!(asker, Asker::Gateway { .. }) && self.learner.is_far_behind();
+        let passes_on = matches!(asker, Asker::Gateway { .. }) && self.is_behind();
         if passes_on || self.is_full() {
             self.decline(asker);
         } else if reading.linearizable {
@@ -401,6 +411,25 @@ impl Task {
     /// A copy of the keys. It shares the memory.
     fn keys(&self) -> Keys {
         self.learner.log().map(|log| log.store().clone()).unwrap_or_default()
+    }
+
+    /// Lets stale reads in once the learner has caught up. Call this after [`Task::perform`], when
+    /// readers see all that is delivered.
+    fn show_caught_up(&mut self) {
+        if self.marker.is_none() || !self.learner.has_caught_up() {
+            return;
+        }
+        if !self.caught_up.send_replace(true) {
+            info!(slot = %self.learner.status().delivered_slot, "caught up; serving reads");
+        }
+        if let Some(marker) = self.marker.take_if(|_| self.learner.has_stored_catch_up()) {
+            self.shared.tracker.spawn_blocking(move || marker.remove());
+        }
+    }
+
+    /// Whether another learner can answer sooner, so that a gateway should ask that one first.
+    fn is_behind(&self) -> bool {
+        self.learner.is_far_behind() || !*self.caught_up.borrow()
     }
 
     /// Shows the keys to those who watch them.
@@ -656,12 +685,14 @@ impl Task {
             return;
         }
         let (reader, inbox) = (self.reader.clone(), self.inbox.clone());
-        let durable = self.durable;
+        let (durable, progress) = (self.durable, self.log_writer.progress());
         self.shared.tracker.spawn_blocking(move || {
             let found = entries_on_disk(&reader, mark, from_slot, durable, bytes_max);
             // The other learner then gets an empty answer, and asks again.
             let (entries, passed) = found.unwrap_or_else(|error| {
-                error!(%error, "cannot read the log");
+                if !progress.is_deleted(mark) {
+                    error!(%error, "cannot read the log");
+                }
                 (Vec::new(), Vec::new())
             });
             let Some(inbox) = inbox.upgrade() else { return };

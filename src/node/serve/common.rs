@@ -158,11 +158,13 @@ impl App {
             return;
         };
         checks.push(Check::passed("loop"));
+        let behind = status.highest_seen.beyond(status.delivered_slot);
         checks.push(if status.epoch.is_none() {
             Check::failed("epoch", "the cluster is not formed, or no acceptor answers")
         } else if status.is_far_behind {
-            let behind = status.highest_seen.beyond(status.delivered_slot);
             Check::failed("caught-up", format!("{behind} slots behind"))
+        } else if !learner.has_caught_up() {
+            Check::failed("caught-up", learner::http::NOT_CAUGHT_UP)
         } else {
             Check::passed("caught-up")
         });
@@ -286,8 +288,9 @@ impl App {
             gauges.stored_slot.set(status.durable_slot.get());
             gauges.durable_slot.set(status.durable_slot.get());
             metrics.queue("reads", status.reads_waiting);
+            let learner = self.roles.learner.as_ref();
             let is_serving =
-                self.roles.learner.as_ref().is_some_and(|it| it.fault.borrow().is_none());
+                learner.is_some_and(|it| it.fault.borrow().is_none() && it.has_caught_up());
             gauges.serving.set(i64::from(is_serving));
         }
         if let Some(status) = self.gateway_status().await {

@@ -1,6 +1,9 @@
 //! Linearizable reads: each includes all writes confirmed before it, and none needs the leader.
 //! The learner asks a quorum of acceptors for their highest vote, delivers every slot through the
 //! highest answer, and then answers the reads. Reads that arrive during a round share the next one.
+//!
+//! A learner that began with an empty directory makes one such read for itself. Until a read is
+//! answered it has not caught up, and must not answer stale reads either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +22,9 @@ const ASK_ALL_EVERY: u64 = 16;
 /// The number that the host uses for a waiting read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadToken(pub u64);
+
+/// The read with which a new learner finds out that it has caught up. No host counts so far.
+const OWN_READ: ReadToken = ReadToken(u64::MAX);
 
 #[derive(Debug)]
 struct Round {
@@ -41,6 +47,8 @@ pub(super) struct Reads {
     last_quorum: Option<(Tally, Instant)>,
     /// Reads that wait until a slot is delivered.
     until_delivered: BTreeMap<Slot, BTreeSet<ReadToken>>,
+    /// The slot with which the learner has caught up. Absent while [`OWN_READ`] waits.
+    caught_up_at: Option<Slot>,
 }
 
 impl Reads {
@@ -51,6 +59,7 @@ impl Reads {
             round: None,
             last_quorum: None,
             until_delivered: BTreeMap::new(),
+            caught_up_at: Some(Slot::ZERO),
         }
     }
 
@@ -87,6 +96,7 @@ impl Reads {
         self.next_round.len()
             + self.round.as_ref().map_or(0, |round| round.tokens.len())
             + self.until_delivered.values().map(BTreeSet::len).sum::<usize>()
+            - usize::from(self.caught_up_at.is_none())
     }
 
     /// Repeats the question no later than at `resend_at`.
@@ -103,13 +113,45 @@ impl Reads {
     /// Answers the reads that wait for `slot` or an earlier one.
     pub(super) fn release(&mut self, slot: Slot, index: Index, out: &mut Vec<Effect>) {
         let rest = self.until_delivered.split_off(&slot.next());
-        for tokens in std::mem::replace(&mut self.until_delivered, rest).into_values() {
-            out.extend(tokens.into_iter().map(|token| Effect::Ready { token, index }));
+        for token in std::mem::replace(&mut self.until_delivered, rest).into_values().flatten() {
+            if self.caught_up_at.is_none() {
+                // A caller's read proves it as well, and may be answered first.
+                self.caught_up_at = Some(slot);
+                self.forget(OWN_READ);
+            }
+            if token != OWN_READ {
+                out.push(Effect::Ready { token, index });
+            }
         }
     }
 }
 
 impl Learner {
+    /// Makes a learner catch up before it serves, if it has no slots, or if it `was_catching_up`
+    /// when it stopped. Call this once, after [`Learner::new`].
+    ///
+    /// A learner that has caught up before serves at once, also without a quorum of acceptors.
+    pub fn begin_catching_up(&mut self, was_catching_up: bool) {
+        if was_catching_up || self.delivered_slot() == Slot::ZERO {
+            self.reads.caught_up_at = None;
+            self.reads.next_round.insert(OWN_READ);
+        }
+    }
+
+    /// Whether the learner has every write that was confirmed before it began with an empty
+    /// directory. Until then it must answer nothing but linearizable reads.
+    #[must_use]
+    pub const fn has_caught_up(&self) -> bool {
+        self.reads.caught_up_at.is_some()
+    }
+
+    /// Whether these writes are also on its disk. Until then the host must remember on disk that
+    /// the learner is catching up.
+    #[must_use]
+    pub fn has_stored_catch_up(&self) -> bool {
+        self.reads.caught_up_at.is_some_and(|slot| slot <= self.durable)
+    }
+
     /// Starts a round for the waiting reads, unless there is one already or the epoch is not known
     /// yet.
     pub(super) fn start_round(&mut self, now: Instant, out: &mut Vec<Effect>) {
@@ -120,9 +162,9 @@ impl Learner {
             return;
         }
         if planted(Bug::ReadWithoutRound) {
-            let index = self.status().delivered_index;
-            let tokens = std::mem::take(&mut self.reads.next_round).into_iter();
-            out.extend(tokens.map(|token| Effect::Ready { token, index }));
+            let tokens = std::mem::take(&mut self.reads.next_round);
+            self.reads.until_delivered.insert(Slot::ZERO, tokens);
+            self.reads.release(self.delivered_slot(), self.delivered_index(), out);
             return;
         }
         self.reads.nonce += 1;

@@ -55,7 +55,7 @@ impl App {
 
     /// Streams values as they are delivered.
     pub(in crate::node) async fn watch(&self, request: &Request<Incoming>) -> Answer {
-        let learner = self.learner()?;
+        let learner = self.learner_for(false)?;
         let resumed = sse::last_event_id(request.headers()).map(|last| last.saturating_add(1));
         let from: Option<u64> = resumed.or(Query::of(request.uri()).parse("from")?);
         let from = from.map_or_else(|| learner.delivered.borrow().next(), Index::new);

@@ -159,7 +159,7 @@ impl LearnerHandle {
 
     /// Whether the log was deleted at `mark`, so that it cannot be read there.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
-        mark.slot <= *self.deleted.borrow()
+        mark.slot <= *self.deleted.borrow() || self.progress.is_deleted(mark)
     }
 
     /// Goes on with `text` from the disk, which has its values before `until`. Blocks.
@@ -193,14 +193,15 @@ impl LearnerHandle {
         let wanted = Wanted { from: wanted.from.max(*self.oldest.borrow()), ..wanted };
         let search = self.ask(|reply| Call::Search(wanted.from, reply)).await?;
         let mut newest = Newest::new(wanted);
-        let mut end = search.durable.next();
+        let mut end = search.disk_end();
         for entry in search.tail.iter().rev() {
             if newest.is_full {
                 break;
             }
             newest.add(|section| section.visit(entry));
-            end = entry.slot;
         }
+        // No earlier slot has a wanted value. Those just before the tail may not be on disk yet.
+        newest.is_full |= search.tail.first().is_some_and(|it| it.first_index <= wanted.from);
         let Search { marks, tail, .. } = search;
         drop(tail);
         if newest.is_full || marks.first().is_none_or(|first| first.slot >= end) {

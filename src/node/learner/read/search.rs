@@ -22,6 +22,14 @@ pub struct Search {
     pub(in crate::node::learner) tail: Vec<Arc<StoredEntry>>,
 }
 
+impl Search {
+    /// The slot before which a scan of the disk must stop: memory has it, or nobody has written it.
+    pub(super) fn disk_end(&self) -> Slot {
+        let unwritten = self.durable.next();
+        self.tail.first().map_or(unwritten, |entry| entry.slot.min(unwritten))
+    }
+}
+
 /// A command that was found in the delivered slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Found {
@@ -65,11 +73,11 @@ impl LearnerHandle {
     }
 
     fn find(&self, search: Search, id: CommandId) -> Result<Option<Found>, JournalError> {
-        let Search { marks, durable, tail } = search;
+        let mut end = search.disk_end();
+        let Search { marks, tail, .. } = search;
         // A retry may have been chosen a second time, and then applied nothing. So go on until the
         // command was applied.
         let mut found = None;
-        let mut end = tail.first().map_or(durable.next(), |entry| entry.slot);
         // The disk may take long, and the learner has dropped some of these by then.
         for entry in tail.into_iter().rev() {
             found = find_in(&entry, id).or(found);
