@@ -265,6 +265,7 @@ async fn start(
         local: OnceLock::new(),
         leader: watch::Sender::new(None),
         cut_off: watch::Sender::new(false),
+        epoch: watch::Sender::new(None),
         chance: Mutex::new(chance),
     });
     shared.ring.name_nodes(&shared.config());

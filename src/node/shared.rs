@@ -71,6 +71,8 @@ pub struct Shared {
     pub(super) leader: watch::Sender<Option<Seen>>,
     /// Whether the gateway is cut off.
     pub(super) cut_off: watch::Sender<bool>,
+    /// The newest epoch that this node has been in. Surveys read its members.
+    pub(super) epoch: watch::Sender<Option<Epoch>>,
     /// A random generator with a seed from the operating system. Locked only to draw a number.
     pub(super) chance: Mutex<ChaCha20Rng>,
 }
@@ -151,6 +153,7 @@ impl Shared {
     /// it.
     pub(super) fn compare_with_file(&self, epoch: &Epoch) {
         self.cluster.set_epoch(epoch.id().founded);
+        self.epoch.send_replace(Some(epoch.clone()));
         let Err(unlike) = self.config().agrees_with(epoch) else { return };
         for difference in unlike.iter() {
             warn!("{difference}");
