@@ -162,6 +162,14 @@ bugs! {
     ForgetBackup,
     /// A restored cluster uses indices again that callers may have seen.
     ReuseIndices,
+    /// The first leader of a restored cluster does not let the revisions jump.
+    LeadWithoutJump,
+    /// A linearizable read in a restored cluster is answered before the revisions have jumped.
+    ReadBeforeJump,
+    /// A learner raises the revision although older programs refuse that request.
+    RaiseBeforeFormat,
+    /// An import raises the revision and compacts the history although the revision is higher.
+    RaiseAgain,
 
     /// A learner that starts from its checkpoint has forgotten the sessions.
     ForgetSessions,
