@@ -2,18 +2,20 @@
 //! whether the request may have arrived.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::body::Incoming;
+use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::header::{
-    CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderName, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_TYPE, EXPECT, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRAILER,
+    TRANSFER_ENCODING, UPGRADE,
 };
 use hyper::http::uri::{PathAndQuery, Scheme, Uri};
 use hyper::{Method, Request, Response, StatusCode};
@@ -22,6 +24,7 @@ use hyper_util::client::legacy::connect::{HttpConnector, HttpInfo};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tower_service::Service;
 
 use super::access::Bearer;
@@ -34,6 +37,12 @@ use super::tls::{Tls, why_refused};
 /// Headers that concern one connection and are not passed on (RFC 9110 §7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] =
     [CONNECTION, HeaderName::from_static("keep-alive"), TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
+
+/// The value of `Expect` with which a request keeps its body until the server agrees to read it.
+pub const CONTINUE: HeaderValue = HeaderValue::from_static("100-continue");
+
+/// How long such a body waits. Then it is sent anyway, because some proxies never agree.
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a client grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +60,7 @@ pub struct ClientLimits {
 /// A caller of other nodes. Clones share their connections.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
-    pool: Client<Connector, Full<Bytes>>,
+    pool: Client<Connector, Outgoing>,
     tls: Tls,
     answer_bytes_max: usize,
     /// What the caller shows to be let in.
@@ -105,6 +114,55 @@ impl Service<Uri> for Connector {
             };
             opened.map(TokioIo::new)
         })
+    }
+}
+
+/// The body of a request.
+struct Outgoing {
+    bytes: Full<Bytes>,
+    /// Ready when the bytes may be sent.
+    gate: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+}
+
+impl Outgoing {
+    /// Holds the body of `request` back if the request says `Expect: 100-continue`.
+    fn of(mut request: Request<Full<Bytes>>) -> Request<Self> {
+        if request.headers().get(EXPECT) != Some(&CONTINUE) {
+            return request.map(|bytes| Self { bytes, gate: None });
+        }
+        let agreed = CancellationToken::new();
+        let waiting = agreed.clone().cancelled_owned();
+        hyper::ext::on_informational(&mut request, move |answer| {
+            if answer.status() == StatusCode::CONTINUE {
+                agreed.cancel();
+            }
+        });
+        let gate = Box::pin(async { timeout(CONTINUE_TIMEOUT, waiting).await.unwrap_or(()) });
+        request.map(|bytes| Self { bytes, gate: Some(gate) })
+    }
+}
+
+impl HttpBody for Outgoing {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if let Some(gate) = &mut self.gate {
+            ready!(gate.as_mut().poll(cx));
+            self.gate = None;
+        }
+        Pin::new(&mut self.bytes).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.bytes.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.bytes.size_hint()
     }
 }
 
@@ -375,7 +433,7 @@ impl HttpClient {
         if let Some(cluster) = &self.cluster {
             cluster.write(request.headers_mut());
         }
-        let answer = self.pool.request(request).await.map_err(|error| {
+        let answer = self.pool.request(Outgoing::of(request)).await.map_err(|error| {
             let cause = why_refused(&error).unwrap_or_else(|| with_causes(&error));
             let to = to.clone();
             if error.is_connect() {
@@ -420,7 +478,7 @@ impl HttpClient {
         self.bearer.write(request.headers_mut());
         let Some(uri) = self.uri(to, "/gossip") else { return Ok(()) };
         *request.uri_mut() = uri;
-        let Ok(mut answer) = self.pool.request(request).await else { return Ok(()) };
+        let Ok(mut answer) = self.pool.request(Outgoing::of(request)).await else { return Ok(()) };
         let bytes = body::collect(answer.body_mut(), self.answer_bytes_max).await;
         let gossip: Gossip = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
         let Some(name) = gossip.cluster else { return Ok(()) };
@@ -491,6 +549,27 @@ mod tests {
         assert_eq!((reply.status, &*reply.body), (StatusCode::CONFLICT, &b"/a?b=c [1]\n"[..]));
         assert_eq!(reply.headers[CONTENT_TYPE], "application/json");
         assert_eq!(client.get(&server.address, "/", PATIENCE).await.unwrap().body, "/ \n");
+        server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_body_that_is_announced_is_sent_only_to_a_server_that_reads_it() {
+        let server = Server::start(Answer(async |request: Request<Incoming>| {
+            if request.uri().path() == "/refuse" {
+                return body::json_bytes(StatusCode::PAYLOAD_TOO_LARGE, "no".into());
+            }
+            let read = request.into_body().collect().await.unwrap().to_bytes();
+            body::json_bytes(StatusCode::OK, read.len().to_string().into())
+        }))
+        .await;
+        let (client, bytes) = (HttpClient::new(&LIMITS), Bytes::from(vec![0; 20_000_000]));
+        for (path, answer) in [("/refuse", "no\n"), ("/read", "20000000\n")] {
+            let request = Request::put("/").header(EXPECT, CONTINUE);
+            let request = request.body(Full::new(bytes.clone())).unwrap();
+            let reply = client.call(&server.address, path, request, PATIENCE).await.unwrap();
+            assert_eq!(reply.body, answer);
+        }
+        drop(client);
         server.stop().await;
     }
 
