@@ -23,6 +23,10 @@ pub const HEARTBEAT: Duration = Duration::from_secs(15);
 /// The comment.
 pub const HEARTBEAT_TEXT: Bytes = Bytes::from_static(b": still here\n\n");
 
+/// The header of a stream that says how far it is as often as its reader asked for. A reader can
+/// then take a few seconds of silence for a failure.
+pub const PROGRESS_MS: HeaderName = HeaderName::from_static("paxos-progress-ms");
+
 /// A chunk of many events ends once it has this many bytes.
 const CHUNK_BYTES: usize = 16 << 10;
 

@@ -1,5 +1,7 @@
 //! `GET /watch/keys`: streams changes of keys as server-sent events, one for each revision.
 
+use std::time::Duration;
+
 use hyper::Request;
 use hyper::body::Incoming;
 use serde::{Serialize, Serializer};
@@ -25,6 +27,10 @@ static TEXTS: Room = Room::new(64 << 20);
 /// The longest text that does not count as such memory.
 const SHORT_BYTES: usize = 16 << 10;
 
+/// The least time between two events that only say how far the stream is, in milliseconds: the
+/// lowest and the highest that a caller can ask for.
+const PROGRESS_MS: (u64, u64) = (250, 15_000);
+
 impl App {
     /// Streams the changes of one key, of all keys with a prefix, or of all keys.
     pub(in crate::node) async fn key_events(&self, request: &Request<Incoming>) -> Answer {
@@ -42,9 +48,12 @@ impl App {
         let resumed = sse::last_event_id(request.headers()).map(|last| last.saturating_add(1));
         let from = resumed.or(query.parse("from")?).map(Revision::new);
         let patience = timeout_of(query, self.shared.config().client.timeout_ms)?;
+        let progress_ms = query.parse::<u64>("progress_ms")?;
+        let progress_ms = progress_ms.map(|it| it.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
+        let quiet = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut watching = self.watch_from(&Watch::of(keys), from);
-        let first = timeout(patience, watching.next()).await;
-        let first = first.map_err(|_| {
+        let first = timeout(patience, self.shared.unless_cut_off(watching.next())).await;
+        let first = first.ok().flatten().ok_or_else(|| {
             Problem::unavailable("No learners available", RETRY)
                 .detail("no learner answered that reaches a quorum of acceptors")
         })?;
@@ -52,18 +61,23 @@ impl App {
         let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
         let stop = self.shared.closing.clone();
         self.shared.tracker.spawn(async move {
-            let events = pass_on(first, watching, &mut to);
+            let events = pass_on(first, watching, quiet, &mut to);
             gone.run_until_cancelled(stop.run_until_cancelled(events)).await;
         });
-        Ok(sse::stream(body))
+        let mut response = sse::stream(body);
+        response.headers_mut().extend(progress_ms.map(|it| (sse::PROGRESS_MS, it.into())));
+        Ok(response)
     }
 }
 
-/// Goes on until the reader has gone, or is so late that its next revision is compacted. Then it
-/// gets the error when it connects again.
-async fn pass_on(first: Watched, mut watching: Watching, to: &mut BodySender) {
-    let (mut next, mut sent_at) = (Ok(first), None);
-    while let Ok(watched) = next {
+/// Goes on until the reader has gone, or is so late that its next revision is compacted, or this
+/// node is cut off. The reader gets the error when it connects again.
+///
+/// After `quiet` without an event it says how far it is, but only when a learner says so. So a
+/// stream that gets no changes any more is silent.
+async fn pass_on(first: Watched, mut watching: Watching, quiet: Duration, to: &mut BodySender) {
+    let (mut next, mut sent_at) = (Some(Ok(first)), None);
+    while let Some(Ok(watched)) = next {
         let through = watched.events.through;
         for changes in watched.events.events.chunk_by(|one, other| revision(one) == revision(other))
         {
@@ -76,14 +90,14 @@ async fn pass_on(first: Watched, mut watching: Watching, to: &mut BodySender) {
             sent_at = Some(Instant::now());
         }
         drop(watched);
-        if sent_at.is_none_or(|at: Instant| at.elapsed() >= sse::HEARTBEAT) {
+        if sent_at.is_none_or(|at: Instant| at.elapsed() >= quiet) {
             let text = through.map_or(sse::HEARTBEAT_TEXT, |it| progress(it).to_text().into());
             if to.send_data(text).await.is_err() {
                 return;
             }
             sent_at = Some(Instant::now());
         }
-        next = watching.next().await;
+        next = watching.next_unless_cut_off().await;
     }
 }
 

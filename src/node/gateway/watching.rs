@@ -18,13 +18,16 @@ use crate::paxos::keys::{Events, Found, FoundContent, Watch};
 use crate::types::{LearnerId, Revision};
 
 /// Memory for events that callers have not read yet.
-static EVENTS: Room = Room::new(64 << 20);
+pub(super) static EVENTS: Room = Room::new(64 << 20);
 
 /// The longest message with events that does not count as such memory.
 const SHORT_BYTES: usize = 16 << 10;
 
 /// A learner that says nothing for this long is replaced by another one.
 pub(super) const SILENCE: Duration = Duration::from_secs(4);
+
+/// A learner that reaches a quorum says something at least this often.
+const PROGRESS_WITHIN: Duration = Duration::from_secs(2);
 
 /// Before a watch asks for another stream.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -132,6 +135,23 @@ impl Watching {
                     sleep(PAUSE).await;
                 }
             }
+        }
+    }
+
+    /// As [`Watching::next`], but `None` if nothing comes and this node is cut off. Then the caller
+    /// should continue at another node. A watch needs no leader, so being cut off is not enough.
+    pub(in crate::node) async fn next_unless_cut_off(
+        &mut self,
+    ) -> Option<Result<Watched, Forgotten>> {
+        let shared = self.app.shared.clone();
+        let cut_off = async {
+            sleep(PROGRESS_WITHIN).await;
+            shared.until_cut_off().await;
+        };
+        tokio::select! {
+            biased;
+            next = self.next() => Some(next),
+            () = cut_off => None,
         }
     }
 
