@@ -84,6 +84,16 @@ impl Failure {
         self
     }
 
+    /// The HTTP status that the answer of the node names, if there was one.
+    pub(super) fn status(&self) -> Option<u16> {
+        #[derive(serde::Deserialize)]
+        struct Problem {
+            status: u16,
+        }
+        let Problem { status } = serde_json::from_slice(self.body.as_ref()?).ok()?;
+        Some(status)
+    }
+
     /// The same failure with `outcome` as its first line, and the reasons below.
     pub(super) fn about(mut self, outcome: &str) -> Self {
         self.message = format!("{outcome}\n  {}", self.message);

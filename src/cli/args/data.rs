@@ -73,6 +73,11 @@ pub enum KeysOrder {
     Get {
         /// The key.
         key: String,
+        /// Print what one learner has; new changes may be missing.
+        ///
+        /// The learner does not ask the acceptors, so this works without a quorum.
+        #[arg(long)]
+        stale: bool,
         /// The nodes to ask.
         #[command(flatten)]
         gateways: GatewayArgs,
@@ -85,6 +90,11 @@ pub enum KeysOrder {
         /// How many keys to print at most.
         #[arg(long, value_name = "N", default_value_t = 1000)]
         limit: u64,
+        /// Print what one learner has; new changes may be missing.
+        ///
+        /// The learner does not ask the acceptors, so this works without a quorum.
+        #[arg(long)]
+        stale: bool,
         /// The nodes to ask.
         #[command(flatten)]
         gateways: GatewayArgs,

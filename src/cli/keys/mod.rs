@@ -4,26 +4,24 @@ mod import;
 pub(super) mod watch;
 
 use std::io::{self, Read};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{Method, Request};
+use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde::Deserialize;
 
 use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysOrder};
-use crate::cli::ask::{Effect, ask, http_client};
-use crate::cli::endpoint::{Call, Gateways, gateways};
+use crate::cli::ask::{Effect, Failover, hints};
+use crate::cli::endpoint::Call;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
 use crate::config::Env;
 use crate::http::Reply;
 use crate::types::Role;
 
-const CALLS: [Call; 1] = [(Role::Client, "/keys")];
+const CALLS: [Call; 1] = [(Role::Client, "")];
 
 /// What is written in a URL as something else.
 pub(in crate::cli) const SPECIAL: &AsciiSet =
@@ -74,14 +72,13 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
         KeysOrder::Put { key, value, gateways } => {
             let value = if value == "-" { standard_input()? } else { value.into_bytes().into() };
-            changed(call(&gateways, Method::PUT, &path(&key), value, env).await, &gateways)
+            change(&gateways, Method::PUT, &key, value, env).await
         }
-        KeysOrder::Delete { key, gateways } => changed(
-            call(&gateways, Method::DELETE, &path(&key), Bytes::new(), env).await,
-            &gateways,
-        ),
-        KeysOrder::Get { key, gateways } => {
-            let reply = call(&gateways, Method::GET, &path(&key), Bytes::new(), env).await;
+        KeysOrder::Delete { key, gateways } => {
+            change(&gateways, Method::DELETE, &key, Bytes::new(), env).await
+        }
+        KeysOrder::Get { key, stale, gateways } => {
+            let reply = look_up(&mut nodes(&gateways, env).await?, &path(&key), stale).await;
             if gateways.output == Format::Json {
                 return output::raw(reply);
             }
@@ -92,12 +89,12 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             }
             output::bytes(&value)
         }
-        KeysOrder::List { prefix, limit, gateways } => {
+        KeysOrder::List { prefix, limit, stale, gateways } => {
+            let mut nodes = nodes(&gateways, env).await?;
             if gateways.output == Format::Json {
-                let path = page(&prefix, b"", limit);
-                return output::raw(call(&gateways, Method::GET, &path, Bytes::new(), env).await);
+                return output::raw(look_up(&mut nodes, &page(&prefix, b"", limit), stale).await);
             }
-            list(&prefix, limit, &gateways, env).await
+            list(&mut nodes, &prefix, limit, stale).await
         }
         KeysOrder::Watch { prefix, gateways } => watch::watch(&prefix, &gateways, env).await,
         KeysOrder::Import(args) => import::import(&args, env).await,
@@ -105,11 +102,16 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
 }
 
 /// Prints at most `limit` keys, page by page.
-async fn list(prefix: &str, limit: u64, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+async fn list(
+    nodes: &mut Failover,
+    prefix: &str,
+    limit: u64,
+    is_stale: bool,
+) -> Result<(), Failure> {
     let (mut left, mut after) = (limit, Vec::new());
     loop {
         let path = page(prefix, &after, left.min(PAGE_KEYS_MAX));
-        let found: Keys = read(&call(args, Method::GET, &path, Bytes::new(), env).await?)?;
+        let found: Keys = read(&look_up(nodes, &path, is_stale).await?)?;
         let mut lines = String::new();
         for found in &found.keys {
             after = found.bytes_of_key()?;
@@ -128,37 +130,44 @@ async fn list(prefix: &str, limit: u64, args: &GatewayArgs, env: &Env) -> Result
     }
 }
 
-/// The query for the next keys after `after`.
+/// The path for the next keys after `after`.
 fn page(prefix: &str, after: &[u8], limit: u64) -> String {
     let (prefix, after) = (utf8_percent_encode(prefix, SPECIAL), percent_encode(after, SPECIAL));
-    format!("?values=false&limit={limit}&prefix={prefix}&after={after}")
+    format!("/keys?values=false&limit={limit}&prefix={prefix}&after={after}")
 }
 
 fn path(key: &str) -> String {
-    format!("/{}", utf8_percent_encode(key, SPECIAL))
+    format!("/keys/{}", utf8_percent_encode(key, SPECIAL))
 }
 
-/// Sends a request to one client after another, until one has done it. `path` follows `/keys`.
-async fn call(
+async fn nodes(args: &GatewayArgs, env: &Env) -> Result<Failover, Failure> {
+    Ok(Failover::named(args, &CALLS, env).await?.0)
+}
+
+/// Reads keys for a command that has `--stale`.
+async fn look_up(nodes: &mut Failover, path: &str, is_stale: bool) -> Result<Reply, Failure> {
+    let mark = if path.contains('?') { '&' } else { '?' };
+    let path = if is_stale { format!("{path}{mark}consistency=stale") } else { path.to_owned() };
+    nodes.get(&path).await.map_err(|failure| failure.offering(&[hints::STALE, hints::TIMEOUT]))
+}
+
+/// Writes or deletes a key, at most once, and prints the revision.
+async fn change(
     args: &GatewayArgs,
     method: Method,
-    path: &str,
-    body: Bytes,
+    key: &str,
+    value: Bytes,
     env: &Env,
-) -> Result<Reply, Failure> {
-    let Gateways { endpoints, path: root, config } = gateways(args, &CALLS, env)?;
-    let client = http_client(config.as_ref(), env)?;
-    let effect = if method == Method::GET { Effect::None } else { Effect::Write };
-    let request = |left: Duration| {
-        let mut request = Request::new(Full::new(body.clone()));
-        *request.method_mut() = method.clone();
-        let mark = if path.contains('?') { '&' } else { '?' };
-        (format!("{root}{path}{mark}timeout_ms={}", left.as_millis().max(1)), request)
-    };
-    ask(&client, &endpoints, Duration::from_millis(args.timeout_ms), effect, request).await
-}
-
-fn changed(reply: Result<Reply, Failure>, args: &GatewayArgs) -> Result<(), Failure> {
+) -> Result<(), Failure> {
+    let reply = nodes(args, env).await?.call(Effect::Write, method, &path(key), value).await;
+    let reply = reply.map_err(|failure| {
+        if failure.exit != Exit::Unknown {
+            return failure;
+        }
+        failure
+            .about("it is not known whether the key was changed")
+            .first_hint("read the key before you try again".to_owned())
+    });
     match args.output {
         Format::Json => output::raw(reply),
         Format::Text => {
@@ -186,8 +195,12 @@ fn bytes_of(text: Option<&str>, base64: Option<&str>) -> Result<Vec<u8>, Failure
 
 fn standard_input() -> Result<Bytes, Failure> {
     let mut bytes = Vec::new();
-    let read = io::stdin().lock().take(INPUT_BYTES_MAX).read_to_end(&mut bytes);
+    let read = io::stdin().lock().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes);
     read.map_err(|error| Failure::io("read standard input", &error))?;
+    if u64::try_from(bytes.len()).is_ok_and(|length| length > INPUT_BYTES_MAX) {
+        let message = format!("the value has more than {INPUT_BYTES_MAX} bytes");
+        return Err(Failure::new(Exit::Refused, message).hint("store smaller values"));
+    }
     Ok(bytes.into())
 }
 
@@ -197,8 +210,8 @@ mod tests {
 
     #[test]
     fn a_key_keeps_its_slashes_in_a_path() {
-        assert_eq!(path("config/my db?"), "/config/my%20db%3F");
-        assert_eq!(path("größe"), "/gr%C3%B6%C3%9Fe");
+        assert_eq!(path("config/my db?"), "/keys/config/my%20db%3F");
+        assert_eq!(path("größe"), "/keys/gr%C3%B6%C3%9Fe");
     }
 
     #[test]

@@ -1,25 +1,18 @@
-//! `paxosd keys watch`: prints changes of keys as they happen. If a node goes away, the next one
-//! continues, and no change is missing.
+//! `paxosd keys watch`: prints changes of keys as they happen. If a node goes away, hangs or is
+//! cut off, the next one continues, and no change is missing.
 
 use std::time::Duration;
 
-use http_body_util::BodyExt as _;
-use hyper::Method;
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::{Found, SPECIAL, call, page, read};
+use super::{Found, SPECIAL, nodes, page, read};
 use crate::cli::args::{Format, GatewayArgs};
-use crate::cli::ask::{Answer, SILENCE_MAX, get, http_client};
-use crate::cli::endpoint::{Call, Gateways, gateways};
+use crate::cli::ask::Events;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
 use crate::config::Env;
-use crate::http::{Body, sse};
-use crate::types::Role;
-
-const CALLS: [Call; 1] = [(Role::Client, "/watch/keys")];
 
 /// How long to wait before the next node is asked.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -32,9 +25,17 @@ struct Changes {
     changes: Vec<Change>,
 }
 
-/// Whether an event contains a change.
-pub(in crate::cli) fn is_change(event: &str) -> bool {
-    serde_json::from_str(event).is_ok_and(|it: Changes| !it.changes.is_empty())
+/// What an event has done to its first key. `None` if it contains no change.
+pub(in crate::cli) fn first_change(event: &str) -> Option<ChangeKind> {
+    let change = serde_json::from_str::<Changes>(event).ok()?.changes.into_iter().next()?;
+    Some(if change.r#type == "delete" { ChangeKind::Deleted } else { ChangeKind::Written })
+}
+
+/// What happened to a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum ChangeKind {
+    Written,
+    Deleted,
 }
 
 #[derive(Deserialize)]
@@ -51,28 +52,24 @@ struct Now {
 
 /// Prints changes of the keys that begin with `prefix`, until nobody reads them any more.
 pub(super) async fn watch(prefix: &str, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
-    let now: Now =
-        read(&call(args, Method::GET, &page(prefix, b"", 1), [][..].into(), env).await?)?;
+    let mut nodes = nodes(args, env).await?;
+    let now: Now = read(&nodes.get(&page(prefix, b"", 1)).await?)?;
     let mut next = now.revision + 1;
-    let Gateways { mut endpoints, path, config } = gateways(args, &CALLS, env)?;
-    let client = http_client(config.as_ref(), env)?;
     let prefix = utf8_percent_encode(prefix, SPECIAL);
-    let patience = Duration::from_millis(args.timeout_ms);
     let mut is_away = false;
     loop {
-        let Some(endpoint) = endpoints.first() else { return Ok(()) };
-        let path = format!("{path}?prefix={prefix}&from={next}");
-        match get(&client, endpoint, &path, patience).await {
-            Ok(Answer::Events(stream)) => {
+        match nodes.watch(&format!("prefix={prefix}&from={next}")).await {
+            Ok(stream) => {
                 if std::mem::take(&mut is_away) {
                     output::complain("a node answers again");
                 }
                 if !print(stream, &mut next, args.output).await? {
                     return Ok(());
                 }
+                nodes.skip_first();
             }
-            Ok(Answer::Whole(_)) => {
-                return Err(Failure::new(Exit::Error, "the answer is not a stream of events"));
+            Err(failure) if failure.status() == Some(410) => {
+                return Err(failure.hint("changes are missing; read the keys, and watch again"));
             }
             Err(failure) if failure.exit != Exit::Unavailable => return Err(failure),
             Err(failure) => {
@@ -81,16 +78,13 @@ pub(super) async fn watch(prefix: &str, args: &GatewayArgs, env: &Env) -> Result
                 }
             }
         }
-        endpoints.rotate_left(1);
         sleep(PAUSE).await;
     }
 }
 
 /// Prints the events of `stream` until it ends. Returns whether somebody still reads them.
-async fn print(mut stream: Body, next: &mut u64, format: Format) -> Result<bool, Failure> {
-    let mut reader = sse::Reader::default();
-    while let Ok(Some(Ok(frame))) = timeout(SILENCE_MAX, stream.frame()).await {
-        let events = reader.read(&frame.into_data().unwrap_or_default());
+async fn print(mut stream: Events, next: &mut u64, format: Format) -> Result<bool, Failure> {
+    while let Some(events) = stream.next().await {
         let events = events.map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
         for event in events {
             let changes: Changes = serde_json::from_str(&event).map_err(|error| {

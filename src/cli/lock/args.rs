@@ -1,6 +1,7 @@
 //! The options of `paxosd lock`.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::Args;
 
@@ -39,6 +40,9 @@ pub struct UnderArgs {
     /// The process that starts this one.
     #[arg(value_name = "PID")]
     pub parent: u32,
+    /// Stay beside the command as its guard, and read orders from this pipe.
+    #[arg(long, value_name = "PIPE")]
+    pub orders: Option<PathBuf>,
     /// The command, with its arguments.
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,

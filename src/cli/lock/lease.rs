@@ -7,10 +7,10 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use super::Nodes;
+use super::{call, uptime};
+use crate::cli::ask::Failover;
 use crate::cli::exit::Failure;
 use crate::cli::output;
-use crate::node::clock::Clock;
 
 /// How often to look whether something is due. A timer does not run while the machine sleeps, so it
 /// must not be a long one.
@@ -29,10 +29,19 @@ struct Told {
     ttl: u64,
 }
 
+/// Why the holder of a lock must stop its command.
+#[derive(Debug)]
+pub(super) enum Loss {
+    /// No node has confirmed the lease. Nobody else gets the lock until the lease expires.
+    Unconfirmed(String),
+    /// Somebody else may have the lock already.
+    Gone(String),
+}
+
 /// A lease that this process holds.
 #[derive(Debug)]
 pub(super) struct Lease {
-    nodes: Nodes,
+    nodes: Failover,
     id: i64,
     ttl: Duration,
     /// The uptime of the machine at which the lease may end. It counts from the moment when the
@@ -42,9 +51,10 @@ pub(super) struct Lease {
 
 impl Lease {
     /// Gets a lease of `ttl` seconds.
-    pub(super) async fn grant(mut nodes: Nodes, ttl: u64) -> Result<Self, Failure> {
+    pub(super) async fn grant(mut nodes: Failover, ttl: u64) -> Result<Self, Failure> {
         let sent = uptime();
-        let told: Told = nodes.call(Method::POST, "/leases", Some(&json!({ "ttl": ttl }))).await?;
+        let body = json!({ "ttl": ttl });
+        let told: Told = call(&mut nodes, Method::POST, "/leases", Some(&body)).await?;
         let ends = sent + Duration::from_secs(told.ttl);
         Ok(Self { nodes, id: told.id, ttl: Duration::from_secs(ttl), ends })
     }
@@ -53,33 +63,37 @@ impl Lease {
         self.id
     }
 
+    /// The uptime of the machine until which it lasts at least.
+    pub(super) const fn expires(&self) -> Duration {
+        self.ends
+    }
+
     /// How long it lasts at least.
     pub(super) fn left(&self) -> Duration {
         self.ends.saturating_sub(uptime())
     }
 
-    /// Renews the lease in time. Returns only if that fails, with the reason: then the lease has
-    /// ended, or just enough is left to stop the command.
+    /// Renews the lease once, when that is due. If that fails, the lease has ended, or just enough
+    /// is left to stop the command.
     ///
     /// If this future is dropped, the next one goes on.
-    pub(super) async fn keep(&mut self) -> String {
+    pub(super) async fn keep(&mut self) -> Result<(), Loss> {
         let mut why = "it was not renewed in time".to_owned();
         loop {
             let left = self.left();
             let safe = left.saturating_sub(self.ttl / RESERVE);
             if safe.is_zero() {
-                return why;
+                return Err(Loss::Unconfirmed(why));
             }
             if left <= self.ttl * 2 / 3 {
                 match timeout(safe.min(self.ttl / ATTEMPTS), self.renew()).await {
-                    Ok(Ok(())) => continue,
+                    Ok(Ok(())) => return Ok(()),
                     Ok(Err(failure)) if has_ended(&failure) => {
-                        self.ends = Duration::ZERO;
-                        return failure.message;
+                        return Err(Loss::Gone(failure.message));
                     }
                     Ok(Err(failure)) => why = failure.message,
                     // Another node may answer.
-                    Err(_) => self.nodes.endpoints.rotate_left(1),
+                    Err(_) => self.nodes.skip_first(),
                 }
             }
             sleep(LOOK_EVERY).await;
@@ -104,20 +118,20 @@ impl Lease {
     pub(super) async fn renew(&mut self) -> Result<(), Failure> {
         let sent = uptime();
         let path = format!("/leases/{}", self.id);
-        let told: Told = self.nodes.call(Method::POST, &path, None).await?;
+        let told: Told = call(&mut self.nodes, Method::POST, &path, None).await?;
         self.ends = sent + Duration::from_secs(told.ttl);
         Ok(())
     }
 
     /// Ends the lease, and so gives the lock back. If no node answers, it ends by itself.
     pub(super) async fn end(mut self) {
-        self.nodes.patience = self.nodes.patience.min(self.left());
-        if self.nodes.patience.is_zero() {
+        self.nodes.timeout = self.nodes.timeout.min(self.left());
+        if self.nodes.timeout.is_zero() {
             return;
         }
         let path = format!("/leases/{}", self.id);
         let ended: Result<serde_json::Value, _> =
-            self.nodes.call(Method::DELETE, &path, None).await;
+            call(&mut self.nodes, Method::DELETE, &path, None).await;
         if let Err(failure) = ended
             && !has_ended(&failure)
         {
@@ -132,14 +146,5 @@ impl Lease {
 
 /// Whether a node has said that there is no such lease.
 fn has_ended(failure: &Failure) -> bool {
-    #[derive(Deserialize)]
-    struct Problem {
-        status: u16,
-    }
-    let problem = failure.body.as_ref().and_then(|body| serde_json::from_slice(body).ok());
-    problem.is_some_and(|Problem { status }| status == 404)
-}
-
-fn uptime() -> Duration {
-    Clock::start().uptime()
+    failure.status() == Some(404)
 }

@@ -1,34 +1,39 @@
 //! `paxosd lock`: runs a command while it holds a lock of the cluster.
 //!
 //! The lock is a key with a lease, in the same form as the locks of etcd's clients. `lease` renews
-//! the lease, `queue` waits until the key is the oldest one, and `command` runs the command.
+//! the lease, and `queue` waits until the key is the oldest one and then watches it. `command` runs
+//! the command below a `guard`, which finds and stops its `processes`. Both catch `signals`.
 
 mod args;
 mod command;
+mod guard;
 mod lease;
+mod processes;
 mod queue;
+mod signals;
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{Method, Request};
+use hyper::Method;
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
 
 pub use self::args::{LockArgs, UnderArgs};
-pub(super) use self::command::under;
-use self::command::{Command, Signals, code_of};
-use self::lease::Lease;
+use self::command::Command;
+pub(super) use self::guard::under;
+use self::lease::{Lease, Loss};
 use self::queue::Place;
-use super::ask::{Answer, Effect, Setbacks, ask_with, get, http_client};
-use super::endpoint::{Call, Endpoint, Gateways, gateways};
+use self::signals::{PASSED_ON, Signals};
+use super::ask::{Effect, Failover};
+use super::endpoint::Call;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
-use crate::http::{HttpClient, Reply};
+use crate::node::clock::Clock;
 use crate::types::Role;
 
 const CALLS: [Call; 1] = [(Role::Client, "")];
@@ -39,13 +44,13 @@ const PAXOSD_LOCK_KEY: &str = "PAXOSD_LOCK_KEY";
 /// Names the revision that created the key. Whoever gets the lock later has a higher one.
 const PAXOSD_LOCK_REVISION: &str = "PAXOSD_LOCK_REVISION";
 
+/// How long a command may take to end when the lock is gone already. The next one may be running.
+const GRACE: Duration = Duration::from_secs(1);
+
 /// Runs the command that `args` name while it holds the lock.
 pub(super) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
-    let mut signals = Signals::listen()?;
-    let Gateways { endpoints, config, .. } = gateways(&args.gateways, &CALLS, env)?;
-    let client = http_client(config.as_ref(), env)?;
-    let patience = Duration::from_millis(args.gateways.timeout_ms);
-    let mut nodes = Nodes { client, endpoints, patience };
+    let mut signals = Signals::listen(&PASSED_ON)?;
+    let (mut nodes, _) = Failover::named(&args.gateways, &CALLS, env).await?;
     let until = args.wait.map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let mut lease = Lease::grant(nodes.clone(), args.ttl).await?;
     let turn = tokio::select! {
@@ -54,7 +59,7 @@ pub(super) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
         signal = signals.next() => Err(ended_by(signal)),
     };
     let outcome = match turn {
-        Ok(place) => run(&args, &place, &mut lease, &mut signals).await,
+        Ok(place) => run(&args, &place, nodes, &mut lease, &mut signals).await,
         Err(failure) => Err(failure),
     };
     lease.end().await;
@@ -63,7 +68,7 @@ pub(super) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
 
 /// Waits for the lock `name`, at most until `until`.
 async fn turn(
-    nodes: &mut Nodes,
+    nodes: &mut Failover,
     name: &str,
     lease: i64,
     until: Option<Instant>,
@@ -80,31 +85,45 @@ async fn turn(
 async fn run(
     args: &LockArgs,
     place: &Place,
+    nodes: Failover,
     lease: &mut Lease,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let variables =
         [(PAXOSD_LOCK_KEY, place.key.clone()), (PAXOSD_LOCK_REVISION, place.created.to_string())];
     // There may have been no answer for long.
-    lease.renew().await?;
-    let mut command = Command::start(&args.command, variables)?;
-    loop {
+    lease.renew().await.map_err(|failure| match failure.status() {
+        Some(404) => lost(&args.name, &failure.message),
+        Some(_) | None => failure,
+    })?;
+    let mut command = Command::start(&args.command, variables, lease.expires())?;
+    let mut removed = pin!(place.until_removed(nodes));
+    let loss = loop {
         tokio::select! {
-            status = command.end() => {
-                return match code_of(status?) {
-                    0 => Ok(()),
-                    code => Err(Failure::new(Exit::Command(code), "")),
-                };
-            }
-            signal = signals.next() => command.pass_on(signal),
-            why = lease.keep() => {
-                let failure = lost(&args.name, &why);
-                output::complain(&format!("{}; the command must stop", failure.message));
-                command.stop(lease.left()).await;
-                return Err(Failure::new(Exit::Error, "the command was stopped"));
-            }
+            code = command.end() => match code {
+                // This process was stopped, so the guard had to kill the command.
+                1.. if lease.left().is_zero() => break Loss::Gone("its lease expired".to_owned()),
+                code => return ended_with(code),
+            },
+            signal = signals.next() => command.signal(signal),
+            why = &mut removed => break Loss::Gone(why),
+            renewed = lease.keep() => match renewed {
+                Ok(()) => command.kill_at(lease.expires()),
+                Err(loss) => break loss,
+            },
         }
-    }
+    };
+    let (grace, message) = match loss {
+        Loss::Unconfirmed(why) => (lease.left(), lost(&args.name, &why).message),
+        Loss::Gone(why) => {
+            (lease.left().min(GRACE), format!("the lock {} is lost: {why}", args.name))
+        }
+    };
+    // First, because printing can block.
+    let stopped = command.stop(grace);
+    output::complain(&format!("{message}; the command must stop"));
+    stopped.await;
+    Err(Failure::new(Exit::Error, "the command was stopped"))
 }
 
 fn lost(name: &str, why: &str) -> Failure {
@@ -117,48 +136,26 @@ fn ended_by(signal: Signal) -> Failure {
     Failure::new(Exit::Command(code), "")
 }
 
-/// The clients to ask. The one that answered last comes first.
-#[derive(Debug, Clone)]
-struct Nodes {
-    client: HttpClient,
-    endpoints: Vec<Endpoint>,
-    /// How long to wait for an answer.
-    patience: Duration,
+/// Ends this process with the exit code of the command.
+fn ended_with(code: u8) -> Result<(), Failure> {
+    if code == 0 { Ok(()) } else { Err(Failure::new(Exit::Command(code), "")) }
 }
 
-impl Nodes {
-    /// Asks one client after another. All calls of this command can be repeated without harm.
-    async fn call<T: DeserializeOwned>(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<T, Failure> {
-        let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
-        let mark = if path.contains('?') { '&' } else { '?' };
-        let request = |left: Duration| {
-            let mut request = Request::new(Full::new(body.clone()));
-            *request.method_mut() = method.clone();
-            (format!("{path}{mark}timeout_ms={}", left.as_millis().max(1)), request)
-        };
-        let asked = ask_with(&self.client, &self.endpoints, self.patience, Effect::None, request);
-        let (place, reply) = asked.await.map_err(Setbacks::sum_up)?;
-        self.endpoints.rotate_left(place);
-        read(&reply)
-    }
-
-    /// A stream of events from the client that answered last.
-    async fn stream(&self, path: &str) -> Option<crate::http::Body> {
-        let endpoint = self.endpoints.first()?;
-        match get(&self.client, endpoint, path, self.patience).await {
-            Ok(Answer::Events(body)) => Some(body),
-            Ok(Answer::Whole(_)) | Err(_) => None,
-        }
-    }
-}
-
-fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T, Failure> {
+/// Asks the clients. All calls of this command can be repeated without harm.
+async fn call<T: DeserializeOwned>(
+    nodes: &mut Failover,
+    method: Method,
+    path: &str,
+    body: Option<&Value>,
+) -> Result<T, Failure> {
+    let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+    let reply = nodes.call(Effect::None, method, path, body).await?;
     serde_json::from_slice(&reply.body).map_err(|error| {
         Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
     })
+}
+
+/// How long the machine has been up. All its processes see the same time.
+fn uptime() -> Duration {
+    Clock::start().uptime()
 }

@@ -13,8 +13,8 @@ use serde_json::value::RawValue;
 
 use self::pages::Pages;
 use super::args::{Format, ReadArgs};
-use super::ask::{Effect, ask, http_client};
-use super::endpoint::{Call, Gateways, gateways};
+use super::ask::{Effect, ask, hints, http_client};
+use super::endpoint::{Call, Gateways, find_gateways};
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
@@ -22,6 +22,9 @@ use crate::types::Role;
 
 /// The roles that serve values, and their paths.
 const CALLS: [Call; 2] = [(Role::Client, "/read"), (Role::Learner, "/get-values")];
+
+/// The options that hints of nodes may name.
+const OPTIONS: &[&str] = &[hints::STALE, hints::TIMEOUT];
 
 /// How many values are printed by default. One request asks for no more than this.
 const VALUES_DEFAULT: u64 = 1000;
@@ -48,7 +51,8 @@ pub(super) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Usage, "--limit 0 prints nothing")
             .hint("add --follow to print new values only"));
     }
-    let Gateways { endpoints, path: call, config } = gateways(&args.gateways, &CALLS, env)?;
+    let Gateways { endpoints, path: call, config } =
+        find_gateways(&args.gateways, &CALLS, env).await?;
     let client = http_client(config.as_ref(), env)?;
     let printer = Printer { format: args.gateways.output, numbered: args.numbered };
     let is_long = args.limit.is_some_and(|limit| limit > VALUES_DEFAULT);
@@ -58,6 +62,7 @@ pub(super) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     let patience = Duration::from_millis(args.gateways.timeout_ms);
     let request = |left| (path(call, &args, left), Request::new(Full::default()));
     let reply = ask(&client, &endpoints, patience, Effect::None, request).await;
+    let reply = reply.map_err(|failure| failure.offering(OPTIONS));
     if printer.format == Format::Json {
         return output::raw(reply);
     }

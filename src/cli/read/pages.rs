@@ -10,7 +10,7 @@ use hyper::Request;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::{Page, Printer, VALUES_DEFAULT, older_left_out};
+use super::{OPTIONS, Page, Printer, VALUES_DEFAULT, older_left_out};
 use crate::cli::args::{Format, ReadArgs};
 use crate::cli::ask::{ANSWER_BYTES_MAX, Effect, Setbacks, ask_with};
 use crate::cli::endpoint::Endpoint;
@@ -169,7 +169,7 @@ impl<'a> Pages<'a> {
                 Err(setbacks) => setbacks,
             };
             let is_too_large = setbacks.is_too_large();
-            let failure = setbacks.sum_up();
+            let failure = setbacks.sum_up().offering(OPTIONS);
             if let Some(oldest) = oldest_index(&failure) {
                 if self.args.from == Some(self.next) {
                     return Err(failure);
@@ -281,7 +281,8 @@ impl<'a> Pages<'a> {
     }
 
     async fn newest_now(&mut self) -> Result<u64, Failure> {
-        let reply = self.ask(1, self.consistency()).await.map_err(Setbacks::sum_up)?;
+        let reply = self.ask(1, self.consistency()).await;
+        let reply = reply.map_err(|setbacks| setbacks.sum_up().offering(OPTIONS))?;
         let page = Page::parse(&reply.body)?;
         let newest = page.delivered_index;
         newest.ok_or_else(|| Failure::new(Exit::Error, "the answer does not name the newest index"))

@@ -68,7 +68,7 @@ struct Tally {
 
 /// Writes the lines of a file, and prints how many there are and their indices.
 pub(super) async fn send_lines(
-    sender: &Sender,
+    sender: &mut Sender,
     mut batches: Batches,
     format: Format,
 ) -> Result<(), Failure> {

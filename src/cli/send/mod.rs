@@ -4,7 +4,6 @@ mod lines;
 
 use std::fmt;
 use std::io::{self, Read};
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -15,13 +14,13 @@ use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use super::args::{Format, SendArgs};
-use super::ask::{Effect, ask, http_client};
-use super::endpoint::{Call, Endpoint, Gateways, gateways};
+use super::ask::{Effect, Failover, hints};
+use super::endpoint::Call;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
+use crate::http::Reply;
 use crate::http::body::JSON;
-use crate::http::{HttpClient, Reply};
 use crate::types::Role;
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -47,18 +46,16 @@ struct Sent {
     request_id: Option<String>,
 }
 
-/// Where to send values, under which key, and how long to wait.
+/// Where to send values, and under which key.
 struct Sender {
-    client: HttpClient,
-    endpoints: Vec<Endpoint>,
+    nodes: Failover,
     path: &'static str,
     key: String,
-    patience: Duration,
 }
 
 impl Sender {
     /// Sends `body`, which is written once under `key`.
-    async fn post(&self, body: &impl Serialize, key: &str) -> Result<Reply, Failure> {
+    async fn post(&mut self, body: &impl Serialize, key: &str) -> Result<Reply, Failure> {
         let body = serde_json::to_vec(body).map(Bytes::from).map_err(|error| {
             Failure::new(Exit::Error, format!("cannot encode the request: {error}"))
         })?;
@@ -66,32 +63,28 @@ impl Sender {
             Failure::new(Exit::Usage, format!("--key {key:?} has characters that are not allowed"))
                 .hint("use letters, digits and dashes")
         })?;
-        let request = |left: Duration| {
-            let mut request = Request::new(Full::new(body.clone()));
-            *request.method_mut() = Method::POST;
-            request.headers_mut().insert(CONTENT_TYPE, JSON);
-            request.headers_mut().insert(IDEMPOTENCY_KEY, header.clone());
-            (format!("{}?timeout_ms={}", self.path, left.as_millis().max(1)), request)
-        };
-        ask(&self.client, &self.endpoints, self.patience, Effect::Write, request).await
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = Method::POST;
+        request.headers_mut().insert(CONTENT_TYPE, JSON);
+        request.headers_mut().insert(IDEMPOTENCY_KEY, header);
+        let reply = self.nodes.send(Effect::Idempotent, self.path, &request).await;
+        reply.map_err(|failure| failure.offering(&[hints::KEY, hints::TIMEOUT]))
     }
 }
 
 /// Writes the value, or each line of a file, and prints its index.
 pub(super) async fn send(args: SendArgs, env: &Env) -> Result<(), Failure> {
-    let Gateways { endpoints, path, config } = gateways(&args.gateways, &CALLS, env)?;
+    let (nodes, path) = Failover::named(&args.gateways, &CALLS, env).await?;
     let key = args.key.unwrap_or_else(|| Uuid::new_v4().to_string());
-    let patience = Duration::from_millis(args.gateways.timeout_ms);
-    let client = http_client(config.as_ref(), env)?;
-    let sender = Sender { client, endpoints, path, key, patience };
+    let mut sender = Sender { nodes, path, key: key.clone() };
     let output = args.gateways.output;
     if args.lines {
         let batches = lines::open(&args.value, args.json, args.from_line)?;
-        return lines::send_lines(&sender, batches, output).await;
+        return lines::send_lines(&mut sender, batches, output).await;
     }
     let text = if args.value == "-" { standard_input()? } else { args.value };
     let value = as_json(text, args.json)?;
-    let reply = sender.post(&Command { value: &value }, &sender.key).await;
+    let reply = sender.post(&Command { value: &value }, &key).await;
     let reply = reply.map_err(|failure| {
         let is_in_doubt = is_in_doubt(failure.exit);
         let failure = failure.about(&fate(is_in_doubt, "the value was"));
