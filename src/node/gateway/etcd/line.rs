@@ -3,9 +3,25 @@
 //! Each has a key under the name of the lock, and the one whose key was created first is the first
 //! in the line. The others watch the key before theirs. Clients in Go do the same themselves, with
 //! the same keys, so both can stand in one line.
+//!
+//! Several calls can have the same lease, and so the same key: a caller tries again, or asks for a
+//! lock that it holds. A call that is given up must leave the line, but never take away a lock that
+//! another call has got. Three rules see to that:
+//!
+//! 1. A call deletes the key only if nobody has written it after this call.
+//! 2. A call that finds the key first in the line never deletes it.
+//! 3. A call gets the lock only after it has written the key when it was first, or as the last one.
+//!    A later call need not write if its node knows that this has happened.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::sleep;
+use xxhash_rust::xxh3::xxh3_128;
 
+use super::super::store::KeysError;
 use super::format::Answers;
 use super::lease::stopped;
 use super::{Etcd, unexpected};
@@ -16,14 +32,25 @@ use crate::etcd::messages::{
 };
 use crate::etcd::{Code, Error};
 use crate::paxos::keys::{
-    Answer, Attach, Compare, Content, Delete, Entry, FoundContent, KeyRange, LeaseId, Lookup, Op,
-    OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target, Txn,
-    TxnAnswer, Watch, Window,
+    Answer, Attach, Compare, Content, Delete, Entry, Event, FoundContent, KeyRange, LeaseId,
+    Lookup, Op, OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target,
+    Txn, TxnAnswer, Watch, Window,
 };
 use crate::types::Revision;
 
 /// How long the lease of a caller lasts that brings none, in seconds.
 const TTL: i64 = 60;
+
+/// How often a node tries to delete the key of a caller that has gone, and the pause between that.
+const LEAVE_ATTEMPTS_MAX: usize = 300;
+const LEAVE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The most places that [`GRANTED`] remembers.
+const GRANTED_MAX: usize = 4096;
+
+/// Places that got their lock through this process: the hash of the key, and the revision that
+/// created it. It only saves a write, as etcd does not write for a caller that holds the lock.
+static GRANTED: Mutex<BTreeMap<u128, Revision>> = Mutex::new(BTreeMap::new());
 
 /// A place in a line. If it is dropped while its caller waits, the caller has gone.
 struct Place {
@@ -34,43 +61,53 @@ struct Place {
     owns_lease: bool,
     /// The revision that created the key.
     since: Revision,
-    /// The revision in which this call wrote the key. If the caller tries again with the same
-    /// lease, the next call writes it too, and then the place belongs to that one.
+    /// The revision in which this call wrote the key, or found it.
     written: Revision,
-    is_waiting: bool,
+    /// Whether nobody stood before it then.
+    was_first: bool,
+    /// Whether dropping it leaves the line.
+    leaves: bool,
+}
+
+impl Place {
+    /// The caller gets the lock, and keeps its place.
+    fn grant(&mut self) {
+        self.leaves = false;
+        let mut granted = granted();
+        if granted.len() >= GRANTED_MAX {
+            granted.pop_first();
+        }
+        granted.insert(xxh3_128(&self.key), self.since);
+    }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        if !self.is_waiting {
+        if !self.leaves {
             return;
         }
-        let (etcd, key, written) = (self.etcd.clone(), self.key.clone(), self.written);
-        let lease = self.lease;
-        let tracker = self.etcd.app.shared.tracker.clone();
-        // If this fails, the lease ends the place.
-        if self.owns_lease {
-            tracker.spawn(async move { drop(etcd.change(Change::Revoke(lease)).await) });
-        } else if written > Revision::ZERO {
-            let delete = Delete { keys: KeyRange::One(key.clone()), returns_previous: false };
-            let is_mine = Target::Modified(long(written));
-            let deletion =
-                async move { drop(etcd.change_if(key, is_mine, Op::Delete(delete)).await) };
-            tracker.spawn(deletion);
-        }
+        let change = if self.owns_lease {
+            Change::Revoke(self.lease)
+        } else {
+            let is_mine = is(&self.key, Target::Modified(long(self.written)));
+            let then = vec![delete(self.key.clone())];
+            Change::Txn(Txn { compares: vec![is_mine], then, or_else: Vec::new() })
+        };
+        self.etcd.app.shared.tracker.spawn(self.etcd.clone().insist_on(change));
     }
 }
 
 impl Etcd {
     pub(super) async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
-        let place = self.stand_in_line(&request.name, request.lease, Bytes::new()).await?;
-        let (place, now) = self.wait_for_turn(place, &request.name).await?;
+        let (name, lease) = (Bytes::copy_from_slice(&request.name), request.lease);
+        // Its bytes count as memory for requests, and the caller may wait for long.
+        drop(request);
+        let (place, now) = self.take_turn(&name, lease, None).await?;
         Ok(LockResponse { header: self.member().header(now), key: place.key.clone() })
     }
 
     pub(super) async fn unlock(&self, request: UnlockRequest) -> Result<UnlockResponse, Error> {
-        let delete = Delete { keys: KeyRange::One(request.key), returns_previous: false };
-        let changed = self.change(Change::Txn(Txn::of(vec![Op::Delete(delete)]))).await?;
+        let changed = self.change(Change::Txn(Txn::of(vec![delete(request.key)]))).await?;
         Ok(UnlockResponse { header: self.member().header(changed.after) })
     }
 
@@ -78,9 +115,11 @@ impl Etcd {
         &self,
         request: CampaignRequest,
     ) -> Result<CampaignResponse, Error> {
-        let CampaignRequest { name, lease, value } = request;
-        let place = self.stand_in_line(&name, lease, value).await?;
-        let (place, now) = self.wait_for_turn(place, &name).await?;
+        let CampaignRequest { name: shared, lease, value } = request;
+        let name = Bytes::copy_from_slice(&shared);
+        // Its bytes count as memory for requests, and the caller may wait for long.
+        drop(shared);
+        let (place, now) = self.take_turn(&name, lease, Some(value)).await?;
         let (rev, lease) = (long(place.since), place.lease.get());
         let leader = Some(LeaderKey { name, key: place.key.clone(), rev, lease });
         Ok(CampaignResponse { header: self.member().header(now), leader })
@@ -104,12 +143,12 @@ impl Etcd {
     pub(super) async fn resign(&self, request: ResignRequest) -> Result<ResignResponse, Error> {
         let leader = request.leader.ok_or_else(no_leader_field)?;
         let since = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
-        let (_, now) = self.leave(leader.key, since).await?;
+        let (_, now) = self.change_place(leader.key.clone(), since, delete(leader.key)).await?;
         Ok(ResignResponse { header: self.member().header(now) })
     }
 
     pub(super) async fn leader(&self, request: &LeaderRequest) -> Result<LeaderResponse, Error> {
-        let (leader, now) = self.first_in_line(&request.name).await?;
+        let (leader, now) = self.first_of(first_in(&request.name)).await?;
         let leader = leader.ok_or_else(|| Error::new(Code::Unknown, "election: no leader"))?;
         Ok(LeaderResponse { header: self.member().header(now), kv: Some(KeyValue::from(&leader)) })
     }
@@ -123,20 +162,90 @@ impl Etcd {
     }
 
     async fn tell_leaders(&self, name: &Bytes, answers: &mut Answers) -> Result<(), Error> {
-        let mut told = None;
+        let mut leader = None;
         loop {
-            let (leader, now) = self.first_in_line(name).await?;
-            if let Some(leader) = leader.filter(|leader| told != Some(leader.modified())) {
-                told = Some(leader.modified());
-                let kv = Some(KeyValue::from(&leader));
-                answers.send(&LeaderResponse { header: self.member().header(now), kv }).await;
+            let (first, now) = self.first_of(first_in(name)).await?;
+            self.tell_leader(&mut leader, first, now, answers).await;
+            match self.follow_leaders(name, &mut leader, now, answers).await {
+                // Nobody can tell the values of these revisions any more.
+                Err(error) if error == Refusal::Compacted.into() => {}
+                ended => return ended,
             }
-            self.wait_for_change(&Watch::of(KeyRange::prefix(line(name))), now).await;
         }
     }
 
-    /// Writes a key for the caller. If its lease has one already, that stays.
-    async fn stand_in_line(&self, name: &Bytes, lease: i64, value: Bytes) -> Result<Place, Error> {
+    /// Tells every leader and every value after the revision `after`, until that fails.
+    async fn follow_leaders(
+        &self,
+        name: &Bytes,
+        leader: &mut Option<Entry>,
+        after: Revision,
+        answers: &mut Answers,
+    ) -> Result<(), Error> {
+        let line = Watch::of(KeyRange::prefix(line(name)));
+        let mut watching = self.app.watch_from(&line, Some(after.next()));
+        let is_together =
+            |one: &Event, other: &Event| one.entry.modified() == other.entry.modified();
+        loop {
+            let watched = watching.next().await.map_err(|_| Refusal::Compacted)?;
+            for changes in watched.events.events.chunk_by(is_together) {
+                let counts = |it: &&Entry| leader.as_ref().is_none_or(|its| its.key() == it.key());
+                let Some(change) = changes.iter().map(|it| &it.entry).find(counts) else {
+                    continue;
+                };
+                let at = change.modified();
+                let first = if leader.is_some() && !change.is_deletion() {
+                    Some(change.clone())
+                } else {
+                    self.first_of(Range { at: Some(at), ..first_in(name) }).await?.0
+                };
+                self.tell_leader(leader, first, at, answers).await;
+            }
+        }
+    }
+
+    /// Notes that `first` leads at the revision `at`, and tells it unless it is `told` already.
+    async fn tell_leader(
+        &self,
+        told: &mut Option<Entry>,
+        first: Option<Entry>,
+        at: Revision,
+        answers: &mut Answers,
+    ) {
+        if first.is_some() && first != *told {
+            let kv = first.as_ref().map(KeyValue::from);
+            answers.send(&LeaderResponse { header: self.member().header(at), kv }).await;
+        }
+        *told = first;
+    }
+
+    /// Stands in the line until the caller is first. Returns the revision at which that was so.
+    /// Without a `value`, a key that is there already keeps its own.
+    async fn take_turn(
+        &self,
+        name: &Bytes,
+        lease: i64,
+        value: Option<Bytes>,
+    ) -> Result<(Place, Revision), Error> {
+        // In a task of its own: if the caller goes meanwhile, the key is written all the same, and
+        // somebody must delete it.
+        let entering = self.clone().stand_in_line(name.clone(), lease, value);
+        let entered = self.app.shared.tracker.spawn(entering).await;
+        let (mut place, mut now) = entered.map_err(|_| stopped())??;
+        if !place.was_first {
+            now = self.wait_for_turn(&place, name).await?;
+        }
+        place.grant();
+        Ok((place, now))
+    }
+
+    /// Writes a key for the caller. If its lease has one already, that keeps its position.
+    async fn stand_in_line(
+        self,
+        name: Bytes,
+        lease: i64,
+        value: Option<Bytes>,
+    ) -> Result<(Place, Revision), Error> {
         let owns_lease = lease == 0;
         let lease = if owns_lease {
             self.grant(&LeaseGrantRequest { TTL, ID: 0 }).await?.ID
@@ -144,31 +253,27 @@ impl Etcd {
             lease
         };
         let lease = LeaseId::new(lease).ok_or(Refusal::LeaseNotFound)?;
-        let key = key_of(name, lease);
-        let put = Put {
-            lease: Attach::To(lease),
-            returns_previous: true,
-            ..Put::new(key.clone(), value)
-        };
-        let (since, written) = (Revision::ZERO, Revision::ZERO);
-        let etcd = self.clone();
-        let mut place = Place { etcd, key, lease, owns_lease, since, written, is_waiting: true };
-        let changed = self.change(Change::Txn(Txn::of(vec![Op::Put(put)]))).await?;
-        let Some(Answer::Txn(TxnAnswer { mut answers, .. })) = changed.answer else {
+        let key = key_of(&name, lease);
+        let read = |range| Op::Range(Range { content: Content::Keys, ..range });
+        let own = read(Range::of(KeyRange::One(key.clone())));
+        let txn = Txn::of(vec![Op::Txn(entry(&key, lease, value)), own, read(first_in(&name))]);
+        let changed = self.change(Change::Txn(txn)).await?;
+        let Some(Answer::Txn(TxnAnswer { answers, .. })) = changed.answer else {
             return Err(Error::timed_out());
         };
-        let Some(OpAnswer::Put(previous)) = answers.pop() else { return Err(unexpected()) };
-        place.written = changed.after;
-        place.since = previous.map_or(changed.after, |previous| previous.head().created);
-        Ok(place)
+        let [_, OpAnswer::Range(own), OpAnswer::Range(first)] = &answers[..] else {
+            return Err(unexpected());
+        };
+        let own = own.entries.first().ok_or_else(unexpected)?;
+        let was_first = first.entries.first().is_some_and(|first| first.key() == own.key());
+        let (since, written) = (own.head().created, own.modified());
+        let leaves = since > changed.before || !was_first;
+        let place = Place { etcd: self, key, lease, owns_lease, since, written, was_first, leaves };
+        Ok((place, changed.after))
     }
 
     /// Waits until nobody stands before `place`. Returns the revision at which that was so.
-    async fn wait_for_turn(
-        &self,
-        mut place: Place,
-        name: &Bytes,
-    ) -> Result<(Place, Revision), Error> {
+    async fn wait_for_turn(&self, place: &Place, name: &Bytes) -> Result<Revision, Error> {
         let closing = self.app.shared.closing.clone();
         let turn = async {
             loop {
@@ -189,23 +294,33 @@ impl Etcd {
         let now = closing.run_until_cancelled(turn).await.unwrap_or_else(|| Err(stopped()))?;
         let own = Range { content: Content::Keys, ..Range::of(KeyRange::One(place.key.clone())) };
         let (own, _) = self.first_of(own).await?;
-        if own.is_none_or(|own| own.head().created != place.since) {
-            return Err(Error::new(Code::Unknown, "mutex: session is expired"));
+        let is_there = match own.filter(|own| own.head().created == place.since) {
+            None => false,
+            Some(own) if own.modified() == place.written => true,
+            // A later call has written the key, and would delete it if it were given up.
+            Some(_) => {
+                let same =
+                    Put { value: None, lease: Attach::Keep, ..Put::new(place.key.clone(), "") };
+                self.change_place(place.key.clone(), place.since, Op::Put(same)).await?.0
+            }
+        };
+        if is_there { Ok(now) } else { Err(Error::new(Code::Unknown, "mutex: session is expired")) }
+    }
+
+    /// Repeats a change that is safe to repeat until the cluster answers. A key that stays in the
+    /// line blocks all others for as long as its lease is renewed.
+    async fn insist_on(self, change: Change) {
+        let closing = &self.app.shared.closing;
+        for _ in 0..LEAVE_ATTEMPTS_MAX {
+            let changed = self.app.change_keys(change.clone(), self.patience()).await;
+            let has_failed = matches!(changed, Err(KeysError::Failed(_)));
+            if !has_failed || closing.run_until_cancelled(sleep(LEAVE_PAUSE)).await.is_none() {
+                return;
+            }
         }
-        place.is_waiting = false;
-        Ok((place, now))
     }
 
-    /// The key that was created first, and the revision at which it was.
-    async fn first_in_line(&self, name: &Bytes) -> Result<(Option<Entry>, Revision), Error> {
-        self.first_of(Range {
-            limit: Some(1),
-            sort: Some(Sort { by: SortBy::Created, is_descending: false }),
-            ..Range::of(KeyRange::prefix(line(name)))
-        })
-        .await
-    }
-
+    /// The key that `range` finds, and the newest revision.
     async fn first_of(&self, range: Range) -> Result<(Option<Entry>, Revision), Error> {
         let found = self.look_up(Lookup::Range(range), true).await?;
         let FoundContent::Range(mut answer) = found.content else { return Err(unexpected()) };
@@ -219,12 +334,6 @@ impl Etcd {
         while watching.next().await.is_ok_and(|next| next.events.events.is_empty()) {}
     }
 
-    /// Deletes the key of a place that was taken in the revision `since`.
-    async fn leave(&self, key: Bytes, since: Revision) -> Result<(bool, Revision), Error> {
-        let delete = Delete { keys: KeyRange::One(key.clone()), returns_previous: false };
-        self.change_place(key, since, Op::Delete(delete)).await
-    }
-
     /// Does `op` if the place that was taken in the revision `since` is still there. Returns
     /// whether it was, and the revision afterwards.
     async fn change_place(
@@ -233,22 +342,52 @@ impl Etcd {
         since: Revision,
         op: Op,
     ) -> Result<(bool, Revision), Error> {
-        self.change_if(key, Target::Created(long(since)), op).await
-    }
-
-    /// Does `op` if `key` has this property. Returns whether it had, and the revision afterwards.
-    async fn change_if(
-        &self,
-        key: Bytes,
-        target: Target,
-        op: Op,
-    ) -> Result<(bool, Revision), Error> {
-        let is_there = Compare { keys: KeyRange::One(key), relation: Relation::Equal, target };
+        let is_there = is(&key, Target::Created(long(since)));
         let txn = Txn { compares: vec![is_there], then: vec![op], or_else: Vec::new() };
         let changed = self.change(Change::Txn(txn)).await?;
         // It changes something exactly if the place is there.
         Ok((changed.after > changed.before, changed.after))
     }
+}
+
+/// Creates the key of a place, or writes it again. It writes nothing if the place has got its lock
+/// through this process, and keeps its value.
+fn entry(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
+    let put = |value| {
+        let lease = Attach::To(lease);
+        vec![Op::Put(Put { key: key.clone(), value, lease, returns_previous: false })]
+    };
+    let mut again = put(value.clone());
+    let since = granted().get(&xxh3_128(key)).copied();
+    if let Some(since) = since {
+        let same = [Target::Created(long(since)), Target::Lease(lease.get())].into_iter();
+        let compares = same.chain(value.clone().map(Target::Value)).map(|it| is(key, it)).collect();
+        again = vec![Op::Txn(Txn { compares, then: Vec::new(), or_else: again })];
+    }
+    let is_new = is(key, Target::Created(0));
+    Txn { compares: vec![is_new], then: put(Some(value.unwrap_or_default())), or_else: again }
+}
+
+fn granted() -> MutexGuard<'static, BTreeMap<u128, Revision>> {
+    GRANTED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Reads the key of a line that was created first.
+fn first_in(name: &Bytes) -> Range {
+    Range {
+        limit: Some(1),
+        sort: Some(Sort { by: SortBy::Created, is_descending: false }),
+        ..Range::of(KeyRange::prefix(line(name)))
+    }
+}
+
+/// The condition that `key` has this property.
+fn is(key: &Bytes, target: Target) -> Compare {
+    Compare { keys: KeyRange::One(key.clone()), relation: Relation::Equal, target }
+}
+
+fn delete(key: Bytes) -> Op {
+    Op::Delete(Delete { keys: KeyRange::One(key), returns_previous: false })
 }
 
 fn no_leader_field() -> Error {
