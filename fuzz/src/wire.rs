@@ -54,6 +54,7 @@ fn check_batch(batch: &Batch) {
 }
 
 /// The batches that a message carries.
+#[expect(clippy::wildcard_enum_match_arm, reason = "few kinds of messages have batches")]
 fn batches(envelope: &Envelope) -> Vec<&Batch> {
     match &envelope.message {
         Message::Acceptor(ToAcceptor::Accept { batch, .. })
@@ -64,10 +65,6 @@ fn batches(envelope: &Envelope) -> Vec<&Batch> {
         | Message::Learner(
             ToLearner::Votes { votes: list, .. } | ToLearner::Entries { entries: list, .. },
         ) => list.iter().map(|accepted| &accepted.batch).collect(),
-        Message::Acceptor(_)
-        | Message::Witness(_)
-        | Message::Proposer(_)
-        | Message::Learner(_)
-        | Message::Gateway(_) => Vec::new(),
+        _ => Vec::new(),
     }
 }
