@@ -13,7 +13,7 @@ use super::config::NUMBER_MAX;
 /// one could need many times its size in memory.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
-/// A request. The fields `cluster`, `digest` and `leader` are missing in the simple form.
+/// A request. The simple form has only the first five fields.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct GossipMessage {
     /// The id of the sender.
@@ -42,6 +42,9 @@ pub struct GossipMessage {
     /// The node that seems to be the leader, with its ballot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderHint>,
+    /// The number by which links know the sender's process. The host sets it and checks it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<u64>,
 }
 
 /// The answer to an accepted request.
@@ -170,6 +173,9 @@ pub enum Refusal {
     /// The sender uses the id of a configured node with another role.
     #[error("Node {0} is configured with another role")]
     Impostor(NodeId),
+    /// Another process runs as the sender, or may still run.
+    #[error("Another process runs as node {0}")]
+    Twin(NodeId),
     /// The message has more nodes than there are ids.
     #[error("More nodes than there are ids")]
     TooManyNodes,
@@ -197,7 +203,7 @@ impl Refusal {
             | Self::SenderId(_)
             | Self::SenderRole(_)
             | Self::TooManyNodes => 400,
-            Self::Impostor(_) | Self::OtherCluster => 409,
+            Self::Impostor(_) | Self::Twin(_) | Self::OtherCluster => 409,
         }
     }
 

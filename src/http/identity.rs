@@ -10,6 +10,8 @@
 //! Two clusters may have the same name. The epoch tells them apart: it is fixed when a cluster is
 //! formed. A side that does not know its epoch yet sends the name alone, and then only the names
 //! are compared. Programs that name no cluster are served, and see no such headers.
+//!
+//! A node also names its process in its calls, so that a [twin](link::Twins) is refused.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -18,7 +20,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 
 use super::body::Body;
-use super::link;
+use super::link::{self, Twins};
 use super::problem::Problem;
 use super::server::Service;
 use super::tls::Tls;
@@ -37,12 +39,17 @@ pub(super) const NAMES: [HeaderName; 2] = [CLUSTER, EPOCH];
 /// Characters of a foreign name that are shown; a name of ours is no longer.
 const NAME_CHARS_MAX: usize = 63;
 
+/// What a twin may still ask. So `paxosd why` finds it, even if it is the node that is asked.
+const OPEN_TO_TWINS: [&str; 4] = ["/view-logs", "/health", "/metrics", link::PATH];
+
 /// The cluster that a node or another caller belongs to. Clones share what they know of it.
 #[derive(Debug, Clone)]
 pub struct ClusterId {
     name: HeaderValue,
     /// As a number and as it is sent; held for a look-up.
     epoch: Arc<RwLock<Option<(EpochDigest, HeaderValue)>>>,
+    /// Only a node has them.
+    twins: Option<Twins>,
 }
 
 impl PartialEq for ClusterId {
@@ -97,7 +104,13 @@ impl ClusterId {
     #[must_use]
     pub fn new(name: &str) -> Self {
         let name = HeaderValue::try_from(name).expect("a cluster's name has letters and digits");
-        Self { name, epoch: Arc::default() }
+        Self { name, epoch: Arc::default(), twins: None }
+    }
+
+    /// The same cluster for one of its nodes, which refuses the calls of `twins`.
+    #[must_use]
+    pub fn with_twins(self, twins: Twins) -> Self {
+        Self { twins: Some(twins), ..self }
     }
 
     /// Takes note of the epoch that the cluster was formed with.
@@ -122,8 +135,15 @@ impl ClusterId {
         epoch.as_ref().map(|(_, text)| text.clone())
     }
 
-    /// Names this cluster in the headers of a call or an answer.
+    /// Names this cluster in the headers of a call, and the process if it is a node.
     pub fn write(&self, headers: &mut HeaderMap) {
+        self.write_names(headers);
+        if let Some(twins) = &self.twins {
+            twins.write(headers);
+        }
+    }
+
+    fn write_names(&self, headers: &mut HeaderMap) {
         headers.insert(CLUSTER, self.name.clone());
         match self.epoch() {
             Some(epoch) => headers.insert(EPOCH, epoch),
@@ -156,6 +176,12 @@ impl ClusterId {
     fn check_call(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
         let Some(wanted) = headers.get(CLUSTER) else { return Ok(()) };
         compare((&self.name, self.epoch().as_ref()), (wanted, headers.get(EPOCH)))
+    }
+
+    /// The refusal of `request`, if it comes from the twin of a node.
+    fn refuse_twin<B>(&self, request: &Request<B>) -> Option<Problem> {
+        let refusal = self.twins.as_ref()?.refusal(request.headers())?;
+        (!OPEN_TO_TWINS.contains(&request.uri().path())).then_some(refusal)
     }
 }
 
@@ -221,9 +247,12 @@ impl<S: Service> Service for OfCluster<S> {
             // Links compare names themselves, and say which nodes do not fit.
             Err(OtherCluster::Name { .. }) if is_link => service.call(request).await,
             Err(other) => misdirected(&other).into_response(),
-            Ok(()) => service.call(request).await,
+            Ok(()) => match self.cluster.refuse_twin(&request) {
+                Some(refusal) => refusal.into_response(),
+                None => service.call(request).await,
+            },
         };
-        self.cluster.write(response.headers_mut());
+        self.cluster.write_names(response.headers_mut());
         response
     }
 
@@ -249,6 +278,8 @@ mod tests {
     use super::*;
     use crate::http::fixture::{Answer, LIMITS, PATIENCE, Raw, Server};
     use crate::http::{Address, ClientError, ClientLimits, HttpClient, bind};
+    use crate::types::{FormatVersion, Incarnation, NodeId, Role};
+    use std::collections::BTreeMap;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     const CLIENT_LIMITS: ClientLimits = ClientLimits {
@@ -389,6 +420,37 @@ mod tests {
         let error = client.get(&address, "/", PATIENCE).await.unwrap_err();
         assert!(matches!(error, ClientError::OtherCluster { .. }), "{error}");
         other.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_twin_may_only_ask_how_a_node_is() {
+        let node_with = |incarnation| {
+            let me = link::Identity {
+                cluster: "paxos".to_owned(),
+                node: NodeId::new(4).unwrap(),
+                role: Role::Client,
+                incarnation: Incarnation(incarnation),
+                version: 1,
+                format: FormatVersion::NEWEST,
+            };
+            let twins = Twins::new(&me, link::Listed::new(BTreeMap::new));
+            twins.runs(me.node, Address::new("here", 1));
+            (cluster("paxos", None).with_twins(twins.clone()), twins, me)
+        };
+        let ((real, twins, _), (twin, _, me)) = (node_with(1), node_with(2));
+        let (server, _) = node(real.clone()).await;
+        let status = async |caller: &ClusterId, path| {
+            let client = HttpClient::new(&CLIENT_LIMITS).within(caller.clone());
+            client.get(&server.address, path, PATIENCE).await.unwrap().status.as_u16()
+        };
+        // A call alone proves nothing, so it marks nobody as a twin.
+        assert_eq!((status(&twin, "/keys").await, twins.all()), (200, Vec::new()));
+        let link::Identity { node, incarnation, .. } = me;
+        twins.admit(link::Claimant { node, incarnation, address: None, from: None }).unwrap_err();
+        assert_eq!(status(&twin, "/keys").await, 503);
+        assert_eq!(status(&twin, "/view-logs").await, 200);
+        assert_eq!(status(&real, "/keys").await, 200);
+        server.stop().await;
     }
 
     #[test]

@@ -12,6 +12,7 @@ use tracing::{debug, info, warn};
 
 use super::acceptor::AcceptorState;
 use super::peers::{Directory, Peer};
+use super::twins::TwinWatch;
 use super::{Roles, Shared, gateway, learner};
 use crate::config::{Config, NodeConfig};
 use crate::gossip::{
@@ -19,7 +20,7 @@ use crate::gossip::{
     LeaderHint, Member, Refusal, Seed, State, Ticket, View, incarnation_at,
 };
 use crate::http::{self, ClientError, OtherCluster};
-use crate::types::{Ballot, EpochDigest, NodeId, Role};
+use crate::types::{Ballot, EpochDigest, Instant, NodeId, Role};
 
 /// What the rest of the node asks of gossip.
 #[derive(Debug)]
@@ -54,6 +55,12 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Addresses of other clusters' nodes that are remembered: as many as a cluster can have.
 const STRANGERS_MAX: usize = 99;
+
+/// How many restarts of one node are logged in [`RESTARTS_WINDOW`]. If a released node passes on
+/// the gossip of two processes with one id, they seem to restart in each round.
+const RESTARTS_LOGGED_MAX: u32 = 5;
+
+const RESTARTS_WINDOW: Duration = Duration::from_secs(60);
 
 /// Gossip before it runs: made first, so that links have addresses from the start.
 pub struct Prepared {
@@ -155,6 +162,8 @@ pub fn start(shared: &Arc<Shared>, prepared: Prepared) {
         tickets: BTreeMap::new(),
         strangers: BTreeMap::new(),
         formed_again: None,
+        twins: TwinWatch::new(shared),
+        restarts: BTreeMap::new(),
     };
     shared.tracker.spawn(task.run());
 }
@@ -220,6 +229,9 @@ struct Task {
     strangers: BTreeMap<Address, OtherCluster>,
     /// The epoch that the cluster was formed with again while this node ran.
     formed_again: Option<EpochDigest>,
+    twins: TwinWatch,
+    /// For each node, since when its restarts are counted, and how many there were.
+    restarts: BTreeMap<NodeId, (Instant, u32)>,
 }
 
 impl Task {
@@ -247,6 +259,7 @@ impl Task {
                 }
                 () = tokio::time::sleep_until(clock.to_tokio(deadline)) => {
                     self.prepared.gossip.tick(clock.now(), &mut self.out);
+                    self.twins.report();
                 }
             }
             self.perform();
@@ -257,6 +270,9 @@ impl Task {
         let now = self.shared.clock.now();
         match call {
             Call::Asked(message, reply) => {
+                if let Err(refusal) = self.twins.admit(&message) {
+                    return super::answer(reply, Err(refusal));
+                }
                 *next_ticket += 1;
                 let ticket = Ticket(*next_ticket);
                 self.tickets.insert(ticket, reply);
@@ -298,7 +314,7 @@ impl Task {
     fn perform(&mut self) {
         for effect in std::mem::take(&mut self.out) {
             match effect {
-                Effect::Exchange { to, request } => self.exchange(to, &request),
+                Effect::Exchange { to, request } => self.exchange(to, request),
                 Effect::Reply { ticket, answer } => {
                     if let Some(reply) = self.tickets.remove(&ticket) {
                         super::answer(reply, answer);
@@ -309,8 +325,14 @@ impl Task {
         }
     }
 
-    fn exchange(&self, to: Address, request: &GossipMessage) {
-        let Ok(json) = serde_json::to_vec(request) else { return };
+    fn exchange(&self, to: Address, request: GossipMessage) {
+        let twins = self.shared.links.twins();
+        if twins.is_twin_itself() {
+            // A released node would believe it. Gossip treats this as an exchange that timed out.
+            return;
+        }
+        let request = GossipMessage { process: Some(twins.incarnation().0), ..request };
+        let Ok(json) = serde_json::to_vec(&request) else { return };
         let (http, sender) = (self.shared.http.clone(), self.prepared.sender.clone());
         let stop = self.shared.stop.clone();
         self.shared.tracker.spawn(async move {
@@ -378,7 +400,18 @@ impl Task {
         self.shared.ring.note("epoch", None, text);
     }
 
-    fn on_event(&self, event: &Event) {
+    /// Counts a restart of `node`, and returns whether there were too many to log it.
+    fn restarts_too_often(&mut self, node: NodeId) -> bool {
+        let now = self.shared.clock.now();
+        let (since, count) = self.restarts.entry(node).or_insert((now, 0));
+        if now.since(*since) >= RESTARTS_WINDOW {
+            (*since, *count) = (now, 0);
+        }
+        *count += 1;
+        *count > RESTARTS_LOGGED_MAX
+    }
+
+    fn on_event(&mut self, event: &Event) {
         let name = |id: &NodeId| self.shared.name_of(*id);
         let (kind, peer, text) = match event {
             Event::Joined { member } => {
@@ -409,6 +442,11 @@ impl Task {
                 ("gossip-refused", *id, format!("wrong gossip about {}: {fault:?}", name(id)))
             }
         };
+        let is_restart = matches!(event, Event::Restarted { .. } | Event::Contested { .. });
+        if is_restart && self.restarts_too_often(peer) {
+            debug!(kind, %peer, "{text}");
+            return self.spread();
+        }
         match event {
             Event::Contested { .. } | Event::Refused { .. } => warn!(kind, %peer, "{text}"),
             Event::Joined { .. }

@@ -24,6 +24,7 @@ pub mod shared;
 pub mod survey;
 pub mod tasks;
 pub mod telemetry;
+mod twins;
 mod wakeups;
 
 use tokio::sync::oneshot;

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
 use hyper::upgrade::OnUpgrade;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Version};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio_util::codec::Decoder;
@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, debug, info, warn};
 
+use super::twins::{Claimant, Twins};
 use super::{
     Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, notice_silence,
 };
@@ -74,6 +75,7 @@ pub struct InboundConfig {
 /// The inbound links of a node: at most one from each peer, the newest.
 pub struct InboundLinks<D> {
     config: InboundConfig,
+    twins: Twins,
     sink: D,
     events: mpsc::Sender<LinkEvent>,
     shutdown: CancellationToken,
@@ -108,6 +110,8 @@ enum End {
     Outdated(#[from] Outdated),
     #[error("a newer link of the peer replaces it")]
     Replaced,
+    #[error("another process answers at the address of the peer")]
+    Displaced,
     #[error("this node is stopping")]
     Stopped,
 }
@@ -122,8 +126,22 @@ impl<D: Deliver> InboundLinks<D> {
         shutdown: CancellationToken,
         tracker: TaskTracker,
     ) -> Arc<Self> {
+        let twins = Twins::new(&config.me, config.listed.clone());
+        Self::with_twins(config, twins, sink, events, shutdown, tracker)
+    }
+
+    /// As [`InboundLinks::new`], but refuses the `twins` that the outbound links find.
+    pub fn with_twins(
+        config: InboundConfig,
+        twins: Twins,
+        sink: D,
+        events: mpsc::Sender<LinkEvent>,
+        shutdown: CancellationToken,
+        tracker: TaskTracker,
+    ) -> Arc<Self> {
         Arc::new(Self {
             config,
+            twins,
             sink,
             events,
             shutdown,
@@ -135,13 +153,21 @@ impl<D: Deliver> InboundLinks<D> {
 
     /// Answers a request for a link. Either it returns 101 and reads frames from then on, or it
     /// returns an error that says why not: 426 for another protocol or version, 409 for another
-    /// cluster or this node's own id, 400 for headers that are missing or malformed, 403 for the
-    /// certificate of another node.
+    /// cluster, this node's own id or a twin, 400 for headers that are missing or malformed, 403
+    /// for the certificate of another node, 503 while the caller may be a twin.
+    ///
+    /// HTTP/1.0 has no upgrades. Such a request only asks who is here, and gets 200.
     pub fn accept(self: &Arc<Self>, request: &mut Request<Incoming>) -> Response<Body> {
         let mut response = Response::new(Body::empty());
         let secured = request.extensions().get::<Secured>().cloned();
+        let is_question = request.version() == Version::HTTP_10;
         let checked = self.check(request.headers()).and_then(|peer| {
             self.check_certificate(&peer, secured.as_ref())?;
+            if !is_question {
+                let caller = Claimant::of(&peer, request.headers(), request.extensions().get());
+                let name = || self.config.names.of(peer.node);
+                self.twins.admit(caller).map_err(|why| why.problem(&name()))?;
+            }
             Ok(peer)
         });
         let peer = match checked {
@@ -152,14 +178,16 @@ impl<D: Deliver> InboundLinks<D> {
                 return problem.into_response();
             }
         };
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let headers = response.headers_mut();
-        headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        headers.insert(UPGRADE, PROTOCOL);
-        if self.config.me.write(headers).is_err() {
+        if self.config.me.write(response.headers_mut()).is_err() {
             // The peer sent the same cluster name in a header, so a header can contain it.
             return Problem::conflict("The cluster's name fits no header").into_response();
         }
+        if is_question {
+            return response;
+        }
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
+        response.headers_mut().insert(UPGRADE, PROTOCOL);
         let upgrade = hyper::upgrade::on(request);
         let link = Arc::clone(self).run(upgrade, peer, secured);
         self.tracker.spawn(link.in_current_span());
@@ -245,6 +273,7 @@ impl<D: Deliver> InboundLinks<D> {
                 biased;
                 () = self.shutdown.cancelled() => End::Stopped,
                 () = claim.replaced.cancelled() => End::Replaced,
+                () = self.twins.displaces(node, peer.incarnation) => End::Displaced,
                 outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
             }
         });
@@ -257,7 +286,12 @@ impl<D: Deliver> InboundLinks<D> {
             End::Garbage(_) | End::Refused(_) => {
                 warn!(%node, %name, link = link.0, %end, "inbound link is cut");
             }
-            End::Closed | End::Broken(_) | End::Outdated(_) | End::Replaced | End::Stopped => {
+            End::Closed
+            | End::Broken(_)
+            | End::Outdated(_)
+            | End::Replaced
+            | End::Displaced
+            | End::Stopped => {
                 info!(%node, %name, link = link.0, %end, "inbound link is down");
             }
         }

@@ -10,11 +10,14 @@
 //! The dialler only writes and the listener only reads. So when one side ends, the other sees the
 //! end of its stream at once. A frame is a length (32 bits, little endian) and that many bytes of
 //! any content.
+//!
+//! If two processes use one id, [`Twins`] decides which of them gets the link.
 
 mod connection;
 mod inbound;
 mod line;
 mod outbound;
+mod twins;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,6 +35,7 @@ use tokio_util::codec::LengthDelimitedCodec;
 
 pub use inbound::{BadFrame, Deliver, InboundConfig, InboundLinks};
 pub use outbound::{Links, LinksConfig, SendError};
+pub use twins::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
 
 use super::identity::CLUSTER;
 use super::stream::Stream;

@@ -12,7 +12,7 @@ use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -24,21 +24,26 @@ use tracing::{Instrument as _, debug, info, warn};
 
 use super::connection::Connection;
 use super::line::Line;
+use super::twins::{IS_TWIN, Twins};
 use super::{
     Identity, IdentityError, LinkEvent, Listed, NodeNames, PATH, PROTOCOL, bare, notice_silence,
 };
 use crate::http::access::Bearer;
 use crate::http::address::Address;
 use crate::http::body::collect;
+use crate::http::seldom::Seldom;
 use crate::http::stream::Stream;
 use crate::http::tls::{Outdated, Tls, why_refused};
-use crate::types::{FormatVersion, NodeId};
+use crate::types::{FormatVersion, Incarnation, NodeId};
 
 /// How long waiting frames may take to be sent when the node stops.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How much of a refusal is read.
 const REFUSAL_BYTES_MAX: usize = 16 * 1024;
+
+/// Programs that read this format version tell a node from its twin.
+const KNOWS_TWINS: FormatVersion = FormatVersion::new(7);
 
 /// The configuration of outbound links.
 #[derive(Debug, Clone)]
@@ -102,6 +107,7 @@ pub struct Links {
     waiting_bytes: Arc<AtomicUsize>,
     /// Links to programs that do not read the newest format version.
     old_peers: Arc<AtomicUsize>,
+    twins: Twins,
 }
 
 struct Peer {
@@ -141,6 +147,7 @@ impl Links {
     ) -> Self {
         let stop = shutdown.child_token();
         Self {
+            twins: Twins::new(&config.me, config.listed.clone()),
             config: Arc::new(config),
             events,
             tracker,
@@ -153,8 +160,8 @@ impl Links {
     }
 
     /// Sets the address of `node`, and keeps a link to it from now on. If the node is being
-    /// dialled, that starts over with the new address. A link that is up stays. Must run inside a
-    /// tokio runtime.
+    /// dialled, that starts over with the new address. A link that is up stays, until another
+    /// process calls as `node`. Must run inside a tokio runtime.
     pub fn set_address(&self, node: NodeId, address: Address) {
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = peers.get(&node) {
@@ -175,6 +182,7 @@ impl Links {
             queue: peer.queue.clone(),
             waiting_bytes: self.waiting_bytes.clone(),
             old_peers: self.old_peers.clone(),
+            twins: self.twins.clone(),
             stop: peer.stop.clone(),
             chance: ChaCha8Rng::seed_from_u64(
                 self.config.seed.wrapping_mul(100).wrapping_add(u64::from(node.get())),
@@ -234,6 +242,12 @@ impl Links {
         peer.queue.get().ok_or(SendError::Down(node))
     }
 
+    /// The processes that use each id, as these links find them.
+    #[must_use]
+    pub const fn twins(&self) -> &Twins {
+        &self.twins
+    }
+
     /// Whether there is a link to a program that does not read the newest format version.
     #[must_use]
     pub fn has_old_peers(&self) -> bool {
@@ -275,6 +289,10 @@ pub(super) enum DialError {
     Timeout(Duration),
     #[error("it refuses the link: {status} {detail}")]
     Refused { status: StatusCode, detail: String },
+    #[error("it refuses the link: {0}")]
+    Twin(String),
+    #[error("another process runs as this node, and this peer is too old to tell the two apart")]
+    LeftAlone,
     #[error("its answer does not identify it: {0}")]
     NoIdentity(#[from] IdentityError),
     #[error("node {found} of cluster `{cluster}` answers at this address")]
@@ -285,7 +303,9 @@ impl DialError {
     /// Whether somebody must correct the configuration. Other errors go away when the peer starts.
     fn is_misconfiguration(&self) -> bool {
         match self {
-            Self::Refused { .. }
+            Self::Refused { status, .. } => *status != StatusCode::SERVICE_UNAVAILABLE,
+            Self::Twin(_)
+            | Self::LeftAlone
             | Self::Request(_)
             | Self::Certificate(_)
             | Self::NoIdentity(_)
@@ -313,6 +333,8 @@ pub(super) enum End {
     Broken(#[from] io::Error),
     #[error(transparent)]
     Outdated(#[from] Outdated),
+    #[error("another process calls as the peer, and the linked one is not at its address any more")]
+    Moved,
     #[error("this node closed it")]
     Stopped,
 }
@@ -325,6 +347,7 @@ struct Dialler {
     queue: Queue,
     waiting_bytes: Arc<AtomicUsize>,
     old_peers: Arc<AtomicUsize>,
+    twins: Twins,
     stop: CancellationToken,
     chance: ChaCha8Rng,
     /// The last error that was logged, so that an unreachable peer is logged only once.
@@ -337,6 +360,7 @@ impl Dialler {
         let mut pause_max = self.config.retry_min;
         loop {
             let address = self.address.borrow_and_update().clone();
+            let asked = Instant::now();
             let dialled = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -344,12 +368,14 @@ impl Dialler {
                     Ok(()) => continue,
                     Err(_) => return,
                 },
-                dialled = dial(self.node, &address, &self.config) => dialled,
+                dialled = dial(self.node, &address, &self.config, &self.twins) => dialled,
             };
             match dialled {
-                Ok((stream, format)) => {
+                Ok((stream, peer)) => {
                     let since = Instant::now();
-                    self.keep(stream, format, &address).await;
+                    self.twins.answered(self.node, (peer.incarnation, address.clone()), asked);
+                    self.keep(stream, &peer, &address).await;
+                    self.twins.unlinked(self.node, peer.incarnation);
                     // A peer that accepts links and drops them at once is dialled with longer and
                     // longer pauses.
                     if since.elapsed() >= self.config.retry_max {
@@ -379,6 +405,9 @@ impl Dialler {
     fn on_failure(&mut self, address: &Address, error: &DialError) {
         let (node, text) = (self.node, error.to_string());
         let name = self.config.names.of(node);
+        if matches!(error, DialError::Twin(_)) {
+            self.twins.refused();
+        }
         if self.last_failure.as_ref() == Some(&text) {
             debug!(%node, %name, %address, %error, "still cannot reach the peer");
         } else if error.is_misconfiguration() {
@@ -390,8 +419,8 @@ impl Dialler {
     }
 
     /// Uses the connection until it ends.
-    async fn keep(&mut self, stream: Stream, format: FormatVersion, address: &Address) {
-        let node = self.node;
+    async fn keep(&mut self, stream: Stream, peer: &Identity, address: &Address) {
+        let (node, format) = (self.node, peer.format);
         let (frames_max, all) = (self.config.queue_frames_max, self.waiting_bytes.clone());
         let secured = stream.secured();
         let line = match Line::new(stream) {
@@ -410,6 +439,7 @@ impl Dialler {
             biased;
             end = self.write(&connection) => end,
             outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
+            () = Seldom::new(self.moves(peer.incarnation)) => End::Moved,
         };
         self.queue.set(None);
         self.old_peers.fetch_sub(is_old, Ordering::Relaxed);
@@ -420,6 +450,27 @@ impl Dialler {
             warn!(%node, %name, %address, %end, "outbound link is lost; dialling again");
         }
         self.tell(LinkEvent::OutboundDown(node)).await;
+    }
+
+    /// Completes when another process calls as the peer, and the process `linked` is not at the
+    /// peer's address any more. A link can outlive that: the address has changed, its name leads
+    /// elsewhere, or the machine has died without a word.
+    async fn moves(&self, linked: Incarnation) {
+        let Self { node, config, twins, .. } = self;
+        loop {
+            twins.needs_check(*node).await;
+            let (address, asked) = (self.address.borrow().clone(), Instant::now());
+            match who_is_at(*node, &address, config).await {
+                Ok(peer) if peer.incarnation == linked => {
+                    twins.answered(*node, (linked, address), asked);
+                }
+                Ok(_) => return,
+                // A proxy may not pass the question on. Then the next link answers it.
+                Err(_) if twins.is_in_doubt(*node) => return,
+                Err(error) => debug!(%node, %error, "cannot ask who is at the peer's address"),
+            }
+            sleep(config.retry_min).await;
+        }
     }
 
     async fn tell(&self, event: LinkEvent) {
@@ -462,23 +513,70 @@ pub(super) async fn dial(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
-) -> Result<(Stream, FormatVersion), DialError> {
-    let after = config.connect_timeout;
-    match timeout(after, open(node, address, config)).await {
-        Err(_) => Err(DialError::Timeout(after)),
-        Ok(Err(error)) => Err(error),
-        Ok(Ok((_, peer))) if peer.node != node || peer.cluster != config.me.cluster => {
-            Err(DialError::WrongNode { found: peer.node, cluster: peer.cluster })
-        }
-        Ok(Ok((stream, peer))) => Ok((stream, peer.format)),
+    twins: &Twins,
+) -> Result<(Stream, Identity), DialError> {
+    if twins.is_twin_itself() && who_is_at(node, address, config).await?.format < KNOWS_TWINS {
+        return Err(DialError::LeftAlone);
     }
+    let mut request = request(address, config)?;
+    twins.write_address(request.headers_mut());
+    call(node, address, config, |mut sender| async move {
+        let answer = sender.send_request(request).await?;
+        if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(refusal(answer).await);
+        }
+        let peer = identify(node, &answer, config)?;
+        let (stream, early) = bare(hyper::upgrade::on(answer).await?, TokioIo::into_inner)?;
+        if !early.is_empty() {
+            return Err(DialError::Connect(io::Error::other(End::SentData)));
+        }
+        Ok((stream, peer))
+    })
+    .await
 }
 
-async fn open(
+/// Asks which process of `node` is at `address`. It is the request for a link in HTTP/1.0, which
+/// has no upgrades. So a released program answers too, and keeps the link that it has.
+async fn who_is_at(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
-) -> Result<(Stream, Identity), DialError> {
+) -> Result<Identity, DialError> {
+    let mut request = request(address, config)?;
+    *request.version_mut() = Version::HTTP_10;
+    call(node, address, config, |mut sender| async move {
+        let answer = sender.send_request(request).await?;
+        if !matches!(answer.status(), StatusCode::OK | StatusCode::SWITCHING_PROTOCOLS) {
+            return Err(refusal(answer).await);
+        }
+        identify(node, &answer, config)
+    })
+    .await
+}
+
+/// Connects to `node` at `address`, and runs `exchange` over the connection.
+async fn call<T, F: Future<Output = Result<T, DialError>>>(
+    node: NodeId,
+    address: &Address,
+    config: &LinksConfig,
+    exchange: impl FnOnce(SendRequest<Empty<Bytes>>) -> F,
+) -> Result<T, DialError> {
+    let after = config.connect_timeout;
+    let call = async {
+        let stream = connect(node, address, config).await?;
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        // Both must run together, because the connection moves the bytes that the exchange waits
+        // for. The connection's own error adds nothing to that of the exchange.
+        tokio::join!(connection.with_upgrades(), exchange(sender)).1
+    };
+    timeout(after, Box::pin(call)).await.unwrap_or(Err(DialError::Timeout(after)))
+}
+
+async fn connect(
+    node: NodeId,
+    address: &Address,
+    config: &LinksConfig,
+) -> Result<Stream, DialError> {
     let dial = async || {
         let stream = address.connect(config.connect_timeout).await?;
         stream.set_nodelay(true)?;
@@ -488,23 +586,14 @@ async fn open(
     let listed = config.listed.now();
     let name = listed.get(&node).unwrap_or(&address.host);
     let stream = config.tls.connect(name, dial).await;
-    let stream = stream.map_err(|error| match why_refused(&error) {
+    stream.map_err(|error| match why_refused(&error) {
         Some(why) => DialError::Certificate(why),
         None => DialError::Connect(error),
-    })?;
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // Both must run together, because the connection moves the bytes that the exchange waits for.
-    // The connection's own error adds nothing to that of the exchange.
-    let (_, exchanged) =
-        tokio::join!(connection.with_upgrades(), exchange(sender, address, config));
-    exchanged
+    })
 }
 
-async fn exchange(
-    mut sender: SendRequest<Empty<Bytes>>,
-    address: &Address,
-    config: &LinksConfig,
-) -> Result<(Stream, Identity), DialError> {
+/// The request for a link.
+fn request(address: &Address, config: &LinksConfig) -> Result<Request<Empty<Bytes>>, DialError> {
     let mut request = Request::builder()
         .uri(PATH)
         .header(HOST, address.to_string())
@@ -513,16 +602,20 @@ async fn exchange(
         .body(Empty::new())?;
     config.me.write(request.headers_mut())?;
     config.bearer.write(request.headers_mut());
-    let answer = sender.send_request(request).await?;
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(refusal(answer).await);
-    }
+    Ok(request)
+}
+
+/// The sender of `answer`, which must be `node`.
+fn identify(
+    node: NodeId,
+    answer: &Response<Incoming>,
+    config: &LinksConfig,
+) -> Result<Identity, DialError> {
     let peer = Identity::read(answer.headers())?;
-    let (stream, early) = bare(hyper::upgrade::on(answer).await?, TokioIo::into_inner)?;
-    if !early.is_empty() {
-        return Err(DialError::Connect(io::Error::other(End::SentData)));
+    if peer.node != node || peer.cluster != config.me.cluster {
+        return Err(DialError::WrongNode { found: peer.node, cluster: peer.cluster });
     }
-    Ok((stream, peer))
+    Ok(peer)
 }
 
 /// The reason in the peer's refusal, or only its status if it gives none.
@@ -531,5 +624,8 @@ async fn refusal(answer: Response<Incoming>) -> DialError {
     let text = collect(&mut answer.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();
     let problem: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
     let detail = problem.get("detail").and_then(serde_json::Value::as_str).unwrap_or_default();
+    if problem.get(IS_TWIN).is_some() {
+        return DialError::Twin(detail.to_owned());
+    }
     DialError::Refused { status, detail: detail.to_owned() }
 }

@@ -103,6 +103,10 @@ fn config(me: Identity) -> LinksConfig {
     }
 }
 
+fn twins(config: &LinksConfig) -> Twins {
+    Twins::new(&config.me, listed())
+}
+
 impl Node {
     async fn start(number: u64) -> Self {
         Self::start_with(config(identity(number)), Address::new("127.0.0.1", 0)).await
@@ -125,7 +129,8 @@ impl Node {
         let (events_sender, events) = mpsc::channel(1);
         let (frames_sender, frames) = mpsc::channel(1);
         let (shutdown, tracker) = (CancellationToken::new(), TaskTracker::new());
-        let inbound = InboundLinks::new(
+        let links = Links::new(config.clone(), events_sender.clone(), &shutdown, tracker.clone());
+        let inbound = InboundLinks::with_twins(
             InboundConfig {
                 me: config.me.clone(),
                 names: names(),
@@ -133,14 +138,14 @@ impl Node {
                 tls: config.tls.clone(),
                 frame_bytes_max: inbound_bytes_max,
             },
+            links.twins().clone(),
             Sink(frames_sender),
-            events_sender.clone(),
+            events_sender,
             shutdown.clone(),
             tracker.clone(),
         );
-        let (me, tls) = (config.me.node, config.tls.clone());
+        let (me, tls) = (config.me.node, config.tls);
         let service = Peers(inbound, tls.clone());
-        let links = Links::new(config, events_sender, &shutdown, tracker.clone());
         let server = Server::start_on(listener, || LIMITS, service);
         Self { me, tls, links, server, shutdown, tracker, events, frames }
     }
@@ -247,7 +252,7 @@ async fn refused(authority: &Authority, shown: Option<Shown>) -> (String, String
     let one = Node::certified(authority, 1, "node1").await;
     let config = config(identity(2));
     config.tls.set(Some(authority.certify(TlsMode::Required, shown)));
-    let error = dial(id(1), &one.server.address, &config).await.unwrap_err();
+    let error = dial(id(1), &one.server.address, &config, &twins(&config)).await.unwrap_err();
     let told = one.warning().await;
     one.stop().await;
     (error.to_string(), told)
@@ -322,7 +327,8 @@ async fn a_node_that_is_not_listed_needs_a_certificate_that_is_no_other_nodes() 
     let config = config(identity(4));
     let certified = |shown| Some(authority.certify(TlsMode::Required, Some(shown)));
     config.tls.set(certified(authority.issue("node2", |_| {})));
-    let error = dial(id(1), &one.server.address, &config).await.unwrap_err().to_string();
+    let error =
+        dial(id(1), &one.server.address, &config, &twins(&config)).await.unwrap_err().to_string();
     assert!(error.ends_with("this caller has the certificate of node2"), "{error}");
     config.tls.set(certified(authority.issue("joined", |_| {})));
     let mut joined = Node::start_with(config, Address::new("127.0.0.1", 0)).await;
@@ -344,14 +350,16 @@ async fn a_node_that_is_called_must_show_its_own_certificate_too() {
     let config = config(identity(1));
     let shown = authority.issue("node1", |_| {});
     config.tls.set(Some(authority.certify(TlsMode::Required, Some(shown))));
-    let error = dial(id(2), &two.server.address, &config).await.unwrap_err().to_string();
+    let error =
+        dial(id(2), &two.server.address, &config, &twins(&config)).await.unwrap_err().to_string();
     assert_eq!(error, "its certificate is not valid for node2, but for node3, 127.0.0.1");
     let says = "it refuses our certificate, which is not valid for the name that it called";
     assert_eq!(two.warning().await, format!("refused a TLS connection from 127.0.0.1: {says}"));
     two.stop().await;
 
     let plain = Node::start(2).await;
-    let error = dial(id(2), &plain.server.address, &config).await.unwrap_err().to_string();
+    let error =
+        dial(id(2), &plain.server.address, &config, &twins(&config)).await.unwrap_err().to_string();
     assert_eq!(error, "it does not speak TLS");
     plain.stop().await;
 }
@@ -706,4 +714,57 @@ async fn a_peer_that_writes_where_it_should_read_loses_the_link() {
     raw.write("x").await;
     assert_eq!(one.event().await, LinkEvent::OutboundDown(id(2)));
     one.stop().await;
+}
+
+/// A second process with the id 2. Its events are dropped.
+async fn second_process() -> Node {
+    let me = Identity { incarnation: Incarnation(7), ..identity(2) };
+    let mut node = Node::start_with(config(me), Address::new("127.0.0.1", 0)).await;
+    node.events.close();
+    node
+}
+
+#[tokio::test]
+async fn a_twin_is_refused_and_disturbs_no_link() {
+    let (mut one, mut two, _) = pair().await;
+    two.dial(&one);
+    assert_eq!(two.event().await, LinkEvent::OutboundUp(id(1)));
+    one.inbound_up(2).await;
+    let twin = second_process().await;
+    twin.dial(&one);
+    in_time(async {
+        while one.links.twins().all().is_empty() || !twin.links.twins().is_twin_itself() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+    assert_eq!(one.links.twins().all()[0].node_address, two.server.address.to_string());
+    two.links.send(id(1), Bytes::from("real")).unwrap();
+    assert_eq!(one.frame().await, (id(2), Bytes::from("real")));
+    assert!(one.events.is_empty() && two.events.is_empty() && !twin.links.is_up(id(1)));
+    for node in [one, two, twin] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_link_follows_the_address_when_the_process_there_calls() {
+    let (mut one, mut former, _) = pair().await;
+    one.events.close();
+    former.events.close();
+    former.dial(&one);
+    let mut successor = second_process().await;
+    successor.dial(&one);
+    one.dial(&successor);
+    in_time(async {
+        while !successor.links.is_up(id(1)) || !former.links.twins().is_twin_itself() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+    one.links.send(id(2), Bytes::from("moved")).unwrap();
+    assert_eq!(successor.frame().await, (id(1), Bytes::from("moved")));
+    for node in [one, former, successor] {
+        node.stop().await;
+    }
 }

@@ -113,8 +113,16 @@ pub struct Gauges {
     pub journal_bytes: Gauge<u64, AtomicU64>,
     /// The setting `journal.max_bytes`.
     pub journal_bytes_max: Gauge<u64, AtomicU64>,
-    /// When the certificate of this node ends, in seconds since 1970; 0 without TLS.
+    /// When the first certificate of this node's chain expires, in seconds since 1970; 0 without
+    /// TLS.
     pub certificate_ends: Gauge,
+    /// Whether this node refuses its files of tokens, keys or certificates: 1 or 0.
+    pub credentials_refused: Gauge,
+    /// Whether this client or proposer reaches no working leader: 1 or 0.
+    pub cut_off: Gauge,
+    /// How many nodes this one reaches only through another node.
+    pub detours: Gauge<u64, AtomicU64>,
+    twins: Gauge,
     acceptors: Gauge,
     acceptors_missing: Gauge,
     queues: Family<QueueLabels, Gauge>,
@@ -293,6 +301,11 @@ impl Metrics {
         set(&self.gauges.acceptors_missing, missing);
     }
 
+    /// Sets how many second processes call with the id of a node.
+    pub fn twins(&self, count: usize) {
+        set(&self.gauges.twins, count);
+    }
+
     /// Sets the length of a queue.
     pub fn queue(&self, queue: &'static str, depth: usize) {
         set(&self.gauges.queues.get_or_create(&QueueLabels { queue }), depth);
@@ -379,9 +392,17 @@ impl Gauges {
         );
         registry.register(
             CERTIFICATE_ENDS,
-            "When the certificate ends, in seconds since 1970; 0 without TLS",
+            "When the first certificate of the chain expires, in seconds since 1970; 0 without TLS",
             self.certificate_ends.clone(),
         );
+        registry.register(
+            "credentials_refused",
+            "Whether the files of tokens, keys or certificates are refused",
+            self.credentials_refused.clone(),
+        );
+        registry.register("cut_off", "Whether no working leader is in reach", self.cut_off.clone());
+        registry.register("detours", "Nodes reached only through others", self.detours.clone());
+        registry.register("twins", "Refused processes with the id of a node", self.twins.clone());
         registry.register("acceptors", "Acceptors of the leader", self.acceptors.clone());
         registry.register(
             "acceptors_missing",

@@ -1,0 +1,86 @@
+//! Two processes with the id of one node, such as a replaced machine that has booted again.
+
+use std::collections::BTreeMap;
+
+use super::words::{all_of, verb};
+use super::{Findings, Kind, Picture, finding};
+use crate::http::Address;
+use crate::http::link::Twin;
+use crate::survey::ask::Seen;
+
+impl Picture<'_> {
+    /// One finding for each place where twins run. Call it last: it removes what twins cause.
+    pub(super) fn twins(&self, found: &mut Findings) {
+        let reported = || self.nodes.iter().filter_map(Seen::state).flat_map(|it| &it.twins);
+        let mut places = BTreeMap::<(String, String), Vec<&Seen>>::new();
+        for seen in self.nodes {
+            let its = reported().filter(|twin| twin.id == seen.target.id.get());
+            let best = its.max_by_key(|twin| (twin.address.is_some(), twin.from.is_some()));
+            if let Some(twin) = best {
+                places.entry(places_of(twin)).or_default().push(seen);
+            }
+        }
+        for ((second, real), nodes) in places {
+            // Released nodes cannot tell the two apart, and pass on the gossip of both.
+            found.certain.retain(|it| {
+                let is_about_twin = nodes.iter().any(|seen| it.nodes.contains(&seen.target.name));
+                !(it.kind == Kind::Restarts.word() && is_about_twin)
+            });
+            let text = format!(
+                "A second process{second} runs as {}, which {} at {real}. The other nodes ignore it.",
+                all_of(&nodes),
+                verb(&nodes, "is", "are"),
+            );
+            let advice = "If that machine was replaced, stop paxosd there with `sudo systemctl \
+                          stop 'paxosd*'`, and disable it or remove the package. If it is the \
+                          right one, correct its address in the configuration of all machines.";
+            found.certain.push(finding(Kind::Twin, &nodes, text, advice));
+        }
+    }
+}
+
+/// Where the twin is, as a part of a sentence, and where the real node is. Ports are only named if
+/// the hosts are the same, so that the nodes of a machine get one finding.
+fn places_of(twin: &Twin) -> (String, String) {
+    let host = |address: &String| {
+        address.parse::<Address>().map_or_else(|_| address.clone(), |address| address.host)
+    };
+    let real = &twin.node_address;
+    // Both may have the same address, if it is a name that leads to the new machine now.
+    let (claimed, real) = match twin.address.as_ref().filter(|address| *address != real) {
+        Some(address) if host(address) == host(real) => (Some(address.clone()), real.clone()),
+        address => (address.map(host), host(real)),
+    };
+    let place = match (claimed, twin.from.map(|from| from.to_string())) {
+        (Some(claimed), Some(from)) if !claimed.contains(&from) => {
+            format!(" at {claimed} (its calls come from {from})")
+        }
+        (Some(place), _) | (None, Some(place)) => format!(" at {place}"),
+        (None, None) => String::new(),
+    };
+    (place, real)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_twin_is_named_by_what_tells_it_from_the_real_node() {
+        for (address, from, second, real) in [
+            (Some("10.0.0.3:1"), Some("10.0.0.3"), " at 10.0.0.3", "m3"),
+            (Some("old:1"), Some("10.0.0.3"), " at old (its calls come from 10.0.0.3)", "m3"),
+            (Some("m3:1"), Some("10.0.0.3"), " at 10.0.0.3", "m3"),
+            (Some("m3:2"), None, " at m3:2", "m3:1"),
+            (None, None, "", "m3"),
+        ] {
+            let twin = Twin {
+                id: 4,
+                address: address.map(str::to_owned),
+                from: from.map(|from| from.parse().unwrap()),
+                node_address: "m3:1".to_owned(),
+            };
+            assert_eq!(places_of(&twin), (second.to_owned(), real.to_owned()));
+        }
+    }
+}
