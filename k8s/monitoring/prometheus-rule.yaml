@@ -183,6 +183,44 @@ spec:
               Nodes that refuse it: {{ $value }}. They go on with the old one. Run `paxosd why` for
               the reason, and correct the file. The nodes read it again by themselves.
 
+        - alert: PaxosdCredentialsRefused
+          expr: sum by (cluster, namespace) (paxosd_credentials_refused) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: A file of tokens, keys or certificates of paxosd was refused.
+            description: >-
+              Nodes that refuse it: {{ $value }}. A removed token may still work, and these nodes
+              cannot start again. Run `paxosd why` for the reason, and correct the file. The nodes
+              read it again by themselves.
+
+        - alert: PaxosdCertificateExpires
+          expr: |-
+            count by (cluster, namespace) (
+              (paxosd_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+            )
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: A certificate of paxosd expires in less than 14 days.
+            description: >-
+              Nodes that need it: {{ $value }}. Nobody can connect to them once it has expired. Run
+              `paxosd why`: it says whether it is their own certificate or that of a CA, and how to
+              replace it.
+
+        - alert: PaxosdSecondProcess
+          expr: max by (cluster, namespace) (paxosd_twins) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: A second process runs under the name of a paxosd node.
+            description: >-
+              Nodes that have one: {{ $value }}. The other nodes ignore it. Usually a machine that was
+              replaced has booted again. Run `paxosd why` for its address, and stop paxosd there.
+
         - alert: PaxosdLogLinesDropped
           expr: |-
             max by (cluster, namespace, name) (

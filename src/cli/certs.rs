@@ -1,10 +1,11 @@
 //! `paxosd certs`: makes the certificates of a cluster.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -19,6 +20,9 @@ use super::endpoint::cluster;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::{self, Config, Env, TlsMode};
+use crate::http::tls::pem::{Content, alternative_names};
+use crate::http::tls::{Expiry, Position};
+use crate::node::access::NamedFile;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -28,10 +32,20 @@ const CA_DAYS: u32 = 10 * 365;
 const CA_FILE: &str = "ca.crt";
 const CA_KEY_FILE: &str = "ca.key";
 
+/// Each certificate is valid for these.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
 /// Makes a certificate for each node, and a CA if there is none yet.
 pub(super) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     let config = cluster(args.config.as_deref(), env)?;
-    let nodes = chosen(&config, &args.nodes);
+    let mut nodes = chosen(&config, &args.nodes);
+    let mut kept = BTreeSet::new();
+    for node in nodes.iter_mut().filter(|_| !args.forget_hosts) {
+        // A former host may be the name of a node by now.
+        node.earlier = earlier_hosts(&args.dir, node.name);
+        node.earlier.retain(|host| config.named(host).is_none());
+        kept.extend(node.earlier.iter().filter(|host| !args.hosts.contains(host)).cloned());
+    }
     make(&args.dir, &config, &nodes, args.days, &args.hosts)?;
     let count = nodes.len();
     output::line(&format!(
@@ -41,7 +55,55 @@ pub(super) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
         args.dir.display(),
         if count == 1 { "node" } else { "nodes" },
         args.days
-    ))
+    ))?;
+    if !kept.is_empty() {
+        let kept = Vec::from_iter(kept).join(", ");
+        output::line(&format!(
+            "They keep their earlier hosts: {kept}. --forget-hosts drops them."
+        ))?;
+    }
+    if let Some(warning) = nodes.first().and_then(|node| ca_warning(&args.dir, node.name)) {
+        output::complain(&warning);
+    }
+    Ok(())
+}
+
+/// The names that `--host` has added to the certificate of the node `name` in `dir`. They come
+/// after [`LOOPBACK`]. The host of the configuration comes before, and goes when the node moves.
+fn earlier_hosts(dir: &Path, name: &str) -> Vec<String> {
+    let text = text_of(dir, &format!("{name}.crt"), Content::Certificates).unwrap_or_default();
+    let mut names = alternative_names(&text);
+    let is_loopback = |name: &String| LOOPBACK.contains(&name.as_str());
+    match names.iter().rposition(is_loopback) {
+        Some(last) if names.iter().filter(|it| is_loopback(it)).count() == LOOPBACK.len() => {
+            names.split_off(last + 1)
+        }
+        // Another program has made the certificate.
+        Some(_) | None => names.into_iter().filter(|it| it != name && !is_loopback(it)).collect(),
+    }
+}
+
+/// A warning if the new certificate of the node `name` stops working early, because of its CA.
+fn ca_warning(dir: &Path, name: &str) -> Option<String> {
+    let text = |file: &str| text_of(dir, file, Content::Certificates).ok();
+    let expiry = Expiry::of(&text(&format!("{name}.crt"))?, &text(CA_FILE)?)?;
+    let Expiry { at_s, position: position @ Position::Ca(_) } = &expiry else { return None };
+    // A new CA lasts as long as the longest certificate.
+    let left = (UNIX_EPOCH + Duration::from_secs(*at_s)).duration_since(SystemTime::now());
+    (left.unwrap_or_default() < DAY * (CA_DAYS - 1)).then(|| {
+        format!(
+            "warning: the {position} {}, and the new certificates stop working with it\n  hint: {}",
+            expiry.when(),
+            position.cure()
+        )
+    })
+}
+
+/// The text of the file `name` in `dir`, which must have this `content`.
+fn text_of(dir: &Path, name: &str, content: Content) -> Result<String, Failure> {
+    let file = NamedFile::new("", &dir.join(name).display().to_string(), Some(content));
+    let text = file.text().map_err(|error| Failure::new(Exit::Error, error))?;
+    file.content_fault(&text).map_or(Ok(text), |fault| Err(Failure::new(Exit::Error, fault)))
 }
 
 /// The certificates for a cluster on this machine, and the settings that name them.
@@ -61,16 +123,19 @@ pub(super) fn for_dev(dir: &Path, config: &Config) -> Result<config::Tls, Failur
 struct Named<'a> {
     name: &'a str,
     hosts: Vec<&'a str>,
+    /// Those that `--host` has added to its last certificate.
+    earlier: Vec<String>,
 }
 
 /// Those of `only`, or else all nodes of `config`.
 fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a>> {
-    let listed = config.nodes.iter().map(|it| Named { name: &it.name, hosts: vec![&it.host] });
+    let named = |name, hosts| Named { name, hosts, earlier: Vec::new() };
+    let listed = config.nodes.iter().map(|it| named(it.name.as_str(), vec![it.host.as_str()]));
     if only.is_empty() {
         return listed.collect();
     }
     let find = |name: &'a String| {
-        listed.clone().find(|it| it.name == name).unwrap_or(Named { name, hosts: Vec::new() })
+        listed.clone().find(|it| it.name == name).unwrap_or_else(|| named(name, Vec::new()))
     };
     only.iter().map(find).collect()
 }
@@ -93,10 +158,10 @@ fn make(
         .create(dir)
         .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
     let ca = authority(dir, &config.cluster.name)?;
-    for Named { name, hosts: own } in nodes {
+    for Named { name, hosts: own, earlier } in nodes {
         let mut names = vec![*name];
-        let more = own.iter().copied().chain(["localhost", "127.0.0.1", "::1"]);
-        for more in more.chain(hosts.iter().map(String::as_str)) {
+        let more = own.iter().copied().chain(LOOPBACK);
+        for more in more.chain(earlier.iter().chain(hosts).map(String::as_str)) {
             if !names.contains(&more) {
                 names.push(more);
             }
@@ -127,11 +192,6 @@ fn make(
 
 /// The CA in `dir`, which is made if there is none.
 fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
-    let read = |name: &str| {
-        let file = dir.join(name);
-        fs::read_to_string(&file)
-            .map_err(|error| Failure::io(format_args!("read {}", file.display()), &error))
-    };
     if !dir.join(CA_FILE).exists() && !dir.join(CA_KEY_FILE).exists() {
         let mut params = CertificateParams::default();
         params.distinguished_name = called(&format!("paxosd CA of {cluster}"));
@@ -143,11 +203,15 @@ fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, KeyPair>, Fail
         write(dir, CA_KEY_FILE, &key.serialize_pem())?;
         write(dir, CA_FILE, &certificate.pem())?;
     }
-    let key = KeyPair::from_pem(&read(CA_KEY_FILE)?).map_err(|error| failed(&error))?;
+    let key = text_of(dir, CA_KEY_FILE, Content::Key).map_err(|failure| {
+        failure.hint(format!("renewing needs the {CA_KEY_FILE} that was made with {CA_FILE}"))
+    })?;
+    let key = KeyPair::from_pem(&key).map_err(|error| failed(&error))?;
     // While the authority is replaced, the file has the certificates of two.
-    let found = CertificateDer::pem_slice_iter(read(CA_FILE)?.as_bytes())
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
+    let found =
+        CertificateDer::pem_slice_iter(text_of(dir, CA_FILE, Content::Certificates)?.as_bytes())
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
     let is_of_key = |it: &&CertificateDer<'_>| {
         parse_x509_certificate(it).is_ok_and(|(_, certificate)| {
             *certificate.public_key().subject_public_key.data == *key.public_key_raw()
@@ -227,7 +291,7 @@ mod tests {
         assert!(refused.contains("is not valid for 10.0.0.5, but for acceptor4"), "{refused}");
         (joined.name, joined.host) = ("acceptor2".to_owned(), "localhost".to_owned());
         let refused = read(&config, Some(&joined)).unwrap_err();
-        assert_eq!(refused, "tls: the certificate of this node is that of acceptor2");
+        assert!(refused.starts_with("tls: the certificate of this node is that of acceptor2 ("));
         let host = ["client1".to_owned()];
         let refused = make(dir.path(), &config, &chosen(&config, &more), 1, &host).unwrap_err();
         assert!(refused.message.contains("acceptor4 could play the node client1"), "{refused}");
@@ -246,7 +310,8 @@ mod tests {
         assert!(refused.starts_with(why), "{refused}");
         // The certificate of one node with the key of another.
         config.tls.key_file = config.tls.key_file.replace("{name}", "acceptor2");
-        assert!(read(&config, config.named("acceptor1")).unwrap_err().starts_with("tls: "));
+        let refused = read(&config, config.named("acceptor1")).unwrap_err();
+        assert!(refused.contains("acceptor2.key: the key does not belong to the"), "{refused}");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! - `endpoint`: finds the nodes to ask. `ask`: asks one after another. `survey`: finds out how all
 //!   nodes are.
 //! - `daemon`, `dev`, `send`, `read`, `keys`, `lock`, `logs`, `get`, `status`, `why`, `members`,
-//!   `health`, `backup`, `restore`, `recover`, `bench`: one verb each.
+//!   `health`, `backup`, `restore`, `recover`, `bench`, `check`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates.
 //! - `manual`: completions and manual pages, for packages.
@@ -15,6 +15,7 @@ mod ask;
 mod backup;
 mod bench;
 mod certs;
+mod check;
 mod daemon;
 mod dev;
 pub mod endpoint;
@@ -39,7 +40,7 @@ mod why;
 
 use std::ffi::OsString;
 
-use crate::config::{self, Env};
+use crate::config::Env;
 
 use args::{Cli, Verb};
 pub use exit::Exit;
@@ -104,10 +105,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Restore(args) => restore::restore(&args, env),
         Verb::Recover(args) => recover::recover(&args, env),
         Verb::Bench(args) => wait_for(bench::bench(args, env)),
-        Verb::Check(args) => {
-            let file = endpoint::config_file(args.file.as_deref(), env);
-            output::line(&config::check(&file, env)?)
-        }
+        Verb::Check(args) => check::check(&args, env),
         Verb::Token(args) => token::token(&args),
         Verb::Certs(args) => certs::certs(&args, env),
         Verb::Completions(args) => manual::completions(&args),

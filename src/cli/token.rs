@@ -12,7 +12,7 @@ use super::output;
 use crate::config::{Config, Env, variable};
 use crate::http::access::{NodeKeys, Tokens};
 use crate::http::{Bearer, Tls, TlsMode};
-use crate::node::access::{authorities, certificates};
+use crate::node::access::{NamedFile, authorities, certificates};
 
 const PAXOSD_TOKEN: &str = "PAXOSD_TOKEN";
 const PAXOSD_TOKEN_FILE: &str = "PAXOSD_TOKEN_FILE";
@@ -41,8 +41,12 @@ pub(super) fn token(args: &TokenArgs) -> Result<(), Failure> {
 fn add(file: &Path, line: &str) -> Result<(), Failure> {
     let failure = |act: &str, error| Failure::io(format_args!("{act} {}", file.display()), &error);
     let old = match fs::read_to_string(file) {
-        Ok(text) => text,
+        Ok(text) => text.replace('\u{feff}', ""),
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            let message = format!("{}: it is not a text in UTF-8", file.display());
+            return Err(Failure::new(Exit::Error, message).hint("save it as UTF-8, and try again"));
+        }
         Err(error) => return Err(failure("read", error)),
     };
     let refuse = |error: &dyn std::fmt::Display| {
@@ -68,9 +72,8 @@ pub(super) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failu
     let (source, token) = if let Some(token) = variable(env, PAXOSD_TOKEN) {
         (PAXOSD_TOKEN, token.to_owned())
     } else if let Some(file) = variable(env, PAXOSD_TOKEN_FILE) {
-        let text = fs::read_to_string(file).map_err(|error| {
-            Failure::io(format_args!("read {file}, which {PAXOSD_TOKEN_FILE} names"), &error)
-        })?;
+        let text = NamedFile::new(PAXOSD_TOKEN_FILE, file, None).text();
+        let text = text.map_err(|error| Failure::new(Exit::Error, error))?;
         (PAXOSD_TOKEN_FILE, text.trim().to_owned())
     } else {
         return Ok(config.and_then(node_key).unwrap_or_default());
@@ -98,7 +101,7 @@ pub(super) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure
 
 /// The key that the nodes of `config` show, if this user may read it.
 fn node_key(config: &Config) -> Option<Bearer> {
-    let text = fs::read_to_string(Some(&config.api.node_key_file).filter(|it| !it.is_empty())?);
+    let text = NamedFile::node_keys(config)?.text();
     let bearer = Bearer::default();
     bearer.set(Some(&NodeKeys::parse(&text.ok()?).ok()?));
     Some(bearer)

@@ -22,6 +22,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Method, Request};
 use serde::Deserialize;
+use serde_yaml::Value;
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
 
@@ -33,6 +34,9 @@ const SECRET_CHARS_MIN: usize = 32;
 
 /// The longest name of a token.
 const NAME_CHARS_MAX: usize = 63;
+
+/// A line of the file of tokens, for messages.
+const ENTRY: &str = "`- {name: NAME, sha256: HASH, may: [read]}`";
 
 /// What a token allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -99,9 +103,18 @@ fn hex(hash: &Hash) -> String {
 /// Why a file with tokens or keys cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretsError {
-    /// It is not a list of tokens.
-    #[error("{0}")]
+    /// It is not YAML, or an entry has wrong fields.
+    #[error("{0}; each line must look like {ENTRY}")]
     Yaml(String),
+    /// It is not a list of entries.
+    #[error(
+        "this is not a list of tokens: each line must look like {ENTRY}; a token itself does not \
+         belong here, and `paxosd token NAME --may read --file FILE` adds its hash"
+    )]
+    NoList,
+    /// The file of keys is one of tokens, or one for TLS.
+    #[error("this is a file {0}, not the key of the nodes; `paxosd token` prints a new key")]
+    OtherFile(&'static str),
     /// Two tokens have the same name.
     #[error("there are two tokens called `{0}`; give each a name of its own")]
     Twice(String),
@@ -156,8 +169,15 @@ impl Tokens {
     /// # Errors
     /// When any entry is wrong. Nothing is left out silently.
     pub fn parse(text: &str) -> Result<Self, SecretsError> {
-        let entries: Option<Vec<Entry>> =
-            serde_yaml::from_str(text).map_err(|error| SecretsError::Yaml(error.to_string()))?;
+        let entries: Option<Vec<Entry>> = serde_yaml::from_str(text).map_err(|error| {
+            // The parser would quote the text, which may be a token or a key.
+            let is_list =
+                |it: &Value| it.as_sequence().is_some_and(|it| it.iter().all(Value::is_mapping));
+            match serde_yaml::from_str(text) {
+                Ok(document) if !is_list(&document) => SecretsError::NoList,
+                Ok(_) | Err(_) => SecretsError::Yaml(error.to_string()),
+            }
+        })?;
         let mut names = BTreeSet::new();
         let tokens = entries.unwrap_or_default().into_iter().map(|entry| {
             let Entry { name, sha256, may } = entry;
@@ -235,6 +255,13 @@ impl NodeKeys {
     /// # Errors
     /// When there is none, or one that could be guessed.
     pub fn parse(text: &str) -> Result<Self, SecretsError> {
+        if text.contains("-----BEGIN ") {
+            return Err(SecretsError::OtherFile("for TLS"));
+        }
+        // Everybody may read that file, so its lines must never count as keys.
+        if Tokens::parse(text).is_ok_and(|tokens| !tokens.0.is_empty()) {
+            return Err(SecretsError::OtherFile("of tokens"));
+        }
         let (mut shown, mut accepted) = (None, Vec::new());
         let lines = text.lines().map(str::trim).enumerate();
         for (at, key) in lines.filter(|(_, line)| !line.is_empty()) {
@@ -530,11 +557,17 @@ mod tests {
             ("- {name: a, sha256: '00', may: [read]}".to_owned(), "64 hex digits"),
             (format!("- {{name: a, sha256: '{}', may: [read]}}", "é".repeat(32)), "64 hex digits"),
             (Tokens::line("a", "x", &[Right::Read]).repeat(2), "two tokens called `a`"),
-            ("tokens: {}".to_owned(), "invalid type"),
+            ("tokens: {}".to_owned(), "not a list of tokens"),
+            (format!("{KEY}\n"), "a token itself does not belong here"),
+            (format!("- {KEY}\n"), "a token itself does not belong here"),
+            (format!("- {{name: a, sha256: '{hash}', may: read}}"), "must look like `- {name"),
         ] {
             let refused = Tokens::parse(&text).unwrap_err().to_string();
             assert!(refused.contains(error), "{text}: {refused}");
+            assert!(!refused.contains(KEY), "{refused}");
         }
+        let tokens = Tokens::line("a", "x", &[Right::Read]);
+        assert_eq!(NodeKeys::parse(&tokens), Err(SecretsError::OtherFile("of tokens")));
         assert_eq!(NodeKeys::parse("\n"), Err(SecretsError::NoKey));
         assert_eq!(NodeKeys::parse(&format!("{KEY}\nshort")), Err(SecretsError::Key(2)));
     }

@@ -41,13 +41,16 @@ struct Watcher {
     reloads: Reloads,
     /// The file as it was when it was last applied or refused.
     judged: Found,
+    /// The file is good, but one that it names cannot be used, for this reason. Then it is tried
+    /// again at each look.
+    waits_for: Option<String>,
 }
 
 /// Starts the task.
 pub(super) fn start(shared: &Arc<Shared>, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let judged = Ok(shared.config().text().to_owned());
-    let watcher = Watcher { shared: shared.clone(), reloads, judged };
+    let watcher = Watcher { shared: shared.clone(), reloads, judged, waits_for: None };
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
         stop.run_until_cancelled(watcher.run()).await;
@@ -74,6 +77,9 @@ impl Watcher {
     async fn look(&mut self) {
         let Some(found) = self.read().await else { return };
         if found == self.judged {
+            if let Some(why) = self.waits_for.clone() {
+                self.judge_again(found, Some(why)).await;
+            }
             return;
         }
         tokio::time::sleep(SETTLE).await;
@@ -89,27 +95,40 @@ impl Watcher {
     }
 
     async fn judge(&mut self, found: Found) {
-        self.judged.clone_from(&found);
-        match found.and_then(|text| self.reloads.origin.parse(text)) {
-            Ok(new) => self.follow(&new).await,
-            Err(errors) => self.refuse("invalid", &lines(&errors)),
-        }
+        self.judge_again(found, None).await;
     }
 
-    async fn follow(&self, new: &Config) {
+    /// A refusal for the `known` reason is not reported again.
+    async fn judge_again(&mut self, found: Found, known: Option<String>) {
+        self.judged.clone_from(&found);
+        self.waits_for = None;
+        match found.and_then(|text| self.reloads.origin.parse(text)) {
+            Ok(new) => self.follow(&new, known).await,
+            Err(errors) => self.refuse("invalid", &lines(&errors)),
+        }
+        self.shared.access.refuse_next(self.waits_for.clone());
+    }
+
+    async fn follow(&mut self, new: &Config, known: Option<String>) {
         let running = self.shared.config();
         let followed = self
             .reloads
             .origin
             .identify(new)
             .and_then(|its| running.follow(new, &self.shared.me, &its));
-        match followed {
-            Err(errors) => self.refuse("refused", &lines(&errors)),
-            // The file's own checks do not cover the rule about hosts, and other files.
-            Ok(followed) => match unusable(&followed.config, &self.shared.me).await {
-                Some(why) => self.refuse("invalid", &why),
-                None => self.apply(followed),
-            },
+        let followed = match followed {
+            Ok(followed) => followed,
+            Err(errors) => return self.refuse("refused", &lines(&errors)),
+        };
+        // The file's own checks do not cover the rule about hosts, and other files.
+        if let Err(error) = gossip::seeds(&followed.config) {
+            return self.refuse("invalid", &error.to_string());
+        }
+        self.waits_for = unusable(&followed.config, &self.shared.me).await;
+        match &self.waits_for {
+            Some(_) if self.waits_for == known => {}
+            Some(why) => self.refuse("invalid", why),
+            None => self.apply(followed),
         }
     }
 
@@ -153,11 +172,8 @@ impl Watcher {
     }
 }
 
-/// Why a node cannot run with `config`, if it cannot.
+/// Why a node cannot use the tokens, keys or certificates that `config` names, if it cannot.
 async fn unusable(config: &Config, me: &NodeConfig) -> Option<String> {
-    if let Err(error) = gossip::seeds(config) {
-        return Some(error.to_string());
-    }
     let (config, me) = (config.clone(), me.clone());
     tokio::task::spawn_blocking(move || access::read(&config, Some(&me))).await.ok()?.err()
 }

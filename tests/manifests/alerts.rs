@@ -99,6 +99,25 @@ const WRONG: &[Wrong] = &[
         value: "2",
     },
     Wrong {
+        alert: "PaxosdCredentialsRefused",
+        changes: &[("paxosd_credentials_refused", "client1", "0x10 1x50")],
+        name: None,
+        value: "1",
+    },
+    Wrong {
+        alert: "PaxosdCertificateExpires",
+        // The time of these tests begins at 0.
+        changes: &[("paxosd_certificate_expiry", "learner1", "31536000x10 86400x50")],
+        name: None,
+        value: "1",
+    },
+    Wrong {
+        alert: "PaxosdSecondProcess",
+        changes: &[("paxosd_twins", "proposer1", "0x10 4x50")],
+        name: None,
+        value: "4",
+    },
+    Wrong {
         alert: "PaxosdLogLinesDropped",
         changes: &[("paxosd_log_lines_dropped_total", "client2", "0x10 0+7x50")],
         name: Some("client2"),
@@ -174,6 +193,10 @@ impl Series {
             ("commands_total", r#"result="applied""#, has(node.role == Role::Client, "0+6000x60")),
             ("commands_total", r#"result="unknown""#, "0x60"),
             ("config_refused", "", "0x60"),
+            ("credentials_refused", "", "0x60"),
+            // Nodes without TLS show 0.
+            ("certificate_expiry_timestamp_seconds", "", has(has_disk, "31536000x60")),
+            ("twins", "", "0x60"),
             ("log_lines_dropped_total", "", "0x60"),
         ] {
             self.add(scraper, node, metric, labels, values);

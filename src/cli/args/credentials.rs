@@ -43,8 +43,12 @@ pub struct CertsArgs {
     )]
     pub days: u32,
     /// More names and addresses at which callers reach the nodes, such as that of a load balancer.
+    /// A renewed certificate keeps those that it had.
     #[arg(long = "host", value_name = "HOST,HOST", value_delimiter = ',')]
     pub hosts: Vec<String>,
+    /// Do not keep the names that an earlier --host has added.
+    #[arg(long)]
+    pub forget_hosts: bool,
 }
 
 /// What a caller may do.

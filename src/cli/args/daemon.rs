@@ -73,6 +73,7 @@ pub enum Order {
 /// What to check.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// The configuration file. Default: `PAXOSD_CONFIG`, or else config/cluster.yaml.
+    /// The configuration file. Default: `PAXOSD_CONFIG`, or else config/cluster.yaml. The files of
+    /// tokens, keys and certificates that it names are checked too, if they are on this machine.
     pub file: Option<PathBuf>,
 }

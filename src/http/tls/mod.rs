@@ -1,4 +1,10 @@
 //! TLS: the certificate that this process shows, and whom it trusts.
+//!
+//! - `expiry` finds out when a chain stops working.
+//! - [`pem`] explains what is wrong with a file.
+
+mod expiry;
+pub mod pem;
 
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
@@ -28,6 +34,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::expiry::{Expiry, Position, is_not_valid_yet};
 use super::http2::PROTOCOLS;
 use super::stream::{Socket, Stream};
 
@@ -187,6 +194,7 @@ pub struct Certificates {
 struct Node {
     server: Arc<ServerConfig>,
     own: Certificate,
+    expiry: Option<Expiry>,
     /// How this node checks other nodes, and callers.
     checks: (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>),
 }
@@ -244,7 +252,8 @@ impl Certificates {
         client.resumption = Resumption::disabled();
         let server = server(provider, callers.clone(), chain, key);
         let server = Arc::new(server.map_err(|error| unusable(&error))?);
-        let node = Some(Node { server, own, checks: (servers, callers) });
+        let expiry = Expiry::of(certificate, &pem.authorities);
+        let node = Some(Node { server, own, expiry, checks: (servers, callers) });
         Ok(Self { warned: Mutex::default(), pem, client: Arc::new(client), node, scheme })
     }
 
@@ -314,6 +323,12 @@ impl Certificates {
     #[must_use]
     pub fn own(&self) -> Option<&Certificate> {
         self.node.as_ref().map(|node| &node.own)
+    }
+
+    /// When the first certificate of this node's chain expires.
+    #[must_use]
+    pub fn expiry(&self) -> Option<&Expiry> {
+        self.node.as_ref()?.expiry.as_ref()
     }
 
     /// Answers a caller who begins with TLS, and has so long for it. `None` if it is refused.

@@ -1,0 +1,206 @@
+//! Finds the certificate of a chain that expires first. The whole chain stops working then.
+
+use std::fmt;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rustls::crypto::aws_lc_rs::default_provider;
+use serde::{Deserialize, Serialize};
+use x509_parser::certificate::X509Certificate;
+
+use super::pem::{decoded, parsed};
+
+/// With fewer days left, a certificate should be replaced.
+const DAYS_MIN: u64 = 30;
+
+const DAY_S: u64 = 24 * 60 * 60;
+
+/// No chain is longer. This also ends the search if two CAs have signed each other.
+const CHAIN_MAX: usize = 8;
+
+/// The place of a certificate in its chain.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Position {
+    /// The certificate of the node.
+    Own,
+    /// One below it in the same file, with its subject.
+    Intermediate(String),
+    /// One in the CA file, with its subject.
+    Ca(String),
+}
+
+/// When a chain stops working, and because of which certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// The time, in seconds since 1970.
+    pub at_s: u64,
+    /// The certificate that expires then.
+    pub position: Position,
+}
+
+impl Expiry {
+    /// The expiry of the PEM text `chain`, with its CA from `authorities`. Certificates that have
+    /// not signed the chain do not count, such as a former CA. `None` if there is no certificate.
+    #[must_use]
+    pub fn of(chain: &str, authorities: &str) -> Option<Self> {
+        let (chain, authorities) = (decoded(chain), decoded(authorities));
+        let (chain, authorities) = (parsed(&chain), parsed(&authorities));
+        let expiries = path(&chain, &authorities).into_iter().map(|(certificate, position)| {
+            let at_s = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
+            Self { at_s, position }
+        });
+        // Of two with the same date, the higher one must be replaced first.
+        expiries.rev().min_by_key(|expiry| expiry.at_s)
+    }
+
+    /// Whether the chain has stopped working.
+    #[must_use]
+    pub fn is_over(&self) -> bool {
+        self.at_s < now_s()
+    }
+
+    /// The whole days that are left, if they are so few that somebody should act.
+    #[must_use]
+    pub fn days_if_soon(&self) -> Option<u64> {
+        Some(self.at_s.saturating_sub(now_s()) / DAY_S).filter(|days| *days < DAYS_MIN)
+    }
+
+    /// The end of a sentence, such as `expires in 3 days`.
+    #[must_use]
+    pub fn when(&self) -> String {
+        match self.at_s.saturating_sub(now_s()) / DAY_S {
+            _ if self.is_over() => "has expired".to_owned(),
+            0 => "expires in less than a day".to_owned(),
+            1 => "expires in 1 day".to_owned(),
+            days => format!("expires in {days} days"),
+        }
+    }
+}
+
+impl Position {
+    /// How to replace the certificate, as a hint.
+    #[must_use]
+    pub const fn cure(&self) -> &'static str {
+        match self {
+            Self::Own => {
+                "renew it with `paxosd certs DIR --config FILE` or with your own CA, and copy the \
+                 new files to the machines"
+            }
+            Self::Intermediate(_) => {
+                "get a new chain from your CA, and write it into tls.certificate_file"
+            }
+            Self::Ca(_) => {
+                "make a new CA with `paxosd certs DIR --config FILE` in a new directory, or get \
+                 one; add it to tls.ca_file on all machines and for all callers, and then replace \
+                 the certificates of the nodes"
+            }
+        }
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Own => f.write_str("certificate"),
+            Self::Intermediate(subject) => write!(f, "intermediate certificate \"{subject}\""),
+            Self::Ca(subject) => write!(f, "CA certificate \"{subject}\""),
+        }
+    }
+}
+
+/// Whether a certificate of the PEM text `chain` begins in the future.
+#[must_use]
+pub fn is_not_valid_yet(chain: &str) -> bool {
+    let starts = |it: &X509Certificate<'_>| it.validity().not_before.timestamp();
+    parsed(&decoded(chain)).iter().any(|it| u64::try_from(starts(it)).is_ok_and(|at| at > now_s()))
+}
+
+/// The first certificate of `chain`, its issuer, and so on, as far as the two files have them.
+pub(super) fn path<'a, 'c>(
+    chain: &'a [X509Certificate<'c>],
+    authorities: &'a [X509Certificate<'c>],
+) -> Vec<(&'a X509Certificate<'c>, Position)> {
+    let Some((mut last, rest)) = chain.split_first() else { return Vec::new() };
+    let mut path = vec![(last, Position::Own)];
+    while path.len() < CHAIN_MAX && !has_signed(last, last) {
+        // A CA may be renewed with its old key. Then the newer certificate counts.
+        let issuer_in = |file: &mut dyn Iterator<Item = &'a X509Certificate<'c>>| {
+            file.filter(|it| has_signed(it, last)).max_by_key(|it| it.validity().not_after)
+        };
+        // Nobody trusts a root because it comes with the chain.
+        let between = issuer_in(&mut rest.iter().filter(|it| !has_signed(it, it)));
+        let next = match (between, issuer_in(&mut authorities.iter())) {
+            (Some(issuer), _) => (issuer, Position::Intermediate(issuer.subject().to_string())),
+            (None, Some(issuer)) => (issuer, Position::Ca(issuer.subject().to_string())),
+            (None, None) => break,
+        };
+        last = next.0;
+        path.push(next);
+    }
+    path
+}
+
+/// The name is not enough: `paxosd certs` gives a new CA the name of the old one.
+fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+    let key = &issuer.public_key().subject_public_key.data;
+    let (signed, signature) = (certificate.tbs_certificate.as_ref(), &certificate.signature_value);
+    let mut algorithms = default_provider().signature_verification_algorithms.all.iter();
+    issuer.subject().as_raw() == certificate.issuer().as_raw()
+        && algorithms.any(|it| it.verify_signature(key, signed, &signature.data).is_ok())
+}
+
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+
+    use super::*;
+
+    type Signer = Issuer<'static, KeyPair>;
+
+    #[test]
+    fn the_first_certificate_of_a_chain_to_expire_counts() {
+        for ([root_days, middle_days, own_days], expected) in [
+            ([900, 300, 5], Position::Own),
+            ([900, 5, 300], Position::Intermediate("CN=middle".to_owned())),
+            ([5, 900, 300], Position::Ca("CN=root".to_owned())),
+        ] {
+            let (root, signer) = issue("root", root_days, None);
+            let (middle, signer) = issue("middle", middle_days, Some(&signer));
+            let (own, _) = issue("node", own_days, Some(&signer));
+            for chain in [format!("{own}{middle}"), format!("{own}{root}{middle}")] {
+                let expiry = Expiry::of(&chain, &root).unwrap();
+                assert_eq!(expiry.position, expected);
+                assert_eq!(expiry.days_if_soon(), Some(5));
+                assert_eq!(expiry.when(), "expires in 5 days");
+            }
+        }
+    }
+
+    #[test]
+    fn a_former_ca_of_the_same_name_does_not_count() {
+        let ((former, _), (ca, signer)) = (issue("root", 1, None), issue("root", 900, None));
+        let (own, _) = issue("node", 300, Some(&signer));
+        let expiry = Expiry::of(&own, &format!("{former}{ca}")).unwrap();
+        assert_eq!((expiry.days_if_soon(), expiry.position), (None, Position::Own));
+        // Nor does a newer one that has not signed the chain.
+        let ((ca, signer), (newer, _)) = (issue("root", 1, None), issue("root", 900, None));
+        let (own, _) = issue("node", 300, Some(&signer));
+        assert_eq!(Expiry::of(&own, &format!("{newer}{ca}")).unwrap().days_if_soon(), Some(1));
+    }
+
+    /// A certificate that is valid for a little more than `days`.
+    fn issue(name: &str, days: u64, by: Option<&Signer>) -> (String, Signer) {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = (SystemTime::now() + Duration::from_secs(days * DAY_S + 3600)).into();
+        let made = by.map_or_else(|| params.self_signed(&key), |by| params.signed_by(&key, by));
+        (made.unwrap().pem(), Issuer::new(params, key))
+    }
+}

@@ -1,0 +1,281 @@
+//! Says in the user's words what is wrong with a file of certificates or with a key.
+//!
+//! The TLS library decides whether files work. This module only explains why they do not. No text
+//! shows anything of a key.
+
+use std::net::IpAddr;
+
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::pem::{Error as PemError, PemObject as _};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::parse_x509_certificate;
+
+use super::expiry::{Position, path};
+
+const BEGIN: &str = "-----BEGIN ";
+
+/// [`BEGIN`] in base64, as Kubernetes shows a secret.
+const BEGIN_IN_BASE64: &str = "LS0tLS1CRUdJT";
+
+/// What a file must contain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Content {
+    /// One or more certificates.
+    Certificates,
+    /// A private key.
+    Key,
+}
+
+impl Content {
+    /// What to do if `bytes`, which were read from `file`, are in a binary format.
+    #[must_use]
+    pub fn binary_fault(self, file: &str, bytes: &[u8]) -> Option<String> {
+        // All these formats are an ASN.1 sequence, and begin with a short tag.
+        let is_binary = bytes.first() == Some(&0x30) && bytes.iter().take(8).any(|it| *it < 7);
+        let is_pkcs12 = bytes.windows(4).take(7).any(|it| it == [2, 1, 3, 0x30]);
+        let (format, command) = match self {
+            _ if !is_binary => return None,
+            Self::Certificates if is_pkcs12 => ("PKCS #12", "pkcs12 -nokeys"),
+            Self::Key if is_pkcs12 => ("PKCS #12", "pkcs12 -nocerts -nodes"),
+            Self::Certificates => ("DER", "x509 -inform DER"),
+            Self::Key => ("DER", "pkey -inform DER"),
+        };
+        Some(format!("it is in the binary {format} format, not in PEM; {}", convert(command, file)))
+    }
+
+    /// Why `text`, which was read from `file`, cannot be used; `None` if it can.
+    #[must_use]
+    pub fn fault(self, file: &str, text: &str) -> Option<String> {
+        let error = match self {
+            Self::Certificates => {
+                let all = CertificateDer::pem_slice_iter(text.as_bytes());
+                match all.collect::<Result<Vec<_>, _>>() {
+                    Ok(all) if all.is_empty() => PemError::NoItemsFound,
+                    Ok(all) => return (parsed(&all).len() < all.len()).then(damaged),
+                    Err(error) => error,
+                }
+            }
+            Self::Key => match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
+                Ok(_) => return public_key(text).is_none().then(unsupported),
+                Err(error) => error,
+            },
+        };
+        let has_password =
+            text.contains("ENCRYPTED PRIVATE KEY-----") || text.contains("Proc-Type: 4,ENCRYPTED");
+        Some(if self == Self::Key && has_password {
+            format!(
+                "the key has a password, and paxosd cannot ask for one; remove it with `openssl \
+                 pkey -in {file} -out plain.key`, and use that file"
+            )
+        } else if text.lines().any(|line| line.contains(BEGIN) && line.contains("-----END ")) {
+            "its line breaks were lost; copy the original file again".to_owned()
+        } else if matches!(error, PemError::MissingSectionEnd { .. }) {
+            "it ends before the line that begins with -----END; copy the whole file".to_owned()
+        } else if matches!(error, PemError::NoItemsFound) {
+            self.other_content(file, text)
+        } else {
+            damaged()
+        })
+    }
+
+    /// What `text` has in place of this content.
+    fn other_content(self, file: &str, text: &str) -> String {
+        let wanted = if self == Self::Key { "private key" } else { "certificate" };
+        let has = |label: &str| text.contains(&format!("{label}-----"));
+        let is_indented = |line: &str| !line.starts_with(BEGIN) && line.contains(BEGIN);
+        if text.trim().is_empty() {
+            format!("it is empty; it must contain a {wanted} in the PEM format")
+        } else if text.trim_start().starts_with(BEGIN_IN_BASE64) {
+            format!("it is encoded in base64; decode it with `base64 -d {file}`")
+        } else if text.lines().any(is_indented) {
+            "its lines are indented; each must begin in the first column".to_owned()
+        } else if has("CERTIFICATE REQUEST") {
+            format!(
+                "it has a request for a certificate (CSR), but no {wanted}; name the right file"
+            )
+        } else if self == Self::Key && has("OPENSSH PRIVATE KEY") {
+            "it has a key for SSH; name the key that was made with the certificate".to_owned()
+        } else if self == Self::Key && has("CERTIFICATE") {
+            "it has a certificate, but no private key; perhaps two files are swapped".to_owned()
+        } else if has("PRIVATE KEY") && self == Self::Certificates {
+            "it has a private key, but no certificate; perhaps two files are swapped".to_owned()
+        } else if has("PUBLIC KEY") {
+            format!("it has a public key, but no {wanted}; name the right file")
+        } else if has("PKCS7") {
+            format!("it is in the PKCS #7 format; {}", convert("pkcs7 -print_certs", file))
+        } else if has("TRUSTED CERTIFICATE") {
+            format!("it is in a format of OpenSSL alone; {}", convert("x509", file))
+        } else {
+            format!("it has no {wanted} in the PEM format, which begins with -----BEGIN")
+        }
+    }
+}
+
+/// Why the certificates of `chain` cannot be those of a node; `None` if they can. `key` is the
+/// node's key, if it could be read.
+#[must_use]
+pub fn chain_fault(chain: &str, key: Option<&str>) -> Option<String> {
+    let chain = decoded(chain);
+    let chain = parsed(&chain);
+    let first = chain.first()?;
+    let key = key.and_then(public_key);
+    let of_key = chain.iter().position(|it| key.as_deref() == Some(it.public_key().raw));
+    let own = of_key.or_else(|| chain.iter().position(|it| !it.is_ca()));
+    let subject = first.subject();
+    if let Some(own @ 1..) = own {
+        Some(format!(
+            "the chain is in the wrong order: it begins with \"{subject}\", and the certificate \
+             of the node is number {}; put that one first, and below each certificate its issuer",
+            own + 1
+        ))
+    } else if first.is_ca() {
+        Some(format!(
+            "it has the certificate of a CA (\"{subject}\"), not that of a node; the CA belongs \
+             in tls.ca_file, and `paxosd certs` makes certificates for nodes"
+        ))
+    } else if matches!(first.subject_alternative_name(), Ok(None)) {
+        Some(
+            "the certificate has no subject alternative names, and its common name does not \
+             count; it needs the name of the node, its host and 127.0.0.1"
+                .to_owned(),
+        )
+    } else {
+        None
+    }
+}
+
+/// Whether `key` belongs to the first certificate of `chain`.
+#[must_use]
+pub fn is_key_of(key: &str, chain: &str) -> bool {
+    let (key, chain) = (public_key(key), decoded(chain));
+    parsed(&chain).first().is_some_and(|it| key.as_deref() == Some(it.public_key().raw))
+}
+
+/// What is missing between `chain` and `authorities`; `None` if one leads to the other.
+#[must_use]
+pub fn issuer_fault(chain: &str, authorities: &str) -> Option<String> {
+    let (chain, authorities) = (decoded(chain), decoded(authorities));
+    let (chain, authorities) = (parsed(&chain), parsed(&authorities));
+    let path = path(&chain, &authorities);
+    let (last, _) = path.last().filter(|(_, position)| !matches!(position, Position::Ca(_)))?;
+    let issuer = last.issuer();
+    Some(if !authorities.iter().any(|it| it.is_ca() || it.subject() == it.issuer()) {
+        format!("that file has no certificate of a CA; it needs that of \"{issuer}\"")
+    } else if authorities.iter().any(|it| it.subject() == issuer) {
+        format!("that file has another CA that is also called \"{issuer}\"; add the right one")
+    } else {
+        format!(
+            "its issuer \"{issuer}\" is in neither file; add a CA to tls.ca_file, or an \
+             intermediate certificate to the end of tls.certificate_file"
+        )
+    })
+}
+
+/// The names and IP addresses for which the first certificate of `chain` is valid, in its order.
+#[must_use]
+pub fn alternative_names(chain: &str) -> Vec<String> {
+    let chain = decoded(chain);
+    let chain = parsed(&chain);
+    let names = chain.first().and_then(|first| first.subject_alternative_name().ok()?);
+    let text = |name: &GeneralName<'_>| {
+        if let GeneralName::DNSName(name) = name {
+            return Some((*name).to_owned());
+        }
+        let GeneralName::IPAddress(bytes) = name else { return None };
+        let address = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+        let address = address.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+        Some(address.ok()?.to_string())
+    };
+    names.iter().flat_map(|names| &names.value.general_names).filter_map(text).collect()
+}
+
+/// The certificates of a PEM text that can be decoded.
+pub(super) fn decoded(text: &str) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok).collect()
+}
+
+/// Those of `certificates` that can be parsed.
+pub(super) fn parsed<'c>(certificates: &'c [CertificateDer<'_>]) -> Vec<X509Certificate<'c>> {
+    certificates.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1)).collect()
+}
+
+/// The public half of a key, as certificates contain it. `None` if TLS cannot use the key.
+fn public_key(text: &str) -> Option<Vec<u8>> {
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?;
+    let key = default_provider().key_provider.load_private_key(key).ok()?;
+    Some(key.public_key()?.to_vec())
+}
+
+fn convert(command: &str, file: &str) -> String {
+    format!("convert it with `openssl {command} -in {file} -out converted.pem`, and use that file")
+}
+
+fn damaged() -> String {
+    "the text between -----BEGIN and -----END is damaged; copy the original file again".to_owned()
+}
+
+fn unsupported() -> String {
+    "the key is damaged, or of a kind that paxosd cannot use; use RSA with at least 2048 bits, \
+     ECDSA with P-256, P-384 or P-521, or Ed25519"
+        .to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::fixture::Authority;
+
+    #[test]
+    fn each_usual_mistake_in_a_file_has_words_of_its_own() {
+        use Content::{Certificates, Key};
+        let (certificate, key) = Authority::new().issue("node1", |_| {});
+        let labelled = |label: &str| key.replace("PRIVATE KEY", label);
+        let with_header = labelled("EC PRIVATE KEY").replacen(
+            '\n',
+            "\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n",
+            1,
+        );
+        for (content, text, says) in [
+            (Key, labelled("ENCRYPTED PRIVATE KEY"), "has a password"),
+            (Key, with_header, "`openssl pkey -in f -out plain.key`"),
+            (Key, labelled("OPENSSH PRIVATE KEY"), "a key for SSH"),
+            (Key, labelled("PUBLIC KEY"), "a public key, but no private key"),
+            (Key, certificate.clone(), "a certificate, but no private key"),
+            (Key, certificate.replace("CERTIFICATE", "PRIVATE KEY"), "at least 2048 bits"),
+            (Key, "\n".to_owned(), "it is empty"),
+            (Certificates, key.clone(), "a private key, but no certificate"),
+            (Certificates, labelled("CERTIFICATE REQUEST"), "(CSR)"),
+            (Certificates, labelled("PKCS7"), "`openssl pkcs7 -print_certs -in f "),
+            (Certificates, labelled("TRUSTED CERTIFICATE"), "`openssl x509 -in f "),
+            (Certificates, labelled("CERTIFICATE"), "is damaged"),
+            (Certificates, certificate.replacen("\nM", "\n?", 1), "is damaged"),
+            (Certificates, certificate[..100].to_owned(), "copy the whole file"),
+            (Certificates, certificate.replace('\n', "\\n"), "line breaks were lost"),
+            (Certificates, format!("  {}", certificate.replace('\n', "\n  ")), "indented"),
+            (Certificates, "LS0tLS1CRUdJTiBDRVJU".to_owned(), "`base64 -d f`"),
+            (Certificates, "<html>".to_owned(), "no certificate in the PEM format"),
+        ] {
+            let fault = content.fault("f", &text).unwrap_or_default();
+            assert!(fault.contains(says), "`{says}` is not in `{fault}`");
+            assert!(key.lines().all(|line| !fault.contains(line)), "{fault}");
+        }
+        let both = format!("A comment\r\n{}{key}", certificate.replace('\n', "\r\n"));
+        assert_eq!((Key.fault("f", &both), Certificates.fault("f", &both)), (None, None));
+    }
+
+    #[test]
+    fn binary_files_are_told_from_text() {
+        let (certificate, key) = Authority::new().issue("node1", |_| {});
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
+        for (content, bytes, says) in [
+            (Content::Certificates, &*decoded(&certificate)[0], "`openssl x509 -inform DER -in f "),
+            (Content::Key, key.secret_der(), "`openssl pkey -inform DER -in f "),
+            (Content::Key, &[0x30, 0x82, 4, 9, 2, 1, 3, 0x30, 0x82][..], "PKCS #12"),
+        ] {
+            assert!(content.binary_fault("f", bytes).unwrap().contains(says), "{says}");
+        }
+        assert_eq!(Content::Key.binary_fault("f", b"0: a comment\n"), None);
+    }
+}

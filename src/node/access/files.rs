@@ -1,0 +1,246 @@
+//! Reads the files of tokens, keys and certificates, and says what is wrong with them.
+
+use std::fs;
+use std::io;
+use std::sync::Arc;
+
+use super::Found;
+use crate::config::{self, Config, Encoding, NodeConfig};
+use crate::http::access::{NodeKeys, SecretsError, Tokens};
+use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
+use crate::http::tls::{Pem, TlsError};
+use crate::http::{Certificates, Guard, TlsMode};
+use crate::node::survey::own_host;
+
+/// A file, and the setting or variable that names it.
+#[derive(Debug, Clone)]
+pub struct NamedFile {
+    setting: &'static str,
+    pub(super) path: String,
+    /// What it must contain, if it is for TLS.
+    content: Option<Content>,
+}
+
+/// Why there is no text of a file. The message names the setting and the file.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// It cannot be opened. It may be good on another machine, or for another user.
+    #[error("{1}")]
+    Closed(io::ErrorKind, String),
+    /// It is wrong for everybody.
+    #[error("{0}")]
+    Wrong(String),
+}
+
+/// The three files of a node that uses TLS.
+pub(super) struct TlsFiles {
+    pub(super) authorities: NamedFile,
+    pub(super) chain: NamedFile,
+    pub(super) key: NamedFile,
+}
+
+impl NamedFile {
+    /// The file `path`. `setting` names it in messages, unless it is empty.
+    #[must_use]
+    pub fn new(setting: &'static str, path: &str, content: Option<Content>) -> Self {
+        Self { setting, path: path.to_owned(), content }
+    }
+
+    /// The text of the file. As for the configuration, the encodings of Windows are understood.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or is not a text.
+    pub fn text(&self) -> Result<String, ReadError> {
+        let bytes = fs::read(&self.path).map_err(|error| {
+            let (kind, path) = (error.kind(), &self.path);
+            if kind == io::ErrorKind::IsADirectory {
+                return ReadError::Wrong(self.fault("it is a directory; name a file"));
+            }
+            ReadError::Closed(kind, self.about(&format!("cannot read {path}: {error}")))
+        })?;
+        if let Some(why) = self.content.and_then(|it| it.binary_fault(&self.path, &bytes)) {
+            return Err(ReadError::Wrong(self.fault(&why)));
+        }
+        let encoding = Encoding::marked(&bytes).map_or(Encoding::guessed(&bytes), |(it, _)| it);
+        let text = encoding.decode(&bytes).map_err(|error| {
+            let why = format!("{error}; name the right file, or save this one as UTF-8");
+            ReadError::Wrong(self.fault(&why))
+        })?;
+        // Files that were joined have a byte order mark in the middle too.
+        Ok(text.replace('\u{feff}', ""))
+    }
+
+    /// Why `text` is not what this file must contain; `None` if it is.
+    #[must_use]
+    pub fn content_fault(&self, text: &str) -> Option<String> {
+        Some(self.fault(&self.content?.fault(&self.path, text)?))
+    }
+
+    /// The message that this file is wrong because of `why`.
+    pub(super) fn fault(&self, why: &str) -> String {
+        self.about(&format!("{}: {why}", self.path))
+    }
+
+    fn about(&self, text: &str) -> String {
+        if self.setting.is_empty() { text.to_owned() } else { format!("{}: {text}", self.setting) }
+    }
+
+    /// The file of tokens, if `config` names one.
+    pub(super) fn tokens(config: &Config) -> Option<Self> {
+        let path = &config.api.tokens_file;
+        (!path.is_empty()).then(|| Self::new("api.tokens_file", path, None))
+    }
+
+    /// The file with the keys of the nodes, if `config` names one.
+    #[must_use]
+    pub fn node_keys(config: &Config) -> Option<Self> {
+        let path = &config.api.node_key_file;
+        (!path.is_empty()).then(|| Self::new("api.node_key_file", path, None))
+    }
+
+    fn parsed<T>(&self, parse: fn(&str) -> Result<T, SecretsError>) -> Result<T, String> {
+        parse(&self.text()?).map_err(|error| self.fault(&error.to_string()))
+    }
+}
+
+impl From<ReadError> for String {
+    fn from(error: ReadError) -> Self {
+        error.to_string()
+    }
+}
+
+impl TlsFiles {
+    /// The files of the node `name`, if `config` has TLS.
+    pub(super) fn of(config: &Config, name: &str) -> Option<Self> {
+        let tls = &config.tls;
+        let file = |setting, path: &str, content| {
+            NamedFile::new(setting, &path.replace("{name}", name), Some(content))
+        };
+        (!tls.ca_file.is_empty()).then(|| Self {
+            authorities: file("tls.ca_file", &tls.ca_file, Content::Certificates),
+            chain: file("tls.certificate_file", &tls.certificate_file, Content::Certificates),
+            key: file("tls.key_file", &tls.key_file, Content::Key),
+        })
+    }
+
+    /// The texts of the files. Only a node has a certificate and a key.
+    fn pem(&self, config: &Config, is_node: bool) -> Result<Pem, String> {
+        let own = if is_node { Some((self.chain.text()?, self.key.text()?)) } else { None };
+        let mode = match config.tls.mode {
+            config::TlsMode::Optional => TlsMode::Optional,
+            config::TlsMode::Required => TlsMode::Required,
+        };
+        Ok(Pem { mode, authorities: self.authorities.text()?, own })
+    }
+
+    /// Says in the user's words why the texts `pem` of these files were refused with `error`.
+    fn explain(&self, pem: &Pem, error: &TlsError) -> String {
+        if let Some(fault) = self.authorities.content_fault(&pem.authorities) {
+            return fault;
+        }
+        let Some((chain, key)) = &pem.own else {
+            return self.authorities.fault(&error.to_string());
+        };
+        let fault = self.chain.content_fault(chain).or_else(|| self.key.content_fault(key));
+        let fault = fault.or_else(|| Some(self.chain.fault(&chain_fault(chain, Some(key))?)));
+        let path = &self.chain.path;
+        match (fault, issuer_fault(chain, &pem.authorities)) {
+            (Some(fault), _) => fault,
+            (None, _) if !is_key_of(key, chain) => self.key.fault(&format!(
+                "the key does not belong to the certificate in {path}; copy the two files that \
+                 were made together"
+            )),
+            (None, Some(why)) => format!("tls: {error}: {why} (the certificate is in {path})"),
+            (None, None) => format!("tls: {error} (the certificate is in {path})"),
+        }
+    }
+}
+
+/// Reads the files that `config` names. `node` is this node; a program that only calls nodes is
+/// none, and needs no certificate.
+///
+/// # Errors
+/// When one cannot be read, or has a mistake. The text names the setting and the file.
+pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Found, String> {
+    read_again(config, node, None)
+}
+
+/// As [`read`]. Certificates that are `known` need not be checked again.
+pub(super) fn read_again(
+    config: &Config,
+    node: Option<&NodeConfig>,
+    known: Option<Arc<Certificates>>,
+) -> Result<Found, String> {
+    let certificates = certificates_of(config, node, known)?;
+    let must_encrypt = |it: &Arc<Certificates>| it.mode() == TlsMode::Required && node.is_some();
+    let guard = Guard {
+        tokens: NamedFile::tokens(config).map(|it| it.parsed(Tokens::parse)).transpose()?,
+        keys: NamedFile::node_keys(config).map(|it| it.parsed(NodeKeys::parse)).transpose()?,
+        needs_tls: certificates.as_ref().is_some_and(must_encrypt),
+    };
+    Ok(Found { guard, certificates })
+}
+
+/// What a program that only calls nodes needs for TLS, if `config` has TLS.
+///
+/// # Errors
+/// When the CA file cannot be read, or has a mistake.
+pub fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>, String> {
+    certificates_of(config, None, None)
+}
+
+/// The same with the CA certificates in `file`.
+///
+/// # Errors
+/// When the file cannot be read, or has a mistake.
+pub fn authorities(mode: TlsMode, file: &str) -> Result<Arc<Certificates>, String> {
+    let file = NamedFile::new("", file, Some(Content::Certificates));
+    let text = file.text()?;
+    let read = Certificates::read(Pem { mode, authorities: text.clone(), own: None });
+    read.map(Arc::new).map_err(|error| {
+        file.content_fault(&text).unwrap_or_else(|| file.fault(&error.to_string()))
+    })
+}
+
+/// The certificates of `node`, if `config` has TLS. They are `known` if the files have not changed.
+pub(super) fn certificates_of(
+    config: &Config,
+    node: Option<&NodeConfig>,
+    known: Option<Arc<Certificates>>,
+) -> Result<Option<Arc<Certificates>>, String> {
+    let Some(files) = TlsFiles::of(config, node.map_or("", |node| &node.name)) else {
+        return Ok(None);
+    };
+    let pem = files.pem(config, node.is_some())?;
+    if let Some(known) = known.filter(|known| *known.pem() == pem) {
+        return Ok(Some(known));
+    }
+    let checked =
+        checked(config, node, pem.clone()).map_err(|error| files.explain(&pem, &error))?;
+    Ok(Some(Arc::new(checked)))
+}
+
+/// The certificates of `node`. Its own must be valid for its name and its host, by which other
+/// nodes call it, and for the address at which it reaches itself. If the configuration does not
+/// list the node, its name does not count, but the certificate must not be that of another node.
+fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certificates, TlsError> {
+    let certificates = Certificates::read(pem)?;
+    if let Some(node) = node {
+        // Its host may have changed in the file since it started.
+        let listed = config.node(node.id);
+        let node = listed.unwrap_or(node);
+        let reached_at = own_host(config.listen_host(node));
+        let names = listed.map(|node| &*node.name).into_iter();
+        let names: Vec<&str> = names.chain([&*node.host, &*reached_at]).collect();
+        certificates.check_own(&names)?;
+        let is_its = |other: &&NodeConfig| {
+            certificates.own().is_some_and(|certificate| certificate.is_of(&other.name))
+        };
+        if listed.is_none()
+            && let Some(other) = config.nodes.iter().find(is_its)
+        {
+            return Err(TlsError::Refused(format!("is that of {}", other.name)));
+        }
+    }
+    Ok(certificates)
+}

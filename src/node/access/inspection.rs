@@ -1,0 +1,108 @@
+//! Checks the files of tokens, keys and certificates that a configuration names, as nodes would.
+
+use std::io::ErrorKind;
+
+use super::files::{NamedFile, ReadError, TlsFiles, certificates_of};
+use super::{NOT_VALID_YET, expiry_warning};
+use crate::config::{Config, NodeConfig};
+use crate::http::access::{NodeKeys, SecretsError, Tokens};
+use crate::http::tls::pem::{alternative_names, chain_fault};
+use crate::http::tls::{Expiry, Position, is_not_valid_yet};
+
+/// What is wrong with the files. Each text is there once, even if many nodes share the file.
+#[derive(Debug, Default)]
+pub struct Inspection {
+    /// Why a node would not start, or would be refused by the others.
+    pub errors: Vec<String>,
+    /// What will be wrong soon.
+    pub warnings: Vec<String>,
+    /// The files that do not exist. They may be on another machine.
+    pub absent: Vec<String>,
+    /// The files that this user may not read.
+    pub unreadable: Vec<String>,
+}
+
+impl Inspection {
+    /// Checks the files of `me`, or else those of all nodes of `config`.
+    #[must_use]
+    pub fn of(config: &Config, me: Option<&NodeConfig>) -> Self {
+        let mut found = Self::default();
+        found.secrets(NamedFile::tokens(config), |text| Tokens::parse(text).err());
+        found.secrets(NamedFile::node_keys(config), |text| NodeKeys::parse(text).err());
+        for node in me.map_or_else(|| owners(config), |me| vec![me]) {
+            if let Some(files) = TlsFiles::of(config, &node.name) {
+                found.tls(config, node, &files);
+            }
+        }
+        found
+    }
+
+    fn secrets(&mut self, file: Option<NamedFile>, fault: fn(&str) -> Option<SecretsError>) {
+        if let Some(file) = file
+            && let Some(error) = self.text(&file).and_then(|text| fault(&text))
+        {
+            add(&mut self.errors, file.fault(&error.to_string()));
+        }
+    }
+
+    fn tls(&mut self, config: &Config, node: &NodeConfig, files: &TlsFiles) {
+        let [authorities, chain, key] =
+            [&files.authorities, &files.chain, &files.key].map(|file| self.text(file));
+        let Some(chain) = chain else { return };
+        let fault = if authorities.is_some() && key.is_some() {
+            certificates_of(config, Some(node), None).err()
+        } else {
+            chain_fault(&chain, key.as_deref()).map(|why| files.chain.fault(&why))
+        };
+        if let Some(fault) = fault {
+            return add(&mut self.errors, fault);
+        }
+        if is_not_valid_yet(&chain) {
+            add(&mut self.warnings, files.chain.fault(NOT_VALID_YET));
+        }
+        if let Some(expiry) = Expiry::of(&chain, &authorities.unwrap_or_default())
+            && let Some(text) = expiry_warning(&expiry)
+        {
+            let is_ca = matches!(expiry.position, Position::Ca(_));
+            let file = if is_ca { &files.authorities } else { &files.chain };
+            let list = if expiry.is_over() { &mut self.errors } else { &mut self.warnings };
+            add(list, file.fault(&text));
+        }
+    }
+
+    /// The text of `file`, if it can be read and has the right kind of content.
+    fn text(&mut self, file: &NamedFile) -> Option<String> {
+        match file.text().map(|text| (file.content_fault(&text), text)) {
+            Ok((None, text)) => return Some(text),
+            Ok((Some(fault), _)) | Err(ReadError::Wrong(fault)) => add(&mut self.errors, fault),
+            Err(ReadError::Closed(ErrorKind::NotFound, _)) => {
+                add(&mut self.absent, file.path.clone());
+            }
+            Err(ReadError::Closed(ErrorKind::PermissionDenied, _)) => {
+                add(&mut self.unreadable, file.path.clone());
+            }
+            Err(ReadError::Closed(_, why)) => add(&mut self.warnings, why),
+        }
+        None
+    }
+}
+
+/// The nodes whose certificates may be on this machine. If all nodes use the same path, as in
+/// containers, the file here is only for those that it names. If it names none, the first node
+/// shows what is wrong.
+fn owners(config: &Config) -> Vec<&NodeConfig> {
+    let (all, path) = (config.nodes.iter(), &config.tls.certificate_file);
+    if path.is_empty() || path.contains("{name}") {
+        return all.collect();
+    }
+    let names = alternative_names(&NamedFile::new("", path, None).text().unwrap_or_default());
+    let is_named = |node: &&NodeConfig| names.iter().any(|it| it.eq_ignore_ascii_case(&node.name));
+    let owners: Vec<&NodeConfig> = all.clone().filter(is_named).collect();
+    if owners.is_empty() { all.take(1).collect() } else { owners }
+}
+
+fn add(list: &mut Vec<String>, text: String) {
+    if !list.contains(&text) {
+        list.push(text);
+    }
+}

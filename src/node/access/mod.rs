@@ -1,0 +1,228 @@
+//! Keeps the tokens, keys and certificates of a node, and follows their files.
+//!
+//! The files are read every second, like the configuration (see `reload.rs`).
+//!
+//! - `files` reads them, and says what is wrong with them.
+//! - `inspection` does that for all nodes, for `paxosd check`.
+
+mod files;
+mod inspection;
+
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tracing::{info, warn};
+
+use self::files::read_again;
+pub use self::files::{NamedFile, ReadError, authorities, certificates, read};
+pub use self::inspection::Inspection;
+use super::Shared;
+use crate::http::tls::{Expiry, is_not_valid_yet};
+use crate::http::{Bearer, Certificates, Guard, Tls};
+
+/// How often the files are read.
+const LOOK: Duration = Duration::from_secs(1);
+
+const NOT_VALID_YET: &str = "the certificate of this node is not valid yet; compare the clocks";
+
+/// Who may call this node now, and what it shows to others.
+#[derive(Debug, Default)]
+pub struct Access {
+    guard: RwLock<Arc<Guard>>,
+    bearer: Bearer,
+    tls: Tls,
+    refusals: RwLock<Refusals>,
+}
+
+/// Why the node does not use files as they are.
+#[derive(Debug, Default)]
+struct Refusals {
+    /// Of the files that the configuration in use names.
+    current: Option<String>,
+    /// Of those that a changed configuration names.
+    next: Option<String>,
+}
+
+/// What the files say.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Found {
+    /// Who may call this node.
+    pub guard: Guard,
+    /// Its certificates, if there is TLS.
+    pub certificates: Option<Arc<Certificates>>,
+}
+
+impl Access {
+    /// Starts with what was `found`.
+    #[must_use]
+    pub fn new(found: Found) -> Self {
+        let access = Self::default();
+        access.replace(found);
+        access
+    }
+
+    /// Who may call this node now.
+    #[must_use]
+    pub fn guard(&self) -> Arc<Guard> {
+        Arc::clone(&self.guard.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// What this node shows in its own calls. It follows the file of keys.
+    #[must_use]
+    pub fn bearer(&self) -> Bearer {
+        self.bearer.clone()
+    }
+
+    /// The certificates. They follow their files.
+    #[must_use]
+    pub fn tls(&self) -> Tls {
+        self.tls.clone()
+    }
+
+    /// When the first certificate of this node's chain expires, if there is TLS.
+    fn expiry(&self) -> Option<Expiry> {
+        self.tls.now()?.expiry().cloned()
+    }
+
+    /// The same in seconds since 1970; 0 without TLS.
+    #[must_use]
+    pub fn certificate_ends_s(&self) -> i64 {
+        self.expiry().map_or(0, |expiry| i64::try_from(expiry.at_s).unwrap_or(i64::MAX))
+    }
+
+    /// What surveys need to know about the files.
+    #[must_use]
+    pub fn report(&self) -> Value {
+        json!({"refused": self.refusal(), "expiry": self.expiry()})
+    }
+
+    /// Notes why the files that a changed configuration names cannot be used, or that they can.
+    pub(super) fn refuse_next(&self, why: Option<String>) {
+        self.refusals.write().unwrap_or_else(PoisonError::into_inner).next = why;
+    }
+
+    fn refuse_current(&self, why: Option<String>) {
+        self.refusals.write().unwrap_or_else(PoisonError::into_inner).current = why;
+    }
+
+    fn refusal(&self) -> Option<String> {
+        let refusals = self.refusals.read().unwrap_or_else(PoisonError::into_inner);
+        refusals.current.clone().or_else(|| refusals.next.clone())
+    }
+
+    /// Uses what was `found` from now on. Returns whether it differs from before.
+    fn replace(&self, found: Found) -> bool {
+        let Found { guard, certificates } = found;
+        let is_certified_anew = self.tls.now() != certificates;
+        if is_certified_anew {
+            self.tls.set(certificates);
+        }
+        if *self.guard() == guard {
+            return is_certified_anew;
+        }
+        self.bearer.set(guard.keys.as_ref());
+        *self.guard.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(guard);
+        true
+    }
+}
+
+/// Follows the files until the node stops.
+pub(super) fn start(shared: &Arc<Shared>) {
+    let (its, stop) = (shared.clone(), shared.stop.clone());
+    shared.tracker.spawn(async move {
+        let _guard = its.failed.on_panic("watcher of the tokens");
+        stop.run_until_cancelled(follow(&its)).await;
+    });
+}
+
+async fn follow(shared: &Shared) {
+    let mut changes = shared.config_changes();
+    let (mut wrong, mut complaint, mut told) = (None, None, None);
+    loop {
+        let (config, me) = (changes.borrow_and_update().clone(), shared.me.clone());
+        let known = shared.access.tls().now();
+        match tokio::task::spawn_blocking(move || read_again(&config, Some(&me), known)).await {
+            Ok(Ok(found)) => {
+                (wrong, complaint) = (None, None);
+                if shared.access.replace(found) {
+                    note(shared, "the tokens, keys and certificates of the files are valid now");
+                }
+            }
+            Ok(Err(why)) => {
+                // Somebody may be writing the files. Then the next look finds them complete.
+                if wrong.as_ref() == Some(&why) && complaint.as_ref() != Some(&why) {
+                    warn!("the tokens, keys and certificates stay as they were: {why}");
+                    shared.ring.note("access-invalid", None, why.clone());
+                    complaint = Some(why.clone());
+                }
+                wrong = Some(why);
+            }
+            // The runtime is shutting down.
+            Err(_) => return,
+        }
+        shared.access.refuse_current(complaint.clone());
+        let is_refused = shared.access.refusal().is_some();
+        shared.metrics.gauges().credentials_refused.set(i64::from(is_refused));
+        // The text changes once a day.
+        let warning = shared.access.tls().now().and_then(|it| date_warning(&it));
+        if let Some(text) = warning.as_ref().filter(|_| warning != told) {
+            warn!("{text}");
+        }
+        told = warning;
+        tokio::select! {
+            () = tokio::time::sleep(LOOK) => {}
+            ended = changes.changed() => if ended.is_err() { return },
+        }
+    }
+}
+
+/// What is wrong with the dates of this node's chain, or soon will be.
+fn date_warning(certificates: &Certificates) -> Option<String> {
+    let (chain, _) = certificates.pem().own.as_ref()?;
+    if is_not_valid_yet(chain) {
+        return Some(NOT_VALID_YET.to_owned());
+    }
+    certificates.expiry().and_then(expiry_warning)
+}
+
+fn expiry_warning(expiry: &Expiry) -> Option<String> {
+    expiry.days_if_soon()?;
+    let position = &expiry.position;
+    Some(format!("the {position} of this node {}; {}", expiry.when(), position.cure()))
+}
+
+fn note(shared: &Shared, text: &str) {
+    info!("{text}");
+    shared.ring.note("access-changed", None, text.to_owned());
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::config::{Config, Env};
+    use crate::http::Right;
+    use crate::http::access::Tokens;
+
+    #[test]
+    fn a_file_that_cannot_be_used_is_named_with_its_setting() {
+        let dir = tempfile::tempdir().unwrap();
+        let (tokens, keys) = (dir.path().join("tokens.yaml"), dir.path().join("node.key"));
+        let text = include_str!("../../../config/cluster.yaml").to_owned();
+        let mut config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
+        assert_eq!(read(&config, None), Ok(Found::default()));
+        config.api.tokens_file = tokens.display().to_string();
+        config.api.node_key_file = keys.display().to_string();
+        let error = read(&config, None).unwrap_err();
+        assert!(error.starts_with("api.tokens_file: cannot read "), "{error}");
+        fs::write(&tokens, Tokens::line("orders", "secret", &[Right::Read])).unwrap();
+        fs::write(&keys, "short").unwrap();
+        let error = read(&config, None).unwrap_err();
+        assert!(error.starts_with("api.node_key_file: ") && error.contains("line 1"), "{error}");
+        fs::write(&keys, "k".repeat(32)).unwrap();
+        let access = Access::new(read(&config, None).unwrap());
+        assert!(access.guard().is_on() && !access.replace(read(&config, None).unwrap()));
+    }
+}

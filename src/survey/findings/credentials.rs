@@ -1,0 +1,86 @@
+//! Problems with the files of tokens, keys and certificates.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::words::{all_of, verb};
+use super::{Findings, Kind, Picture, finding};
+use crate::http::tls::{Expiry, Position};
+use crate::survey::ask::Seen;
+use crate::survey::cluster::Finding;
+
+/// What a node reports about these files. Released nodes report nothing.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::survey) struct Credentials {
+    /// Why it does not use them as they are.
+    refused: Option<String>,
+    expiry: Option<Expiry>,
+}
+
+impl Picture<'_> {
+    pub(super) fn credentials(&self, found: &mut Findings) {
+        found.certain.extend(self.credentials_refused());
+        found.certain.extend(self.certificates_expire());
+    }
+
+    /// Gives the reason of the first node. Those of the others often differ only in a file name.
+    fn credentials_refused(&self) -> Option<Finding> {
+        let reasons = self
+            .nodes
+            .iter()
+            .filter_map(|seen| Some((seen, seen.state()?.credentials.refused.as_ref()?)));
+        let (nodes, reasons): (Vec<&Seen>, Vec<&String>) = reasons.unzip();
+        let (first, reason) = nodes.first().zip(reasons.first())?;
+        let text = format!(
+            "{} {} a file of tokens, keys or certificates. Until it is corrected, a removed token \
+             may still work, and a node that stops cannot start again. {} says: {}.",
+            all_of(&nodes),
+            verb(&nodes, "refuses", "refuse"),
+            first.target.name,
+            reason,
+        );
+        let advice = "Correct the file on each of these machines. There, `paxosd check FILE` with \
+                      the configuration file tests it. Running nodes follow within seconds.";
+        Some(finding(Kind::CredentialsRefused, &nodes, text, advice))
+    }
+
+    /// One finding for the certificates of the nodes, and one for each CA; the earliest first.
+    fn certificates_expire(&self) -> Vec<Finding> {
+        let mut groups = BTreeMap::<Position, (Expiry, Vec<&Seen>)>::new();
+        for seen in self.nodes {
+            let Some(expiry) = expiry(seen).filter(|it| it.days_if_soon().is_some()) else {
+                continue;
+            };
+            let group = groups.entry(expiry.position.clone());
+            let (first, nodes) = group.or_insert_with(|| (expiry.clone(), Vec::new()));
+            first.at_s = first.at_s.min(expiry.at_s);
+            nodes.push(seen);
+        }
+        let mut groups: Vec<_> = groups.into_values().collect();
+        groups.sort_by_key(|(expiry, _)| expiry.at_s);
+        groups.iter().map(|(expiry, nodes)| expires(expiry, nodes)).collect()
+    }
+}
+
+/// A released node has only the metric, with the date of its own certificate.
+fn expiry(seen: &Seen) -> Option<Expiry> {
+    let report = seen.report()?;
+    let at_s = report.measured.certificate_ends_s;
+    let own = (at_s > 0).then_some(Expiry { at_s, position: Position::Own });
+    report.state.credentials.expiry.clone().or(own)
+}
+
+fn expires(expiry: &Expiry, nodes: &[&Seen]) -> Finding {
+    let (position, names, when) = (&expiry.position, all_of(nodes), expiry.when());
+    let text = if *position == Position::Own && nodes.len() > 1 {
+        format!("The certificates of {names} must be renewed. The first one {when}.")
+    } else {
+        format!("The {position} of {names} {when}.")
+    };
+    let (first, rest) = position.cure().split_at(1);
+    let advice = format!("{}{rest}. Running nodes follow.", first.to_uppercase());
+    finding(Kind::CertificateEnds, nodes, text, advice)
+        .with_value(expiry.days_if_soon().unwrap_or(0))
+}
