@@ -134,9 +134,17 @@ export const FINDINGS = {
         `${all(nodes)}: a configuração alterada foi recusada, e a anterior continua valendo.`,
         `\`paxosd logs ${nodes[0]?.name}\` diz por quê. Corrija o arquivo ou desfaça a mudança.`,
     ],
+    twin: (nodes) => [
+        `Um segundo processo se apresenta como ${all(nodes)}. Os outros nós o ignoram.`,
+        "`paxosd why` mostra o endereço dele. Se a máquina foi substituída, pare o paxosd nela.",
+    ],
+    credentials_refused: (nodes) => [
+        `${all(nodes)}: um arquivo de tokens, chaves ou certificados foi recusado.`,
+        "`paxosd why` diz por quê. Corrija o arquivo: até lá, um token removido pode continuar valendo.",
+    ],
     certificate_ends: (nodes, value) => [
-        `O certificado de ${all(nodes)} vence em ${value} dias.`,
-        "Substitua os arquivos, por exemplo com `paxosd certs`. Os nós em execução os seguem.",
+        `Um certificado da cadeia de ${all(nodes)} vence em ${value} dias.`,
+        "`paxosd why` diz qual é e como substituí-lo. Os nós em execução seguem os arquivos novos.",
     ],
     config_waits: (nodes) => [
         `Há mudanças na configuração que só valem depois de reiniciar ${all(nodes)}.`,
