@@ -4,7 +4,7 @@
 # The value of a JSON member, where it is neither a list nor an object.
 plain_value='(null|true|false|[0-9]+|"(([^"\\]|\\.)*)")'
 
-declare -a nodes=()
+declare -a nodes=() missing=()
 declare -A role_of=() api_of=() monitor_of=() state_of=() reason_of=() slot_of=() trimmed_of=()
 declare -A index_of=() in_flight_of=() well_of=() name_of=()
 
@@ -15,13 +15,13 @@ survey() {
     anywhere status -o json || true
     document=$answer
     nodes=()
-    leader='' missing=''
+    leader='' missing=()
     quorum_need=0 quorum_have=0
     [[ $document =~ \"quorum\":\{\"need\":([0-9]+),\"have\":([0-9]+),\"missing\":\[([^]]*)\] ]] ||
         return 1
     quorum_need=${BASH_REMATCH[1]} quorum_have=${BASH_REMATCH[2]}
-    missing=${BASH_REMATCH[3]//\"/}
-    missing=${missing//,/ }
+    # A member that no file lists has a space in its name.
+    IFS=, read -ra missing <<<"${BASH_REMATCH[3]//\"/}"
     if [[ $document =~ ^\{\"leader\":\{\"id\":[0-9]+,\"name\":\"([^\"]*)\"\} ]]; then
         leader=${BASH_REMATCH[1]}
     fi
@@ -33,7 +33,8 @@ survey() {
         nodes+=("$name")
         member id; name_of[$value]=$name
         member role; role_of[$name]=$value
-        member api; api_of[$name]=$value scheme=${value%%://*}
+        member api; api_of[$name]=$value
+        [[ -z $value ]] || scheme=${value%%://*}
         member monitor; monitor_of[$name]=$value
         member healthy; well_of[$name]=$value
         member state; state_of[$name]=${value// /_}
@@ -99,7 +100,7 @@ headline() {
     fi
     ((quorum_have >= quorum_need)) || colour=$red
     printf '%s; %s' "$plain" "$colour"
-    text headline_votes "$quorum_have" "$(of_role acceptor | wc -l)" "$quorum_need"
+    text headline_votes "$quorum_have" "$((quorum_have + ${#missing[@]}))" "$quorum_need"
     printf '%s; ' "$plain"
     text headline_well "$(count_well)" "${#nodes[@]}"
 }
@@ -155,9 +156,10 @@ health_table() {
 
 survey_urls() {
     local name
-    for name in $(of_role client) $(of_role learner) $(of_role proposer); do
+    while read -r name; do
+        [[ -n ${api_of[$name]} ]] || continue
         printf '%s %s\n%s %s/health\n' "$name" "${api_of[$name]}" "$name" "${monitor_of[$name]}"
-    done
+    done < <(of_role client; of_role learner; of_role proposer)
 }
 
 all_well() { (($(count_well) == ${#nodes[@]})); }
@@ -187,16 +189,15 @@ list_missing() {
 # why_no_leader: says why there is no leader, and what is missing.
 why_no_leader() {
     local name electing=0
-    local -a proposers acceptors
+    local -a proposers
     mapfile -t proposers < <(of_role proposer)
-    read -ra acceptors <<<"$missing"
     [[ $target != k8s ]] || look_at_pods || true
     for name in "${proposers[@]}"; do
         [[ ${state_of[$name]} != electing ]] || ((electing += 1))
     done
     if ((quorum_have < quorum_need)); then
-        say why_quorum "$quorum_have" "$(of_role acceptor | wc -l)" "$quorum_need"
-        list_missing "${acceptors[@]}"
+        say why_quorum "$quorum_have" "$((quorum_have + ${#missing[@]}))" "$quorum_need"
+        list_missing "${missing[@]}"
     fi
     if [[ -z $(well_of_role proposer) ]]; then
         say why_proposers

@@ -4,9 +4,8 @@ use super::args::{StatusArgs, StatusFormat};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output;
-use super::survey::{check_writes, headline, remark, state_of, strangers, table};
+use super::survey::{check_writes, headline, remarks, state_of, strangers, table};
 use crate::config::Env;
-use crate::survey::Kind;
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
 pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
@@ -17,9 +16,7 @@ pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
             let (colour, width) = (output::takes_colour(env), output::width());
             let headline = output::wrapped(&headline(&cluster, colour), width);
             output::line(&format!("{headline}\n\n{}", table(&cluster, colour, width)))?;
-            let found =
-                [Kind::CertificateEnds, Kind::VersionsDiffer].map(|it| remark(&cluster, it));
-            for remark in [strangers(&cluster)].into_iter().chain(found).flatten() {
+            for remark in strangers(&cluster).into_iter().chain(remarks(&cluster)) {
                 output::line(&output::wrapped(&remark, width))?;
             }
         }

@@ -1,6 +1,6 @@
 //! Gets the state of the cluster, and shows it as a table.
 
-use super::endpoint::{self, Answers, Nodes, Source, host_of};
+use super::endpoint::{Answers, Endpoint, Nodes, Source, host_of};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
 use crate::config::{Config, Env, NodeConfig, variable};
@@ -8,24 +8,84 @@ use crate::http::{Address, HttpClient};
 use crate::node::clock::rfc3339;
 use crate::survey::cluster::{Node, Severity};
 use crate::survey::{Cluster, Kind, Plan, Surveyor, Target};
-use crate::types::Role;
+use crate::types::{NodeId, Role};
 
-/// The state of the cluster. One node answers for all. If it says that nothing can be written, it
-/// may just be cut off from the others; then this process asks all nodes itself.
+/// The states of a node that does not answer.
+const SILENT: [&str; 2] = ["down", "no answer"];
+
+/// The state of the cluster. One node answers for all. If it misses other nodes, or says that nothing
+/// can be written, the network between them may be cut; then this process asks all nodes itself.
 ///
 /// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
 pub(super) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
-    let (told, plan) = match &nodes.source {
+    let (told, mut plan) = match &nodes.source {
         Source::File(config) => (told(nodes, config, env).await?, plan_of(config, env)),
         Source::Report(report) => (Some((**report).clone()), plan_for(nodes, &report.cluster)),
         Source::Gossip(cluster) => (None, plan_for(nodes, cluster)),
     };
-    if let Some(told) = told.as_ref().filter(|told| told.can_write) {
-        return Ok(told.clone());
+    let Some(told) = told else { return Ok(Surveyor::new(nodes.client.clone()).look(&plan).await) };
+    // An older node counts the nodes of its file instead of the members.
+    let is_old = told.asked.is_some() && told.learners.is_none();
+    let is_silent = |node: &Node| SILENT.contains(&&*node.state) && !node.api.is_empty();
+    if told.can_write && !is_old && !told.nodes.iter().any(is_silent) {
+        return Ok(told);
     }
-    let seen = Surveyor::new(nodes.client.clone()).look(&plan).await;
+    add_joined(&mut plan, &told);
+    let mut seen = Surveyor::new(nodes.client.clone()).look(&plan).await;
+    if !is_better(&seen, &told, is_old) {
+        return Ok(told);
+    }
+    // Only a node knows what happened in the last minutes, and how large journals may be.
+    for kind in [Kind::Restarts, Kind::LeaderChanges, Kind::JournalsFilling] {
+        if !has(&seen, kind) {
+            seen.findings.extend(told.findings.iter().filter(|it| it.kind == kind.word()).cloned());
+        }
+    }
+    seen.findings.sort_by_key(|finding| finding.severity);
+    Ok(Cluster { rates: told.rates, ..seen })
+}
+
+/// Whether what this process has `seen` is closer to the truth than what a node has `told`.
+fn is_better(seen: &Cluster, told: &Cluster, is_old: bool) -> bool {
+    let answers = |it: &Cluster| it.nodes.iter().filter(|it| !SILENT.contains(&&*it.state)).count();
     let rank = |cluster: &Cluster| (cluster.can_choose(), cluster.healthy());
-    Ok(told.filter(|told| rank(told) >= rank(&seen)).unwrap_or(seen))
+    // If the nodes miss one that answers here, all is not well.
+    let hides = told.can_write
+        && answers(seen) > answers(told)
+        && seen.findings.iter().all(|finding| finding.severity == Severity::Info);
+    // Without a file, this process does not know when the journals are full.
+    let is_blind = has(told, Kind::JournalsFull) && !has(seen, Kind::JournalsFull);
+    let knows_more = rank(seen) > rank(told) || is_old && answers(seen) >= answers(told);
+    knows_more && !hides && !is_blind
+}
+
+fn has(cluster: &Cluster, kind: Kind) -> bool {
+    cluster.findings.iter().any(|finding| finding.kind == kind.word())
+}
+
+/// Adds the nodes that `told` knows and `plan` does not, such as those that joined by gossip.
+fn add_joined(plan: &mut Plan, told: &Cluster) {
+    for node in &told.nodes {
+        let (Ok(id), Ok(api)) = (NodeId::new(node.id.into()), node.api.parse()) else { continue };
+        if plan.nodes.iter().all(|target| target.id != id) {
+            plan.nodes.push(Target { votes: false, ..target(id, &node.name, node.role, &api) });
+        }
+    }
+}
+
+/// A node of which only the API port is known.
+fn target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
+    Target {
+        id,
+        name: name.to_owned(),
+        role,
+        scheme: if api.is_https { "https" } else { "http" },
+        api: api.address.clone(),
+        monitor: None,
+        ask_at: api.address.clone(),
+        votes: true,
+        is_paused: false,
+    }
 }
 
 /// Asks all nodes of `config`.
@@ -43,18 +103,7 @@ fn plan_of(config: &Config, env: &Env) -> Plan {
 
 /// The plan for nodes that were found by a URL.
 fn plan_for(nodes: &Nodes, cluster: &str) -> Plan {
-    let target = |node: &endpoint::Node| Target {
-        id: node.id,
-        name: node.name.clone(),
-        role: node.role,
-        scheme: if node.api.is_https { "https" } else { "http" },
-        api: node.api.address.clone(),
-        monitor: None,
-        ask_at: node.monitor.address.clone(),
-        votes: true,
-        is_paused: false,
-    };
-    let nodes = nodes.all.iter().map(target).collect();
+    let nodes = nodes.all.iter().map(|it| target(it.id, &it.name, it.role, &it.api)).collect();
     Plan { cluster: cluster.to_owned(), at: rfc3339(unix_ms()), nodes, ..Plan::default() }
 }
 
@@ -137,7 +186,10 @@ pub(super) fn headline(cluster: &Cluster, colour: bool) -> String {
 /// The nodes that belong to other clusters, one per line, and what to do about them. `None` if
 /// there are none.
 pub(super) fn strangers(cluster: &Cluster) -> Option<String> {
-    let strangers = cluster.nodes.iter().filter(|node| node.state == "other cluster");
+    let mixed = cluster.findings.iter().find(|it| it.kind == Kind::MixedDirectories.word());
+    let is_explained = |node: &Node| mixed.is_some_and(|it| it.nodes.contains(&node.name));
+    let strangers =
+        cluster.nodes.iter().filter(|it| it.state == "other cluster" && !is_explained(it));
     let line = |node: &Node| {
         let reason = node.reason.as_deref().unwrap_or_default();
         let reason = reason.strip_prefix("the node there ").unwrap_or(reason);
@@ -148,10 +200,27 @@ pub(super) fn strangers(cluster: &Cluster) -> Option<String> {
     (!lines.is_empty()).then(|| format!("{lines}{advice}"))
 }
 
-/// The finding of this kind in a line, with what to do. `None` if there is none.
-pub(super) fn remark(cluster: &Cluster, kind: Kind) -> Option<String> {
-    let finding = cluster.findings.iter().find(|finding| finding.kind == kind.word())?;
-    Some(format!("{} {}", printable(&finding.text), printable(&finding.advice)))
+/// The findings that the table does not show, each in a line with what to do.
+pub(super) fn remarks(cluster: &Cluster) -> impl Iterator<Item = String> {
+    let shown = [Kind::NodeUnhealthy, Kind::OtherCluster].map(Kind::word);
+    // If nothing can be written, the last line has the advice for the worst finding.
+    let is_hint = |at: usize| at == 0 && !cluster.can_choose();
+    let findings = cluster.findings.iter().enumerate();
+    let findings = findings.filter(move |(_, finding)| !shown.contains(&finding.kind.as_str()));
+    findings.map(move |(at, finding)| {
+        let advice = if is_hint(at) { "" } else { &finding.advice };
+        let line = format!("{}: {} {advice}", word(finding.severity).0, finding.text);
+        printable(line.trim_end()).into_owned()
+    })
+}
+
+/// What a finding of this severity is called, and its colour.
+pub(super) const fn word(severity: Severity) -> (&'static str, Tone) {
+    match severity {
+        Severity::Error => ("Error", Tone::Bad),
+        Severity::Warning => ("Warning", Tone::Uneasy),
+        Severity::Info => ("Note", Tone::Strong),
+    }
 }
 
 /// A table with a row for each node that fits into `width` columns. Below it are the reasons of
@@ -176,9 +245,7 @@ pub(super) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
             printable(&node.name).into_owned().into(),
             node.id.to_string().into(),
             node.role.as_str().into(),
-            printable(node.api.split_once("://").map_or(&*node.api, |(_, it)| it))
-                .into_owned()
-                .into(),
+            printable(node.api.split_once("://").map_or(NOTHING, |(_, it)| it)).into_owned().into(),
             monitor.map_or_else(|| NOTHING.to_owned(), |(_, port)| format!(":{port}")).into(),
             Cell::new(printable(&node.state), tone(node)),
             leader.unwrap_or_else(|| NOTHING.to_owned()).into(),

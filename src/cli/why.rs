@@ -6,7 +6,7 @@ use super::args::{WhyArgs, WhyFormat};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::output::{self, Tone, printable};
-use super::survey::{headline, state_of};
+use super::survey::{headline, state_of, word};
 use crate::config::Env;
 use crate::survey::Cluster;
 use crate::survey::cluster::{Finding, Severity};
@@ -58,11 +58,7 @@ fn sentences(cluster: &Cluster, colour: bool) -> String {
         return format!("{well}\n{}", headline(cluster, colour));
     }
     let sentence = |finding: &Finding| {
-        let (word, tone) = match finding.severity {
-            Severity::Error => ("Error", Tone::Bad),
-            Severity::Warning => ("Warning", Tone::Uneasy),
-            Severity::Info => ("Note", Tone::Strong),
-        };
+        let (word, tone) = word(finding.severity);
         let (text, advice) = (printable(&finding.text), printable(&finding.advice));
         format!("{}: {text}\n  {advice}", tone.paint(word, colour))
     };

@@ -11,6 +11,15 @@ use super::{PATIENCE, Target};
 use crate::http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
 use crate::types::Role;
 
+/// The health check that fails until a node knows the epoch.
+pub(super) const EPOCH: &str = "epoch";
+
+/// The health check that fails while a learner is far behind, or has never caught up.
+pub(super) const CAUGHT_UP: &str = "caught-up";
+
+/// The check that a survey adds for a node that does not accept its key or token.
+pub(super) const ACCESS: &str = "access";
+
 /// A node and its answer.
 #[derive(Debug, Clone)]
 pub(super) struct Seen {
@@ -51,9 +60,17 @@ pub(super) struct State {
     pub(super) current_leader: Option<u64>,
     pub(super) highest_promised_number: Option<u64>,
     pub(super) missing_acceptors: Vec<String>,
-    /// The number of the epoch that a proposer is in, and the ids of the acceptors that vote in it.
+    /// The number of the epoch that the node is in, and the ids of the acceptors that vote in it.
     pub(super) epoch_number: u64,
     pub(super) voters: Vec<u64>,
+    /// The ids of the learners that count in it. Older proposers tell only their names.
+    pub(super) counted_learners: Option<Vec<u64>>,
+    pub(super) learner_names: Option<Vec<String>>,
+    /// Whether a client or a proposer has been without a working leader for a while.
+    pub(super) is_cut_off: bool,
+    /// The ids of the nodes that it reaches only through another node.
+    pub(super) detours: Vec<u64>,
+    pub(super) delivered_slot: Option<u64>,
     pub(super) voting: Option<bool>,
     pub(super) not_voting_because: Option<String>,
     pub(super) journal_bytes: u64,
@@ -151,8 +168,15 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
     let at = &target.ask_at;
     let answer = match client.get(at, "/view-logs?limit=0&brief=true", PATIENCE).await {
+        Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+            let detail = "it refuses the key, token or certificate of the one who asks";
+            Ok(Report::new(vec![Check::failed(ACCESS, detail)], None, State::default(), ""))
+        }
         Ok(reply) => {
             let mut state = State::of(&reply);
+            if !state.voters.is_empty() && state.counted_learners.is_none() {
+                state.learner_names = ask_learners(client, &target.api).await;
+            }
             match (state.checks.take(), state.metrics.take()) {
                 (Some(mut checks), Some(metrics)) => {
                     checks.retain(|check| !check.ok);
@@ -164,6 +188,17 @@ pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
         Err(error) => Err(Silence::of(error)),
     };
     Seen { target, answer }
+}
+
+/// Asks an older proposer for the names of the learners that count.
+async fn ask_learners(client: &HttpClient, api: &Address) -> Option<Vec<String>> {
+    #[derive(Deserialize)]
+    struct Members {
+        learners: Vec<String>,
+    }
+
+    let reply = client.get(api, "/members", PATIENCE).await.ok()?;
+    serde_json::from_slice(&reply.body).ok().map(|members: Members| members.learners)
 }
 
 /// Asks for health and metrics separately. This is for nodes of older versions, and for nodes whose
@@ -191,7 +226,11 @@ impl Silence {
 }
 
 impl Report {
-    fn new(failed: Vec<Check>, epoch: Option<String>, state: State, metrics: &str) -> Self {
+    fn new(mut failed: Vec<Check>, epoch: Option<String>, state: State, metrics: &str) -> Self {
+        // An older acceptor calls itself healthy while its directory is empty.
+        if failed.is_empty() && state.voting == Some(false) {
+            failed.push(Check::failed(EPOCH, "its directory is empty, and it knows no epoch"));
+        }
         Self { failed, epoch, state, measured: Measured::read(metrics), at: Instant::now() }
     }
 }
@@ -253,6 +292,11 @@ impl Seen {
         self.report().is_some_and(|report| report.failed.is_empty())
     }
 
+    /// Whether it answers, and its health check `name` fails.
+    pub(super) fn fails(&self, name: &str) -> bool {
+        self.report().is_some_and(|report| report.failed.iter().any(|check| check.name == name))
+    }
+
     /// Whether nothing answers at its address.
     pub(super) fn is_silent(&self) -> bool {
         matches!(self.answer, Err(Silence::Down | Silence::Mute))
@@ -283,7 +327,8 @@ impl Seen {
         match &self.answer {
             Ok(report) => reason(&report.failed),
             Err(Silence::Stranger(other)) => Some(format!("the node there {other}")),
-            Err(Silence::Down | Silence::Mute) => None,
+            Err(Silence::Down | Silence::Mute) => (!self.target.has_address())
+                .then(|| "it is a member, but the configuration does not list it".to_owned()),
         }
     }
 
@@ -296,7 +341,7 @@ impl Seen {
             name: target.name.clone(),
             id: target.id.get(),
             role: target.role,
-            api: url(&target.api),
+            api: if target.has_address() { url(&target.api) } else { String::new() },
             monitor: target.monitor.as_ref().map(url),
             healthy: self.is_healthy(),
             state: self.word().to_owned(),

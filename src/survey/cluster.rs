@@ -17,6 +17,9 @@ pub struct Cluster {
     pub quorum: Votes,
     /// All nodes, sorted by id.
     pub nodes: Vec<Node>,
+    /// How many of the learners that count are healthy. Acceptors delete only what a majority of
+    /// them has. Older versions do not send it.
+    pub learners: Option<Votes>,
     /// The name of the cluster.
     pub cluster: String,
     /// The epoch of the cluster, if a node knows it.
@@ -51,7 +54,7 @@ pub struct Leader {
     pub proposal_number: Option<u64>,
 }
 
-/// How many acceptors vote.
+/// How many acceptors vote, or how many learners count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Votes {
     /// How many are needed for a quorum.
@@ -95,7 +98,7 @@ pub struct Node {
     /// Its role.
     #[serde(with = "role")]
     pub role: Role,
-    /// The URL of its API port.
+    /// The URL of its API port. It is empty for a member whose address no node knows.
     pub api: String,
     /// The URL of its monitor port, if that is known.
     pub monitor: Option<String>,

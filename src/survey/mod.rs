@@ -9,7 +9,7 @@
 //!
 //! - [`Surveyor`] makes surveys. [`Plan`] lists the nodes, and [`Cluster`] is the result.
 //! - `ask` asks one node. `measured` reads its metrics, and `progress` compares two surveys.
-//! - `findings` finds out what is wrong.
+//! - `members` finds out which nodes count, and `findings` what is wrong.
 //! - [`Live`] serves surveys and events to many callers. `events` collects the events, `sample`
 //!   leaves some out if there are too many, and `feed` keeps the newest ones.
 
@@ -22,6 +22,7 @@ mod findings;
 mod fixture;
 mod live;
 mod measured;
+mod members;
 mod progress;
 mod sample;
 mod surveyor;
@@ -37,6 +38,7 @@ pub use ask::ailment;
 pub use cluster::Cluster;
 pub use findings::Kind;
 pub use live::{Live, Source};
+pub use members::id_in;
 pub use surveyor::Surveyor;
 
 /// How long a node may take to answer.
@@ -80,8 +82,8 @@ pub struct Target {
     pub monitor: Option<Address>,
     /// Where the survey sends its requests.
     pub ask_at: Address,
-    /// Whether its vote counts, if it is an acceptor. Until a proposer says who votes, those of the
-    /// configuration do.
+    /// Whether it is a member: an acceptor that votes, or a learner that counts. Until a node says
+    /// who the members are, those of the configuration are.
     pub votes: bool,
     /// Whether a user has paused it.
     pub is_paused: bool,
@@ -102,6 +104,11 @@ impl Plan {
 }
 
 impl Target {
+    /// Whether its address is known. A member may be missing in the configuration and in gossip.
+    const fn has_address(&self) -> bool {
+        self.api.port != 0
+    }
+
     /// A node of the configuration.
     #[must_use]
     pub fn of(node: &NodeConfig, scheme: &'static str) -> Self {

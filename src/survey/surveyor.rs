@@ -1,6 +1,6 @@
 //! Asks all nodes for their state, and makes one report of the answers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -9,10 +9,11 @@ use tokio::time::sleep;
 use super::Plan;
 use super::ask::{Report, Seen, Silence, State, ask};
 use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
-use super::findings::{Findings, Picture};
+use super::findings::{Findings, Kind, Picture};
+use super::members::{count, mark_members};
 use super::progress::{Progress, rates};
 use crate::http::{HttpClient, OtherCluster};
-use crate::types::{AcceptorId, NodeId, Quorum, Role};
+use crate::types::{NodeId, Role};
 
 /// If a finding must be confirmed, how long to wait before the nodes are asked again.
 const SECOND_LOOK: Duration = Duration::from_millis(300);
@@ -25,6 +26,8 @@ pub struct Surveyor {
     before: BTreeMap<NodeId, Report>,
     /// Findings that count only if the next survey has them again.
     doubtful: Vec<Finding>,
+    /// Whether the last survey found lost or mixed directories.
+    was_grave: bool,
 }
 
 impl Surveyor {
@@ -32,7 +35,7 @@ impl Surveyor {
     /// count.
     #[must_use]
     pub fn new(client: HttpClient) -> Self {
-        Self { client, before: BTreeMap::new(), doubtful: Vec::new() }
+        Self { client, before: BTreeMap::new(), doubtful: Vec::new(), was_grave: false }
     }
 
     /// Asks all nodes of `plan` at once.
@@ -62,7 +65,7 @@ impl Surveyor {
 
     /// Makes the document. Also returns whether findings have to be confirmed by another survey.
     fn judge(&mut self, plan: &Plan, mut nodes: Vec<Seen>) -> (Cluster, bool) {
-        find_voters(&mut nodes);
+        mark_members(&mut nodes);
         let mut progress = BTreeMap::new();
         for seen in &nodes {
             let reports = self.before.get(&seen.target.id).zip(seen.report());
@@ -72,7 +75,12 @@ impl Surveyor {
         let (leader, quorum) = (leader(&nodes), votes(&nodes));
         let picture = Picture { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
         let Findings { mut certain, doubtful } = picture.findings();
-        let needs_another_look = progress.is_empty() && !doubtful.is_empty();
+        // The nodes answer at different moments. So a cluster that is just forming can look as if it
+        // had lost directories, and the advice for that is drastic.
+        let grave = [Kind::AcceptorsLost, Kind::MixedDirectories].map(Kind::word);
+        let is_grave = certain.iter().any(|finding| grave.contains(&finding.kind.as_str()));
+        let is_newly_grave = !std::mem::replace(&mut self.was_grave, is_grave) && is_grave;
+        let needs_another_look = progress.is_empty() && !doubtful.is_empty() || is_newly_grave;
         if !progress.is_empty() {
             let is_known = |it: &&Finding| self.doubtful.iter().any(|known| is_alike(known, it));
             certain.extend(doubtful.iter().filter(is_known).cloned());
@@ -88,6 +96,7 @@ impl Surveyor {
             rates: rates(&nodes, &progress),
             values: newest_values(&nodes),
             nodes: nodes.iter().map(|seen| shown(seen, &progress)).collect(),
+            learners: Some(count(&nodes, Role::Learner)),
             findings: certain,
             controls: plan.controls,
             send: None,
@@ -105,13 +114,16 @@ fn is_alike(one: &Finding, other: &Finding) -> bool {
     one.kind == other.kind && one.nodes == other.nodes
 }
 
-/// Separates clusters of the same name. The epoch that most nodes have is the right one; the other
-/// nodes belong to another cluster.
+/// Separates clusters of the same name. The epoch that most acceptors have is the right one, or else
+/// that of most nodes. The other nodes belong to another cluster.
 fn part_epochs(nodes: &mut [Seen], cluster: &str) {
-    let mut counts = BTreeMap::<String, usize>::new();
+    let mut counts = BTreeMap::<String, (usize, usize)>::new();
     let epoch_of = |seen: &Seen| seen.report()?.epoch.clone();
-    for epoch in nodes.iter().filter_map(epoch_of) {
-        *counts.entry(epoch).or_default() += 1;
+    for seen in nodes.iter() {
+        let Some(epoch) = epoch_of(seen) else { continue };
+        let (acceptors, all) = counts.entry(epoch).or_default();
+        *acceptors += usize::from(seen.target.role == Role::Acceptor);
+        *all += 1;
     }
     let Some((wanted, _)) = counts.into_iter().max_by_key(|(_, count)| *count) else { return };
     for seen in nodes {
@@ -145,30 +157,9 @@ fn shown_leader(nodes: &[Seen], id: NodeId) -> Option<Leader> {
     Some(Leader { id: id.get(), name: seen.target.name.clone(), proposal_number: its.max() })
 }
 
-/// Marks the acceptors that vote, as the proposer in the newest epoch says. They can differ from
-/// those of the configuration.
-fn find_voters(nodes: &mut [Seen]) {
-    let newest = nodes.iter().filter_map(Seen::state).max_by_key(|state| state.epoch_number);
-    let Some(voters) = newest.map(|state| state.voters.clone()).filter(|it| !it.is_empty()) else {
-        return;
-    };
-    for seen in nodes {
-        seen.target.votes = voters.contains(&u64::from(seen.target.id.get()));
-    }
-}
-
 /// How many acceptors vote, and how many are needed.
 pub(super) fn votes(nodes: &[Seen]) -> Votes {
-    let acceptors: Vec<&Seen> = nodes.iter().filter(|seen| seen.is_member()).collect();
-    let ids: BTreeSet<AcceptorId> = acceptors.iter().map(|it| AcceptorId(it.target.id)).collect();
-    let (voting, missing): (Vec<&Seen>, Vec<&Seen>) =
-        acceptors.into_iter().partition(|seen| seen.is_healthy());
-    Votes {
-        // The configuration was checked: it lists at least one acceptor.
-        need: Quorum::majority(ids).map_or(1, |quorum| quorum.phase2()),
-        have: voting.len(),
-        missing: missing.iter().map(|seen| seen.target.name.clone()).collect(),
-    }
+    count(nodes, Role::Acceptor)
 }
 
 /// The newest values of the learner that has the most.

@@ -87,9 +87,10 @@ impl Nodes {
         self.all.iter().filter(move |node| node.role == role)
     }
 
-    /// The node called `name`.
+    /// The node with this name or id.
     pub(in crate::cli) fn named(&self, name: &str) -> Result<&Node, Failure> {
-        self.all.iter().find(|node| node.name == name).ok_or_else(|| {
+        let by_id = || self.all.iter().find(|node| node.id.to_string() == name);
+        self.all.iter().find(|node| node.name == name).or_else(by_id).ok_or_else(|| {
             let names: Vec<&str> = self.all.iter().map(|node| node.name.as_str()).collect();
             let message = format!("there is no node `{name}`; the nodes are {}", names.join(", "));
             Failure::new(Exit::Usage, message)

@@ -17,7 +17,7 @@ use crate::node::learner::{Origin, Wanted};
 use crate::node::ring::{Entry, Sample};
 use crate::paxos::store::ValueAt;
 use crate::survey::cluster::Value;
-use crate::types::{AcceptorId, Ballot, Epoch, FormatVersion, Index, NodeId, Role};
+use crate::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
 
 /// How many values a learner shows.
 const VALUES: usize = 10;
@@ -64,6 +64,8 @@ impl App {
             Fields::of(json!({}))
         } else if query.flag("brief", false)? {
             let state = self.brief_state().await.ok_or_else(stopping)?;
+            let state = self.with_members(state);
+            let state = state.with("is_cut_off", &self.shared.is_cut_off());
             let state = state.with("checks", &self.checks().await);
             let state = state.with("format_version_max", &FormatVersion::NEWEST.get());
             let ends_s = self.shared.access.certificate_ends_s();
@@ -110,13 +112,27 @@ impl App {
         }
     }
 
+    /// Adds the members of the newest epoch that this node knows. Without a quorum, only acceptors
+    /// and learners know one, from their disks.
+    fn with_members(&self, state: Fields) -> Fields {
+        let epoch = self.shared.epoch.borrow();
+        let Some(epoch) = epoch.as_ref() else { return state };
+        let voters: Vec<u8> = epoch.acceptors.keys().map(|it| it.node().get()).collect();
+        let learners: Vec<u8> = epoch.learners.iter().map(|it| it.node().get()).collect();
+        let state = state.with("epoch_number", &epoch.number());
+        state.with("voters", &voters).with("counted_learners", &learners)
+    }
+
     /// The part of the state that surveys use. `None` if the role does not answer.
     async fn brief_state(&self) -> Option<Fields> {
         let leader = self.leader().map(NodeId::get);
         Some(match self.shared.me.role {
             Role::Proposer => {
                 let (epoch, status) = self.roles.proposer.as_ref()?.members().await?;
-                let voters = epoch.iter().flat_map(|epoch| epoch.acceptors.keys());
+                let voters = match epoch {
+                    Some(epoch) => epoch.acceptors.into_keys().collect(),
+                    None => self.shared.config().acceptors(),
+                };
                 let is_missing = |acceptor: &AcceptorId| {
                     if status.is_leader {
                         status.missing.contains(acceptor)
@@ -124,15 +140,14 @@ impl App {
                         !self.shared.peers.is_up(acceptor.node())
                     }
                 };
-                let voters: Vec<AcceptorId> = voters.copied().collect();
                 let missing = voters.iter().filter(|acceptor| is_missing(acceptor));
                 Fields::of(json!({
                     "is_leader": status.is_leader,
                     "in_election": status.in_election,
                     "current_leader": status.leader.map(|ballot| ballot.proposer.node().get()),
                     "first_unchosen_slot": status.first_unchosen.get(),
-                    "epoch_number": epoch.as_ref().map_or(0, Epoch::number),
-                    "voters": voters.iter().map(|it| it.node().get()).collect::<Vec<_>>(),
+                    "epoch_number": 0,
+                    "voters": [],
                     "missing_acceptors":
                         missing.map(|acceptor| self.name_of(acceptor.node())).collect::<Vec<_>>(),
                 }))
@@ -159,6 +174,7 @@ impl App {
                     "current_leader": leader,
                     "seen_slot": status.highest_seen.get(),
                     "chosen_slot": status.highest_seen.get(),
+                    "delivered_slot": status.delivered_slot.get(),
                     "delivered_index": status.delivered_index.get(),
                     "oldest_index": status.oldest_index.get(),
                     "not_serving_because": *learner.fault.borrow(),

@@ -1,10 +1,12 @@
 //! Finds out what is wrong with a cluster and what to do. A healthy cluster has no findings.
 //!
 //! - `writes`: problems that stop writes or reads, or soon will.
+//! - `directories`: lost data, and data of two clusters.
 //! - `nodes`: problems of single nodes.
 //! - `setup`: configuration files, versions, restarts.
 //! - `words`: names and reasons as parts of sentences.
 
+mod directories;
 mod nodes;
 mod setup;
 #[cfg(test)]
@@ -14,10 +16,10 @@ mod writes;
 
 use std::collections::BTreeMap;
 
-use super::Plan;
 use super::ask::Seen;
 use super::cluster::{Finding, Severity, Votes};
 use super::progress::Progress;
+use super::{Plan, id_in};
 use crate::types::{NodeId, Role};
 
 macro_rules! kinds {
@@ -54,6 +56,10 @@ macro_rules! kinds {
 kinds! {
     /// A new cluster waits until all acceptors run.
     NotFormed = "not_formed", Error;
+    /// Most acceptors have lost their data.
+    AcceptorsLost = "acceptors_lost", Error;
+    /// Nodes run with the directories of two clusters. It is a warning while writes work.
+    MixedDirectories = "mixed_directories", Error;
     /// Too few acceptors vote.
     NoQuorum = "no_quorum", Error;
     /// No proposer answers.
@@ -70,6 +76,8 @@ kinds! {
     LearnerDiverged = "learner_diverged", Error;
     /// Just enough acceptors vote. One more failure stops writes.
     NoSpareAcceptor = "no_spare_acceptor", Warning;
+    /// A member does not answer, and the configuration does not list it.
+    MemberUnlisted = "member_unlisted", Warning;
     /// An acceptor runs but does not vote.
     AcceptorNotVoting = "acceptor_not_voting", Warning;
     /// A node does not answer.
@@ -78,6 +86,10 @@ kinds! {
     NodeUnhealthy = "node_unhealthy", Warning;
     /// The leader cannot reach a healthy acceptor.
     CutOff = "cut_off", Warning;
+    /// A client node does not reach the leader.
+    ClientCutOff = "client_cut_off", Warning;
+    /// Messages between two nodes go through a third one.
+    Detour = "detour", Warning;
     /// A learner has fewer values than another one.
     LearnerBehind = "learner_behind", Warning;
     /// The acceptors' journals grow, because learners are missing or slow.
@@ -144,7 +156,9 @@ impl Picture<'_> {
     }
 
     fn named(&self, name: &str) -> Option<&Seen> {
-        self.nodes.iter().find(|seen| seen.target.name == name)
+        // Nodes have different names for a node that their configuration does not list.
+        let has_id = |seen: &Seen| id_in(name) == Some(seen.target.id.get().into());
+        self.nodes.iter().find(|seen| seen.target.name == name || has_id(seen))
     }
 }
 

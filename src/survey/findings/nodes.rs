@@ -1,18 +1,15 @@
 //! Problems of single nodes.
 
-use super::words::{all_of, because, start, verb};
+use std::cmp::Ordering;
+
+use super::directories::is_of_a_namesake;
+use super::words::{all_of, argument, because, start, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{Seen, Silence};
+use crate::survey::ask::{ACCESS, CAUGHT_UP, EPOCH, Seen, Silence};
 use crate::survey::cluster::Finding;
 use crate::survey::measured::precise;
 use crate::survey::progress::Progress;
 use crate::types::Role;
-
-/// The health check that fails until a node has reached the acceptors.
-const EPOCH: &str = "epoch";
-
-/// The health check that fails while a learner is far behind.
-const CAUGHT_UP: &str = "caught-up";
 
 /// A learner that lacks fewer values is not behind.
 const BEHIND_MIN: u64 = 1000;
@@ -31,12 +28,17 @@ impl Picture<'_> {
     /// finding.
     pub(super) fn is_waiting(&self, seen: &Seen) -> bool {
         let failed = seen.report().map(|report| &report.failed[..]).unwrap_or_default();
-        let waits = !failed.is_empty() && failed.iter().all(|check| check.name == EPOCH);
-        waits && (self.quorum.have < self.quorum.need || self.leader.is_none())
+        let is_new = seen.state().is_some_and(|state| state.delivered_slot == Some(0));
+        let needs_others = |name: &str| name == EPOCH || is_new && name == CAUGHT_UP;
+        let waits = !failed.is_empty() && failed.iter().all(|check| needs_others(&check.name));
+        waits && (!self.has_quorum() || self.leader.is_none())
     }
 
     pub(super) fn ill_nodes(&self, found: &mut Findings) {
-        for seen in self.nodes {
+        // The advice for a single node would mislead if its directory is part of a larger problem.
+        let explained = self.mixed_directories().or_else(|| self.acceptors_lost());
+        let explained = explained.map(|finding| finding.nodes).unwrap_or_default();
+        for seen in self.nodes.iter().filter(|seen| !explained.contains(&seen.target.name)) {
             match &seen.answer {
                 Err(Silence::Stranger(other)) => {
                     let name = &seen.target.name;
@@ -44,7 +46,10 @@ impl Picture<'_> {
                         "At the address of {name} ({}) is a node that {other}.",
                         seen.target.ask_at
                     );
-                    let advice = format!("Correct the address of {name} in the configuration.");
+                    let mut advice = format!("Correct the address of {name} in the configuration.");
+                    if is_of_a_namesake(seen) {
+                        advice += " If the cluster was restored or formed again, restart the node.";
+                    }
                     found.certain.push(finding(Kind::OtherCluster, &[seen], text, advice));
                 }
                 Err(Silence::Down | Silence::Mute) => {}
@@ -54,6 +59,8 @@ impl Picture<'_> {
         for role in [Role::Acceptor, Role::Proposer, Role::Learner, Role::Client] {
             found.certain.extend(self.down(role));
         }
+        found.certain.extend(self.unlisted_members());
+        found.certain.extend(self.former_acceptors());
     }
 
     /// The problem of a node that answers.
@@ -67,38 +74,48 @@ impl Picture<'_> {
                           delete the directory of the wrong one and start it again.";
             return Some(finding(Kind::LearnerDiverged, &[seen], text, advice));
         }
+        if seen.fails(ACCESS) {
+            let text = format!("The state of {name} is not known: it refuses the one who asks.");
+            let advice = "Give all nodes the same key, tokens and CA.";
+            return Some(finding(Kind::NodeUnhealthy, &[seen], text, advice));
+        }
+        let argument = argument(seen);
         if seen.target.role == Role::Acceptor && !seen.target.votes {
             let text = format!("{name} runs, but it is not one of the acceptors that vote.");
             let advice = format!(
-                "`paxosd members add {name}` lets it vote. If you do not need it, stop it and \
+                "`paxosd members add {argument}` lets it vote. If you do not need it, stop it and \
                  remove it from the configuration."
             );
             return Some(finding(Kind::AcceptorNotVoting, &[seen], text, advice));
         }
         if seen.target.role == Role::Acceptor {
             let why = state.not_voting_because.clone().or(reason)?;
-            let why = why.trim_start_matches("journal: ");
+            let why = why.trim_start_matches("journal: ").trim_start_matches("epoch: ");
             let why = why.trim_start_matches("this acceptor does not vote: ");
             let text = format!("{name} does not vote: {why}.");
             let advice = format!(
                 "If its directory was replaced, put the right one back. If it is lost, start the \
-                 acceptor with an empty one and run `paxosd members replace {name}`. Never copy \
+                 acceptor with an empty one and run `paxosd members replace {argument}`. Never copy \
                  the directory of another one."
             );
             return Some(finding(Kind::AcceptorNotVoting, &[seen], text, advice));
         }
-        if is_far_behind(seen) {
+        let reason = reason?;
+        if seen.fails(CAUGHT_UP) {
             return Some(self.behind(seen));
         }
-        let text = format!("{name} is unhealthy: {}.", reason?);
-        let advice = format!("`paxosd logs {name}` shows what it did. If it hangs, restart it.");
+        let text = format!("{name} is unhealthy: {reason}.");
+        let advice =
+            format!("`paxosd logs {argument}` shows what it did. If it hangs, restart it.");
         Some(finding(Kind::NodeUnhealthy, &[seen], text, advice))
     }
 
     /// The nodes of a role that do not answer. There are other findings for a role without any
     /// healthy node, and for acceptors if every vote is needed.
     fn down(&self, role: Role) -> Option<Finding> {
-        let silent: Vec<&Seen> = self.with_role(role).filter(|seen| seen.is_silent()).collect();
+        let is_needed = |seen: &&Seen| role != Role::Acceptor || seen.is_member();
+        let is_down = |seen: &&Seen| seen.is_silent() && seen.target.has_address();
+        let silent: Vec<&Seen> = self.with_role(role).filter(is_needed).filter(is_down).collect();
         let is_known = match role {
             Role::Acceptor => self.quorum.have <= self.quorum.need,
             Role::Proposer => !self.with_role(role).any(|seen| seen.report().is_some()),
@@ -107,13 +124,69 @@ impl Picture<'_> {
         if silent.is_empty() || is_known {
             return None;
         }
-        let mut text = format!("{}.", because(&silent, ("", "")));
-        let learners = self.with_role(Role::Learner).count();
-        if role == Role::Learner && learners - silent.len() <= learners / 2 {
-            text += " Until a majority of the learners is back, the acceptors keep every value, \
-                     and their space is limited.";
-        }
+        let text = format!("{}.{}", because(&silent, ("", "")), self.risk_for_journals(&silent));
         Some(finding(Kind::NodeDown, &silent, text, start(&silent, usize::MAX)))
+    }
+
+    /// What follows if learners that count are among the `silent` nodes: a sentence, or nothing.
+    fn risk_for_journals(&self, silent: &[&Seen]) -> &'static str {
+        let counts = |seen: &&Seen| seen.target.role == Role::Learner && seen.target.votes;
+        let all = self.nodes.iter().filter(counts).count();
+        let away = self.nodes.iter().filter(counts).filter(|seen| seen.is_silent()).count();
+        match (all - away).cmp(&(all / 2 + 1)) {
+            _ if !silent.iter().any(counts) => "",
+            Ordering::Less => {
+                " Until a majority of the learners is back, the acceptors keep every value, and \
+                 their space is limited."
+            }
+            Ordering::Equal => {
+                " If one more learner fails, the acceptors' journals fill up, and then writes stop."
+            }
+            Ordering::Greater => "",
+        }
+    }
+
+    /// The members that no node knows an address of.
+    fn unlisted_members(&self) -> Option<Finding> {
+        let nodes: Vec<&Seen> = self.nodes.iter().filter(|it| !it.target.has_address()).collect();
+        if nodes.is_empty() {
+            return None;
+        }
+        let them = verb(&nodes, "it", "them");
+        let text = format!(
+            "{} {}, and the configuration does not list {them}.{}",
+            all_of(&nodes),
+            verb(
+                &nodes,
+                "is still a member, but does not answer",
+                "are still members, but do not answer"
+            ),
+            self.risk_for_journals(&nodes),
+        );
+        let ids: Vec<String> = nodes.iter().map(|seen| argument(seen)).collect();
+        let again = format!("List {them} in the configuration again, and start {them}.");
+        let advice = if self.has_quorum() {
+            format!("{again} Or remove {them} for good: `paxosd members remove {}`.", ids.join(" "))
+        } else {
+            again
+        };
+        Some(finding(Kind::MemberUnlisted, &nodes, text, advice))
+    }
+
+    /// The acceptors of the configuration that neither vote nor answer.
+    fn former_acceptors(&self) -> Option<Finding> {
+        let is_meant = |seen: &&Seen| !seen.is_member() && seen.is_silent();
+        let nodes: Vec<&Seen> = self.with_role(Role::Acceptor).filter(is_meant).collect();
+        if nodes.is_empty() {
+            return None;
+        }
+        let them = verb(&nodes, "it", "them");
+        let text = format!("{}. No write waits for {them}.", because(&nodes, ("", "")));
+        let advice = format!(
+            "{} If you do not need {them}, remove {them} from the configuration.",
+            start(&nodes, usize::MAX)
+        );
+        Some(finding(Kind::NodeDown, &nodes, text, advice))
     }
 
     pub(super) fn slow_nodes(&self, found: &mut Findings) {
@@ -138,6 +211,47 @@ impl Picture<'_> {
             }
         }
         found.doubtful.extend(self.cut_off());
+        found.doubtful.extend(self.clients_cut_off());
+        found.doubtful.extend(self.nodes.iter().filter_map(|seen| self.detour(seen)));
+    }
+
+    /// Client nodes that have no leader, although the cluster has one.
+    fn clients_cut_off(&self) -> Option<Finding> {
+        let leader = self.nodes.iter().find(|seen| Some(seen.target.id) == self.leader)?;
+        let is_cut_off = |seen: &&Seen| seen.state().is_some_and(|state| state.is_cut_off);
+        let nodes: Vec<&Seen> = self.with_role(Role::Client).filter(is_cut_off).collect();
+        if nodes.is_empty() || !self.has_quorum() {
+            return None;
+        }
+        let text = format!(
+            "{} {} cut off from the leader {}, and {} writes.",
+            all_of(&nodes),
+            verb(&nodes, "is", "are"),
+            leader.target.name,
+            verb(&nodes, "refuses", "refuse"),
+        );
+        let advice = format!(
+            "Check the network and the firewalls between them; `paxosd logs {}` shows which links \
+             are down. Until then, use other client nodes.",
+            argument(nodes.first()?)
+        );
+        Some(finding(Kind::ClientCutOff, &nodes, text, advice))
+    }
+
+    /// The running nodes that `seen` reaches only through another node.
+    fn detour(&self, seen: &Seen) -> Option<Finding> {
+        let detours = &seen.state()?.detours;
+        let is_far =
+            |it: &&Seen| it.report().is_some() && detours.contains(&it.target.id.get().into());
+        let far: Vec<&Seen> = self.nodes.iter().filter(is_far).collect();
+        if far.is_empty() {
+            return None;
+        }
+        let text =
+            format!("{} reaches {} only through another node.", seen.target.name, all_of(&far));
+        let advice = "Check the network and the firewalls between them.";
+        let nodes: Vec<&Seen> = [seen].into_iter().chain(far).collect();
+        Some(finding(Kind::Detour, &nodes, text, advice))
     }
 
     /// Healthy acceptors that the leader cannot reach.
@@ -170,19 +284,17 @@ impl Picture<'_> {
     fn behind(&self, seen: &Seen) -> Finding {
         let (name, behind) = (&seen.target.name, self.values_behind(seen));
         let text = match behind {
-            // All learners are behind, so only its own health check says by how much.
-            0 => format!("{name} is far behind: {}.", seen.reason().unwrap_or_default()),
+            // It lacks only keys, or all learners are behind. Its own health check knows more.
+            0 => {
+                let reason = seen.reason().unwrap_or_default();
+                format!("{name} has not caught up: {}.", reason.trim_start_matches("caught-up: "))
+            }
             _ => format!("{name} is {} values behind.", grouped(behind)),
         };
         let advice = "It catches up by itself. If the number does not fall, look at its disk, its \
                       processor and its network.";
         finding(Kind::LearnerBehind, &[seen], text, advice).with_value(behind)
     }
-}
-
-fn is_far_behind(seen: &Seen) -> bool {
-    let failed = seen.report().map(|report| &report.failed[..]).unwrap_or_default();
-    failed.iter().any(|check| check.name == CAUGHT_UP)
 }
 
 /// Writes a number with thousands separators.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::http::OtherCluster;
 use crate::survey::ask::Silence;
-use crate::survey::fixture::{healthy, ill, plan, seen, with};
+use crate::survey::fixture::{healthy, ill, plan, report, seen, with};
 use crate::survey::measured::Measured;
 use crate::survey::surveyor::{leader, votes};
 
@@ -73,7 +73,7 @@ fn without_a_quorum_the_missing_acceptors_are_named() {
 
     // One of them cannot be started, and it says itself why.
     let nodes = with(nodes, "acceptor2", |seen| {
-        seen.answer = Ok(crate::survey::fixture::report(
+        seen.answer = Ok(report(
             r#"{"voting":false,"not_voting_because":
                 "this acceptor does not vote: its journal is damaged"}"#,
         ));
@@ -111,14 +111,77 @@ fn a_new_cluster_waits_for_all_acceptors() {
         ("learner1", "{}"),
         ("client1", "{}"),
     ]);
-    nodes = ill(nodes, "proposer1", "epoch", "the cluster is not formed");
-    nodes = ill(nodes, "learner1", "epoch", "the cluster is not formed");
+    for name in ["proposer1", "acceptor1", "acceptor2", "learner1"] {
+        nodes = ill(nodes, name, "epoch", "the cluster is not formed");
+    }
     let found = found(&nodes);
     let text = "The new cluster does not work yet, because acceptor3 does not answer.";
     let advice = "Start acceptor3. The first time, all acceptors and learners must run.";
     assert_says(&found[0], Kind::NotFormed, text, advice);
     let kinds: BTreeSet<&str> = found.iter().map(|finding| finding.kind.as_str()).collect();
     assert_eq!(kinds, BTreeSet::from(["not_formed", "node_down"]));
+}
+
+/// A healthy cluster without a leader, in which `names` have come back with empty directories.
+fn wiped(names: &[&str]) -> Vec<Seen> {
+    let wipe = |nodes, name: &&str| {
+        let state = if name.starts_with("acceptor") { r#"{"voting":false}"# } else { "{}" };
+        let nodes = with(nodes, name, |seen| seen.answer = Ok(report(state)));
+        ill(nodes, name, "epoch", "the cluster is not formed")
+    };
+    let nodes = with(healthy(), "proposer1", |seen| seen.answer = Ok(report("{}")));
+    names.iter().fold(nodes, wipe)
+}
+
+#[test]
+fn a_new_cluster_also_waits_for_all_learners() {
+    let nodes = wiped(&["acceptor1", "acceptor2", "acceptor3", "learner1", "learner2"]);
+    let text = "The new cluster does not work yet, although all acceptors and learners run.";
+    assert_says(&only(&nodes), Kind::NotFormed, text, "A proposer must reach");
+    let nodes = with(nodes, "learner2", |seen| seen.answer = Err(Silence::Down));
+    let text = "The new cluster does not work yet, because learner2 does not answer.";
+    assert_says(&found(&nodes)[0], Kind::NotFormed, text, "Start learner2.");
+}
+
+#[test]
+fn recovery_is_advised_only_when_no_majority_can_come_back() {
+    let lost = only(&wiped(&["acceptor2", "acceptor3", "learner2"]));
+    assert_eq!(lost.kind, "acceptors_lost");
+    assert!(lost.advice.contains("`paxosd recover DIR --name learner1`"), "{lost:?}");
+    let nodes = with(wiped(&["acceptor2"]), "acceptor3", |seen| seen.answer = Err(Silence::Down));
+    let text = "There is no leader, because acceptor3 does not answer and acceptor2 does not vote.";
+    assert_says(&only(&nodes), Kind::NoQuorum, text, "Start acceptor3.");
+    // Only a learner remembers that there was a cluster.
+    let nodes = with(wiped(&["acceptor1", "acceptor2", "acceptor3"]), "learner1", |seen| {
+        seen.answer.as_mut().unwrap().state.epoch_number = 1;
+    });
+    assert_eq!(only(&nodes).kind, "acceptors_lost");
+}
+
+#[test]
+fn a_client_without_a_leader_is_cut_off_only_if_the_cluster_has_one() {
+    let cut = |nodes| {
+        with(nodes, "client2", |seen| seen.answer.as_mut().unwrap().state.is_cut_off = true)
+    };
+    let text = "client2 is cut off from the leader proposer1, and refuses writes.";
+    assert_says(&only(&cut(healthy())), Kind::ClientCutOff, text, "Check the network");
+    assert_eq!(only(&cut(without(&["acceptor1", "acceptor2"]))).kind, "no_quorum");
+}
+
+#[test]
+fn a_detour_counts_only_if_it_leads_to_a_running_node() {
+    let nodes = with(without(&["proposer2"]), "client1", |seen| {
+        seen.answer.as_mut().unwrap().state.detours = vec![1, 2];
+    });
+    let text = "client1 reaches proposer1 only through another node.";
+    assert_says(&found(&nodes)[1], Kind::Detour, text, "Check the network");
+}
+
+#[test]
+fn proposers_that_refuse_the_caller_are_not_said_to_be_electing() {
+    let nodes = ill(wiped(&[]), "proposer1", "access", "it refuses the key");
+    let text = "No leader is known, because proposer1 refuses to tell.";
+    assert_says(&found(&nodes)[0], Kind::NoLeader, text, "Give all nodes the same key");
 }
 
 #[test]
@@ -209,7 +272,7 @@ fn a_learner_that_differs_is_no_learner_that_is_slow() {
     assert_eq!(finding.value, Some(12_000));
     assert_eq!(found(&behind(900)), []);
     let far = ill(healthy(), "learner2", "caught-up", "5000 slots behind");
-    let text = "learner2 is far behind: caught-up: 5000 slots behind.";
+    let text = "learner2 has not caught up: 5000 slots behind.";
     assert_says(&only(&far), Kind::LearnerBehind, text, "It catches up");
 }
 
@@ -335,5 +398,10 @@ fn every_kind_has_a_word_of_its_own_and_is_explained() {
     let page = include_str!("../../../docs/http-api.md");
     for word in words {
         assert!(page.contains(&format!("`{word}`")), "docs/http-api.md does not explain {word}");
+        let portuguese = include_str!("../../node/page/portuguese.js");
+        assert!(
+            portuguese.contains(&format!("\n    {word}: ")),
+            "the page cannot translate {word}"
+        );
     }
 }

@@ -22,6 +22,12 @@ pub(super) fn names(nodes: &[&Seen]) -> Vec<String> {
     nodes.iter().map(|seen| seen.target.name.clone()).collect()
 }
 
+/// What a command calls a node: its name, or its id if no configuration lists it.
+pub(super) fn argument(seen: &Seen) -> String {
+    let target = &seen.target;
+    if target.name.contains(' ') { target.id.to_string() } else { target.name.clone() }
+}
+
 /// `a, b and c`.
 pub(super) fn all_of(nodes: &[&Seen]) -> String {
     list(&names(nodes), "and")

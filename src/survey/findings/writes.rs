@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::words::{all_of, because, start, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::Seen;
+use crate::survey::ask::{ACCESS, Seen, Silence};
 use crate::survey::cluster::Finding;
 use crate::types::Role;
 
@@ -24,16 +24,18 @@ impl Picture<'_> {
         self.leader.is_some() && self.has_quorum() && !self.are_journals_full() && is_learned
     }
 
-    fn has_quorum(&self) -> bool {
+    pub(super) fn has_quorum(&self) -> bool {
         self.quorum.have >= self.quorum.need
     }
 
     pub(super) fn stops_writes(&self, found: &mut Findings) {
-        let formed = self.not_formed();
+        let (mixed, formed) = (self.mixed_directories(), self.not_formed());
         let is_formed = formed.is_none();
-        found.certain.extend(formed);
-        if is_formed && !self.has_quorum() {
-            found.certain.push(self.no_quorum());
+        if !self.has_quorum() && mixed.is_none() {
+            let cause = formed.or_else(|| self.acceptors_lost());
+            found.certain.push(cause.unwrap_or_else(|| self.no_quorum()));
+        } else {
+            found.certain.extend(mixed.into_iter().chain(formed));
         }
         let proposers: Vec<&Seen> = self.with_role(Role::Proposer).collect();
         if proposers.iter().all(|seen| seen.report().is_none()) && !proposers.is_empty() {
@@ -63,9 +65,19 @@ impl Picture<'_> {
         };
         let has_voter =
             self.members().any(|it| it.state().is_some_and(|it| it.voting == Some(true)));
-        let missing = self.missing();
-        if has_voter || missing.is_empty() || !self.members().any(is_new) {
+        if has_voter || self.was_formed() || !self.members().any(is_new) {
             return None;
+        }
+        let mut missing: Vec<&Seen> = self.missing().into_iter().filter(|it| !is_new(it)).collect();
+        if missing.is_empty() {
+            missing.extend(self.with_role(Role::Learner).filter(|seen| seen.report().is_none()));
+        }
+        if missing.is_empty() {
+            let text =
+                "The new cluster does not work yet, although all acceptors and learners run.";
+            let advice = "A proposer must reach all of them. If this lasts, `paxosd logs` shows \
+                          what the proposers wait for.";
+            return Some(finding(Kind::NotFormed, &[], text.to_owned(), advice));
         }
         let text =
             format!("The new cluster does not work yet, because {}.", because(&missing, NO_VOTE));
@@ -81,7 +93,7 @@ impl Picture<'_> {
         let text = format!("{what}, because {}.", because(&missing, NO_VOTE));
         let silent: Vec<&Seen> = missing.iter().copied().filter(|seen| seen.is_silent()).collect();
         let lacking = self.quorum.need - self.quorum.have;
-        let advice = match silent.len() {
+        let mut advice = match silent.len() {
             0 => "Mend these acceptors; their own findings say how.".to_owned(),
             some if some < lacking => {
                 format!(
@@ -91,6 +103,10 @@ impl Picture<'_> {
             }
             _ => start(&silent, lacking),
         };
+        if missing.len() > 1 && silent.iter().any(|it| matches!(it.answer, Err(Silence::Down))) {
+            advice += " If most acceptors are lost for good, `paxosd recover DIR` begins a new \
+                       cluster with what is left.";
+        }
         finding(Kind::NoQuorum, &missing, text, advice)
     }
 
@@ -104,6 +120,17 @@ impl Picture<'_> {
         };
         let answering: Vec<&Seen> =
             proposers.iter().copied().filter(|seen| seen.report().is_some()).collect();
+        let refusing: Vec<&Seen> =
+            proposers.iter().copied().filter(|it| it.fails(ACCESS)).collect();
+        if !refusing.is_empty() {
+            let text = format!(
+                "No leader is known, because {} {} to tell.",
+                all_of(&refusing),
+                verb(&refusing, "refuses", "refuse")
+            );
+            let advice = "Give all nodes the same key, tokens and CA.";
+            return finding(Kind::NoLeader, &refusing, text, advice);
+        }
         if answering.iter().any(|seen| reaches_quorum(&seen)) {
             let text = "There is no leader. The proposers are electing one.".to_owned();
             let advice = "Look again in a moment. If there is still none, `paxosd logs` shows why.";
@@ -114,7 +141,8 @@ impl Picture<'_> {
             all_of(&answering),
             verb(&answering, "does not reach", "do not reach"),
         );
-        let advice = "Check the network and the firewalls between proposers and acceptors.";
+        let advice = "Check the network and the firewalls between proposers and acceptors. With \
+                      tokens or TLS, check that all nodes have the same key and CA.";
         finding(Kind::NoLeader, &answering, text, advice)
     }
 

@@ -1,0 +1,122 @@
+//! Finds the members: the acceptors that vote and the learners that count. The epoch decides that,
+//! not the configuration, which may list more nodes or fewer.
+
+use super::Target;
+use super::ask::{Seen, Silence, State};
+use super::cluster::Votes;
+use crate::http::Address;
+use crate::types::{NodeId, Role};
+
+/// Marks the members of the newest epoch that a node knows. Adds those that the plan does not have,
+/// as nodes that are down. If no node knows the members, those of the configuration count.
+pub(super) fn mark_members(nodes: &mut Vec<Seen>) {
+    let knowing = nodes.iter().filter_map(Seen::state).filter(|state| !state.voters.is_empty());
+    let newest = knowing.max_by_key(|state| (state.epoch_number, state.counted_learners.is_some()));
+    let Some(newest) = newest else { return };
+    let (acceptors, learners) = (newest.voters.clone(), learners(newest, nodes));
+    mark(nodes, Role::Acceptor, &acceptors);
+    if let Some(learners) = learners {
+        mark(nodes, Role::Learner, &learners);
+    }
+    nodes.sort_by_key(|seen| seen.target.id);
+}
+
+/// The ids of the learners that count. Older proposers tell only their names.
+fn learners(state: &State, nodes: &[Seen]) -> Option<Vec<u64>> {
+    let id = |name: &String| {
+        let named = nodes.iter().find(|seen| seen.target.name == *name);
+        named.map(|seen| seen.target.id.get().into()).or_else(|| id_in(name))
+    };
+    state
+        .counted_learners
+        .clone()
+        .or_else(|| state.learner_names.as_ref()?.iter().map(id).collect())
+}
+
+fn mark(nodes: &mut Vec<Seen>, role: Role, members: &[u64]) {
+    for seen in nodes.iter_mut().filter(|seen| seen.target.role == role) {
+        seen.target.votes = members.contains(&seen.target.id.get().into());
+    }
+    for id in members.iter().filter_map(|id| NodeId::new(*id).ok()) {
+        if !nodes.iter().any(|seen| (seen.target.id, seen.target.role) == (id, role)) {
+            nodes.push(unlisted(id, role));
+        }
+    }
+}
+
+/// A member that neither the configuration nor gossip knows.
+fn unlisted(id: NodeId, role: Role) -> Seen {
+    let nowhere = Address::new("", 0);
+    let target = Target {
+        id,
+        name: format!("{role} {id}"),
+        role,
+        scheme: "http",
+        api: nowhere.clone(),
+        monitor: None,
+        ask_at: nowhere,
+        votes: true,
+        is_paused: false,
+    };
+    Seen { target, answer: Err(Silence::Down) }
+}
+
+/// The id in the name of a node that no configuration lists, such as `acceptor 11` or `node 11`.
+#[must_use]
+pub fn id_in(name: &str) -> Option<u64> {
+    name.split_once(' ')?.1.parse().ok()
+}
+
+/// How many members of `role` are healthy, and how many make a majority.
+pub(super) fn count(nodes: &[Seen], role: Role) -> Votes {
+    let members = nodes.iter().filter(|seen| seen.target.role == role && seen.target.votes);
+    let (healthy, missing): (Vec<&Seen>, Vec<&Seen>) = members.partition(|seen| seen.is_healthy());
+    let all = healthy.len() + missing.len();
+    Votes {
+        need: all / 2 + 1,
+        have: healthy.len(),
+        missing: missing.iter().map(|seen| seen.target.name.clone()).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::survey::fixture::{healthy, report, with};
+
+    fn marked(states: &[(&str, &str)]) -> Vec<Seen> {
+        let tell = |nodes, (name, state): &(&str, &str)| {
+            with(nodes, name, |seen| seen.answer = Ok(report(state)))
+        };
+        let mut nodes = states.iter().fold(healthy(), tell);
+        mark_members(&mut nodes);
+        nodes
+    }
+
+    fn votes(need: usize, have: usize, missing: &[&str]) -> Votes {
+        Votes { need, have, missing: missing.iter().map(|&name| name.to_owned()).collect() }
+    }
+
+    #[test]
+    fn the_newest_epoch_says_who_counts_even_if_only_a_learner_knows_it() {
+        let nodes = marked(&[
+            ("proposer1", r#"{"epoch_number":1,"voters":[4,5,6],"counted_learners":[7,8]}"#),
+            ("learner1", r#"{"epoch_number":2,"voters":[5,6,11,12],"counted_learners":[7,13]}"#),
+        ]);
+        assert_eq!(count(&nodes, Role::Acceptor), votes(3, 2, &["acceptor 11", "acceptor 12"]));
+        assert_eq!(count(&nodes, Role::Learner), votes(2, 1, &["learner 13"]));
+    }
+
+    #[test]
+    fn an_older_proposer_names_the_learners() {
+        let state = r#"{"epoch_number":1,"voters":[4],"learner_names":["learner2","node 13"]}"#;
+        let nodes = marked(&[("proposer1", state)]);
+        assert_eq!(count(&nodes, Role::Learner), votes(2, 1, &["learner 13"]));
+    }
+
+    #[test]
+    fn until_a_node_knows_the_members_those_of_the_configuration_count() {
+        assert_eq!(count(&marked(&[]), Role::Acceptor), votes(2, 3, &[]));
+        assert_eq!(count(&marked(&[]), Role::Learner), votes(2, 2, &[]));
+    }
+}
