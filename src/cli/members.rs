@@ -1,4 +1,4 @@
-//! `paxosd members`: shows which acceptors vote, and replaces, adds or removes some.
+//! `paxosd members`: shows which acceptors vote and which learners count, and changes that.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::args::{Format, MembersArgs, MembersOrder};
@@ -17,6 +17,7 @@ use super::output;
 use crate::config::Env;
 use crate::http::Reply;
 use crate::http::body::JSON;
+use crate::survey::id_in;
 use crate::types::Role;
 
 const PATH: &str = "/members";
@@ -25,7 +26,7 @@ const PATH: &str = "/members";
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// The fields of an answer that are used.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 struct Seen {
     epoch: u64,
     acceptors: Vec<String>,
@@ -33,6 +34,12 @@ struct Seen {
     /// Only the leader knows it. Earlier versions do not.
     #[serde(default)]
     unused_acceptors: Option<Vec<String>>,
+    /// The acceptors that may be about to join, and the learners that do not count. Earlier versions
+    /// do not send them.
+    #[serde(default)]
+    waiting_acceptors: Vec<String>,
+    #[serde(default)]
+    other_learners: Vec<String>,
     #[serde(default)]
     leader: Option<String>,
     #[serde(default)]
@@ -46,6 +53,18 @@ struct Edit {
     removes: Vec<String>,
     waits_for: Vec<String>,
 }
+
+/// The body of the request that changes the members.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Change {
+    acceptors: Vec<String>,
+    learners: Vec<String>,
+    renewed: Vec<String>,
+    epoch: u64,
+}
+
+/// The name, id and role of each node that this command knows itself.
+type Known<'n> = [(&'n str, u64, Role)];
 
 /// Prints who votes. If there is an order, carries it out first.
 pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure> {
@@ -67,16 +86,9 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
         reply = better;
     }
     if let Some(order) = &args.order {
-        let Seen { epoch, acceptors, .. } = read(&reply)?;
-        let acceptors = order.applied_to(&acceptors)?;
-        let renewed = match order {
-            MembersOrder::Replace { old, new: None } => vec![old],
-            MembersOrder::Replace { .. }
-            | MembersOrder::Add { .. }
-            | MembersOrder::Remove { .. } => Vec::new(),
-        };
-        let body =
-            json!({ "acceptors": acceptors, "renewed": renewed, "epoch": epoch }).to_string();
+        let known: Vec<_> =
+            nodes.all.iter().map(|it| (&*it.name, it.id.get().into(), it.role)).collect();
+        let body = json!(Change::of(order, &read(&reply)?, &known)?).to_string();
         let post = |left: Duration| {
             let mut request = Request::new(Full::new(Bytes::from(body.clone())));
             *request.method_mut() = Method::POST;
@@ -100,100 +112,167 @@ fn read(reply: &Reply) -> Result<Seen, Failure> {
 
 impl Seen {
     fn text(&self) -> String {
-        let Self { epoch, acceptors, learners, unused_acceptors, leader: _, file } = self;
-        let unused = unused_acceptors.as_ref().filter(|it| !it.is_empty());
-        let unused = unused.map_or_else(String::new, |unused| {
-            format!("\nacceptors that do not vote, and that you can delete: {}", unused.join(", "))
-        });
-        let edit = file.as_ref().map_or_else(String::new, Edit::text);
-        format!(
-            "acceptors that vote: {}\nlearners that count: {}{unused}{edit}\nepoch {epoch}",
-            acceptors.join(", "),
-            learners.join(", ")
-        )
+        let adds = self.file.as_ref().map_or(&[][..], |edit| &edit.adds);
+        // Earlier versions also call an acceptor unused while the file adds it.
+        let not_added = |names: &[String]| -> Vec<String> {
+            names.iter().filter(|name| !adds.contains(name)).cloned().collect()
+        };
+        let unused = not_added(self.unused_acceptors.as_deref().unwrap_or_default());
+        let mut lines = vec![
+            line("acceptors that vote", &self.acceptors),
+            line("learners that count", &self.learners),
+            line("acceptors that do not vote, and that you can delete", &unused),
+            line("acceptors that do not vote yet", &not_added(&self.waiting_acceptors)),
+            line("learners that do not count", &not_added(&self.other_learners)),
+        ];
+        if let Some(Edit { adds, removes, waits_for }) = &self.file {
+            lines.extend([
+                line("added in the configuration, not yet members", adds),
+                line("removed in the configuration, still members", removes),
+                line("the change waits for", waits_for),
+            ]);
+        }
+        format!("{}epoch {}", lines.concat(), self.epoch)
     }
 }
 
-impl Edit {
-    fn text(&self) -> String {
-        let part = |title: &str, names: &[String]| match names {
-            [] => String::new(),
-            names => format!("\n{title}: {}", names.join(", ")),
-        };
-        part("added in the configuration, not yet members", &self.adds)
-            + &part("removed in the configuration, still members", &self.removes)
-            + &part("the change waits for", &self.waits_for)
-    }
+/// A line with `names`, or nothing if there are none.
+fn line(title: &str, names: &[String]) -> String {
+    if names.is_empty() { String::new() } else { format!("{title}: {}\n", names.join(", ")) }
 }
 
-impl MembersOrder {
-    /// The acceptors that vote afterwards, if `present` vote now.
-    fn applied_to(&self, present: &[String]) -> Result<Vec<String>, Failure> {
-        // A node that no file lists is shown as `acceptor 11`, and can be called 11.
-        let is = |given: &str, shown: &str| {
-            shown.strip_suffix(given).is_some_and(|rest| rest.is_empty() || rest.ends_with(' '))
-        };
-        let among = |names: &[String], shown: &str| names.iter().any(|given| is(given, shown));
-        let must_vote = |name: &String| {
-            if present.iter().any(|shown| is(name, shown)) {
-                return Ok(());
+/// Whether two words mean the same node. A node that the proposer's file does not list is shown as
+/// `acceptor 11` or `node 11`. The user may call it 11, or by its name in the user's own file.
+fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
+    let id = |word: &str| {
+        let listed = known.iter().find(|(name, ..)| *name == word);
+        listed.map(|(_, id, _)| *id).or_else(|| id_in(word)).or_else(|| word.parse().ok())
+    };
+    one == other || id(one).is_some_and(|it| id(other) == Some(it))
+}
+
+impl Change {
+    /// The members after `order`.
+    fn of(order: &MembersOrder, seen: &Seen, known: &Known<'_>) -> Result<Self, Failure> {
+        let (acceptors, learners) = (seen.acceptors.clone(), seen.learners.clone());
+        let mut next = Self { acceptors, learners, renewed: Vec::new(), epoch: seen.epoch };
+        match order {
+            MembersOrder::Replace { old, new: None } => {
+                if role_of_member(old, seen, known)? == Role::Learner {
+                    return Err(Failure::new(Exit::Usage, format!("{old} is a learner"))
+                        .hint("start it with an empty directory; it catches up by itself"));
+                }
+                next.renewed
+                    .extend(next.acceptors.iter().find(|it| is_same(it, old, known)).cloned());
             }
-            let message = format!("{name} does not vote; those that do are {}", present.join(", "));
-            Err(Failure::new(Exit::Usage, message))
-        };
-        let mut next = present.to_vec();
-        match self {
-            Self::Replace { old, new } => {
-                must_vote(old)?;
-                if let Some(new) = new {
-                    next.retain(|it| !is(old, it) && !is(new, it));
-                    next.push(new.clone());
+            MembersOrder::Replace { old, new: Some(new) } => {
+                let names = next.with_role(role_of_member(old, seen, known)?);
+                names.retain(|it| !is_same(it, old, known) && !is_same(it, new, known));
+                names.push(new.clone());
+            }
+            MembersOrder::Add { names } => {
+                for name in names {
+                    let names = next.with_role(role_of_new(name, seen, known));
+                    names.retain(|it| !is_same(it, name, known));
+                    names.push(name.clone());
                 }
             }
-            Self::Add { names } => {
-                next.retain(|it| !among(names, it));
-                next.extend(names.iter().cloned());
+            MembersOrder::Remove { names } => {
+                for name in names {
+                    let names = next.with_role(role_of_member(name, seen, known)?);
+                    names.retain(|it| !is_same(it, name, known));
+                }
             }
-            Self::Remove { names } => {
-                names.iter().try_for_each(must_vote)?;
-                next.retain(|it| !among(names, it));
+        }
+        // Another proposer may get the request, and have other names for nodes that it does not list.
+        for name in next.acceptors.iter_mut().chain(&mut next.learners).chain(&mut next.renewed) {
+            if let Some(id) = id_in(name) {
+                *name = id.to_string();
             }
         }
         Ok(next)
     }
+
+    fn with_role(&mut self, role: Role) -> &mut Vec<String> {
+        if role == Role::Learner { &mut self.learners } else { &mut self.acceptors }
+    }
+}
+
+fn role_of_member(name: &str, seen: &Seen, known: &Known<'_>) -> Result<Role, Failure> {
+    let is_among = |names: &[String]| names.iter().any(|it| is_same(it, name, known));
+    if is_among(&seen.acceptors) {
+        return Ok(Role::Acceptor);
+    }
+    if is_among(&seen.learners) {
+        return Ok(Role::Learner);
+    }
+    let members = [seen.acceptors.join(", "), seen.learners.join(", ")].join(", ");
+    Err(Failure::new(Exit::Usage, format!("{name} is not a member; the members are {members}"))
+        .hint("if the configuration does not list a member any more, write its id"))
+}
+
+/// A node that is not known as a learner is taken for an acceptor. The proposer checks that.
+fn role_of_new(name: &str, seen: &Seen, known: &Known<'_>) -> Role {
+    let listed = known.iter().filter(|(.., role)| *role == Role::Learner).map(|(name, ..)| *name);
+    let told = seen.learners.iter().chain(&seen.other_learners).map(String::as_str);
+    let is_learner = listed.chain(told).any(|it| is_same(it, name, known));
+    if is_learner { Role::Learner } else { Role::Acceptor }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn names(list: &[&str]) -> Vec<String> {
-        list.iter().map(|&name| name.to_owned()).collect()
+    fn names(list: &str) -> Vec<String> {
+        list.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect()
     }
 
-    fn applied(order: &MembersOrder) -> Result<Vec<String>, String> {
-        order.applied_to(&names(&["a1", "a2", "a3"])).map_err(|failure| failure.message)
+    /// The acceptors, learners and renewed acceptors after `order`, or why it is refused.
+    fn applied(order: &MembersOrder) -> String {
+        let seen = Seen {
+            acceptors: names("a1,a2,acceptor 11"),
+            learners: names("l1,node 12"),
+            other_learners: names("learner 13"),
+            ..Seen::default()
+        };
+        let known =
+            [("a1", 4, Role::Acceptor), ("l2", 12, Role::Learner), ("l4", 14, Role::Learner)];
+        match Change::of(order, &seen, &known) {
+            Ok(next) => {
+                [next.acceptors, next.learners, next.renewed].map(|it| it.join(",")).join(" ")
+            }
+            Err(failure) => failure.message,
+        }
     }
 
     #[test]
-    fn an_order_names_the_next_acceptors() {
-        let replace = |old: &str, new: Option<&str>| {
-            applied(&MembersOrder::Replace { old: old.to_owned(), new: new.map(str::to_owned) })
+    fn an_order_names_the_next_members() {
+        let replace = |old: &str, new: &str| MembersOrder::Replace {
+            old: old.to_owned(),
+            new: names(new).pop(),
         };
-        assert_eq!(replace("a1", Some("a4")), Ok(names(&["a2", "a3", "a4"])));
-        // The same acceptor with a new directory.
-        assert_eq!(replace("a1", None), Ok(names(&["a1", "a2", "a3"])));
-        let wrong = "a9 does not vote; those that do are a1, a2, a3";
-        assert_eq!(replace("a9", None).unwrap_err(), wrong);
-        let joined = names(&["a1", "acceptor 11"]);
-        let order = MembersOrder::Remove { names: names(&["11"]) };
-        assert_eq!(order.applied_to(&joined).map_err(|it| it.message), Ok(names(&["a1"])));
-        let order = MembersOrder::Remove { names: names(&["1"]) };
-        assert!(order.applied_to(&joined).is_err(), "it is not the end of another id");
-        let add = MembersOrder::Add { names: names(&["a4", "a5"]) };
-        assert_eq!(applied(&add), Ok(names(&["a1", "a2", "a3", "a4", "a5"])));
-        let remove = |list: &[&str]| applied(&MembersOrder::Remove { names: names(list) });
-        assert_eq!(remove(&["a1", "a3"]), Ok(names(&["a2"])));
-        assert_eq!(remove(&["a1", "a9"]).unwrap_err(), wrong);
+        let add = |list| MembersOrder::Add { names: names(list) };
+        let remove = |list| MembersOrder::Remove { names: names(list) };
+        let members = "the members are a1, a2, acceptor 11, l1, node 12";
+        for (order, expected) in [
+            (replace("a1", "a4"), "a2,11,a4 l1,12 "),
+            (replace("4", ""), "a1,a2,11 l1,12 a1"),
+            (replace("l1", "l4"), "a1,a2,11 12,l4 "),
+            (replace("l1", ""), "l1 is a learner"),
+            (replace("a9", ""), &format!("a9 is not a member; {members}")),
+            (add("a4,l4,13"), "a1,a2,11,a4 l1,12,l4,13 "),
+            (remove("11,l2"), "a1,a2 l1 "),
+            (remove("a1,1"), &format!("1 is not a member; {members}")),
+        ] {
+            assert_eq!(applied(&order), expected, "{order:?}");
+        }
+    }
+
+    #[test]
+    fn an_acceptor_that_the_file_adds_is_not_to_be_deleted_whatever_an_older_leader_says() {
+        let file = Edit { adds: names("a4"), removes: Vec::new(), waits_for: Vec::new() };
+        let seen =
+            Seen { unused_acceptors: Some(names("a3,a4")), file: Some(file), ..Seen::default() };
+        assert!(seen.text().contains("that you can delete: a3\n"), "{}", seen.text());
     }
 }

@@ -45,25 +45,25 @@ pub struct MembersArgs {
     pub order: Option<MembersOrder>,
 }
 
-/// A change of the acceptors that vote.
+/// A change of the acceptors that vote, and of the learners that count.
 #[derive(Debug, Subcommand)]
 pub enum MembersOrder {
-    /// Replace an acceptor, or take the new directory of one whose disk was lost.
+    /// Replace an acceptor or a learner, or take the new directory of an acceptor.
     Replace {
-        /// The acceptor that votes now.
+        /// The member, by name or id.
         old: String,
-        /// The acceptor that takes its place. Default: the same one, with its new directory.
+        /// The node that takes its place. Default: the same acceptor, with its new directory.
         new: Option<String>,
     },
-    /// Add acceptors.
+    /// Add acceptors and learners.
     Add {
-        /// Their names.
+        /// Their names or ids.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Remove acceptors.
+    /// Remove acceptors and learners.
     Remove {
-        /// Their names.
+        /// Their names or ids.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },

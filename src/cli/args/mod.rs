@@ -166,13 +166,14 @@ pub enum Verb {
     /// Say what is wrong with the cluster, and what to do.
     ///
     /// The exit code is 0 if all is well, 3 if nothing can be written now, and 1 if something else
-    /// is wrong. A note, such as about an upgrade that is not complete, is no trouble.
+    /// is wrong. It is 4 if the nodes do not accept your token. A note, such as about an upgrade
+    /// that is not complete, is no trouble.
     #[command(after_help = example!(
         "paxosd why"
         "paxosd why --output json"
     ))]
     Why(WhyArgs),
-    /// Show which acceptors vote, and replace, add or remove some.
+    /// Show which acceptors vote and which learners count, and change that.
     ///
     /// The cluster goes on while the members change. You need a token that may administer. Without
     /// tokens, the proposers must allow such changes, with `api.admin_calls` in the configuration;
@@ -182,6 +183,7 @@ pub enum Verb {
         "paxosd members replace acceptor1             # its disk is new and empty"
         "paxosd members replace acceptor1 acceptor4   # another node takes its place"
         "paxosd members add acceptor4 acceptor5       # from three to five, at once"
+        "paxosd members remove acceptor5 learner5     # its machine goes away"
     ))]
     Members(MembersArgs),
     /// Check whether one node, or all nodes of a host, are healthy: exit code 0 or 1.

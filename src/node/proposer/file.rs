@@ -45,6 +45,8 @@ pub struct Edits {
     now: Members,
     /// The newest epoch that this proposer has been in.
     epoch: u64,
+    /// The acceptors of all epochs that this proposer has been in.
+    voted: BTreeSet<AcceptorId>,
 }
 
 /// The nodes that an edit adds to the members, and those that it removes.
@@ -77,7 +79,7 @@ pub(super) struct Edit {
 impl Edits {
     pub(super) fn new(config: &Config) -> Self {
         let now = listed(config);
-        Self { before: now.clone(), now, epoch: 0 }
+        Self { before: now.clone(), now, epoch: 0, voted: BTreeSet::new() }
     }
 
     /// The file has changed.
@@ -94,10 +96,16 @@ impl Edits {
     pub(super) fn settle(&mut self, epoch: &Epoch) {
         let has_missed = self.epoch > 0 && epoch.number() > self.epoch + 1;
         self.epoch = epoch.number();
+        self.voted.extend(epoch.acceptors.keys());
         let present = Members::of(epoch);
         if has_missed || self.applied(&self.difference(), &present) == present {
             self.before = self.now.clone();
         }
+    }
+
+    /// Whether this proposer has seen `acceptor` as a member.
+    pub(super) fn has_voted(&self, acceptor: NodeId) -> bool {
+        self.voted.contains(&AcceptorId(acceptor))
     }
 
     fn difference(&self) -> Difference {
@@ -337,7 +345,12 @@ mod tests {
 
     /// A file that listed the acceptors `before`, and now lists `now`.
     fn edited(before: &[u64], now: &[u64]) -> Edits {
-        Edits { before: members(before, &[7]), now: members(now, &[7]), epoch: 1 }
+        Edits {
+            before: members(before, &[7]),
+            now: members(now, &[7]),
+            epoch: 1,
+            voted: BTreeSet::new(),
+        }
     }
 
     /// What gossip knows: the nodes that are up, each with the report of its file.

@@ -9,11 +9,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::file::{Edit, Edits};
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
+use crate::node::gossip::Call;
 use crate::node::serve::common::parse_object;
 use crate::node::serve::{Answer, App, stopping, timeout_of};
 use crate::paxos::proposer::{ChangeMembers, ChangeRefusal, ChangeStatus, Members, ProposerStatus};
+use crate::survey::id_in;
 use crate::types::{AcceptorId, Epoch, LearnerId, NodeId, Role};
 
 /// How often a change is looked at until it is over.
@@ -59,11 +62,13 @@ impl App {
         let wanted: MembersBody = parse_object(&body)?;
         let (present, _) = self.membership().await?;
         let acceptors = |names: &[String]| {
-            let ids = self.resolve(Role::Acceptor, names)?;
+            let ids = self.resolve(Role::Acceptor, names, &present)?;
             Ok::<_, Problem>(ids.into_iter().map(AcceptorId).collect::<BTreeSet<_>>())
         };
         let learners = match &wanted.learners {
-            Some(names) => self.resolve(Role::Learner, names)?.into_iter().map(LearnerId).collect(),
+            Some(names) => {
+                self.resolve(Role::Learner, names, &present)?.into_iter().map(LearnerId).collect()
+            }
             None => present.learners.clone(),
         };
         let members = Members { acceptors: acceptors(&wanted.acceptors)?, learners };
@@ -126,10 +131,12 @@ impl App {
             Some(proposer) => proposer.edits().await,
             None => None,
         };
-        let edit = match edits {
+        let edit = match &edits {
             Some(edits) => edits.pending_now(&self.shared, &self.gossip, epoch).await,
             None => None,
         };
+        let (unused, waiting) =
+            self.other_acceptors(epoch, status, edits.as_ref(), edit.as_ref()).await;
         let edit = edit.map(|edit| {
             let (added, removed) = edit.against(epoch);
             json!({
@@ -148,16 +155,12 @@ impl App {
         });
         // Another leader may still begin an epoch with acceptors that this one does not name.
         let is_known = status.is_settled && status.change.as_ref().is_none_or(|it| it.is_over);
-        let directory = self.shared.peers.directory();
-        let unused = is_known.then(|| {
-            let known: Vec<_> =
-                directory.borrow().with_role(Role::Acceptor).map(|it| it.id).collect();
-            let votes = |node: &NodeId| epoch.acceptors.contains_key(&AcceptorId(*node));
-            self.names(known.into_iter().filter(|node| !votes(node)))
-        });
+        let learners = self.shared.peers.known().learners();
         json!({
             "epoch": epoch.number(),
-            "unused_acceptors": unused,
+            "unused_acceptors": is_known.then(|| self.names(unused.into_iter())),
+            "waiting_acceptors": self.names(waiting.into_iter()),
+            "other_learners": self.names(learners.difference(&epoch.learners).map(|it| it.node())),
             "leader": self.leader().map(|node| self.name_of(node)),
             "acceptors": self.names(epoch.acceptors.keys().map(|it| it.node())),
             "learners": self.names(epoch.learners.iter().map(|it| it.node())),
@@ -167,16 +170,56 @@ impl App {
         })
     }
 
+    /// The acceptors that do not vote: those that have left, and those that may be about to join.
+    async fn other_acceptors(
+        &self,
+        epoch: &Epoch,
+        status: &ProposerStatus,
+        edits: Option<&Edits>,
+        edit: Option<&Edit>,
+    ) -> (Vec<NodeId>, Vec<NodeId>) {
+        let view = self.gossip.ask(Call::View).await;
+        // A proposer that has started since an acceptor left learns this from gossip.
+        let has_promised = |node: NodeId| {
+            let mut nodes = view.iter().flat_map(|view| &view.nodes);
+            let known = nodes.find(|it| it.member.id == node);
+            known.and_then(|it| it.metadata.get("promised")).is_some_and(|it| it != "0")
+        };
+        let next = edit.map(|edit| &edit.next).into_iter();
+        let next = next.chain(status.change.iter().map(|change| &change.members));
+        let joining: BTreeSet<NodeId> =
+            next.flat_map(|it| &it.acceptors).map(|it| it.node()).collect();
+        let known = self.shared.peers.known().acceptors();
+        let others = known.into_iter().filter(|it| !epoch.acceptors.contains_key(it));
+        others.map(AcceptorId::node).partition(|&node| {
+            let has_voted = edits.is_some_and(|edits| edits.has_voted(node)) || has_promised(node);
+            has_voted && !joining.contains(&node)
+        })
+    }
+
     fn names(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<String> {
         nodes.map(|node| self.name_of(node)).collect()
     }
 
-    /// The ids of the nodes with these names or ids, which must have this `role`.
-    fn resolve(&self, role: Role, names: &[String]) -> Result<BTreeSet<NodeId>, Problem> {
-        let directory = self.shared.peers.directory();
-        let known: Vec<NodeId> = directory.borrow().with_role(role).map(|peer| peer.id).collect();
+    /// The ids of the nodes with these names or ids, which must have this `role`. A member of `epoch`
+    /// is found even if no configuration lists it any more.
+    fn resolve(
+        &self,
+        role: Role,
+        names: &[String],
+        epoch: &Epoch,
+    ) -> Result<BTreeSet<NodeId>, Problem> {
+        let mut known: BTreeSet<NodeId> =
+            self.shared.peers.known().with_role(role).map(|peer| peer.id).collect();
+        if role == Role::Acceptor {
+            known.extend(epoch.acceptors.keys().map(|it| it.node()));
+        } else {
+            known.extend(epoch.learners.iter().map(|it| it.node()));
+        }
         let find = |name: &String| {
-            let is_it = |node: &&NodeId| self.name_of(**node) == *name || node.to_string() == *name;
+            let id = id_in(name).or_else(|| name.parse().ok());
+            let is_it =
+                |node: &&NodeId| self.name_of(**node) == *name || id == Some(node.get().into());
             known.iter().find(is_it).copied().ok_or_else(|| {
                 let known = self.names(known.iter().copied()).join(", ");
                 Problem::unprocessable(format!("There is no {} `{name}`", role.as_str()))
