@@ -6,8 +6,10 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use super::cluster::{Node, Value};
+use super::findings::Credentials;
 use super::measured::Measured;
 use super::{PATIENCE, Target};
+use crate::http::link::Twin;
 use crate::http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
 use crate::types::Role;
 
@@ -83,6 +85,9 @@ pub(super) struct State {
     pub(super) recent_learned_values: Vec<Learned>,
     /// The highest format version that the program knows. The first release does not send it.
     pub(super) format_version_max: Option<u32>,
+    pub(super) credentials: Credentials,
+    /// The second processes that the node refuses.
+    pub(super) twins: Vec<Twin>,
     /// The health checks and the metrics. Older nodes do not send them here.
     checks: Option<Vec<Check>>,
     metrics: Option<String>,

@@ -68,6 +68,8 @@ impl App {
             let state = state.with("is_cut_off", &self.shared.is_cut_off());
             let state = state.with("checks", &self.checks().await);
             let state = state.with("format_version_max", &FormatVersion::NEWEST.get());
+            let state = state.with("credentials", &self.shared.access.report());
+            let state = state.with("twins", &self.shared.links.twins().all());
             let ends_s = self.shared.access.certificate_ends_s();
             self.shared.metrics.gauges().certificate_ends.set(ends_s);
             state.with("metrics", &self.shared.metrics.brief())

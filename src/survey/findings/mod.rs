@@ -4,18 +4,22 @@
 //! - `directories`: lost data, and data of two clusters.
 //! - `nodes`: problems of single nodes.
 //! - `setup`: configuration files, versions, restarts.
+//! - `credentials`: tokens, keys and certificates. `twins`: two processes with one id.
 //! - `words`: names and reasons as parts of sentences.
 
+mod credentials;
 mod directories;
 mod nodes;
 mod setup;
 #[cfg(test)]
 mod tests;
+mod twins;
 mod words;
 mod writes;
 
 use std::collections::BTreeMap;
 
+pub(super) use self::credentials::Credentials;
 use super::ask::Seen;
 use super::cluster::{Finding, Severity, Votes};
 use super::progress::Progress;
@@ -98,13 +102,17 @@ kinds! {
     SlowDisk = "slow_disk", Warning;
     /// The address of a node leads to another cluster.
     OtherCluster = "other_cluster", Warning;
+    /// A second process runs with the id of a node.
+    Twin = "twin", Warning;
     /// A node restarts again and again.
     Restarts = "restarts", Warning;
     /// The leader changes again and again.
     LeaderChanges = "leader_changes", Warning;
     /// A node has refused its changed configuration file.
     ConfigRefused = "config_refused", Warning;
-    /// The certificate of a node ends soon.
+    /// A node refuses its files of tokens, keys or certificates.
+    CredentialsRefused = "credentials_refused", Warning;
+    /// A certificate in the chain of a node expires soon.
     CertificateEnds = "certificate_ends", Warning;
     /// Changed settings wait for a restart.
     ConfigWaits = "config_waits", Info;
@@ -143,6 +151,8 @@ impl Picture<'_> {
         self.ill_nodes(&mut found);
         self.slow_nodes(&mut found);
         self.setup(&mut found);
+        self.credentials(&mut found);
+        self.twins(&mut found);
         found
     }
 

@@ -1,7 +1,6 @@
 //! Problems with configuration files, versions and restarts.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
@@ -13,9 +12,6 @@ const RESTARTS_MIN: u64 = 3;
 
 /// Fewer changes of the leader within ten minutes are normal, for example during a rolling restart.
 const LEADER_CHANGES_MIN: u64 = 10;
-
-/// With fewer days left, a certificate should be replaced.
-const CERTIFICATE_DAYS_MIN: u64 = 30;
 
 impl Picture<'_> {
     pub(super) fn setup(&self, found: &mut Findings) {
@@ -38,7 +34,6 @@ impl Picture<'_> {
             found.certain.push(finding(Kind::LeaderChanges, &[], text, advice).with_value(changes));
         }
         found.certain.extend(self.config_refused());
-        found.certain.extend(self.certificate_ends());
         found.certain.extend(self.config_waits());
         found.doubtful.extend(self.config_differs());
         found.certain.extend(self.versions_differ());
@@ -63,27 +58,6 @@ impl Picture<'_> {
             first.target.name
         );
         Some(finding(Kind::ConfigRefused, &nodes, text, advice))
-    }
-
-    /// Names the nodes whose certificates end soon, and the first of these ends.
-    fn certificate_ends(&self) -> Option<Finding> {
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let days = |report: &Report| {
-            let ends_s = report.measured.certificate_ends_s;
-            let days = ends_s.saturating_sub(now_s) / (24 * 60 * 60);
-            (ends_s > 0 && days < CERTIFICATE_DAYS_MIN).then_some(days)
-        };
-        let ending = self.reports().filter_map(|(seen, report)| Some((seen, days(report)?)));
-        let (nodes, days): (Vec<&Seen>, Vec<u64>) = ending.unzip();
-        let days = days.into_iter().min()?;
-        let text = format!(
-            "{} of {} {} in {days} days.",
-            verb(&nodes, "The certificate", "The certificates"),
-            all_of(&nodes),
-            verb(&nodes, "ends", "end"),
-        );
-        let advice = "Replace the files, for example with `paxosd certs`. Running nodes follow.";
-        Some(finding(Kind::CertificateEnds, &nodes, text, advice).with_value(days))
     }
 
     fn config_waits(&self) -> Option<Finding> {

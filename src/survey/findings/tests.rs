@@ -369,8 +369,8 @@ fn configuration_files_and_versions_are_compared() {
     let text = "learner1 has refused the changed configuration file, and runs as before.";
     assert_says(&finding, Kind::ConfigRefused, text, "`paxosd logs learner1`");
     let finding = change("learner1", |its| its.certificate_ends_s = 1);
-    let text = "The certificate of learner1 ends in 0 days.";
-    assert_says(&finding, Kind::CertificateEnds, text, "Replace the files");
+    let text = "The certificate of learner1 has expired.";
+    assert_says(&finding, Kind::CertificateEnds, text, "Renew it with `paxosd certs");
     let finding = change("learner1", |its| its.config_waits = 2);
     let text = "Changed settings take effect when learner1 restarts.";
     assert_says(&finding, Kind::ConfigWaits, text, "Restart");
