@@ -29,6 +29,9 @@ const HEDGE: Duration = Duration::from_millis(250);
 /// The most values that a read over a link may ask for. Longer reads use HTTP.
 const SHORT_VALUES_MAX: u32 = 16;
 
+/// A linearizable read of an index that no list reaches.
+const EMPTY_READ: &str = "/get-values?limit=1&from=9000000000000000000";
+
 /// The header with the name of the learner that served a read.
 const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");
 
@@ -56,7 +59,7 @@ impl App {
             .uri()
             .query()
             .map_or_else(|| "/get-values".to_owned(), |query| format!("/get-values?{query}"));
-        Ok(Box::pin(self.forwarded(slow, &path, timeout)).await)
+        Box::pin(self.forwarded(slow, &path, query, timeout)).await
     }
 
     /// Forwards a read of keys to the learners until one answers. They have the same paths.
@@ -68,7 +71,7 @@ impl App {
             Err(slow) => slow,
         };
         let path = request.uri().path_and_query().map_or("/keys", |path| path.as_str());
-        Ok(Box::pin(self.forwarded(slow, path, timeout)).await)
+        Box::pin(self.forwarded(slow, path, query, timeout)).await
     }
 
     /// The answer of the first learner that has a final one.
@@ -76,8 +79,9 @@ impl App {
         &self,
         slow: Option<LearnerId>,
         path: &str,
+        query: Query<'_>,
         timeout: Duration,
-    ) -> Response<Body> {
+    ) -> Answer {
         let names = self.clone();
         let asked = self.ask_learners(
             slow,
@@ -100,10 +104,49 @@ impl App {
                 )
             },
         );
-        match asked.await {
+        let needs_quorum = is_linearizable(query).unwrap_or(false);
+        Ok(match self.unless_without_quorum(needs_quorum, asked).await? {
             Ok(response) | Err(Unanswered { last: Some(response), .. }) => response,
             Err(Unanswered { last: None, strangers }) if strangers.is_empty() => no_learners(),
             Err(Unanswered { last: None, strangers }) => only_strangers(&strangers),
+        })
+    }
+
+    /// Waits for `read`. If it `needs_quorum`, gives up early on a node that is cut off, so that
+    /// the caller can go to another one.
+    ///
+    /// Reads need no proposer, and some take long for good reasons. So this gives up only if an
+    /// empty linearizable read gets no answer either.
+    ///
+    /// # Errors
+    /// 503 if it gives up.
+    pub(super) async fn unless_without_quorum<T>(
+        &self,
+        needs_quorum: bool,
+        read: impl Future<Output = T>,
+    ) -> Result<T, Problem> {
+        let without_quorum = async {
+            loop {
+                self.shared.until_cut_off().await;
+                let probe = self.ask_learners(
+                    None,
+                    |http, _, address| async move { http.get(&address, EMPTY_READ, RETRY).await },
+                    |reply| reply.status == StatusCode::OK,
+                );
+                if self.shared.unless_cut_off(Box::pin(probe)).await.is_none() {
+                    return;
+                }
+                sleep(RETRY).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = read => Ok(result),
+            () = without_quorum, if needs_quorum => {
+                Err(Problem::unavailable("The read was not served in time", RETRY)
+                    .detail("this node is cut off from the leader and from a quorum of acceptors")
+                    .hint("read through another node; ?consistency=stale needs no quorum"))
+            }
         }
     }
 

@@ -135,7 +135,8 @@ impl App {
     ) -> Result<Found, KeysError> {
         let consistency = if is_linearizable { "linearizable" } else { "stale" };
         let path = format!("/keys?consistency={consistency}&timeout_ms={}", timeout.as_millis());
-        match self.post_to_learners(slow, &path, body, timeout).await {
+        let asked = self.post_to_learners(slow, &path, body, timeout);
+        match self.unless_without_quorum(is_linearizable, asked).await.map_err(KeysError::Failed)? {
             Ok(reply) => readable(reply.body),
             Err(Unanswered { last, .. }) => Err(KeysError::Failed(unanswered(last))),
         }

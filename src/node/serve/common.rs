@@ -71,7 +71,8 @@ impl App {
         });
         if let Some(body) = body.as_object_mut().filter(|_| self.shared.me.role == Role::Client) {
             // Clients of etcd read this one.
-            body.insert("health".to_owned(), healthy.to_string().into());
+            let serves = healthy && !self.shared.is_cut_off();
+            body.insert("health".to_owned(), serves.to_string().into());
         }
         let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         json_answer(status, &body)
@@ -106,8 +107,18 @@ impl App {
         probe(request, &[check])
     }
 
+    /// With `?connected`, a node that is cut off is not ready either. That is for load balancers.
+    /// A released node ignores the option, so the same check works during an upgrade.
     pub(in crate::node) async fn readyz(&self, request: &Request<Incoming>) -> Answer {
-        probe(request, &self.checks().await)
+        let mut checks = self.checks().await;
+        if Query::of(request.uri()).flag("connected", false)? {
+            checks.push(if self.shared.is_cut_off() {
+                Check::failed("connected", "this node reaches no leader that can write")
+            } else {
+                Check::passed("connected")
+            });
+        }
+        probe(request, &checks)
     }
 
     pub(super) async fn checks(&self) -> Vec<Check> {
