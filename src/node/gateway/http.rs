@@ -19,7 +19,9 @@ use crate::http::body::{is_ndjson, json as json_answer};
 use crate::http::{Problem, Query, QuorumState};
 use crate::node::gateway::{Call, GatewayHandle, TooManyInFlight, WriteReply};
 use crate::node::serve::common::{Fields, missing_information, parse_object};
-use crate::node::serve::sizes::{check_values, too_many_values, value_too_large};
+use crate::node::serve::sizes::{
+    check_values, too_large_for_leader, too_many_values, value_too_large,
+};
 use crate::node::serve::{Answer, App, stopping};
 use crate::paxos::gateway::Answer as Answered;
 use crate::paxos::log::Outcome;
@@ -412,6 +414,7 @@ impl App {
             Some(RejectReason::NotLeader { leader }) => Problem::unavailable("No leader", RETRY)
                 .leader(leader.map(|leader| u64::from(leader.node().get())))
                 .detail("there was no leader in time; an election may be in progress"),
+            Some(_) => too_large_for_leader(&self.shared.config()),
             None => Problem::unavailable("No proposer available", RETRY)
                 .leader(None)
                 .detail("no proposer could be reached")

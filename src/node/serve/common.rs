@@ -266,6 +266,7 @@ impl App {
         let leader = self.leader();
         gauges.has_leader.set(i64::from(leader.is_some()));
         gauges.leader_id.set(leader.map_or(0, |leader| i64::from(leader.get())));
+        gauges.cut_off.set(i64::from(self.shared.is_cut_off()));
         gauges.certificate_ends.set(self.shared.access.certificate_ends_s());
         if let Some(ballot) = self.shared.leader_seen() {
             gauges.ballot_round.set(ballot.round);

@@ -58,6 +58,13 @@ pub(in crate::node) fn value_too_large(limits: &Limits, bytes: usize) -> Problem
         .detail(format!("a value has {bytes} bytes; limits.value_bytes allows {most}"))
 }
 
+/// The error for a command that fits the limit of this node, but not that of the leader.
+pub(in crate::node) fn too_large_for_leader(config: &Config) -> Problem {
+    Problem::payload_too_large("limits.frame_bytes_max", wide(config.command_bytes_max()), None)
+        .detail("after encoding, the request is longer than the leader's limit allows")
+        .hint("send less, or give all nodes the same limits.frame_bytes_max")
+}
+
 fn check(bytes: usize, bytes_max: usize) -> Result<(), Problem> {
     if bytes <= bytes_max {
         return Ok(());
