@@ -48,7 +48,10 @@ impl Config {
                      use another id"
                 ),
                 None if node.role == Role::Acceptor => {
-                    "does not vote; let it vote with `paxosd members add`, or remove it".to_owned()
+                    let name = &node.name;
+                    format!(
+                        "does not vote; let it vote with `paxosd members add {name}`, or remove it"
+                    )
                 }
                 Some(_) | None => continue,
             };

@@ -31,8 +31,8 @@ fn every_difference_is_reported_with_its_place_and_what_to_write() {
         "c.yaml:2:1: nodes: a voting member is missing; list the acceptor with id 6 \
          again\nc.yaml:3:5: p1 (proposer, id 1): in this cluster, this id has the role learner; \
          write `role: learner`, or use another id\nc.yaml:5:5: a5 (acceptor, id 5): does not vote; \
-         let it vote with `paxosd members add`, or remove it\nc.yaml:6:5: l7 (learner, id 7): in \
-         this cluster, this id has the role acceptor; write `role: acceptor`, or use another \
+         let it vote with `paxosd members add a5`, or remove it\nc.yaml:6:5: l7 (learner, id 7): \
+         in this cluster, this id has the role acceptor; write `role: acceptor`, or use another \
          id\nc.yaml:8:3: limits.session_window: 5 has no effect, because the cluster was formed \
          with 9; write 9"
     );

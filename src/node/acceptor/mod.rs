@@ -136,12 +136,12 @@ impl AcceptorState {
             Self::Stranger(epoch) => Some(format!(
                 "this acceptor does not vote: epoch {epoch} of the cluster does not have this \
                  acceptor, or has another directory of it, which was lost or replaced; put the \
-                 old directory back, or let it vote again with `paxosd members replace`"
+                 old directory back, or let it vote again with `paxosd members replace NAME`"
             )),
             Self::Outdated(_) => Some(
                 "this acceptor does not vote: its directory is an old copy, and other nodes \
                  remember later votes; put the newest files back, or let it vote again with \
-                 `paxosd members replace`"
+                 `paxosd members replace NAME`"
                     .to_owned(),
             ),
             Self::Damaged(why) => Some(format!("this acceptor does not vote: {why}")),
