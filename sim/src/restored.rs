@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use paxosd::paxos::log::Log;
 use paxosd::paxos::store::{Entry, Store, StoredEntry};
-use paxosd::storage::{Backup, Contents, end_part, fill, skip, slots_part};
+use paxosd::storage::{Backup, Contents, Continuation, end_part, fill, slots_part};
 use paxosd::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey,
-    Incarnation, LearnerId, LogLimits, NodeId, Operation, ProposerId, Sequence, SessionId,
+    Incarnation, Index, LearnerId, LogLimits, NodeId, Operation, ProposerId, Sequence, SessionId,
     StorageId,
 };
 use rand::RngExt;
@@ -44,17 +44,15 @@ impl World {
         let backup = backup_of(&log, &entries, self.options.limits);
         let skips = chance.random_bool(0.5);
         let skip_to = skips.then(|| log.index().plus(chance.random_range(2..=SKIPPED_MAX)));
-        let mut answered = log.index();
-        if let Some(to) = skip_to {
-            entries.push(skip(&mut log, to, 0));
-            answered = to.previous();
-        }
+        let continuation = Continuation { skip_to, keeps_revisions: chance.random_bool(0.2) };
+        entries.extend(continuation.deliver(&mut log, 0));
+        let answered = skip_to.map_or(log.index(), Index::previous);
         let Some(node) = self.nodes.get(&learner.node()) else { return };
         let mut files = SimStorage(Rc::clone(&node.disk));
         let id = node.disk.borrow().id;
         let (store, _) = Store::open(id, files.clone(), None).expect("the disk is empty");
         let backup = Backup::open(&backup[..]).expect("the backup is whole");
-        let filled = fill(store, &mut files, CLUSTER, backup, skip_to, 0);
+        let filled = fill(store, &mut files, CLUSTER, backup, continuation, 0);
         filled.expect("simulated files can be written");
         node.disk.borrow_mut().settle();
         let delivered: Vec<_> = entries.into_iter().map(|entry| entry.delivered).collect();

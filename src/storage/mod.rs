@@ -17,7 +17,7 @@ pub use backup::{Backup, BackupError, Contents, end_part, slots_part, snapshot_p
 pub use checkpoint::read_checkpoint;
 pub use directory::{Directory, Identity};
 pub use error::DiskError;
-pub use restore::{RestoreError, check_target, fill, restore, skip};
+pub use restore::{Continuation, RestoreError, check_target, fill, restore, skip};
 pub use scan::{PartsLeft, scan};
 pub use segments::{Reader, Segments};
 pub use snapshots::{Snapshot, Snapshots};

@@ -1,7 +1,8 @@
 //! Creates the directory of a learner from a backup. A new cluster begins with it.
 
-use std::fs;
+use std::fs::{self, DirBuilder};
 use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
@@ -10,7 +11,8 @@ use xxhash_rust::xxh3::Xxh3;
 use super::checkpoint::sync_directory;
 use super::{Backup, BackupError, Contents, Directory, DiskError, Identity};
 use crate::paxos::journal::{JournalError, Storage, StorageError};
-use crate::paxos::log::Log;
+use crate::paxos::keys::Store as Keys;
+use crate::paxos::log::{Jump, Log};
 use crate::paxos::store::{Entry, Files, Retention, Store};
 use crate::types::{
     Ballot, Batch, Command, CommandId, Epoch, EpochDigest, FormatVersion, Incarnation, Index,
@@ -48,6 +50,41 @@ pub enum RestoreError {
     Checkpoint(#[from] StorageError),
 }
 
+/// How the new cluster continues after what is restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Continuation {
+    /// The index of the next value, if it is not the next one.
+    pub skip_to: Option<Index>,
+    /// Whether the keys continue with the next revision. Otherwise they continue far above it, and
+    /// everything earlier is compacted.
+    pub keeps_revisions: bool,
+}
+
+impl From<Option<Index>> for Continuation {
+    fn from(skip_to: Option<Index>) -> Self {
+        Self { skip_to, keeps_revisions: false }
+    }
+}
+
+impl Continuation {
+    /// Delivers the slot that leaves out indices and revisions, if there are any.
+    ///
+    /// # Panics
+    /// When this program cannot read what it writes, which only a bug can cause.
+    pub fn deliver(self, log: &mut Log, now_ms: u64) -> Option<Entry> {
+        // Older programs could not read what follows.
+        let needs =
+            if self.keeps_revisions { FormatVersion::SNAPSHOTS } else { FormatVersion::KEYS };
+        let mut operations = vec![Operation::RaiseFormat { version: log.format().max(needs) }];
+        operations.extend(self.skip_to.map(|to| Operation::Skip { to }));
+        if !self.keeps_revisions {
+            // Callers may know revisions that are not in the backup, even if it has no keys.
+            operations.push(Operation::Keys { request: log.skip_revisions().to_bytes() });
+        }
+        (operations.len() > 1).then(|| deliver_unproposed(log, operations, now_ms))
+    }
+}
+
 /// Checks whether a backup with the highest index `newest` can be restored into the directory
 /// `path`.
 ///
@@ -67,8 +104,8 @@ pub fn check_target(
     Ok(())
 }
 
-/// Creates the learner's directory `path` with everything that `backup` contains. The next value
-/// gets the index `skip_to`, if that is given.
+/// Creates the learner's directory `path` with everything that `backup` contains. Only its owner can
+/// read it. Returns the keys as they are in the backup.
 ///
 /// # Errors
 /// When the backup cannot be used, there is something in the directory already, or the disk fails.
@@ -76,21 +113,24 @@ pub fn restore<R: Read>(
     path: &Path,
     identity: &Identity,
     backup: Backup<R>,
-    skip_to: Option<Index>,
+    continuation: impl Into<Continuation>,
     settings: (u64, u64),
-) -> Result<(), RestoreError> {
-    check_target(path, backup.contents().index, skip_to)?;
+) -> Result<Keys, RestoreError> {
+    let continuation = continuation.into();
+    check_target(path, backup.contents().index, continuation.skip_to)?;
     // Until everything is there, it has another name, so that no node starts with a part of it.
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let beside = path.with_file_name(format!("{name}.restoring"));
     remove(&beside)?;
-    if let Err(error) = create(&beside, identity, backup, skip_to, settings) {
+    let created = create(&beside, identity, backup, continuation, settings);
+    if created.is_err() {
         remove(&beside)?;
-        return Err(error);
     }
+    let keys = created?;
     // This also replaces an empty directory.
     fs::rename(&beside, path).map_err(DiskError::io("rename", &beside))?;
-    Ok(sync_directory(path.parent().unwrap_or(path))?)
+    sync_directory(path.parent().unwrap_or(path))?;
+    Ok(keys)
 }
 
 /// Writes everything into the new directory `path`. The settings are the size of a segment and the
@@ -99,17 +139,21 @@ fn create<R: Read>(
     path: &Path,
     identity: &Identity,
     backup: Backup<R>,
-    skip_to: Option<Index>,
+    continuation: Continuation,
     (segment_bytes, now_ms): (u64, u64),
-) -> Result<(), RestoreError> {
+) -> Result<Keys, RestoreError> {
+    let failed = || DiskError::io("create the directory", path);
+    fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
+    DirBuilder::new().mode(0o700).create(path).map_err(failed())?;
     let mut directory = Directory::open(path, identity)?;
     let segments = directory.segments(segment_bytes)?;
     let (store, _) = Store::open(directory.storage_id(), segments, None)?;
-    fill(store, &mut directory, &identity.cluster, backup, skip_to, now_ms)
+    fill(store, &mut directory, &identity.cluster, backup, continuation, now_ms)
 }
 
 /// Writes everything that `backup` contains into the empty log `store`, and into the other `files`
-/// of the learner. `cluster` is the name of the new cluster.
+/// of the learner. `cluster` is the name of the new cluster. Returns the keys as they are in the
+/// backup.
 ///
 /// # Errors
 /// When the backup cannot be used, or the disk fails.
@@ -118,10 +162,12 @@ pub fn fill<S: Storage, R: Read>(
     files: &mut impl Files,
     cluster: &str,
     mut backup: Backup<R>,
-    skip_to: Option<Index>,
+    continuation: impl Into<Continuation>,
     now_ms: u64,
-) -> Result<(), RestoreError> {
-    let mut store = store.keep_epoch(beginning(cluster, backup.contents(), skip_to))?;
+) -> Result<Keys, RestoreError> {
+    let continuation = continuation.into();
+    let mut epoch = beginning(cluster, backup.contents(), continuation);
+    let mut store = store.keep_epoch(epoch.clone())?;
     if backup.log().slot() > Slot::ZERO {
         store = store.restore(files, &backup.log().snapshot(), now_ms)?;
     }
@@ -129,48 +175,54 @@ pub fn fill<S: Storage, R: Read>(
         (store, _) = store.append(&entries)?;
     }
     let mut log = backup.log().clone();
-    if let Some(to) = skip_to {
-        (store, _) = store.append(&[skip(&mut log, to, now_ms)])?;
+    if let Some(entry) = continuation.deliver(&mut log, now_ms) {
+        (store, _) = store.append(&[entry])?;
     }
-    Ok(store.save(files, &log.snapshot(), Retention::default(), now_ms)?)
+    // Only now the last slot and revision are known.
+    complete(&mut epoch, log.slot(), (!continuation.keeps_revisions).then(|| log.jump()));
+    let mut store = store.keep_epoch(epoch)?;
+    store.save(files, &log.snapshot(), Retention::default(), now_ms)?;
+    Ok(backup.log().store().clone())
 }
 
 /// What the learner knows of the first epoch of the new cluster. Learners that were restored in the
 /// same way agree on it.
-fn beginning(cluster: &str, contents: &Contents, skip_to: Option<Index>) -> Epoch {
+fn beginning(cluster: &str, contents: &Contents, continuation: Continuation) -> Epoch {
     let Contents { epoch, slot, index, hash, .. } = contents;
     let mut digest = Xxh3::new();
     digest.update(&hash.to_le_bytes());
     digest.update(&slot.get().to_le_bytes());
     // The hash does not contain the indices that are skipped at the end.
     digest.update(&index.get().to_le_bytes());
-    digest.update(&skip_to.map_or(0, Index::get).to_le_bytes());
-    let last = if skip_to.is_some() { slot.next() } else { *slot };
+    digest.update(&continuation.skip_to.map_or(0, Index::get).to_le_bytes());
     let digest = EpochDigest(digest.digest());
-    Epoch::restored(cluster.to_owned(), epoch.limits, digest, (last, no_ballot()))
+    Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, no_ballot()))
 }
 
-/// Delivers a slot after which the next value gets the index `to`.
+/// Lets the restored `epoch` begin after the slot `last`, and with `jump`.
+fn complete(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
+    let succession = epoch.succession.as_mut().expect("a restored epoch follows something");
+    succession.seal = last;
+    succession.ballot = jump.map_or(no_ballot(), |jump| jump.in_ballot(no_ballot()));
+}
+
+/// Delivers a slot after which the next value gets the index `to`. It leaves out revisions too.
 ///
 /// # Panics
 /// When this program cannot read what it writes, which only a bug can cause.
 pub fn skip(log: &mut Log, to: Index, now_ms: u64) -> Entry {
-    let command = |sequence, operation| Command {
+    Continuation::from(Some(to)).deliver(log, now_ms).expect("it leaves out something")
+}
+
+/// Delivers the next slot, with commands of no session.
+fn deliver_unproposed(log: &mut Log, operations: Vec<Operation>, now_ms: u64) -> Entry {
+    let command = |(sequence, operation)| Command {
         id: CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(sequence) },
         lowest_open: Sequence(1),
         origin: no_ballot().proposer.node(),
         operation,
     };
-    // Older programs could not read what follows.
-    let version = log.format().max(FormatVersion::SNAPSHOTS);
-    let mut commands =
-        vec![command(1, Operation::RaiseFormat { version }), command(2, Operation::Skip { to })];
-    if version >= FormatVersion::KEYS {
-        // Callers may know revisions that are not in the backup, even if it has no keys. With an
-        // older version, the log leaves them out when this one comes into force.
-        let request = log.skip_revisions().to_bytes();
-        commands.push(command(3, Operation::Keys { request }));
-    }
+    let commands: Vec<Command> = (1..).zip(operations).map(command).collect();
     let delivered = log.deliver(log.slot().next(), no_ballot(), Batch::of(&commands));
     Entry { delivered: delivered.expect("this program reads what it writes"), at_ms: now_ms }
 }
@@ -214,15 +266,19 @@ mod tests {
         Identity { cluster: "new".to_owned(), node: NodeId::new(7).unwrap(), role: Role::Learner }
     }
 
-    fn restore_to(path: &Path, bytes: &[u8], skip_to: Option<u64>) -> Result<(), RestoreError> {
+    fn restore_to(path: &Path, bytes: &[u8], skip_to: Option<u64>) -> Result<Keys, RestoreError> {
         restore(path, &identity(), Backup::open(bytes)?, skip_to.map(Index::new), SETTINGS)
     }
 
-    /// What a learner finds in its directory after a restore.
     fn restored(bytes: &[u8], skip_to: Option<u64>) -> (TempDir, Epoch, Log) {
+        restored_with(bytes, skip_to.map(Index::new).into())
+    }
+
+    /// What a learner finds in its directory after a restore.
+    fn restored_with(bytes: &[u8], continuation: Continuation) -> (TempDir, Epoch, Log) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
-        restore_to(&path, bytes, skip_to).unwrap();
+        restore(&path, &identity(), Backup::open(bytes).unwrap(), continuation, SETTINGS).unwrap();
         let directory = Directory::open(&path, &identity()).unwrap();
         let checkpoint = directory.read_checkpoint().unwrap();
         let segments = directory.segments(SETTINGS.0).unwrap();
@@ -234,12 +290,34 @@ mod tests {
     #[test]
     fn a_learner_has_everything_after_a_restore() {
         let (bytes, log) = backup_of(8);
-        let (_dir, epoch, found) = restored(&bytes, None);
+        let keep = Continuation { skip_to: None, keeps_revisions: true };
+        let (_dir, epoch, found) = restored_with(&bytes, keep);
         assert_eq!(found, log);
         assert!(!epoch.has_members());
         assert_eq!((epoch.cluster.as_str(), epoch.number(), epoch.seal()), ("new", 1, log.slot()));
-        assert_eq!(restored(&bytes, None).1, epoch, "all learners can be restored");
-        assert_ne!(restored(&backup_of(9).0, None).1, epoch);
+        assert_eq!(Jump::of(&epoch), None);
+        assert_eq!(restored_with(&bytes, keep).1, epoch, "all learners can be restored");
+        assert_ne!(restored_with(&backup_of(9).0, keep).1, epoch);
+    }
+
+    #[test]
+    fn all_learners_that_get_a_backup_ask_for_the_same_jump() {
+        let (bytes, log) = backup_of(8);
+        let (_dir, epoch, found) = restored(&bytes, None);
+        assert_eq!((found.index(), found.hash()), (log.index(), log.hash()));
+        assert_eq!(found.store().compacted(), Revision::new(1_000_000_001));
+        assert_eq!(Jump::of(&epoch), Some((found.slot().next(), found.jump())));
+        assert_eq!(restored(&bytes, None).1, epoch);
+    }
+
+    #[test]
+    fn indices_can_be_skipped_while_the_revisions_stay() {
+        let (bytes, log) = backup_of(8);
+        let keep = Continuation { skip_to: Some(Index::new(900)), keeps_revisions: true };
+        let (_dir, epoch, found) = restored_with(&bytes, keep);
+        assert_eq!((found.index(), found.store()), (Index::new(899), log.store()));
+        assert_eq!((epoch.seal(), Jump::of(&epoch)), (found.slot(), None));
+        assert_ne!(restored(&bytes, Some(900)).1, epoch);
     }
 
     #[test]
@@ -279,8 +357,7 @@ mod tests {
         // The cluster may still have an older version, or have no keys yet, or have some.
         let mut old = log.clone();
         skip(&mut old, Index::new(900), 7);
-        assert_eq!(old.format(), FormatVersion::SNAPSHOTS, "older programs can take part");
-        deliver(&mut old, begin.clone());
+        assert_eq!(old.format(), FormatVersion::KEYS, "older programs can take part");
         deliver(&mut log, begin);
         let mut empty = log.clone();
         skip(&mut empty, Index::new(900), 7);

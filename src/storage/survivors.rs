@@ -14,9 +14,12 @@ use std::vec;
 use bytes::{Buf, Bytes};
 
 use super::old::{OldAcceptor, OldDirectory, OldLearner};
-use super::{Backup, BackupError, Contents, DiskError, PartsLeft, end_part, skip, slots_part};
+use super::{
+    Backup, BackupError, Contents, Continuation, DiskError, PartsLeft, end_part, slots_part,
+};
 use crate::paxos::acceptor::Acceptor;
 use crate::paxos::journal::{JournalError, Torn};
+use crate::paxos::keys::Store;
 use crate::paxos::log::{Log, UnreadableSlot};
 use crate::paxos::store::{Entry, StoredEntry};
 use crate::types::{AcceptorId, Epoch, Index, Role, Slot};
@@ -77,7 +80,7 @@ pub enum SurvivorsError {
         to: Index,
     },
     /// No slot is left.
-    #[error("these directories contain no values")]
+    #[error("these directories contain no values or keys")]
     Nothing,
     /// A newer program wrote it.
     #[error(transparent)]
@@ -102,6 +105,8 @@ pub struct Survivors {
     pub missing: Vec<AcceptorId>,
     /// The nodes whose last batch cannot be read. It is left out, as after a crash.
     pub torn: Vec<(String, Torn)>,
+    /// The keys and leases that they have together.
+    pub keys: Store,
     /// The highest index that a learner has. What comes after it is from acceptors.
     pub delivered: Index,
     /// How many slots were left out, because earlier ones are lost.
@@ -173,6 +178,7 @@ impl Survivors {
             acceptors: (here, all),
             missing: missing.into_keys().collect(),
             torn,
+            keys: log.store().clone(),
             delivered,
             left_out,
             contents: Contents { epoch, slot, index, format, hash },
@@ -297,7 +303,8 @@ fn add_votes(
 ) -> Result<(Vec<Entry>, Slot), UnreadableSlot> {
     let mut last = log.slot();
     // This takes a slot, so the values after it move by one.
-    let mut entries: Vec<Entry> = skip_to.map(|to| skip(log, to, now_ms)).into_iter().collect();
+    let skip = Continuation { skip_to, keeps_revisions: true };
+    let mut entries: Vec<Entry> = skip.deliver(log, now_ms).into_iter().collect();
     loop {
         let votes = acceptors.iter().filter_map(|it| it.vote_in(last.next()));
         // The value rule. And nothing above a seal counts, unless the slot has another value.

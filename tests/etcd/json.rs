@@ -29,7 +29,11 @@ pub(crate) fn request(request: &Request) -> (&'static str, Value) {
             ("/v3/lease/grant", json!({ "ID": lease.get(), "TTL": ttl }))
         }
         Request::Revoke(lease) => ("/v3/lease/revoke", json!({ "ID": lease.get() })),
-        Request::Renew(_) | Request::Tick(_) | Request::Limit(_) | Request::Skip(_) => {
+        Request::Renew(_)
+        | Request::Tick(_)
+        | Request::Limit(_)
+        | Request::Skip(_)
+        | Request::Raise(_) => {
             panic!("etcd has no such request: {request:?}")
         }
     }

@@ -8,7 +8,7 @@ use paxosd::paxos::keys::{
     TxnAnswer, Watch,
 };
 use paxosd::paxos::log::{Delivered, Log, Outcome};
-use paxosd::types::{CommandId, Instant, LogLimits, Operation, Revision};
+use paxosd::types::{CommandId, FormatVersion, Instant, LogLimits, Operation, Revision};
 
 use super::model::{Model, read};
 
@@ -18,6 +18,9 @@ pub(super) type Broken = (&'static str, String);
 /// A lease has so many ticks more than it lasts seconds, at least: two before its time begins, and
 /// one for each second that it lasts longer than its holder may believe.
 const MORE_TICKS: u64 = 4;
+
+/// How far above the revision of its file an import continues.
+const RAISED_BY: u64 = 1_000_000_000;
 
 /// What a holder relies on.
 #[derive(Debug, Clone, Copy, Default)]
@@ -101,6 +104,7 @@ impl Judge {
                 }
                 Operation::Keys { request } => match Request::decode(request) {
                     Ok(Request::Tick(_)) => self.on_tick(now)?,
+                    Ok(Request::Skip(to)) => self.model.skip_to(to),
                     Ok(request) => {
                         let outcome = outcomes.next().map_or(Outcome::Refused, |it| it.outcome);
                         self.on_request(command.id.request_id(), &request, outcome, ticks)?;
@@ -178,6 +182,16 @@ impl Judge {
                 None
             }
             Request::Revoke(_) => Some(Refusal::LeaseNotFound),
+            // So do the programs that do not know it.
+            Request::Raise(_) if self.log.format() < FormatVersion::JUMPS => {
+                Some(Refusal::Malformed)
+            }
+            Request::Raise(above) => {
+                if before <= *above {
+                    self.model.skip_to(above.plus(RAISED_BY));
+                }
+                None
+            }
             Request::Tick(_) | Request::Limit(_) | Request::Skip(_) => None,
         };
         let expected = match refusal {

@@ -144,6 +144,11 @@ impl World {
             (7, _) if chance.random_bool(0.3) => {
                 (Asked::Other, Request::Compact(Revision::new(floor.get().saturating_sub(10))))
             }
+            // An import, of a file that is a little ahead or behind.
+            (8, _) if chance.random_bool(0.1) => {
+                let above = floor.plus(chance.random_range(0..=10)).get().saturating_sub(5);
+                (Asked::Other, Request::Raise(Revision::new(above)))
+            }
             _ => (Asked::Txn, Request::Txn(transaction(number, held, floor, chance))),
         };
         let deadline = self.now + chance.random_range(self.options.patience.clone());

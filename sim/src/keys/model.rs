@@ -41,7 +41,7 @@ impl Model {
         self.states.values().next_back().expect("there is always a state")
     }
 
-    /// A restored cluster has left out revisions.
+    /// A restore or an import has left out revisions.
     pub(super) fn skip_to(&mut self, revision: Revision) {
         if revision > self.revision() {
             self.states.insert(revision, self.newest().clone());

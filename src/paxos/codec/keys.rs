@@ -227,7 +227,7 @@ structures! {
 alternatives! {
     Request {
         1 = Txn(txn), 2 = Compact(to), 3 = Grant(grant), 4 = Renew(lease), 5 = Revoke(lease),
-        6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to)
+        6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to), 9 = Raise(above)
     }
     Piece { 1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries) }
     Op { 1 = Range(range), 2 = Put(put), 3 = Delete(delete), 4 = Txn(txn) }

@@ -67,6 +67,10 @@ pub(in crate::paxos) struct LogBytes {
     /// The hash over all changes of the keys. Empty if there was none.
     #[prost(bytes = "bytes", tag = "11")]
     pub(in crate::paxos) keys_hash: Bytes,
+    /// The time that the last jump of the revisions has counted. An older program drops it. The
+    /// next jump is then longer than it need be.
+    #[prost(uint64, tag = "12")]
+    pub(in crate::paxos) jumped_ms: u64,
 }
 
 /// The keys, as programs of format version 5 wrote them.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Delete, KeyRange, Op, Put, Refusal, Request, SKIP_MAX, Txn};
+use super::{Delete, KeyRange, Op, Put, RAISE_MAX, Refusal, Request, SKIP_MAX, Txn};
 
 /// The most compares of a transaction, and the most operations of each branch. A transaction inside
 /// another one has so many less as that one has.
@@ -18,13 +18,15 @@ impl Request {
         match self {
             Self::Txn(txn) => txn.check(),
             Self::Skip(to) if to.get() > SKIP_MAX => Err(Refusal::Malformed),
+            Self::Raise(above) if above.get() > RAISE_MAX => Err(Refusal::Malformed),
             Self::Compact(_)
             | Self::Grant(_)
             | Self::Renew(_)
             | Self::Revoke(_)
             | Self::Tick(_)
             | Self::Limit(_)
-            | Self::Skip(_) => Ok(()),
+            | Self::Skip(_)
+            | Self::Raise(_) => Ok(()),
         }
     }
 }

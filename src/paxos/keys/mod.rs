@@ -41,6 +41,14 @@ const TTL_MAX: u64 = 9_000_000_000;
 /// The highest revision that can be skipped to. Far more can follow than a store ever has.
 const SKIP_MAX: u64 = u64::MAX / 4;
 
+/// The highest revision of another store above which the revision can be raised. With all later
+/// jumps it stays below 2^53, which programs that read JSON can still tell from the next number.
+pub const RAISE_MAX: u64 = 1 << 52;
+
+/// How many revisions a restore or an import leaves out. More were hardly written since the file
+/// was saved.
+pub(super) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
+
 /// Memory that a lease takes, in bytes.
 const LEASE_BYTES: u64 = 256;
 
@@ -171,12 +179,11 @@ impl Store {
                 self.limits = *limits;
                 Answer::Done
             }
-            Request::Skip(to) => {
-                let revision = self.revision().max(*to);
-                self.versions.skip_to(revision);
-                self.versions.compact(revision);
+            Request::Skip(to) => self.skip_to(*to),
+            Request::Raise(above) if self.revision() > *above && !planted(Bug::RaiseAgain) => {
                 Answer::Done
             }
+            Request::Raise(above) => self.skip_to(above.plus(REVISIONS_SKIPPED)),
         };
         self.trim_history();
         Ok(answer)
@@ -202,7 +209,8 @@ impl Store {
             | Request::Revoke(_)
             | Request::Tick(_)
             | Request::Limit(_)
-            | Request::Skip(_) => Some(Answer::Done),
+            | Request::Skip(_)
+            | Request::Raise(_) => Some(Answer::Done),
         }
     }
 
@@ -331,6 +339,13 @@ impl Store {
         }
         self.versions.compact(to);
         Ok(Answer::Done)
+    }
+
+    /// Continues after `to`, unless the revision is higher. Everything earlier is compacted.
+    fn skip_to(&mut self, to: Revision) -> Answer {
+        self.versions.skip_to(to);
+        self.versions.compact(self.revision());
+        Answer::Done
     }
 
     fn grant(&mut self, Grant { lease, ttl }: Grant) -> Result<Answer, Refusal> {

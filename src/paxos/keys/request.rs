@@ -25,8 +25,11 @@ pub enum Request {
     /// Sets how large the store may become.
     Limit(Limits),
     /// The next revision is higher than this one, and everything before it is forgotten. Only a
-    /// restore writes this.
+    /// restored cluster begins with this.
     Skip(Revision),
+    /// Skips to far above this revision of another store, unless the revision is higher already.
+    /// It needs format version 7.
+    Raise(Revision),
 }
 
 impl Request {

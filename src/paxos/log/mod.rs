@@ -8,6 +8,7 @@
 //! entrance to all of them.
 
 mod gaps;
+mod jump;
 mod keys;
 mod list;
 mod outcome;
@@ -24,6 +25,7 @@ use crate::types::{
 };
 
 pub use self::gaps::{Gap, Gaps};
+pub use self::jump::Jump;
 pub(super) use self::keys::KeyUse;
 use self::keys::Keys;
 use self::list::List;
@@ -33,7 +35,7 @@ pub(super) use self::sessions::{Session, Touch};
 
 use super::codec::command::DecodeError;
 use super::codec::snapshot::{self, LogBytes, Snapshot, StoreBytes};
-use super::keys::{Answer, Limits, Refusal, Request, Store};
+use super::keys::{Answer, Limits, REVISIONS_SKIPPED, Refusal, Request, Store};
 
 /// The outcome of one delivered command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,10 +107,6 @@ pub enum UnreadableSlot {
 
 const NEWER: &str = "this version of paxosd cannot read: run the version of the other nodes";
 
-/// How many revisions of the keys a restored cluster leaves out. More were hardly written since the
-/// backup.
-const REVISIONS_SKIPPED: u64 = 1_000_000_000;
-
 /// The state after all delivered slots, without the values. These are on disk.
 ///
 /// [`Log::deliver`] is the only way to change it. Sessions and idempotency keys decide whether a
@@ -125,6 +123,8 @@ pub struct Log {
     keys_hash: u128,
     /// How many requests to the keys were applied or refused.
     requests: u64,
+    /// The time that the last [`Jump`] has counted, in milliseconds since 1970; 0 if there was none.
+    jumped_ms: u64,
     format: FormatVersion,
 }
 
@@ -141,6 +141,7 @@ impl Log {
             store: Store::default(),
             keys_hash: 0,
             requests: 0,
+            jumped_ms: 0,
             format: FormatVersion::FIRST,
         }
     }
@@ -322,6 +323,7 @@ impl Log {
             gaps: self.list.gaps.iter().map(snapshot::gap).collect(),
             store: (self.store != Store::default()).then(StoreBytes::default),
             requests: self.requests,
+            jumped_ms: self.jumped_ms,
             keys_hash: match self.keys_hash {
                 0 => Bytes::new(),
                 hash => Bytes::copy_from_slice(&hash.to_le_bytes()),
@@ -346,6 +348,7 @@ impl Log {
         let sessions = snapshot.sessions.into_iter().filter(|_| !planted(Bug::ForgetSessions));
         log.sessions = Sessions::restore(snapshot.touches, sessions.map(snapshot::read_session))?;
         log.requests = snapshot.requests;
+        log.jumped_ms = snapshot.jumped_ms;
         if !snapshot.keys_hash.is_empty() {
             log.keys_hash = u128::from_le_bytes(snapshot.keys_hash.as_ref().try_into().ok()?);
         }
@@ -389,18 +392,19 @@ impl Log {
             let (id, origin, answer) = (command.id, command.origin, answer.map(Box::new));
             Some(Delivery { id, origin, outcome, answer })
         };
-        let request = Request::decode(request.clone());
-        if let Ok(request) = &request
+        let request = Request::decode(request.clone()).ok().filter(|it| self.is_in_force(it));
+        if let Some(request) = &request
             && !request.has_session()
         {
             // Learners have no session. If such a request comes twice, the second one does nothing.
             self.change(request).ok();
+            self.jumped_ms = Jump::counted_by(command.id).unwrap_or(self.jumped_ms);
             return None;
         }
         let repeats = |known: &Outcome| known.is_of_keys() && planted(Bug::RepeatRequest);
         if let Some(outcome) = self.sessions.known(command).filter(|known| !repeats(known)) {
             let answer = match (outcome, &request) {
-                (Outcome::Keys { before, .. }, Ok(request)) => self.store.recall(request, before),
+                (Outcome::Keys { before, .. }, Some(request)) => self.store.recall(request, before),
                 _ => None,
             };
             return deliver(outcome, answer);
@@ -408,8 +412,8 @@ impl Log {
         self.requests += 1;
         let before = self.store.revision();
         let applied = match request {
-            Ok(request) => self.change(&request),
-            Err(_) => Err(Refusal::Malformed),
+            Some(request) => self.change(&request),
+            None => Err(Refusal::Malformed),
         };
         let (outcome, answer) = match applied {
             Ok(answer) => (Outcome::Keys { before, after: self.store.revision() }, Some(answer)),
@@ -423,6 +427,20 @@ impl Log {
     #[must_use]
     pub fn skip_revisions(&self) -> Request {
         Request::Skip(self.store.revision().plus(REVISIONS_SKIPPED))
+    }
+
+    /// The jump with which a new cluster begins after this log.
+    #[must_use]
+    pub fn jump(&self) -> Jump {
+        Jump::after(self.store.revision(), self.jumped_ms)
+    }
+
+    /// Whether all learners know `request`. An older program refuses an unknown one as malformed,
+    /// so this one must do the same.
+    fn is_in_force(&self, request: &Request) -> bool {
+        !matches!(request, Request::Raise(_))
+            || self.format >= FormatVersion::JUMPS
+            || planted(Bug::RaiseBeforeFormat)
     }
 
     fn change(&mut self, request: &Request) -> Result<Answer, Refusal> {

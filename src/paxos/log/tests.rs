@@ -11,6 +11,19 @@ use crate::types::{
     SessionId,
 };
 
+// Revisions.
+
+#[test]
+fn the_revision_is_raised_only_when_every_learner_knows_the_request() {
+    let mut story = Story::begin();
+    let import = |sequence| request(1, sequence, &Request::Raise(Revision::new(70)));
+    story.deliver(&[raise(6)]);
+    assert_eq!(story.deliver(&[import(1)]), [Outcome::KeysRefused(Refusal::Malformed)]);
+    story.deliver(&[raise(7)]);
+    let (before, after) = (Revision::FIRST, Revision::new(1_000_000_070));
+    assert_eq!(story.deliver(&[import(2)]), [Outcome::Keys { before, after }]);
+}
+
 // Indices.
 
 #[test]

@@ -208,6 +208,18 @@ fn a_restored_store_continues_above_the_old_revisions() {
 }
 
 #[test]
+fn an_import_raises_the_revision_only_if_it_is_not_higher() {
+    let mut store = store(&[("a", "1"), ("a", "2")]);
+    let before = store.clone();
+    store.apply(&Request::Raise(revision(2))).unwrap();
+    assert_eq!(store.apply(&Request::Raise(revision((1 << 52) + 1))), Err(Refusal::Malformed));
+    assert_eq!(store, before, "the history stays too");
+    store.apply(&Request::Raise(revision(3))).unwrap();
+    assert_eq!(events(&store, 4), Err(Refusal::Compacted));
+    assert_eq!(put(&mut store, "a", "3"), revision(1_000_000_004));
+}
+
+#[test]
 fn an_answer_can_be_built_again_until_history_is_compacted() {
     // A write that was answered must not be lost or applied twice: issues 13766 and 14370 of etcd.
     let mut store = store(&[("a", "1")]);

@@ -67,7 +67,11 @@ impl Model {
                 }
                 Ok(Answer::Done)
             }
-            Request::Renew(_) | Request::Tick(_) | Request::Limit(_) | Request::Skip(_) => {
+            Request::Renew(_)
+            | Request::Tick(_)
+            | Request::Limit(_)
+            | Request::Skip(_)
+            | Request::Raise(_) => {
                 panic!("not in this test")
             }
         }

@@ -1,0 +1,178 @@
+//! The jump of the revisions with which a restored cluster begins.
+//!
+//! Callers may know revisions that the backup does not have: of the old cluster, or of another one
+//! that began with the same backup. So the revisions rise in two steps. The restore leaves out a
+//! fixed number, which is the same on every learner. Then the first leader proposes a jump in the
+//! first slot. It depends on the leader's clock, so a later cluster begins higher than an earlier
+//! one. Paxos chooses one jump, and no clock is read when it is applied.
+
+use crate::paxos::keys::Request;
+use crate::types::{
+    Ballot, Batch, Bug, Command, CommandId, Epoch, Incarnation, NodeId, Operation, Revision,
+    Sequence, SessionId, Slot, planted,
+};
+
+/// The jump for each millisecond. No cluster writes so fast.
+const REVISIONS_PER_MS: u64 = 1_000;
+
+/// The first jump counts the time since the year 2020. Each later one counts the time since the
+/// jump before it, so all together count each millisecond once.
+const CLOCK_MS_MIN: u64 = 1_577_836_800_000;
+
+/// A clock after the year 2160 is wrong. So all jumps together stay below 2^52.
+const CLOCK_MS_MAX: u64 = 5_995_814_400_000;
+
+/// A wrong clock gives a jump for less than so many milliseconds. It differs from earlier jumps,
+/// but need not be higher.
+const WRONG_CLOCK_MS: u64 = 3_600_000;
+
+/// From this number the session of all jumps is made. No format version has it.
+const SESSION: u128 = 0x6a75_6d70 << 96;
+
+/// A jump that a new cluster has to make.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Jump {
+    /// The revision after the restore.
+    pub(super) from: Revision,
+    /// The time that earlier jumps have counted, in milliseconds since 1970.
+    pub(super) counted_ms: u64,
+}
+
+impl Jump {
+    /// The jump after `from`, if earlier ones have counted the time until `counted_ms`.
+    pub(super) fn after(from: Revision, counted_ms: u64) -> Self {
+        Self { from, counted_ms: counted_ms.max(CLOCK_MS_MIN) }
+    }
+
+    /// Writes the jump into the ballot that a restored epoch has for its last slot. Nobody proposed
+    /// that slot, so the ballot has no other use, and older programs pass it on unchanged.
+    #[must_use]
+    pub const fn in_ballot(self, ballot: Ballot) -> Ballot {
+        Ballot { round: self.counted_ms, incarnation: Incarnation(self.from.get()), ..ballot }
+    }
+
+    /// The jump with which `epoch` begins, and its slot. Only the first epoch of a restored cluster
+    /// has one, unless that keeps its revisions.
+    #[must_use]
+    pub fn of(epoch: &Epoch) -> Option<(Slot, Self)> {
+        let first = epoch.succession.filter(|it| it.number == 1)?;
+        let Ballot { round, incarnation, .. } = first.ballot;
+        let jump = Self { from: Revision::new(incarnation.0), counted_ms: round };
+        (round >= CLOCK_MS_MIN).then_some((first.seal.next(), jump))
+    }
+
+    /// The slot that a linearizable read in `epoch` must contain, even if nobody has voted in it
+    /// yet. Zero if there is none.
+    #[must_use]
+    pub fn slot_for_reads(epoch: &Epoch) -> Slot {
+        let jump = Self::of(epoch).filter(|_| !planted(Bug::ReadBeforeJump));
+        jump.map_or(Slot::ZERO, |(slot, _)| slot)
+    }
+
+    /// The revision after the jump, if the leader's clock shows `clock_ms`.
+    #[must_use]
+    pub fn revision_at(self, clock_ms: u64) -> Revision {
+        let passed_ms = match self.counted_at(clock_ms) - self.counted_ms {
+            0 => clock_ms % WRONG_CLOCK_MS,
+            passed_ms => passed_ms,
+        };
+        self.from.plus(passed_ms * REVISIONS_PER_MS)
+    }
+
+    /// What the `leader` proposes when its clock shows `clock_ms`.
+    #[must_use]
+    pub fn batch(self, leader: NodeId, clock_ms: u64) -> Batch {
+        let (session, sequence) = (SessionId::by_hand(SESSION), self.counted_at(clock_ms));
+        let request = Request::Skip(self.revision_at(clock_ms)).to_bytes();
+        Batch::of(&[Command {
+            id: CommandId { session, sequence: Sequence(sequence) },
+            lowest_open: Sequence(0),
+            origin: leader,
+            operation: Operation::Keys { request },
+        }])
+    }
+
+    /// The time that the command `id` has counted, if it is a jump.
+    pub(super) fn counted_by(id: CommandId) -> Option<u64> {
+        (id.session == SessionId::by_hand(SESSION)).then_some(id.sequence.0)
+    }
+
+    /// The time that is counted after this jump. A wrong clock adds nothing.
+    fn counted_at(self, clock_ms: u64) -> u64 {
+        if clock_ms < CLOCK_MS_MAX { clock_ms.max(self.counted_ms) } else { self.counted_ms }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::fixture::{LIMITS, ballot, epoch, node, slot, successor};
+    use crate::paxos::log::Log;
+    use crate::types::EpochDigest;
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+    const DAY_MS: u64 = 86_400_000;
+
+    /// The log of a cluster that begins with `backup` when the clock shows `clock_ms`.
+    fn restored(backup: &Log, clock_ms: u64) -> Log {
+        let mut log = Log::from_snapshot(LIMITS, backup.snapshot()).unwrap();
+        log.change(&log.skip_revisions()).unwrap();
+        let batch = log.jump().batch(node(1), clock_ms);
+        log.deliver(log.slot().next(), ballot(5, 1), batch).unwrap();
+        assert_eq!(log.store().compacted(), log.store().revision());
+        log
+    }
+
+    fn revision(log: &Log) -> u64 {
+        log.store().revision().get()
+    }
+
+    #[test]
+    fn a_later_restore_of_the_same_backup_begins_higher() {
+        let first = Log::new(LIMITS);
+        let second = restored(&first, NOW_MS);
+        for backup in [first, second] {
+            let [early, late] = [1, 1_001].map(|ms| revision(&restored(&backup, NOW_MS + ms)));
+            assert!(early > revision(&backup) + 1_000_000_000);
+            assert_eq!(late - early, 1_000_000);
+        }
+    }
+
+    #[test]
+    fn a_restore_each_day_for_a_hundred_years_leaves_revisions_that_json_can_tell() {
+        let mut log = Log::new(LIMITS);
+        for day in 0..36_500 {
+            let next = restored(&log, NOW_MS + day * DAY_MS);
+            assert!(revision(&next) > revision(&log));
+            log = next;
+        }
+        assert!(revision(&log) < 1 << 52, "{}", revision(&log));
+    }
+
+    #[test]
+    fn a_wrong_clock_still_gives_other_revisions_and_does_not_use_them_up() {
+        let backup = restored(&Log::new(LIMITS), NOW_MS);
+        for wrong in [5_000, NOW_MS - DAY_MS, CLOCK_MS_MAX, u64::MAX - 1] {
+            let [one, other] = [wrong, wrong + 1].map(|clock_ms| restored(&backup, clock_ms));
+            assert_ne!(revision(&one), revision(&other));
+            let jumped = revision(&one) - revision(&backup);
+            assert!((1_000_000_000..5_000_000_000).contains(&jumped), "{wrong}: {jumped}");
+            assert_eq!(one.jump().counted_ms, NOW_MS);
+        }
+    }
+
+    #[test]
+    fn only_the_first_epoch_of_a_restored_cluster_has_a_jump() {
+        let jump = Log::new(LIMITS).jump();
+        let begin =
+            |ballot| Epoch::restored("new".to_owned(), LIMITS, EpochDigest(7), (slot(9), ballot));
+        let jumps = begin(jump.in_ballot(ballot(0, 1)));
+        assert_eq!(Jump::of(&jumps), Some((slot(10), jump)));
+        assert_eq!(Jump::slot_for_reads(&jumps), slot(10));
+        let mut later = successor(&epoch(), &[4], 20);
+        later.succession.as_mut().unwrap().ballot.round = NOW_MS;
+        for other in [epoch(), begin(ballot(0, 1)), later] {
+            assert_eq!((Jump::of(&other), Jump::slot_for_reads(&other)), (None, Slot::ZERO));
+        }
+    }
+}
