@@ -2,8 +2,9 @@
 //! same node of the same cluster.
 
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -98,7 +99,10 @@ impl Directory {
     /// When another process uses the directory, it belongs to another node, role or cluster, its
     /// identity file is missing or damaged, or the disk returns an error.
     pub fn open(path: &Path, identity: &Identity) -> Result<Self, DiskError> {
-        fs::create_dir_all(path).map_err(DiskError::io("create the directory", path))?;
+        let failed = || DiskError::io("create the directory", path);
+        fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
+        // Values and keys may be secrets, so other users may not look in.
+        DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed())?;
         let lock = Arc::new(lock(path)?);
         let (storage, is_new) = match read_identity(path, identity)? {
             Some(storage) => (storage, false),
