@@ -1,30 +1,74 @@
 //! `paxosd lock`: one command at a time, on whatever machine, and none without the lock.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use hyper::Method;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use serde_json::Value;
 
 use super::cluster::Cluster;
 use super::http::TOKEN;
 
-/// `paxosd lock` with these arguments. It runs in the directory of the cluster.
+const PAXOSD: &str = env!("CARGO_BIN_EXE_paxosd");
+
+/// Starts processes that leave their process group, their session and their parent. Each writes its
+/// id to a file of [`ESCAPED`], and ignores SIGTERM.
+const ESCAPES: &str = r#"stay='trap "" TERM; echo $$ > $0; exec sleep 50'
+    timeout 50 sh -c "$stay" group & setsid sh -c "$stay" session &
+    (setsid sh -c "$stay" orphan &); wait"#;
+const ESCAPED: [&str; 3] = ["group", "session", "orphan"];
+
+/// `paxosd lock` with these arguments and without a terminal.
 fn lock(cluster: &Cluster, args: &[&str]) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
-    command.arg("lock").args(args).env("PAXOSD_CONFIG", cluster.config_file());
+    start(cluster, &[&[PAXOSD, "lock"], args].concat(), Stdio::null())
+}
+
+/// Runs a command line in a session of its own, in the directory of the cluster.
+fn start(cluster: &Cluster, line: &[&str], input: Stdio) -> Child {
+    let mut command = Command::new("setsid");
+    command.args(line).env("PAXOSD_CONFIG", cluster.config_file()).env("SHELL", "/bin/sh");
     command.env("PAXOSD_TOKEN", TOKEN).current_dir(cluster.data_dir());
-    command.stdin(Stdio::null()).spawn().unwrap()
+    command.stdin(input).spawn().unwrap()
+}
+
+fn pid(child: &Child) -> Pid {
+    Pid::from_child(child)
 }
 
 fn signal(child: &Child, signal: Signal) {
-    let pid = Pid::from_raw(child.id().try_into().unwrap()).unwrap();
-    kill_process(pid, signal).unwrap();
+    kill_process(pid(child), signal).unwrap();
 }
 
 fn code(child: &mut Child) -> Option<i32> {
     child.wait().unwrap().code()
+}
+
+/// As [`code`], but it fails if the process does not end.
+fn code_in_time(cluster: &Cluster, child: &mut Child) -> Option<i32> {
+    cluster.poll("paxosd lock has ended", || child.try_wait().unwrap()).code()
+}
+
+/// The process whose id is written to `file`. The file is removed for the next one.
+fn process_in(cluster: &Cluster, file: &str) -> Pid {
+    let file = cluster.data_dir().join(file);
+    let id = wait_for(cluster, &file).trim().parse().unwrap();
+    fs::remove_file(file).unwrap();
+    Pid::from_raw(id).unwrap()
+}
+
+fn runs(process: Pid) -> bool {
+    let state = fs::read_to_string(format!("/proc/{}/stat", process.as_raw_pid()));
+    state.is_ok_and(|state| !state.contains(") Z "))
+}
+
+/// The keys of the lock `name`.
+fn queue(cluster: &Cluster, name: &str) -> Vec<Value> {
+    let keys = cluster.client(1).get(&format!("/keys?prefix={name}/")).unwrap().json;
+    keys["keys"].as_array().unwrap().clone()
 }
 
 fn wait_for(cluster: &Cluster, file: &Path) -> String {
@@ -107,18 +151,138 @@ fn no_command_runs_on_when_its_lock_is_lost() {
     let last = fs::read_to_string(dir.join("alive")).unwrap();
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(fs::read_to_string(dir.join("alive")).unwrap(), last, "nothing runs on");
-    for acceptor in ["acceptor1", "acceptor2"] {
-        cluster.start_node(acceptor);
+}
+
+#[test]
+fn a_command_is_stopped_when_somebody_takes_its_lock_away() {
+    let cluster = Cluster::start();
+    let script = format!("trap 'echo > warned' TERM; {ESCAPES}");
+    for name in ["deleted", "replaced", "revoked"] {
+        // No renewal is due during this test.
+        let mut holder = lock(&cluster, &[name, "--ttl", "600", "--", "sh", "-c", &script]);
+        let started = ESCAPED.map(|file| process_in(&cluster, file));
+        let place = queue(&cluster, name).remove(0);
+        let key = format!("/keys/{}", place["key"].as_str().unwrap());
+        let (method, path) = match name {
+            "deleted" => (Method::DELETE, key),
+            "replaced" => (Method::PUT, key),
+            _ => (Method::DELETE, format!("/leases/{}", place["lease"])),
+        };
+        assert_eq!(cluster.client(1).call(method, &path, &[], "").unwrap().status, 200);
+        assert_eq!(code_in_time(&cluster, &mut holder), Some(1), "{name}");
+        assert_eq!(started.map(runs), [false; 3], "{name}");
+        fs::remove_file(cluster.data_dir().join("warned")).expect("it was asked to stop first");
     }
-    // The same if the process that holds the lock is killed.
-    let script = "echo $$ > pid; while :; do sleep 0.1; done";
-    let mut holder = lock(&cluster, &["a", "--ttl", "5", "--", "sh", "-c", script]);
-    let pid: i32 = wait_for(&cluster, &dir.join("pid")).trim().parse().unwrap();
+}
+
+#[test]
+fn nothing_outlives_a_holder_that_is_killed_or_stopped() {
+    let cluster = Cluster::start();
+    let script = format!("echo $PPID > guard; {ESCAPES}");
+    for (name, ttl) in [("killed", "600"), ("unguarded", "600"), ("stopped", "5")] {
+        let mut holder = lock(&cluster, &[name, "--ttl", ttl, "--", "sh", "-c", &script]);
+        let started = ESCAPED.map(|file| process_in(&cluster, file));
+        let guard = process_in(&cluster, "guard");
+        match name {
+            "killed" => kill_process_group(pid(&holder), Signal::KILL).unwrap(),
+            "unguarded" => kill_process(guard, Signal::KILL).unwrap(),
+            _ => signal(&holder, Signal::STOP),
+        }
+        cluster.poll(&format!("all processes of the {name} holder have ended"), || {
+            let is_free = queue(&cluster, name).is_empty();
+            let any_runs = started.into_iter().any(runs);
+            assert!(!(is_free && any_runs), "a process outlives the {name} holder's lock");
+            (!any_runs).then_some(())
+        });
+        signal(&holder, Signal::CONT);
+        let expected = [("unguarded", 128 + 9), ("stopped", 1)].into_iter().find(|it| it.0 == name);
+        assert_eq!(code_in_time(&cluster, &mut holder), expected.map(|it| it.1));
+    }
+}
+
+#[test]
+fn the_lock_waits_for_a_daemon_of_the_command_and_signals_reach_it() {
+    let cluster = Cluster::start();
+    let script = "echo $$ > command; setsid sh -c 'echo $$ > daemon; exec sleep 50' & exit 7";
+    let mut holder = lock(&cluster, &["a", "--", "sh", "-c", script]);
+    let (command, daemon) = (process_in(&cluster, "command"), process_in(&cluster, "daemon"));
+    cluster.poll("the command has ended", || (!runs(command)).then_some(()));
+    assert_eq!(code(&mut lock(&cluster, &["a", "--wait", "1", "--", "true"])), Some(3));
+    signal(&holder, Signal::TERM);
+    assert_eq!((code_in_time(&cluster, &mut holder), runs(daemon)), (Some(7), false));
+}
+
+#[test]
+#[ignore = "needs root, unshare and setpriv"]
+fn process_1_frees_the_lock_and_another_user_does_not_outlive_it() {
+    let cluster = Cluster::start();
+    // Without a /proc of its own, the ids there are not those that signals need.
+    for proc in [&["--mount-proc"][..], &[]] {
+        let script = "setsid sh -c 'echo > up; exec sleep 50' & sleep 0.1 &";
+        let unshare = ["unshare", "--pid", "--fork", "--kill-child"];
+        let line = [&unshare, proc, &[PAXOSD, "lock", "a", "--", "sh", "-c"]].concat();
+        let ending = format!("{script} until [ -e up ]; do sleep 0.1; done; rm up; kill -TERM 1");
+        let mut first = start(&cluster, &[&line[..], &[&ending]].concat(), Stdio::null());
+        let code = code_in_time(&cluster, &mut first);
+        assert!(matches!(code, Some(0 | 143)), "{code:?}");
+        assert_eq!(queue(&cluster, "a"), [""; 0]);
+    }
+    let script = "exec setpriv --reuid 65534 sh -c 'echo $$; exec sleep 50' > other";
+    let mut holder = lock(&cluster, &["a", "--", "sh", "-c", script]);
+    let other = process_in(&cluster, "other");
     holder.kill().unwrap();
     holder.wait().unwrap();
-    let pid = Pid::from_raw(pid).unwrap();
-    cluster.poll("the command has ended", || {
-        let state = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_pid()));
-        state.map_or(true, |state| state.contains(") Z ")).then_some(())
+    cluster.poll("the other user's process has ended", || {
+        let any_runs = runs(other);
+        assert!(!any_runs || !queue(&cluster, "a").is_empty(), "it outlives the lock");
+        (!any_runs).then_some(())
     });
+}
+
+#[test]
+#[ignore = "needs root and setpriv"]
+fn a_process_that_may_not_be_signalled_does_not_hold_the_lock() {
+    let cluster = Cluster::start();
+    // This user may use the files of the test and become another user, but not signal that one.
+    let rights = "+setuid,+dac_override";
+    let user = ["setpriv", "--reuid", "65534", "--inh-caps", rights, "--ambient-caps", rights];
+    let script = "setpriv --reuid 65533 sh -c 'echo $$; exec sleep 50' > other & exit 7";
+    let line = [&user[..], &[PAXOSD, "lock", "a", "--", "sh", "-c", script]].concat();
+    let mut holder = start(&cluster, &line, Stdio::null());
+    let other = process_in(&cluster, "other");
+    assert_eq!((code_in_time(&cluster, &mut holder), runs(other)), (Some(7), true));
+    kill_process(other, Signal::KILL).unwrap();
+}
+
+#[test]
+#[ignore = "needs script, of util-linux"]
+fn with_a_terminal_the_command_reads_it_and_gets_each_sigint_once() {
+    let cluster = Cluster::start();
+    let dir = cluster.data_dir();
+    let job = "trap 'echo int >> got' INT; trap 'echo usr1 >> got' USR1; trap 'exit 9' TERM
+        setsid sh -c 'echo $$ > daemon; exec sleep 50' &
+        read line; echo $line > typed; while :; do sleep 0.05; done";
+    fs::write(dir.join("job"), job).unwrap();
+    let line = format!("echo $$ > holder; exec '{PAXOSD}' lock a -- sh job");
+    let mut terminal = start(&cluster, &["script", "-qec", &line, "/dev/null"], Stdio::piped());
+    let mut keys = terminal.stdin.take().unwrap();
+    let (holder, daemon) = (process_in(&cluster, "holder"), process_in(&cluster, "daemon"));
+    keys.write_all(b"hello\n").unwrap();
+    assert_eq!(wait_for(&cluster, &dir.join("typed")), "hello\n");
+    let got = |lines: usize| {
+        cluster.poll(&format!("the command has got {lines} signals"), || {
+            fs::read_to_string(dir.join("got")).ok().filter(|it| it.lines().count() >= lines)
+        })
+    };
+    keys.write_all(b"\x03").unwrap();
+    got(1);
+    // Signals are passed on in order, so a second SIGINT would come before this one.
+    kill_process(holder, Signal::USR1).unwrap();
+    got(2);
+    kill_process(holder, Signal::INT).unwrap();
+    assert_eq!(got(3), "int\nusr1\nint\n");
+    kill_process(holder, Signal::TERM).unwrap();
+    assert_eq!(code_in_time(&cluster, &mut terminal), Some(9));
+    assert!(runs(daemon), "only the command itself counts");
+    kill_process(daemon, Signal::KILL).unwrap();
 }

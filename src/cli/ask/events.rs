@@ -29,6 +29,9 @@ pub(in crate::cli) struct Events {
     reader: sse::Reader,
     /// Whether the node promises an event about every second.
     is_frequent: bool,
+    /// Whether anything has arrived. The first event may take longer: it may be the very large one
+    /// that the node before was silent about.
+    has_begun: bool,
     client: HttpClient,
     endpoint: Endpoint,
 }
@@ -40,14 +43,15 @@ impl Events {
         client: &HttpClient,
         endpoint: Endpoint,
     ) -> Self {
-        Self { body, reader: sse::Reader::default(), is_frequent, client: client.clone(), endpoint }
+        let (reader, client) = (sse::Reader::default(), client.clone());
+        Self { body, reader, is_frequent, has_begun: false, client, endpoint }
     }
 
     /// The data of the next events, maybe of none. `None` if the stream should continue at another
     /// node.
     pub(in crate::cli) async fn next(&mut self) -> Option<Result<Vec<String>, sse::TooLong>> {
         let has_failed = async {
-            if self.is_frequent {
+            if self.is_frequent && self.has_begun {
                 sleep(FREQUENT_SILENCE_MAX).await;
             } else {
                 let failed = until_probe_fails(&self.client, &self.endpoint);
@@ -59,6 +63,7 @@ impl Events {
             frame = self.body.frame() => frame?.ok()?,
             () = has_failed => return None,
         };
+        self.has_begun = true;
         Some(self.reader.read(&frame.into_data().unwrap_or_default()))
     }
 }

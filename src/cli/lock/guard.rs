@@ -53,7 +53,7 @@ const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
-/// What `paxosd lock` tells its guard. Each order is one line.
+/// What `paxosd lock` tells its guard. Each order is one line, and the first one is `KillAt`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
     /// Pass this signal on.
@@ -121,9 +121,14 @@ async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
     let orders = pipe::OpenOptions::new().open_receiver(orders);
     let orders = orders.map_err(|error| Failure::io("reach `paxosd lock`", &error))?;
     let mut orders = BufReader::new(orders).lines();
+    let mut kill_at =
+        match orders.next_line().await.ok().flatten().as_deref().and_then(Order::parse) {
+            Some(Order::KillAt(at)) if uptime() < at => at,
+            Some(_) | None => {
+                return Err(Failure::new(Exit::Error, "the lock has expired already"));
+            }
+        };
     let mut guard = Guard::start(command)?;
-    // `paxosd lock` has written the first time before it started this process.
-    let mut kill_at = Duration::MAX;
     loop {
         let is_late = uptime() >= kill_at;
         if is_late {

@@ -1,6 +1,7 @@
 //! Locks and elections that the cluster itself carries out, for clients that ask it to.
 
 use std::thread;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,8 +10,10 @@ use serde_json::{Value, json};
 
 use super::super::cluster::Cluster;
 use super::super::http::Caller;
+use super::super::layout::apart;
 use super::super::secured::without_tls;
 use super::grpc::Channel;
+use super::server::Server;
 
 fn base64(text: &str) -> String {
     STANDARD.encode(text)
@@ -66,6 +69,93 @@ fn an_election_has_one_leader_at_a_time() {
 }
 
 #[test]
+fn a_holder_keeps_its_lock_when_it_gives_up_another_call() {
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    let client = cluster.client(1);
+    ask(&client, "/v3/lease/grant", &json!({ "TTL": 600, "ID": 255 }));
+    for (path, name) in [("/v3/lock/lock", "lock"), ("/v3/election/campaign", "boss")] {
+        let call = json!({ "name": base64(name), "lease": 255, "value": base64("ann") });
+        let key = || client.get(&format!("/keys/{name}/ff")).unwrap().json;
+        ask(&client, path, &call);
+        let held = key();
+        ask(&client, path, &call);
+        assert_eq!(key(), held, "as in etcd, the holder's key is only read");
+        for step in 0..40 {
+            give_up(&cluster, 1 + step % 2, path, &call, u64::from(step / 2));
+        }
+        ask(&cluster.client(2), path, &call);
+        assert_eq!(key()["created_revision"], held["created_revision"], "{path}");
+    }
+}
+
+#[test]
+fn a_caller_that_gives_up_leaves_the_line_at_any_moment() {
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    let client = cluster.client(1);
+    ask(&client, "/v3/lock/lock", &json!({ "name": base64("lock") }));
+    for lease in 1..=20 {
+        ask(&client, "/v3/lease/grant", &json!({ "TTL": 600, "ID": lease }));
+        let call = json!({ "name": base64("lock"), "lease": lease });
+        give_up(&cluster, 1, "/v3/lock/lock", &call, lease);
+    }
+    // This one is certainly in the line when it gives up.
+    ask(&client, "/v3/lease/grant", &json!({ "TTL": 600, "ID": 255 }));
+    let (caller, call) = (cluster.client(1), json!({ "name": base64("lock"), "lease": 255 }));
+    let waiting = async move { caller.post_async("/v3/lock/lock", &[], &call).await };
+    let waiting = cluster.runtime().spawn(waiting);
+    cluster.poll("it waits", || client.get("/keys/lock/ff").ok().filter(|it| it.status == 200));
+    waiting.abort();
+    cluster.poll("only the holder is left", || {
+        let keys = client.get("/keys?prefix=lock/").ok()?.json;
+        (keys["keys"].as_array()?.len() == 1).then_some(())
+    });
+}
+
+/// Makes a call at a client, and closes the connection after so many milliseconds.
+fn give_up(cluster: &Cluster, client: u8, path: &str, body: &Value, after_ms: u64) {
+    let caller = cluster.client(client);
+    let call = caller.post_async(path, &[], body);
+    let after = Duration::from_millis(after_ms);
+    drop(cluster.runtime().block_on(async { tokio::time::timeout(after, call).await }));
+}
+
+#[test]
+fn an_observer_sees_every_value_of_every_leader_in_order() {
+    without_tls("the reader of the stream does not encrypt");
+    apart("it pauses one node");
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    let client = cluster.client(1);
+    let put = |key: &str, value: &str| {
+        ask(&client, "/v3/kv/put", &json!({ "key": base64(key), "value": base64(value) }));
+    };
+    let delete = |key: &str| ask(&client, "/v3/kv/deleterange", &json!({ "key": base64(key) }));
+    put("boss/z", "first");
+    let observer = Server::at(cluster.node("client2").api_port);
+    let asked = json!({ "name": base64("boss") }).to_string();
+    let told = observer.messages("/v3/election/observe", asked);
+    let mut told = told.map(|it| it["result"]["kv"]["value"].clone());
+    assert_eq!(told.next().unwrap(), base64("first"));
+    // The observer's node gets all of these changes when they are long past.
+    cluster.pause("client2");
+    put("boss/z", "second");
+    put("boss/b", "waits");
+    put("boss/a", "waits longer");
+    put("boss/z", "third");
+    delete("boss/z");
+    put("boss/b", "leads");
+    delete("boss/b");
+    delete("boss/a");
+    put("boss/c", "last");
+    cluster.resume("client2");
+    for value in ["second", "third", "waits", "leads", "waits longer", "last"] {
+        assert_eq!(told.next().unwrap(), base64(value), "{value}");
+    }
+}
+
+#[test]
 fn observers_of_an_election_leave_the_memory_for_requests_to_others() {
     without_tls("the channel for gRPC does not encrypt");
     let cluster = Cluster::start();
@@ -92,7 +182,7 @@ fn a_key_disappears_with_its_lease() {
     let put = json!({ "key": base64("up"), "value": "", "lease": lease["ID"] });
     ask(&client, "/v3/kv/put", &put);
     for _ in 0..3 {
-        thread::sleep(std::time::Duration::from_secs(1));
+        thread::sleep(Duration::from_secs(1));
         assert!(renew()["result"]["TTL"].is_string());
     }
     let count = || ask(&client, "/v3/kv/range", &json!({ "key": base64("up") }))["count"].clone();

@@ -357,15 +357,16 @@ fn entry(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
         let lease = Attach::To(lease);
         vec![Op::Put(Put { key: key.clone(), value, lease, returns_previous: false })]
     };
-    let mut again = put(value.clone());
-    let since = granted().get(&xxh3_128(key)).copied();
-    if let Some(since) = since {
-        let same = [Target::Created(long(since)), Target::Lease(lease.get())].into_iter();
-        let compares = same.chain(value.clone().map(Target::Value)).map(|it| is(key, it)).collect();
-        again = vec![Op::Txn(Txn { compares, then: Vec::new(), or_else: again })];
-    }
-    let is_new = is(key, Target::Created(0));
-    Txn { compares: vec![is_new], then: put(Some(value.unwrap_or_default())), or_else: again }
+    let write = if value.is_some() {
+        Txn::of(put(value.clone()))
+    } else {
+        let compares = vec![is(key, Target::Created(0))];
+        Txn { compares, then: put(Some(Bytes::new())), or_else: put(None) }
+    };
+    let Some(since) = granted().get(&xxh3_128(key)).copied() else { return write };
+    let same = [Target::Created(long(since)), Target::Lease(lease.get())].into_iter();
+    let compares = same.chain(value.map(Target::Value)).map(|it| is(key, it)).collect();
+    Txn { compares, then: Vec::new(), or_else: vec![Op::Txn(write)] }
 }
 
 fn granted() -> MutexGuard<'static, BTreeMap<u128, Revision>> {
