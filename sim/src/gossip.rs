@@ -182,6 +182,7 @@ impl World {
         if has_changed {
             let known = self.known_to(id);
             self.give(id, Arrival::Known(known));
+            self.name_helpers(id);
         }
         answered
     }

@@ -82,6 +82,8 @@ pub(crate) enum Arrival {
     Readable(NodeId, FormatVersion),
     /// A connection there or from there broke.
     LinkDown(NodeId),
+    /// It reaches this leader over a detour, or none.
+    Detour(Option<NodeId>),
     /// A caller writes.
     Submit { id: OperationId, values: Vec<Bytes>, key: Option<IdempotencyKey>, deadline: Instant },
     /// A caller asks for something of the keys. The request is encoded.
@@ -232,6 +234,7 @@ impl ProposerHost {
                     continue;
                 }
                 Arrival::Message(_)
+                | Arrival::Detour(_)
                 | Arrival::Submit { .. }
                 | Arrival::Request { .. }
                 | Arrival::Cancel { .. }
@@ -256,13 +259,11 @@ impl ProposerHost {
 
 /// A proposer that is told its peers.
 pub(crate) fn start_proposer(
-    config: proposer::ProposerConfig,
+    mut proposer: Proposer,
     near: BTreeSet<NodeId>,
     known: Known,
     now: Instant,
-    seed: [u8; 32],
 ) -> Host {
-    let mut proposer = Proposer::new(config, now, seed);
     proposer.step(now, proposer::Input::Peers(known.peers(near.clone())), &mut Vec::new());
     Host::Proposer(Box::new(ProposerHost { proposer, near, epoch: None }))
 }
@@ -316,6 +317,11 @@ impl AcceptorHost {
         self.durable.as_ref()
     }
 
+    /// Whether the acceptor votes in `epoch`.
+    pub(crate) fn votes_in(&self, epoch: &Epoch) -> bool {
+        self.voter.votes && self.voter.membership.as_ref().is_some_and(|it| it.id() == epoch.id())
+    }
+
     /// Answers beside the journal.
     pub(crate) fn on_witness(
         &mut self,
@@ -337,6 +343,7 @@ impl AcceptorHost {
                 Arrival::LinkDown(node) => self.witness.on_link_down(node),
                 Arrival::Known(known) => self.learners = known.learners,
                 Arrival::Message(_)
+                | Arrival::Detour(_)
                 | Arrival::LinkUp(_)
                 | Arrival::Readable(..)
                 | Arrival::Submit { .. }
@@ -495,6 +502,7 @@ impl LearnerHost {
                     continue;
                 }
                 Arrival::Message(_)
+                | Arrival::Detour(_)
                 | Arrival::LinkDown(_)
                 | Arrival::Readable(..)
                 | Arrival::Submit { .. }
@@ -690,10 +698,11 @@ impl ClientHost {
     pub(crate) fn start(
         config: gateway::GatewayConfig,
         known: Known,
-        now: Instant,
+        (now, timeout): (Instant, Duration),
         seed: [u8; 32],
     ) -> Self {
         let mut gateway = Gateway::new(config, now, seed);
+        gateway.step(now, gateway::Input::ElectionTimeout(timeout), &mut Vec::new());
         gateway.step(now, gateway::Input::Proposers(known.proposers), &mut Vec::new());
         Self { gateway }
     }
@@ -713,6 +722,7 @@ impl ClientHost {
                 }
                 Arrival::LinkUp(node) => gateway::Input::LinkUp(node),
                 Arrival::LinkDown(node) => gateway::Input::LinkDown(node),
+                Arrival::Detour(leader) => gateway::Input::Detour(leader),
                 Arrival::Known(known) => gateway::Input::Proposers(known.proposers),
                 Arrival::Submit { id, values, key, deadline } => {
                     let named = self.gateway.submit(now, values, key, deadline);

@@ -9,9 +9,11 @@
 //! - `host`: runs one role.
 //! - `roles`: creates the nodes of each role.
 //! - `gossip`: how nodes learn of one another.
+//! - `detours`: how nodes pass messages on for one another.
 //! - `world`: the queue of events, and the nodes with their starts and stops.
 //! - `machines`: nodes that share a process.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
+//! - `split`: partitions that last, and what must work meanwhile.
 //! - `keys`: the callers that use keys, leases and locks, and the rules for these.
 //! - `restored`: what a cluster begins with, if it was restored from a backup.
 //! - `oracle`: the rules.
@@ -23,6 +25,7 @@
 //! - [`model`]: a model checker: the same code in every state within small bounds.
 
 pub mod chance;
+mod detours;
 pub mod disk;
 mod faults;
 mod gossip;
@@ -42,6 +45,7 @@ mod report;
 mod restored;
 mod roles;
 pub mod runner;
+mod split;
 pub mod story;
 mod trace;
 mod workload;

@@ -28,7 +28,12 @@ impl World {
                 return self.give(from, Arrival::Message(answer));
             }
         }
-        let envelope = Envelope::new(from, epoch, message);
+        self.route(to, Envelope::new(from, epoch, message));
+    }
+
+    /// Hands a message to the link to `to`.
+    pub(crate) fn send_hop(&mut self, to: NodeId, envelope: Envelope) {
+        let Envelope { from, epoch, .. } = envelope;
         // As the daemon does: no program gets what it cannot read.
         if self.programs.get(&to).is_some_and(|&program| envelope.format() > program) {
             return;
@@ -37,6 +42,10 @@ impl World {
             && let Some((ballot, slot, batch)) = proposal(message)
         {
             self.oracle.on_proposal(number(epoch), ballot, slot, batch);
+            if batch.len() > self.options.command_bytes_max() + size_of::<u32>() {
+                let detail = format!("slot {slot} has {} bytes", batch.len());
+                self.oracle.accuse("a batch fits into a message", detail);
+            }
         }
         let route = Route { from, to };
         let told = self.trace.keeps_moments().then(|| envelope.message.clone());
@@ -85,6 +94,7 @@ impl World {
     }
 
     fn tell_link_up(&mut self, from: NodeId, to: NodeId) {
+        self.with_detours(from, |detours, now, out| detours.on_link(now, to, true, out));
         self.give(from, Arrival::LinkUp(to));
         if let (Role::Proposer, Some(&program)) = (role_of(from), self.programs.get(&to)) {
             self.give(from, Arrival::Readable(to, program));
@@ -94,6 +104,7 @@ impl World {
     /// A node hears that a link to or from `peer` is broken. As in the program, it then hears again
     /// that the link to `peer` is up, if it is.
     pub(crate) fn on_broken(&mut self, node: NodeId, peer: NodeId) {
+        self.with_detours(node, |detours, now, out| detours.on_link(now, peer, false, out));
         self.give(node, Arrival::LinkDown(peer));
         if self.network.is_up(Route { from: node, to: peer }) {
             self.tell_link_up(node, peer);
@@ -126,7 +137,7 @@ impl World {
 pub(crate) fn speaks_to(from: Role, to: Role) -> bool {
     match from {
         Role::Proposer | Role::Learner => true,
-        Role::Acceptor => matches!(to, Role::Proposer | Role::Learner),
-        Role::Client => matches!(to, Role::Proposer),
+        Role::Acceptor => to != Role::Acceptor,
+        Role::Client => matches!(to, Role::Proposer | Role::Acceptor),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use paxosd::paxos::message::{Envelope, Message, ToAcceptor, ToProposer};
+use paxosd::paxos::message::{Envelope, Message, ToAcceptor, ToProposer, ToRelay};
 use paxosd::types::{Instant, NodeId};
 use rand::RngExt;
 
@@ -144,7 +144,10 @@ impl Network {
             return (id, Fate::Travels, vec![flight]);
         }
         let is_lost = chance.random_bool(options.loss);
-        let copies = if chance.random_bool(options.duplication) { 2 } else { 1 };
+        // A helper could pass the second copy on to a leader that has restarted. No link does that.
+        let is_for_helper =
+            matches!(envelope.message, Message::Relay(ToRelay::Carry { to, .. }) if to != route.to);
+        let copies = if chance.random_bool(options.duplication) && !is_for_helper { 2 } else { 1 };
         if !self.unruly.keeps(&id) {
             // The draws of an unruly message, in the same order, and nothing comes of them.
             chance.random_range(LATENESS);

@@ -185,6 +185,11 @@ impl Options {
         }
     }
 
+    /// The longest command that a leader takes. With much padding, some writes are longer.
+    pub(crate) const fn command_bytes_max(&self) -> usize {
+        if self.padding_max > 400 { 1_600 } else { 3_000 }
+    }
+
     /// Draws a mix.
     pub(crate) fn draw(rng: &mut Chance, shares_processes: bool) -> Self {
         let heartbeat = millis(rng, 40..=100);

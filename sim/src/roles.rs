@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxosd::paxos::acceptor::AcceptorConfig;
 use paxosd::paxos::gateway::{GatewayConfig, GatewaySettings};
 use paxosd::paxos::learner::{LearnerConfig, LearnerSettings};
-use paxosd::paxos::proposer::{ProposerConfig, ProposerSettings};
+use paxosd::paxos::proposer::{Proposer, ProposerConfig, ProposerSettings};
 use paxosd::types::{AcceptorId, Incarnation, LearnerId, NodeId, ProposerId};
 use rand::{Rng, RngExt};
 
@@ -51,12 +51,12 @@ impl World {
                 format_max: self.programs.get(&me.node()).copied().unwrap_or_default(),
             },
         };
+        let proposer = Proposer::new(config, self.now, seed);
         start_proposer(
-            config,
+            proposer.with_command_bytes_max(options.command_bytes_max()),
             self.neighbours(me.node()).into_iter().collect(),
             self.known_to(me.node()),
             self.now,
-            seed,
         )
     }
 
@@ -131,7 +131,8 @@ impl World {
         };
         let mut seed = [0; 32];
         self.chances.node(me).fill_bytes(&mut seed);
-        let host = ClientHost::start(config, self.known_to(me), self.now, seed);
+        let host =
+            ClientHost::start(config, self.known_to(me), (self.now, self.options.timeout), seed);
         Host::Client(Box::new(host))
     }
 }

@@ -2,6 +2,7 @@
 //! answer to the oracle.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd::paxos::gateway::Answer;
@@ -17,6 +18,9 @@ use crate::keys::Keys;
 use crate::oracle::OperationId;
 use crate::trace::Kind;
 use crate::world::{Happening, World};
+
+/// How long a caller waits before it repeats a probe. A gateway that is cut off answers at once.
+const PROBE_PAUSE: Duration = Duration::from_millis(50);
 
 /// How far a caller of an operation is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +69,7 @@ pub(crate) struct Workload {
 
 impl Workload {
     /// The number of the next operation at a node, shown as the node's own number and the node.
-    fn draw(&mut self, node: NodeId) -> u64 {
+    pub(crate) fn draw(&mut self, node: NodeId) -> u64 {
         let begun = self.begun.entry(node).or_default();
         *begun += 1;
         *begun * 100 + u64::from(node.get())
@@ -277,7 +281,7 @@ impl World {
         self.trace.note(self.now, Some(gateway), (Kind::Answers, &[id.0]), || {
             format!("answers operation {}: {answer:?}", id.0)
         });
-        if self.on_keys_done(id, answer) {
+        if self.on_grant_done(id, answer) || self.on_keys_done(id, answer) {
             return;
         }
         self.oracle.on_answer(id, answer);
@@ -304,8 +308,15 @@ impl World {
         self.end(id);
         if is_probe && !is_served {
             // Others may have been first: the caller tries again.
-            self.probe_write(gateway);
+            self.workload.probes_open += 1;
+            self.schedule(PROBE_PAUSE, Happening::ProbeAgain(gateway));
         }
+    }
+
+    /// The pause after a probe is over.
+    pub(crate) fn probe_again(&mut self, gateway: NodeId) {
+        let number = self.workload.draw(gateway);
+        self.write(gateway, number, true);
     }
 
     fn end(&mut self, id: OperationId) {

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use paxosd::gossip::Gossip;
 use paxosd::paxos::acceptor::{Answer, Reply};
+use paxosd::paxos::detours::Detours;
 use paxosd::paxos::event::Event as CoreEvent;
+use paxosd::paxos::journal::JournalError;
 use paxosd::paxos::keys::{Found, Store};
 use paxosd::paxos::message::{Envelope, Message, ToWitness};
 use paxosd::types::{
@@ -33,6 +35,7 @@ use crate::plan::Plan;
 use crate::report::{
     ACCEPTORS, CLIENTS, Counters, LEARNERS, PROPOSERS, Report, place_in_role, role_of,
 };
+use crate::split::Split;
 use crate::trace::{Keeps, Kept, Kind, Trace, What};
 use crate::workload::Workload;
 
@@ -76,6 +79,8 @@ pub(crate) enum Happening {
     Think(NodeId),
     /// A node's gossip may be due.
     GossipDue(NodeId, u64),
+    /// Something may be due for a node's detours.
+    DetoursDue(NodeId, u64),
     /// What a node says in gossip arrives.
     Word(Route, Word),
     /// A caller's read reaches a learner.
@@ -92,8 +97,12 @@ pub(crate) enum Happening {
     Heal,
     /// The cluster has had time to recover.
     Probe,
+    /// A caller whose probe was not applied tries again.
+    ProbeAgain(NodeId),
     /// All must be well by now.
     Judge,
+    /// A lasting partition may be due for its next stage.
+    LookAtSplit,
 }
 
 /// Whether a node runs.
@@ -127,6 +136,7 @@ pub(crate) struct Node {
     pub(crate) life: u64,
     pub(crate) host: Option<Host>,
     pub(crate) gossip: Option<Gossip>,
+    pub(crate) detours: Option<Detours>,
     /// Counts what its gossip drew chance for.
     pub(crate) words: u64,
     pub(crate) disk: SharedDisk,
@@ -135,6 +145,8 @@ pub(crate) struct Node {
     pub(crate) leaves_since: Option<Instant>,
     pub(crate) doom: Option<Doom>,
     inbox: Vec<Arrival>,
+    /// Messages that came while it stood still.
+    unread: Vec<Envelope>,
     has_turn: bool,
     rings_at: Option<Instant>,
     /// What its disk finished while it stood still.
@@ -186,6 +198,7 @@ pub(crate) struct World {
     pub(crate) budget: Budget,
     pub(crate) counters: Counters,
     pub(crate) is_healed: bool,
+    pub(crate) split: Option<Split>,
     queue: BinaryHeap<Reverse<Queued>>,
     queued: u64,
     elections: u64,
@@ -220,6 +233,7 @@ impl World {
             budget: Budget::new(&options),
             counters: Counters::default(),
             is_healed: false,
+            split: None,
             queue: BinaryHeap::new(),
             queued: 0,
             elections: 0,
@@ -252,7 +266,8 @@ impl World {
                 return;
             }
             self.happen(happening);
-            if self.is_healed && self.workload.is_over() && self.is_well() {
+            let is_well = || self.is_healed && self.workload.is_over() && self.is_well();
+            if (self.split.is_some() || is_well()) && self.ends_or_splits() {
                 return;
             }
         }
@@ -338,12 +353,14 @@ impl World {
                 life: 0,
                 host: None,
                 gossip: None,
+                detours: None,
                 words: 0,
                 disk: Rc::new(RefCell::new(disk)),
                 slowness: 1,
                 leaves_since: None,
                 doom: None,
                 inbox: Vec::new(),
+                unread: Vec::new(),
                 has_turn: false,
                 rings_at: None,
                 disk_waits: false,
@@ -399,6 +416,7 @@ impl World {
             Happening::Strike => self.on_strike(),
             Happening::Think(id) => self.on_think(id),
             Happening::GossipDue(id, life) => self.on_gossip_due(id, life),
+            Happening::DetoursDue(id, life) => self.on_detours_due(id, life),
             Happening::Word(route, word) => self.on_word(route, word),
             Happening::Read { learner, token } => self.on_read(learner, token),
             Happening::ReadAnswered { learner, token, index, keys } => {
@@ -410,6 +428,9 @@ impl World {
             Happening::ReadForgotten { learner, token } => self.on_read_forgotten(learner, token),
             Happening::Heal => self.on_heal(),
             Happening::Probe => self.on_probe(),
+            Happening::ProbeAgain(gateway) => self.probe_again(gateway),
+            Happening::LookAtSplit => self.on_look_at_split(),
+            Happening::Judge if self.is_split() => {}
             Happening::Judge => {
                 self.actor = None;
                 self.on_judge();
@@ -465,18 +486,20 @@ impl World {
             format!("<- {from}: {:?}", envelope.message)
         });
         self.trace.keep(self.now, to, || What::Receives(id));
-        let is_up = self.is_up(to);
-        if let Message::Witness(message) = &envelope.message
-            && is_up
-        {
-            self.ask_witness(to, (from, envelope.epoch), message);
-            return;
+        if self.is_up(to) {
+            self.receive(to, envelope);
+        } else if let Some(node) = self.nodes.get_mut(&to).filter(|node| node.host.is_some()) {
+            node.unread.push(envelope);
         }
-        self.give(to, Arrival::Message(envelope));
     }
 
     /// A witness answers outside of its acceptor's turns.
-    fn ask_witness(&mut self, id: NodeId, sender: (NodeId, Option<EpochId>), message: &ToWitness) {
+    pub(crate) fn ask_witness(
+        &mut self,
+        id: NodeId,
+        sender: (NodeId, Option<EpochId>),
+        message: &ToWitness,
+    ) {
         let now = self.now;
         self.actor = Some(id);
         let host = self.nodes.get_mut(&id).and_then(|node| node.host.as_mut());
@@ -555,6 +578,9 @@ impl World {
                     self.schedule(after, Happening::Exit(id, life));
                 }
                 Output::DiskStarted => self.on_disk_started(id),
+                Output::Failed(error @ JournalError::TooLarge { .. }) => {
+                    self.oracle.accuse("no command ends a node", format!("node {id}: {error}"));
+                }
                 Output::Failed(error) => {
                     self.trace
                         .note(self.now, Some(id), (Kind::Fails, &[]), || format!("fails: {error}"));
@@ -724,7 +750,9 @@ impl World {
         node.life += 1;
         node.host = None;
         node.gossip = None;
+        node.detours = None;
         node.inbox.clear();
+        node.unread.clear();
         node.has_turn = false;
         node.rings_at = None;
         node.disk_waits = false;
@@ -775,16 +803,9 @@ impl World {
         if disk_waits {
             self.on_disk_done(id, life);
         }
-        // Witness messages that came meanwhile are answered now.
-        let inbox = self.nodes.get_mut(&id).map(|node| std::mem::take(&mut node.inbox));
-        for arrival in inbox.into_iter().flatten() {
-            if let Arrival::Message(Envelope { from, epoch, message: Message::Witness(message) }) =
-                &arrival
-            {
-                self.ask_witness(id, (*from, *epoch), message);
-            } else {
-                self.give(id, arrival);
-            }
+        let unread = self.nodes.get_mut(&id).map(|node| std::mem::take(&mut node.unread));
+        for envelope in unread.into_iter().flatten() {
+            self.receive(id, envelope);
         }
         self.plan_turn(id);
         self.plan_ring(id);
@@ -821,6 +842,7 @@ impl World {
                     .note(self.now, Some(id), (Kind::Starts, &[life]), || format!("starts {role}"));
                 self.plan_ring(id);
                 self.plan_gossip(id);
+                self.start_detours(id);
             }
             Err(error) => self.on_failed_start(id, &error),
         }
@@ -855,5 +877,6 @@ fn kind(message: &Message) -> u64 {
         Message::Proposer(_) => 3,
         Message::Learner(_) => 4,
         Message::Gateway(_) => 5,
+        Message::Relay(_) => 6,
     }
 }

@@ -1,6 +1,6 @@
 //! Inbound messages: decodes them, sorts them by role, and passes them to the tasks of the roles.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -10,6 +10,7 @@ use crate::http::link::{BadFrame, Deliver, LinkEvent, LinkId};
 use crate::http::room::{Place, Room};
 use crate::paxos::acceptor::Request;
 use crate::paxos::codec::frame;
+use crate::paxos::detours::Detours;
 use crate::paxos::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToWitness};
 use crate::types::{EpochId, NodeId, Role};
 
@@ -76,6 +77,8 @@ pub enum Input<T, C> {
 pub struct Inboxes {
     /// Memory for what waits in them.
     room: &'static Room,
+    /// The node, whose detours see messages before the roles do. It owns these inboxes.
+    node: Weak<Shared>,
     /// The acceptor's thread.
     pub acceptor: Option<AcceptorInbox>,
     /// The witness beside it.
@@ -99,7 +102,31 @@ impl Inboxes {
             Role::Learner => learners,
             Role::Client => clients,
         };
-        Self { room, acceptor: None, witness: None, proposer: None, learner: None, gateway: None }
+        Self {
+            room,
+            node: Weak::new(),
+            acceptor: None,
+            witness: None,
+            proposer: None,
+            learner: None,
+            gateway: None,
+        }
+    }
+
+    /// Those of this node, without any yet.
+    pub(super) fn of_node(shared: &Arc<Shared>) -> Self {
+        Self { node: Arc::downgrade(shared), ..Self::of(shared.me.role) }
+    }
+
+    /// The message for a role that `envelope` is or carries, if there is one.
+    fn past_detours(&self, envelope: Envelope) -> Option<Envelope> {
+        if !Detours::concerns(&envelope.message) {
+            return Some(envelope);
+        }
+        self.node
+            .upgrade()?
+            .peers
+            .with_detours(|detours, now, out| detours.receive(now, envelope, out))
     }
 
     /// Passes messages of one neighbour to their roles, without waiting. Returns how many found no
@@ -107,7 +134,7 @@ impl Inboxes {
     #[must_use]
     pub fn take(&self, messages: Vec<Envelope>) -> usize {
         let mut sorted = Sorted::default();
-        for envelope in messages {
+        for envelope in messages.into_iter().filter_map(|it| self.past_detours(it)) {
             let bytes = value_bytes(&envelope.message);
             sorted.add(envelope, bytes);
         }
@@ -127,6 +154,9 @@ impl Inboxes {
     pub async fn link(&self, node: NodeId, is_up: bool) {
         fn input<T, C>(node: NodeId, is_up: bool) -> Input<T, C> {
             if is_up { Input::LinkUp(node) } else { Input::LinkDown(node) }
+        }
+        if let Some(shared) = self.node.upgrade() {
+            shared.peers.with_detours(|detours, now, out| detours.on_link(now, node, is_up, out));
         }
         if let Some(inbox) = &self.witness {
             forward(inbox, input(node, is_up)).await;
@@ -177,7 +207,10 @@ impl Deliver for Arc<Inboxes> {
     ) -> Result<(), BadFrame> {
         let mut sorted = Sorted::default();
         for frame in frames {
-            sorted.take(from, frame)?;
+            let bytes = frame.len();
+            if let Some(envelope) = self.past_detours(decode(from, frame)?) {
+                sorted.add(envelope, bytes);
+            }
         }
         let missing =
             |role: &str| BadFrame(format!("a message for a {role}, but this node has none"));
@@ -272,20 +305,18 @@ impl<T> Sort<T> {
 /// thousands of values, and one of a few hundred bytes must not keep a whole buffer in memory.
 const COPY_BYTES_MAX: usize = 32 << 10;
 
-impl Sorted {
-    fn take(&mut self, link: NodeId, frame: Bytes) -> Result<(), BadFrame> {
-        let frame =
-            if frame.len() <= COPY_BYTES_MAX { Bytes::copy_from_slice(&frame) } else { frame };
-        let bytes = frame.len();
-        let envelope = frame::decode(frame).map_err(|error| BadFrame(error.to_string()))?;
-        let from = envelope.from;
-        if from != link {
-            return Err(BadFrame(format!("a message of node {from} over the link of node {link}")));
-        }
-        self.add(envelope, bytes);
-        Ok(())
+/// Decodes a frame that came over the link of this node.
+fn decode(link: NodeId, frame: Bytes) -> Result<Envelope, BadFrame> {
+    let frame = if frame.len() <= COPY_BYTES_MAX { Bytes::copy_from_slice(&frame) } else { frame };
+    let envelope = frame::decode(frame).map_err(|error| BadFrame(error.to_string()))?;
+    let from = envelope.from;
+    if from != link {
+        return Err(BadFrame(format!("a message of node {from} over the link of node {link}")));
     }
+    Ok(envelope)
+}
 
+impl Sorted {
     fn add(&mut self, Envelope { from, epoch, message }: Envelope, bytes: usize) {
         match message {
             Message::Acceptor(message) => {
@@ -303,6 +334,7 @@ impl Sorted {
             Message::Gateway(message) => {
                 self.gateway.push(Received { from, epoch, message }, bytes);
             }
+            Message::Relay(_) => debug!(%from, "a message about a detour has no role"),
         }
     }
 }
@@ -327,10 +359,10 @@ mod tests {
         let mut buffer = bytes::BytesMut::with_capacity(64 << 10);
         buffer.extend_from_slice(&frame);
         let buffer = buffer.freeze();
-        let mut sorted = Sorted::default();
-        sorted.take(link, buffer.clone()).unwrap();
-        let (_, request) = sorted.acceptor.pop().unwrap();
-        let ToAcceptor::Accept { batch, .. } = request.message else { panic!("an accept") };
+        let message = decode(link, buffer.clone()).unwrap().message;
+        let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message else {
+            panic!("an accept")
+        };
         assert_eq!(&batch.bytes()[..], b"value");
         assert!(!buffer.as_ptr_range().contains(&batch.bytes().as_ptr()));
     }

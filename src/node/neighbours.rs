@@ -10,7 +10,7 @@ use tracing::debug;
 use super::inbox::Inboxes;
 use crate::http::link::LinkEvent;
 use crate::paxos::message::{
-    Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer,
+    Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
 };
 use crate::types::NodeId;
 
@@ -117,7 +117,9 @@ pub(super) fn value_bytes(message: &Message) -> usize {
         Message::Gateway(ToGateway::Pages { pages, .. }) => {
             pages.iter().filter_map(|it| it.body.as_ref()).map(bytes::Bytes::len).sum()
         }
-        Message::Acceptor(_)
+        Message::Relay(ToRelay::Carry { envelope, .. }) => value_bytes(&envelope.message),
+        Message::Relay(_)
+        | Message::Acceptor(_)
         | Message::Witness(_)
         | Message::Proposer(_)
         | Message::Learner(_)

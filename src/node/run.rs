@@ -24,7 +24,8 @@ use super::inbox::{Inboxes, watch_links};
 use super::learner::{self, LearnerHandle};
 use super::metrics::Metrics;
 use super::neighbours::Neighbours;
-use super::peers::Peers;
+use super::peers::relay::{self, Relay};
+use super::peers::{Directory, Peers};
 use super::proposer::{self, ProposerHandle};
 use super::reload::{self, Reloads};
 use super::ring::Ring;
@@ -80,6 +81,8 @@ pub async fn run(
     let (failed, mut failures) = mpsc::channel(1);
     let log = Arc::new(log);
     let neighbours = Arc::new(Neighbours::new(nodes.iter().map(|(me, _)| me.id).collect()));
+    // One for all its nodes, so that each can tell its neighbours from their twins.
+    let incarnation = Incarnation(chance().next_u64() | 1);
     let mut starting = Vec::new();
     for (me, origin) in nodes {
         let reloads = Reloads { origin, log: log.clone(), hangup: hangup()? };
@@ -87,7 +90,8 @@ pub async fn run(
         let span = if is_alone { Span::none() } else { error_span!("node", name = %me.name) };
         let node = (!is_alone).then(|| me.name.clone());
         let failed = Failure { to: failed.clone(), node };
-        let node = start(config.clone(), me, neighbours.clone(), failed.clone(), reloads);
+        let node =
+            start(config.clone(), me, incarnation, neighbours.clone(), failed.clone(), reloads);
         let node = async move { node.await.map_err(|error| failed.named(error)) };
         starting.push(node.instrument(span));
     }
@@ -184,6 +188,11 @@ fn identity(config: &Config, me: &NodeConfig, incarnation: Incarnation) -> Ident
     }
 }
 
+/// The names of all nodes, for people.
+fn names(current: watch::Receiver<Arc<Config>>, known: watch::Receiver<Directory>) -> NodeNames {
+    NodeNames::new(move |node| name_of(&current.borrow(), &known.borrow(), node))
+}
+
 /// The names of the nodes that the current configuration lists.
 fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
     Listed::new(move || {
@@ -203,6 +212,7 @@ fn chance() -> ChaCha20Rng {
 async fn start(
     config: Config,
     me: NodeConfig,
+    incarnation: Incarnation,
     neighbours: Arc<Neighbours>,
     failed: Failure,
     reloads: Reloads,
@@ -219,12 +229,9 @@ async fn start(
     let access = Access::new(access::read(&config, Some(&me)).map_err(anyhow::Error::msg)?);
     let config = Arc::new(config);
     let settings = watch::Sender::new(config.clone());
-    let names = NodeNames::new({
-        let (current, known) = (settings.subscribe(), directory.clone());
-        move |node| name_of(&current.borrow(), &known.borrow(), node)
-    });
+    let names = names(settings.subscribe(), directory.clone());
     let listed = listed(settings.subscribe());
-    let identity = identity(&config, &me, Incarnation(chance.next_u64() | 1));
+    let identity = identity(&config, &me, incarnation);
     let links = Arc::new(Links::new(
         LinksConfig {
             me: identity.clone(),
@@ -243,11 +250,12 @@ async fn start(
         &stop,
         (*tracker).clone(),
     ));
-    let cluster = ClusterId::new(&config.cluster.name);
+    let cluster = ClusterId::new(&config.cluster.name).with_twins(links.twins().clone());
     let shared = Arc::new(Shared {
         ring: Ring::new(clock, config.events.ring, config.events.slots_per_s_max),
         metrics: Metrics::new(&me),
-        peers: Peers::new(me.id, links.clone(), neighbours.clone(), directory),
+        peers: Peers::new(me.id, links.clone(), neighbours.clone(), directory)
+            .with_relay(Relay::new(&me, &config, clock)),
         links,
         http: HttpClient::with_tls(&client_limits(&config), access.tls())
             .showing(access.bearer())
@@ -277,7 +285,7 @@ async fn start(
     let inboxes = Arc::new(inboxes);
     let watcher = watch_links(shared.clone(), inboxes.clone(), events).in_current_span();
     let watcher = tokio::spawn(watcher);
-    let inbound = InboundLinks::new(
+    let inbound = InboundLinks::with_twins(
         InboundConfig {
             me: identity,
             names,
@@ -285,12 +293,14 @@ async fn start(
             tls: shared.access.tls(),
             frame_bytes_max: config.limits.frame_bytes_max,
         },
+        shared.links.twins().clone(),
         inboxes.clone(),
         link_events.clone(),
         shared.stop.clone(),
         (*shared.tracker).clone(),
     );
     shared.neighbours.start(shared.me.id, inboxes, link_events).await;
+    relay::start(&shared);
     access::start(&shared);
     gossip::start(&shared, prepared);
     gossip::start_publishing(&shared, &roles, &gossip);
@@ -318,7 +328,7 @@ pub(super) fn client_limits(config: &Config) -> ClientLimits {
 
 fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxes)> {
     let mut roles = Roles::default();
-    let mut inboxes = Inboxes::of(shared.me.role);
+    let mut inboxes = Inboxes::of_node(shared);
     let inputs_max = match shared.neighbours.count() {
         1 => INPUTS_WAITING_MAX,
         // What a link would hold back waits here.

@@ -189,7 +189,9 @@ impl Shared {
         let Seen { ballot, at } = (*self.leader.borrow())?;
         let patience = Duration::from_millis(self.config().election.timeout_ms) * LEADER_PATIENCE;
         let leader = ballot.proposer.node();
-        let can_be_reached = leader == self.me.id || self.peers.is_up(leader);
+        let can_be_reached = leader == self.me.id
+            || self.peers.is_up(leader)
+            || self.peers.leader_by_detour() == Some(leader);
         (can_be_reached && self.clock.now().since(at) < patience).then_some(ballot)
     }
 

@@ -37,6 +37,34 @@ pub enum Message {
     Learner(ToLearner),
     /// To a gateway.
     Gateway(ToGateway),
+    /// To the [detours](super::detours) of any node.
+    Relay(ToRelay),
+}
+
+/// Messages with which a node reaches the leader through another node, its *helper*.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ToRelay {
+    /// The sender cannot reach a leader, and looks for a helper.
+    Seek,
+    /// The answer of a node that can help.
+    Offer {
+        /// The leader that it reaches.
+        leader: NodeId,
+    },
+    /// Asks the leader to send its messages the way that this one came. The helper passes it on.
+    Route {
+        /// The node that asks.
+        node: NodeId,
+        /// The leader.
+        leader: NodeId,
+    },
+    /// A message on a detour. The helper passes it on.
+    Carry {
+        /// Its receiver.
+        to: NodeId,
+        /// The message, which is for a role.
+        envelope: Box<Envelope>,
+    },
 }
 
 /// A message to send, with the node and the role that receive it.
@@ -517,7 +545,8 @@ impl Envelope {
             Message::Acceptor(_)
             | Message::Witness(_)
             | Message::Proposer(_)
-            | Message::Learner(_) => epoch,
+            | Message::Learner(_)
+            | Message::Relay(_) => epoch,
         };
         Self { from, epoch, message }
     }
@@ -578,6 +607,10 @@ impl Message {
             {
                 FormatVersion::KEYS
             }
+            Self::Relay(ToRelay::Carry { envelope, .. }) => {
+                envelope.format().max(FormatVersion::JUMPS)
+            }
+            Self::Relay(_) => FormatVersion::JUMPS,
             Self::Acceptor(_)
             | Self::Witness(_)
             | Self::Proposer(_)
@@ -679,6 +712,8 @@ pub enum RejectReason {
     Busy,
     /// Some nodes run a program that cannot read this command.
     OldPrograms,
+    /// The encoded command does not fit into a message or into a segment of a journal.
+    TooLarge,
     /// The acceptors' journals are full. They can be trimmed only when these learners catch up.
     JournalFull {
         /// The learners that are far behind.

@@ -19,10 +19,13 @@
 //!     └────────────── │ learner      FetchEntries, Entries, Checkpoint ◄────► │ learner
 //!                     └───────────────────────────────────────────────────────┘
 //! ```
+//!
+//! If the link between the leader and another node is cut, their messages take [`detours`].
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod acceptor;
 pub mod codec;
+pub mod detours;
 pub mod durable;
 mod epochs;
 pub mod event;

@@ -27,7 +27,7 @@ impl FormatVersion {
     /// The version in which the keys may take 512 MiB, and gateways look them up over links.
     pub const MANY_KEYS: Self = Self(6);
 
-    /// The version in which the revision of the keys can jump, and proposers pass messages on.
+    /// The version in which the revision of the keys can jump, and messages can take detours.
     pub const JUMPS: Self = Self(7);
 
     /// The highest version that this program reads and writes.

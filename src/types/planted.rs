@@ -211,6 +211,20 @@ bugs! {
     RenameInDoubt,
     /// A gateway that was cut off does not notice that a leader is back.
     StayCutOff,
+    /// A gateway that is cut off lets new writes wait.
+    WaitWhileCutOff,
+    /// A client node that cannot reach the leader looks for no detour.
+    WriteWithoutDetour,
+    /// A learner that cannot reach the leader looks for no detour.
+    TickWithoutDetour,
+    /// A node that looks for a detour asks no acceptor.
+    AskOnlyProposers,
+    /// A node that hears the leader needs no detour, even if it has no link to the leader.
+    TrustOneWay,
+    /// A leader proposes a command that is too large for a message or a segment.
+    ProposeTooLarge,
+    /// A leader fills a batch beyond what a message or a segment can take.
+    OverfillBatch,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

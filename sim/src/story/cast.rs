@@ -180,6 +180,7 @@ pub(crate) fn proposals(message: &Message) -> Vec<Accepted> {
         | Message::Witness(_)
         | Message::Proposer(_)
         | Message::Learner(_)
+        | Message::Relay(_)
         | Message::Gateway(_) => Vec::new(),
     }
 }
@@ -202,6 +203,7 @@ pub(crate) fn ballot_of(message: &Message) -> Option<Ballot> {
         | Message::Witness(_)
         | Message::Proposer(_)
         | Message::Learner(_)
+        | Message::Relay(_)
         | Message::Gateway(_) => None,
     }
 }

@@ -261,6 +261,7 @@ impl Focus {
             | Message::Witness(_)
             | Message::Proposer(_)
             | Message::Learner(_)
+            | Message::Relay(_)
             | Message::Gateway(_) => has_slot || has_name,
         }
     }
@@ -589,5 +590,6 @@ fn is_noise(message: &Message) -> bool {
                 | ToLearner::Epoch(None)
         ),
         Message::Gateway(message) => matches!(message, ToGateway::Leading { .. }),
+        Message::Relay(_) => true,
     }
 }

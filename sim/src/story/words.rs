@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use paxosd::paxos::event::Event;
 use paxosd::paxos::message::{
-    Accepted, Message, Notice, Refusal, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness,
-    Vote,
+    Accepted, Message, Notice, Refusal, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
+    ToWitness, Vote,
 };
 use paxosd::types::{Epoch, Instant, NodeId};
 
@@ -49,6 +49,12 @@ pub(crate) fn label(cast: &Cast, focus: &Focus, message: &Message) -> String {
             format!("I lead with {}", cast.ballot(*ballot))
         }
         Message::Gateway(ToGateway::Pages { .. }) => "The values are…".to_owned(),
+        Message::Relay(ToRelay::Seek) => "Who reaches the leader?".to_owned(),
+        Message::Relay(ToRelay::Offer { .. }) => "I reach the leader".to_owned(),
+        Message::Relay(ToRelay::Route { .. }) => "Take this detour".to_owned(),
+        Message::Relay(ToRelay::Carry { envelope, .. }) => {
+            format!("On a detour: {}", label(cast, focus, &envelope.message))
+        }
     }
 }
 
@@ -251,6 +257,7 @@ pub(crate) fn deed(cast: &Cast, focus: &Focus, message: &Message, to: &str) -> S
         | Message::Witness(_)
         | Message::Proposer(_)
         | Message::Learner(_)
+        | Message::Relay(_)
         | Message::Gateway(_) => format!("says “{}” to {to}", label(cast, focus, message)),
     }
 }

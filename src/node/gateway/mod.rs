@@ -334,6 +334,8 @@ impl Task {
                     };
                     if let ToGateway::Leading { ballot } = &message {
                         self.shared.see_leader(*ballot);
+                        let detour = gateway::Input::Detour(self.shared.peers.leader_by_detour());
+                        self.gateway.step(now, detour, &mut self.out);
                     }
                     let input = gateway::Input::Received { from, epoch, message };
                     self.gateway.step(now, input, &mut self.out);

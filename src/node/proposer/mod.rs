@@ -108,7 +108,8 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         clock_ms_at_zero: shared.clock.unix_ms().saturating_sub(since_zero.unwrap_or(0)),
         settings: settings_of(&config),
     };
-    let proposer = Proposer::new(proposer_config, now, shared.chance_seed());
+    let proposer = Proposer::new(proposer_config, now, shared.chance_seed())
+        .with_command_bytes_max(config.command_bytes_max());
     let task = Task {
         shared: shared.clone(),
         proposer,

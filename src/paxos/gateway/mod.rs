@@ -318,13 +318,15 @@ impl Gateway {
                 self.receive(now, from, epoch, message, out);
             }
             Input::LinkUp(node) => {
-                self.up.insert(node);
+                if self.up.insert(node) {
+                    self.on_reachable(node);
+                }
             }
             Input::LinkDown(node) => self.on_link_down(now, node),
             Input::Proposers(proposers) => self.proposers = proposers,
             Input::Settings(settings) => self.on_settings(now, settings),
             Input::ElectionTimeout(timeout) => self.silence.set_timeout(now, timeout),
-            Input::Detour(leader) => self.silence.detour = leader,
+            Input::Detour(leader) => self.on_detour(leader),
         }
     }
 
@@ -509,16 +511,15 @@ impl Gateway {
                 // full, or if there is no leader, it is better to wait. A new leader announces
                 // itself.
                 let is_elsewhere = matches!(reason, RejectReason::NotLeader { .. });
-                let is_unreadable = reason == RejectReason::OldPrograms;
-                self.on_returned(now, proposer, reason);
+                self.on_returned(now, proposer, reason.clone());
                 for id in ids {
                     if !self.on_refused((proposer, number), id) {
                         continue;
                     }
                     if is_elsewhere {
                         self.retry_soon(now, id.sequence);
-                    } else if is_unreadable {
-                        self.on_unreadable(id.sequence, out);
+                    } else if is_lasting(&reason) {
+                        self.on_hopeless(id.sequence, reason.clone(), out);
                     }
                 }
             }
@@ -551,10 +552,8 @@ impl Gateway {
 
     fn on_returned(&mut self, now: Instant, proposer: ProposerId, reason: RejectReason) {
         let was_leader = self.leader.is_some_and(|ballot| ballot.proposer == proposer);
-        let is_leader = matches!(
-            reason,
-            RejectReason::Busy | RejectReason::OldPrograms | RejectReason::JournalFull { .. }
-        );
+        let is_leader = is_lasting(&reason)
+            || matches!(reason, RejectReason::Busy | RejectReason::JournalFull { .. });
         if was_leader && !is_leader {
             self.leader = None;
             self.retry_all_soon(now);
@@ -562,18 +561,17 @@ impl Gateway {
         if !is_leader {
             self.silence.reason = Some(reason.clone());
         }
-        // This one concerns only requests to the keys.
-        if reason != RejectReason::OldPrograms {
+        if !is_lasting(&reason) {
             self.last_reason = Some(reason);
         }
     }
 
-    /// Answers the caller of a request to the keys that some nodes cannot read. An upgrade takes
-    /// longer than any caller waits. If another attempt is open, it may still be chosen.
-    fn on_unreadable(&mut self, sequence: Sequence, out: &mut Vec<Effect>) {
+    /// Answers the caller of a command that the leader will refuse again. If another attempt is
+    /// open, it may still be chosen.
+    fn on_hopeless(&mut self, sequence: Sequence, reason: RejectReason, out: &mut Vec<Effect>) {
         let Some(request) = self.open.get(&sequence) else { return };
         if request.outstanding.is_empty() && matches!(request.purpose, Purpose::Caller { .. }) {
-            let reason = Some(RejectReason::OldPrograms);
+            let reason = Some(reason);
             self.finish(sequence, Answer { reason, ..Answer::of(Outcome::NotApplied) }, out);
         }
     }
@@ -849,6 +847,11 @@ impl Gateway {
             self.timers.insert((due(request), sequence));
         }
     }
+}
+
+/// Whether `reason` concerns only the refused commands, and lasts longer than any caller waits.
+const fn is_lasting(reason: &RejectReason) -> bool {
+    matches!(reason, RejectReason::OldPrograms | RejectReason::TooLarge)
 }
 
 /// When to check a request again.

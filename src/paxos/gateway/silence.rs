@@ -34,7 +34,7 @@ pub(super) struct Silence {
     checks: u32,
     has_met_leader: bool,
     /// The leader that other nodes pass messages on to.
-    pub(super) detour: Option<NodeId>,
+    detour: Option<NodeId>,
     /// Why there is no leader, as a proposer has said during this silence.
     pub(super) reason: Option<RejectReason>,
     /// Writes that were refused, and whose callers get their answers at the next flush.
@@ -69,7 +69,8 @@ impl Gateway {
     /// another node. Writes that the gateway has already accepted wait until their deadlines.
     #[must_use]
     pub fn refuses_writes(&self) -> bool {
-        self.is_cut_off() && (self.silence.has_met_leader || self.silence.checks >= FIRST_CHECKS)
+        let is_starting = !self.silence.has_met_leader && self.silence.checks < FIRST_CHECKS;
+        self.is_cut_off() && !is_starting && !planted(Bug::WaitWhileCutOff)
     }
 
     /// A heartbeat of `leader` has arrived. It helps only if messages can also go there.
@@ -77,6 +78,22 @@ impl Gateway {
         let can_be_reached = self.up.contains(&leader) || self.silence.detour == Some(leader);
         if can_be_reached && !(self.is_cut_off() && planted(Bug::StayCutOff)) {
             self.silence.end(now);
+        }
+    }
+
+    /// Messages can go to `node` now. If it is the leader, earlier ones were probably lost.
+    pub(super) fn on_reachable(&mut self, node: NodeId) {
+        if self.leader.is_some_and(|ballot| ballot.proposer.node() == node) {
+            self.send_all();
+        }
+    }
+
+    /// The detour has begun, ended or changed.
+    pub(super) fn on_detour(&mut self, leader: Option<NodeId>) {
+        if std::mem::replace(&mut self.silence.detour, leader) != leader
+            && let Some(leader) = leader
+        {
+            self.on_reachable(leader);
         }
     }
 

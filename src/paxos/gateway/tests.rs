@@ -837,6 +837,94 @@ fn with_too_many_unanswered_attempts_the_outcome_stays_unknown() {
 
 // Helpers.
 
+// Cut off from every leader.
+
+#[test]
+fn a_gateway_without_a_leader_refuses_writes_until_the_next_heartbeat() {
+    let mut lab = Lab::watching();
+    lab.beat(3_000);
+    lab.pass(1_499);
+    assert!(!lab.gateway.is_cut_off(), "a failover may take this long");
+    lab.pass(1);
+    assert!(lab.gateway.is_cut_off());
+    let refused = lab.write("a");
+    assert_eq!(done(&lab.seen), [(refused, not_applied(None))]);
+    lab.lead(6, 2);
+    assert!(!lab.gateway.is_cut_off());
+    assert_ne!(lab.write("b"), refused);
+    assert_eq!(operations(&lab.seen), [write_of("b")]);
+}
+
+#[test]
+fn a_longer_election_timeout_allows_a_longer_silence() {
+    let mut lab = Lab::open();
+    lab.step(Input::ElectionTimeout(Duration::from_secs(2)));
+    lab.pass(5_999);
+    assert!(!lab.gateway.is_cut_off());
+    lab.pass(1);
+    assert!(lab.gateway.is_cut_off());
+}
+
+#[test]
+fn a_gateway_that_stood_still_is_not_cut_off() {
+    let mut lab = Lab::watching();
+    lab.now += 60_000;
+    lab.pass(1_000);
+    assert!(!lab.gateway.is_cut_off());
+}
+
+#[test]
+fn heartbeats_count_only_while_a_link_or_a_detour_leads_back() {
+    let mut lab = Lab::watching();
+    lab.step(Input::LinkDown(node(1)));
+    lab.beat(1_500);
+    assert!(lab.gateway.is_cut_off());
+    lab.step(Input::Detour(Some(node(1))));
+    lab.beat(50);
+    assert!(!lab.gateway.is_cut_off());
+}
+
+#[test]
+fn a_refusal_names_the_cause_that_the_proposers_give() {
+    let mut lab = Lab::watching();
+    let asked = sent(&lab.pass(1_500)).pop().unwrap();
+    assert_eq!(asked.commands, []);
+    let no_quorum = RejectReason::NoQuorum { need: 2, have: 0, missing: acceptors() };
+    lab.refuse(&asked, &no_quorum);
+    let refused = lab.write("a");
+    assert_eq!(done(&lab.seen), [(refused, not_applied(Some(no_quorum)))]);
+}
+
+#[test]
+fn writes_wait_for_a_cluster_that_may_be_starting() {
+    let mut lab = Lab::new();
+    lab.step(Input::ElectionTimeout(Duration::from_millis(300)));
+    lab.pass(4_999);
+    assert!(lab.gateway.is_cut_off() && !lab.gateway.refuses_writes());
+    lab.pass(1);
+    assert!(lab.gateway.refuses_writes());
+}
+
+#[test]
+fn commands_are_sent_again_as_soon_as_the_leader_can_be_reached() {
+    for way in [Input::LinkUp(node(1)), Input::Detour(Some(node(1)))] {
+        let mut lab = Lab::new();
+        assert_eq!(operations(&lab.lead(5, 1)), [Operation::Open], "no link takes it");
+        assert_eq!(operations(&lab.step(way.clone())), [Operation::Open]);
+        assert_eq!(lab.step(way), []);
+    }
+}
+
+#[test]
+fn a_command_that_is_too_large_for_the_leader_is_not_sent_again() {
+    let mut lab = Lab::open();
+    let id = lab.write("a");
+    lab.refuse_last(&RejectReason::TooLarge);
+    assert_eq!(done(&lab.seen), [(id, not_applied(Some(RejectReason::TooLarge)))]);
+    assert_eq!(lab.pass(PATIENCE), []);
+    assert_eq!(lab.gateway.status().leader, Some(leader_ballot()));
+}
+
 /// Gateway 9. `seen` contains all its effects.
 struct Lab {
     gateway: Gateway,
@@ -870,6 +958,21 @@ impl Lab {
         lab.notify_opened();
         lab.seen.clear();
         lab
+    }
+
+    /// Like [`Lab::open`], with an election timeout of 300 ms.
+    fn watching() -> Self {
+        let mut lab = Self::open();
+        lab.step(Input::ElectionTimeout(Duration::from_millis(300)));
+        lab
+    }
+
+    /// Proposer 1 sends heartbeats for this long.
+    fn beat(&mut self, ms: u64) {
+        for _ in 0..ms / 50 {
+            self.pass(50);
+            self.lead(5, 1);
+        }
     }
 
     fn step(&mut self, input: Input) -> Vec<Effect> {

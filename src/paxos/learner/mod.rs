@@ -190,6 +190,8 @@ pub struct Learner {
     config: LearnerConfig,
     membership: Option<Membership>,
     discovery: Discovery,
+    /// Whether a message of an epoch has come before this learner knew one.
+    has_heard_of_epoch: bool,
     herald: Herald,
     /// The requests of leaders to say when a slot is on disk, with their nonces.
     awaited: BTreeMap<ProposerId, (u64, Slot)>,
@@ -283,6 +285,7 @@ impl Learner {
             config,
             membership: None,
             discovery: Discovery::default(),
+            has_heard_of_epoch: false,
             herald: Herald::default(),
             awaited: BTreeMap::new(),
             log: None,
@@ -464,7 +467,13 @@ impl Learner {
         if matches!(message, ToLearner::AskEpoch) {
             return self.on_ask_epoch(from, out);
         }
-        let Some(membership) = &self.membership else { return };
+        let Some(membership) = &self.membership else {
+            // The cluster has formed, and its first writes wait for this learner.
+            if epoch.is_some() && !std::mem::replace(&mut self.has_heard_of_epoch, true) {
+                self.report(out);
+            }
+            return;
+        };
         let relation = membership.relation(epoch);
         // Learners exchange what they have whatever epoch they are in.
         let is_bound = message.sender() != Some(Role::Learner);
@@ -708,7 +717,7 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) -> bool {
         let Some(log) = &mut self.log else { return false };
-        let (slot, before) = (log.slot().next(), log.position());
+        let (slot, before, format) = (log.slot().next(), log.position(), log.format());
         out.push(Effect::Event(Event::Learned { ballot, slot }));
         let mut delivered = match log.deliver(slot, ballot, batch) {
             Ok(delivered) => delivered,
@@ -717,6 +726,10 @@ impl Learner {
                 return false;
             }
         };
+        if log.format() > format {
+            // Requests wait at the leader for this.
+            self.report_at = now;
+        }
         let every = self.config.settings.checkpoint_indices;
         note_checkpoint(&mut self.checkpoints, every, before, log);
         for delivery in &mut delivered.deliveries {

@@ -32,6 +32,27 @@ const PROMPT_BYTES: usize = 20 * 64;
 // Learning: PMS §2.3.
 
 #[test]
+fn the_first_message_of_a_new_cluster_makes_the_learner_ask_for_the_epoch_at_once() {
+    let mut lab = Lab::new(None);
+    lab.pass(1);
+    let asked = ACCEPTORS.map(|id| (id, ToAcceptor::Identify { nonce: 0 }));
+    assert_eq!(to_acceptors(&lab.tell(proposed(1))), asked);
+    assert_eq!(lab.tell(proposed(2)), [], "from now on it asks at its usual pace");
+}
+
+#[test]
+fn the_proposers_hear_of_a_new_format_version_at_once() {
+    let mut lab = Lab::formed();
+    lab.pass(1);
+    let operation = Operation::RaiseFormat { version: FormatVersion::KEYS };
+    let batch = Batch::of(&[Command { operation, ..write(1, 1, &[]) }]);
+    lab.tell(ToLearner::Chosen(Accepted { batch, ..accepted(ballot(1, 1), 1) }));
+    let format = Some(FormatVersion::KEYS);
+    let report = ToProposer::Delivered { learner: config().me, slot: slot(1), format };
+    assert!(to_proposers(&lab.pass(1)).contains(&(1, report)));
+}
+
+#[test]
 fn slots_are_delivered_in_their_order_whatever_the_order_of_votes() {
     let mut lab = Lab::formed();
     for number in [3, 5, 2] {

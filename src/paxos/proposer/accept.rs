@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::types::{
-    AcceptorId, Ballot, Batch, BatchDigest, Bug, CommandId, FormatVersion, Instant, LearnerId,
-    NodeId, Quorum, Slot, Tally, planted,
+    AcceptorId, Ballot, Batch, BatchDigest, Bug, CommandId, Instant, LearnerId, NodeId, Quorum,
+    Slot, Tally, planted,
 };
 
 use super::change::Change;
@@ -327,14 +327,17 @@ impl Proposer {
             self.refuse(source, ids, reason, out);
             return;
         }
-        let reads_keys = self.formats.in_force.unwrap_or_default() >= FormatVersion::KEYS;
-        // If all programs know the keys, the version comes into force in a moment.
-        let is_soon = !reads_keys && self.readable_by_all() >= Some(FormatVersion::KEYS);
-        let (mut refused, mut unreadable) = (Vec::new(), Vec::new());
+        let (reads_keys, is_soon) = (self.reads_keys(), self.reads_keys_soon());
+        let (mut busy, mut unreadable, mut too_large) = (Vec::new(), Vec::new(), Vec::new());
         for Submission { id, command } in commands {
-            if !reads_keys && is_for_keys(&command) {
-                let refused = if is_soon { &mut refused } else { &mut unreadable };
-                refused.push(id);
+            // An acceptor could not store it, and would end.
+            if command.len() > self.command_bytes_max && !planted(Bug::ProposeTooLarge) {
+                too_large.push(id);
+                continue;
+            }
+            let is_early = !reads_keys && is_for_keys(&command);
+            if is_early && !is_soon {
+                unreadable.push(id);
                 continue;
             }
             let is_in_flight = match &self.phase {
@@ -345,26 +348,28 @@ impl Proposer {
                 | Phase::Preparing(_)
                 | Phase::Left => false,
             };
-            if is_in_flight || self.queue.contains(id) {
+            let queue = if is_early { &mut self.early } else { &mut self.queue };
+            if is_in_flight || queue.contains(id) {
                 continue;
             }
-            if let Err((_, id)) = self.queue.push((source, id), command) {
-                refused.push(id);
+            if let Err((_, id)) = queue.push((source, id), command) {
+                busy.push(id);
             }
         }
-        if !refused.is_empty() {
-            self.refuse(source, refused, RejectReason::Busy, out);
-        }
-        if !unreadable.is_empty() {
-            self.refuse(source, unreadable, RejectReason::OldPrograms, out);
+        let refusals = [
+            (busy, RejectReason::Busy),
+            (unreadable, RejectReason::OldPrograms),
+            (too_large, RejectReason::TooLarge),
+        ];
+        for (ids, reason) in refusals.into_iter().filter(|(ids, _)| !ids.is_empty()) {
+            self.refuse(source, ids, reason, out);
         }
     }
 
     /// A learner proposes that time has passed. Nobody waits for the outcome, so a tick that cannot
     /// be proposed at once is dropped. The learner proposes another one later.
     pub(super) fn on_tick(&mut self, now: Instant, commands: &[Submission]) {
-        let reads_keys = self.formats.in_force >= Some(FormatVersion::KEYS);
-        if !reads_keys || self.refuses_commands(now).is_some() {
+        if !self.reads_keys() || self.refuses_commands(now).is_some() {
             return;
         }
         let Phase::Leading(leading) = &mut self.phase else { return };
@@ -375,7 +380,9 @@ impl Proposer {
         for Submission { command, .. } in commands {
             batch.push(command);
         }
-        leading.propose_alone(batch.finish());
+        if batch.len() <= self.command_bytes_max {
+            leading.propose_alone(batch.finish());
+        }
     }
 
     fn refuse(
@@ -389,7 +396,7 @@ impl Proposer {
         out.push(Effect::Send(Outbound::Gateway(gateway, message)));
     }
 
-    fn refuses_commands(&self, now: Instant) -> Option<RejectReason> {
+    pub(super) fn refuses_commands(&self, now: Instant) -> Option<RejectReason> {
         if self.leaving {
             return Some(RejectReason::NotLeader { leader: None });
         }
@@ -417,6 +424,8 @@ impl Proposer {
         let spare_delay = self.spare_delay();
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
+        let fits = if planted(Bug::OverfillBatch) { usize::MAX } else { self.command_bytes_max };
+        let bytes_max = self.config.settings.batch_bytes_max.min(fits);
         while leading.in_flight.len() < self.config.settings.window_slots
             && leading.in_flight_bytes < IN_FLIGHT_BYTES_MAX
         {
@@ -427,10 +436,8 @@ impl Proposer {
             {
                 return;
             } else {
-                let (batch, owners) = self.queue.take_batch(
-                    self.config.settings.batch_bytes_max,
-                    self.config.settings.batch_commands_max,
-                );
+                let commands_max = self.config.settings.batch_commands_max;
+                let (batch, owners) = self.queue.take_batch(bytes_max, commands_max);
                 let slot = leading.next_slot;
                 leading.next_slot = slot.next();
                 (slot, batch, owners)

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::types::{
-    Batch, Bug, Command, CommandId, FormatVersion, NodeId, Operation, Sequence, SessionId, planted,
+    Batch, Bug, Command, CommandId, FormatVersion, Instant, NodeId, Operation, Sequence, SessionId,
+    planted,
 };
 
-use super::{Phase, Proposer};
+use super::{Effect, Phase, Proposer};
 
 /// Which format versions there are.
 #[derive(Debug, Default)]
@@ -27,6 +28,36 @@ impl Formats {
 }
 
 impl Proposer {
+    /// A learner has said which version is in force. The first requests to the keys of a new
+    /// cluster wait for the next one, so it is proposed at once.
+    pub(super) fn on_format(&mut self, format: Option<FormatVersion>) {
+        if format > self.formats.in_force {
+            self.formats.in_force = format;
+            self.raise_format();
+        }
+    }
+
+    /// Whether requests to the keys may be proposed.
+    pub(super) fn reads_keys(&self) -> bool {
+        self.formats.in_force >= Some(FormatVersion::KEYS)
+    }
+
+    /// Whether that is only a matter of a moment, because all programs know the keys.
+    pub(super) fn reads_keys_soon(&self) -> bool {
+        !self.reads_keys() && self.readable_by_all() >= Some(FormatVersion::KEYS)
+    }
+
+    /// Queues or refuses the requests that have waited for their format version, unless it is still
+    /// about to come.
+    pub(super) fn admit_early(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        if self.early.is_empty() || self.reads_keys_soon() && self.refuses_commands(now).is_none() {
+            return;
+        }
+        while let Some((source, command)) = self.early.pop() {
+            self.on_submit(now, source, vec![command], out);
+        }
+    }
+
     /// A leader proposes the highest version that all voting members, proposers and learners can
     /// read. Nodes send each other nothing that the receiver cannot read, so an older program that
     /// comes back later waits; it does not misread anything.

@@ -222,6 +222,10 @@ pub struct Proposer {
     deposed_at: Option<Instant>,
     heard: BTreeMap<AcceptorId, Instant>,
     queue: Queue,
+    /// Requests to the keys that wait a moment, until their format version is in force.
+    early: Queue,
+    /// The longest command that messages and journals can take, in bytes.
+    command_bytes_max: usize,
     /// The newest message of each gateway.
     submitted: BTreeMap<NodeId, (SessionId, u64)>,
     nonce: u64,
@@ -300,6 +304,8 @@ impl Proposer {
         let nonce = u64::from(rng.next_u32()) << 32;
         Self {
             queue: Queue::new(config.settings.queue_commands_max, config.settings.queue_bytes_max),
+            early: Queue::new(config.settings.queue_commands_max, config.settings.queue_bytes_max),
+            command_bytes_max: usize::MAX,
             config,
             rng,
             peers: Peers::default(),
@@ -323,6 +329,14 @@ impl Proposer {
         }
     }
 
+    /// Refuses commands that are longer than `bytes` when they are encoded. No batch is longer
+    /// either, apart from the length before its last command.
+    #[must_use]
+    pub const fn with_command_bytes_max(mut self, bytes: usize) -> Self {
+        self.command_bytes_max = bytes;
+        self
+    }
+
     /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,
     /// call [`Proposer::flush`].
     pub fn step(&mut self, now: Instant, input: Input, out: &mut Vec<Effect>) {
@@ -342,6 +356,7 @@ impl Proposer {
     /// Ends a round of inputs. Proposes the queued commands, in one batch if possible.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.advance_change(now, out);
+        self.admit_early(now, out);
         self.propose(now, out);
         self.tell_spares(now, out);
         self.finish_draining(now, out);
@@ -404,7 +419,7 @@ impl Proposer {
             highest_round: self.highest_round,
             first_unchosen: leading.map_or(self.chosen_through.next(), Leading::first_unchosen),
             in_flight: leading.map_or(0, Leading::in_flight),
-            queued: self.queue.len(),
+            queued: self.queue.len() + self.early.len(),
             current: leading.and_then(Leading::current),
             format: self.formats.in_force.unwrap_or_default(),
             acceptors: self
@@ -507,7 +522,7 @@ impl Proposer {
                 self.on_fill(now, from_slot, through, out);
             }
             ToProposer::Delivered { slot, format, .. } => {
-                self.formats.in_force = self.formats.in_force.max(format);
+                self.on_format(format);
                 self.on_delivered(slot);
             }
         }
@@ -530,6 +545,7 @@ impl Proposer {
             renew(at);
         }
         self.queue.set_bounds(settings.queue_commands_max, settings.queue_bytes_max);
+        self.early.set_bounds(settings.queue_commands_max, settings.queue_bytes_max);
         let ProposerSettings { heartbeat, timeout, resend, .. } = settings;
         self.config.settings = settings;
         match &mut self.phase {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::ProposerSettings;
 use crate::paxos::codec::command::BatchBuilder;
+use crate::paxos::message::Submission;
 use crate::types::{Batch, CommandId, NodeId};
 
 /// The message that contained a command: its gateway, and the gateway's number for the message.
@@ -100,6 +101,14 @@ impl Queue {
             self.waiting.pop_front();
         }
         (builder.finish(), owners)
+    }
+
+    /// Takes the first command out of the queue.
+    pub(super) fn pop(&mut self) -> Option<(Source, Submission)> {
+        let Waiting { owner: (source, id), command } = self.waiting.pop_front()?;
+        self.bytes -= command.len();
+        self.ids.remove(&id);
+        Some((source, Submission { id, command }))
     }
 
     /// Empties the queue. Returns the commands' ids, grouped by message.

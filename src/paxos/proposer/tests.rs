@@ -1818,12 +1818,59 @@ fn requests_to_the_keys_wait_until_all_nodes_can_read_them() {
     for id in 1..=8 {
         lab.step(Input::Readable(node(id), FormatVersion::KEYS));
     }
-    let told = lab.submit(7, std::slice::from_ref(&command));
-    let soon = refused(7, vec![command.id], RejectReason::Busy);
-    assert_eq!(to_client(&told), [soon], "the gateway tries again");
-    let format = Some(FormatVersion::KEYS);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format });
-    assert_eq!(to_client(&lab.submit(8, &[command])), []);
+    assert_eq!(to_client(&lab.submit(7, &[command])), []);
+    assert_eq!(lab.proposals(), []);
+}
+
+#[test]
+fn the_first_request_to_the_keys_needs_no_second_attempt_and_no_timer() {
+    let mut lab = Lab::leading();
+    for id in 1..=8 {
+        lab.step(Input::Readable(node(id), FormatVersion::KEYS));
+    }
+    let command = put(1, 11, "a", "1");
+    lab.submit(6, std::slice::from_ref(&command));
+    for (number, format) in [(0, FormatVersion::FIRST), (1, FormatVersion::KEYS)] {
+        let (slot, format) = (slot(number), Some(format));
+        lab.tell(ToProposer::Delivered { learner: learner(7), slot, format });
+        lab.choose(number + 1);
+    }
+    let proposals = lab.proposals();
+    let commands = proposals.iter().flat_map(|(_, batch)| batch.commands()).flatten();
+    let raise = Operation::RaiseFormat { version: FormatVersion::KEYS };
+    assert_eq!(commands.map(|it| it.operation).collect::<Vec<_>>(), [raise, command.operation]);
+    assert_eq!(to_client(&lab.seen), []);
+}
+
+#[test]
+fn a_request_that_waits_for_its_format_version_is_returned_if_that_cannot_come() {
+    let leader = Some(proposer(2));
+    for reason in [RejectReason::OldPrograms, RejectReason::NotLeader { leader }] {
+        let mut lab = Lab::leading();
+        for id in 1..=8 {
+            lab.step(Input::Readable(node(id), FormatVersion::KEYS));
+        }
+        let command = put(1, 11, "a", "1");
+        lab.submit(6, std::slice::from_ref(&command));
+        if reason == RejectReason::OldPrograms {
+            lab.step(Input::Readable(node(7), FormatVersion::FIRST));
+        } else {
+            lab.tell(ToProposer::Heartbeat { ballot: ballot(lab.ballot().round + 1, 2) });
+        }
+        assert_eq!(to_client(&lab.seen), [refused(6, vec![command.id], reason)]);
+    }
+}
+
+#[test]
+fn neither_a_command_nor_a_batch_exceeds_what_a_message_can_take() {
+    let fitting = [write(1, 1, &["aa"]), write(1, 2, &["bb"])];
+    let (most, too_large) = (fitting[0].to_bytes().len(), write(1, 3, &["ccc"]));
+    assert!(2 * most < BATCH_BYTES);
+    let mut lab = Lab::leading();
+    lab.proposer = lab.proposer.with_command_bytes_max(most);
+    let told = lab.submit(6, &[fitting[0].clone(), too_large.clone(), fitting[1].clone()]);
+    assert_eq!(to_client(&told), [refused(6, vec![too_large.id], RejectReason::TooLarge)]);
+    assert_eq!(lab.proposals(), [(1, Batch::of(&fitting[..1])), (2, Batch::of(&fitting[1..]))]);
 }
 
 #[test]

@@ -50,14 +50,14 @@ impl Network {
         self.begin(Passage::Held, |line| has(&line.from, node) || has(&line.to, node))
     }
 
-    /// Cuts only the links between the nodes `these` and the nodes `those`, in the same way.
-    pub(crate) fn cut(&mut self, these: &[&str], those: &[&str]) -> Trouble {
-        self.begin(Passage::Held, |line| joins(line, these, those))
+    /// Cuts only the links between the nodes `left` and the nodes `right`, in the same way.
+    pub(crate) fn cut(&mut self, left: &[&str], right: &[&str]) -> Trouble {
+        self.begin(Passage::Held, |line| joins(line, left, right))
     }
 
     /// Like [`Network::cut`], but the connections break, and new ones fail at once.
-    pub(crate) fn reset(&mut self, these: &[&str], those: &[&str]) -> Trouble {
-        self.begin(Passage::Broken, |line| joins(line, these, those))
+    pub(crate) fn reset(&mut self, left: &[&str], right: &[&str]) -> Trouble {
+        self.begin(Passage::Broken, |line| joins(line, left, right))
     }
 
     /// Ends a cut.
@@ -72,9 +72,9 @@ impl Network {
     }
 }
 
-/// Whether `line` leads from one of `these` to one of `those`, or back.
-fn joins(line: &Line, these: &[&str], those: &[&str]) -> bool {
+/// Whether `line` leads from one of `left` to one of `right`, or back.
+fn joins(line: &Line, left: &[&str], right: &[&str]) -> bool {
     let runs = |process: &str, nodes: &[&str]| nodes.iter().any(|node| has(process, node));
-    runs(&line.from, these) && runs(&line.to, those)
-        || runs(&line.from, those) && runs(&line.to, these)
+    runs(&line.from, left) && runs(&line.to, right)
+        || runs(&line.from, right) && runs(&line.to, left)
 }

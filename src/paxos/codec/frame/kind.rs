@@ -58,3 +58,9 @@ pub(super) const REFUSED: u8 = 0x52;
 pub(super) const ABANDONED: u8 = 0x53;
 pub(super) const LEADING: u8 = 0x54;
 pub(super) const PAGES: u8 = 0x55;
+
+pub(super) const RELAY: u8 = 0x60;
+pub(super) const SEEK: u8 = 0x61;
+pub(super) const OFFER: u8 = 0x62;
+pub(super) const ROUTE: u8 = 0x63;
+pub(super) const CARRY: u8 = 0x64;

@@ -105,6 +105,7 @@ pub fn encode(envelope: &Envelope) -> Bytes {
         Message::Proposer(message) => writer.for_proposer(message),
         Message::Learner(message) => writer.for_learner(message),
         Message::Gateway(message) => writer.for_gateway(message),
+        Message::Relay(message) => writer.for_relay(message),
     }
 }
 
@@ -142,6 +143,7 @@ pub fn decode(mut frame: Bytes) -> Result<Envelope, WireError> {
         kind::PROPOSER => Message::Proposer(reader.for_proposer()?),
         kind::LEARNER => Message::Learner(reader.for_learner()?),
         kind::GATEWAY => Message::Gateway(reader.for_gateway()?),
+        kind::RELAY => Message::Relay(reader.for_relay()?),
         _ => return Err(WireError::Kind(kind)),
     };
     match reader.payload.len() {

@@ -5,7 +5,8 @@ use std::mem;
 use bytes::Bytes;
 
 use crate::paxos::message::{
-    Accepted, Notice, Page, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness,
+    Accepted, Notice, Page, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
+    ToWitness,
 };
 use crate::types::{
     AcceptorId, Batch, Epoch, FormatVersion, Index, LearnerId, ProposerId, SessionId, Slot,
@@ -131,6 +132,29 @@ impl Reader {
             kind::REMEMBERED => {
                 let body::Remembered { ballot, slot } = self.body()?;
                 ToAcceptor::Remembered { ballot: present(ballot, "ballot")?, slot: Slot::new(slot) }
+            }
+            other => return Err(WireError::Kind(other)),
+        })
+    }
+
+    pub(super) fn for_relay(&mut self) -> Result<ToRelay, WireError> {
+        let body = self.body::<body::Relay>();
+        Ok(match self.kind {
+            kind::SEEK => body.map(|_| ToRelay::Seek)?,
+            kind::OFFER => ToRelay::Offer { leader: node(body?.to)? },
+            kind::ROUTE => {
+                let body = body?;
+                ToRelay::Route { node: node(body.node)?, leader: node(body.to)? }
+            }
+            kind::CARRY => {
+                let body = body?;
+                let frame = take(&mut self.payload, body.length)?;
+                // Frames within frames could be as deep as the stack.
+                if let Some(&inner) = frame.get(1).filter(|&it| it & kind::RECEIVER == kind::RELAY)
+                {
+                    return Err(WireError::Kind(inner));
+                }
+                ToRelay::Carry { to: node(body.to)?, envelope: Box::new(super::decode(frame)?) }
             }
             other => return Err(WireError::Kind(other)),
         })
@@ -341,21 +365,21 @@ impl Reader {
                 ToGateway::Notices { learner, notices }
             }
             kind::REFUSED => {
-                let body::Returned { proposer, number, names, reason } = self.body()?;
+                let body: body::Returned = self.body()?;
                 ToGateway::Refused {
-                    proposer: ProposerId(node(proposer)?),
-                    number,
-                    ids: all(names)?,
-                    reason: present(reason, "reason")?,
+                    proposer: ProposerId(node(body.proposer)?),
+                    number: body.number,
+                    reason: body.reason()?,
+                    ids: all(body.names)?,
                 }
             }
             kind::ABANDONED => {
-                let body::Returned { proposer, number, names, reason } = self.body()?;
+                let body: body::Returned = self.body()?;
                 ToGateway::Abandoned {
-                    proposer: ProposerId(node(proposer)?),
-                    number,
-                    ids: all(names)?,
-                    reason: present(reason, "reason")?,
+                    proposer: ProposerId(node(body.proposer)?),
+                    number: body.number,
+                    reason: body.reason()?,
+                    ids: all(body.names)?,
                 }
             }
             kind::LEADING => ToGateway::Leading { ballot: self.body::<body::Leader>()?.ballot()? },

@@ -11,8 +11,8 @@ use crate::paxos::keys;
 use crate::paxos::log::Outcome;
 use crate::paxos::message::{
     Accepted, Identity, JournalPressure, Notice, Page, Question, Reading, Refusal, RejectReason,
-    SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness,
-    Vote,
+    SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
+    ToWitness, Vote,
 };
 use crate::types::{
     AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
@@ -24,7 +24,7 @@ use super::*;
 
 /// Every kind of message. A number that was removed from this list is never given to another
 /// message.
-const KINDS: [(u8, &str); 46] = [
+const KINDS: [(u8, &str); 50] = [
     (0x11, "Acceptor(Identify"),
     (0x12, "Acceptor(Form"),
     (0x13, "Acceptor(Prepare"),
@@ -71,6 +71,10 @@ const KINDS: [(u8, &str); 46] = [
     (0x53, "Gateway(Abandoned"),
     (0x54, "Gateway(Leading"),
     (0x55, "Gateway(Pages"),
+    (0x61, "Relay(Seek"),
+    (0x62, "Relay(Offer"),
+    (0x63, "Relay(Route"),
+    (0x64, "Relay(Carry"),
 ];
 
 /// The receiver and the name of a message, from its `Debug` text.
@@ -239,6 +243,23 @@ fn bytes_behind_a_message_without_values_are_refused() {
     let mut frame = encode(&mark()).to_vec();
     frame.extend(b"xy");
     assert_eq!(decode(Bytes::from(frame)), Err(WireError::Trailing(2)));
+}
+
+#[test]
+fn a_carried_frame_cannot_carry_another_one() {
+    let carry = |envelope: Envelope| {
+        let to = envelope.from;
+        from_seven(Message::Relay(ToRelay::Carry { to, envelope: Box::new(envelope) }))
+    };
+    assert_eq!(decode(encode(&carry(carry(mark())))), Err(WireError::Kind(kind::CARRY)));
+}
+
+#[test]
+fn an_older_program_reads_the_refusal_of_a_large_command_as_busy() {
+    let proposer = ProposerId(NodeId::new(1).unwrap());
+    let body = body::Returned::of(proposer, 1, &[], &RejectReason::TooLarge);
+    assert_eq!(body.reason(), Ok(RejectReason::TooLarge));
+    assert_eq!(body::Returned { is_too_large: false, ..body }.reason(), Ok(RejectReason::Busy));
 }
 
 #[test]
@@ -440,6 +461,7 @@ fn reject_reason() -> impl Strategy<Value = RejectReason> {
             .prop_map(|(need, have, missing)| RejectReason::NoQuorum { need, have, missing }),
         Just(RejectReason::Busy),
         Just(RejectReason::OldPrograms),
+        Just(RejectReason::TooLarge),
         btree_set(learner(), 0..5).prop_map(|lagging| RejectReason::JournalFull { lagging }),
     ]
 }
@@ -631,14 +653,32 @@ fn to_gateway() -> impl Strategy<Value = ToGateway> {
     ]
 }
 
+fn to_relay() -> impl Strategy<Value = ToRelay> {
+    prop_oneof![
+        Just(ToRelay::Seek),
+        node_id().prop_map(|leader| ToRelay::Offer { leader }),
+        (node_id(), node_id()).prop_map(|(node, leader)| ToRelay::Route { node, leader }),
+        (node_id(), envelope_of(to_role()))
+            .prop_map(|(to, envelope)| ToRelay::Carry { to, envelope: Box::new(envelope) }),
+    ]
+}
+
 fn envelope() -> impl Strategy<Value = Envelope> {
-    let message = prop_oneof![
+    envelope_of(prop_oneof![5 => to_role(), 1 => to_relay().prop_map(Message::Relay)])
+}
+
+fn to_role() -> BoxedStrategy<Message> {
+    prop_oneof![
         to_acceptor().prop_map(Message::Acceptor),
         to_witness().prop_map(Message::Witness),
         to_proposer().prop_map(Message::Proposer),
         to_learner().prop_map(Message::Learner),
         to_gateway().prop_map(Message::Gateway),
-    ];
+    ]
+    .boxed()
+}
+
+fn envelope_of(message: impl Strategy<Value = Message>) -> impl Strategy<Value = Envelope> {
     let epoch = any::<(u64, u64, u64)>().prop_map(|(founded, number, digest)| {
         let founded = EpochDigest(founded);
         match number % 4 {

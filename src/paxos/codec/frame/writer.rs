@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::paxos::message::{
-    Accepted, Envelope, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness,
+    Accepted, Envelope, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness,
 };
 use crate::types::{FormatVersion, Slot};
 
@@ -93,6 +93,22 @@ impl Writer<'_> {
             ToAcceptor::Remembered { ballot, slot } => {
                 let body = body::Remembered { ballot: Some(ballot.into()), slot: slot.get() };
                 self.frame(kind::REMEMBERED, &body)
+            }
+        }
+    }
+
+    pub(super) fn for_relay(self, message: &ToRelay) -> Bytes {
+        let to = |node| body::Relay { to: node_number(node), ..body::Relay::default() };
+        match *message {
+            ToRelay::Seek => self.frame(kind::SEEK, &body::Relay::default()),
+            ToRelay::Offer { leader } => self.frame(kind::OFFER, &to(leader)),
+            ToRelay::Route { node, leader } => {
+                self.frame(kind::ROUTE, &body::Relay { node: node_number(node), ..to(leader) })
+            }
+            ToRelay::Carry { to: receiver, ref envelope } => {
+                let frame = super::encode(envelope);
+                let body = body::Relay { length: length(frame.len()), ..to(receiver) };
+                self.frame_with(kind::CARRY, &body, [&frame])
             }
         }
     }

@@ -460,7 +460,16 @@ impl Returned {
             number,
             names: names.iter().map(Into::into).collect(),
             reason: Some(reason.into()),
+            is_too_large: *reason == message::RejectReason::TooLarge,
         }
+    }
+
+    /// Why the commands are returned.
+    pub(in crate::paxos::codec::frame) fn reason(
+        &self,
+    ) -> Result<message::RejectReason, WireError> {
+        let reason = present(self.reason.clone(), "reason")?;
+        Ok(if self.is_too_large { message::RejectReason::TooLarge } else { reason })
     }
 }
 
@@ -476,7 +485,7 @@ impl From<&message::RejectReason> for RejectReason {
                 have: count_number(*have),
                 missing: missing.iter().map(|acceptor| node_number(acceptor.node())).collect(),
             }),
-            message::RejectReason::Busy => Self::Busy(()),
+            message::RejectReason::Busy | message::RejectReason::TooLarge => Self::Busy(()),
             message::RejectReason::OldPrograms => Self::OldPrograms(()),
             message::RejectReason::JournalFull { lagging } => {
                 Self::JournalFull(JournalFull { lagging: learner_numbers(lagging) })

@@ -555,6 +555,20 @@ pub(super) struct Span {
     last: u64,
 }
 
+/// Any message about a detour. A frame that it carries is in the payload.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(super) struct Relay {
+    /// The leader, or the receiver of the frame.
+    #[prost(uint32, tag = "1")]
+    pub(super) to: u32,
+    /// The node that asks for a route.
+    #[prost(uint32, tag = "2")]
+    pub(super) node: u32,
+    /// The length of the frame.
+    #[prost(uint32, tag = "3")]
+    pub(super) length: u32,
+}
+
 /// Commands that a proposer refused or gave up.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Returned {
@@ -566,6 +580,9 @@ pub(super) struct Returned {
     pub(super) names: Vec<CommandId>,
     #[prost(oneof = "RejectReason", tags = "4, 5, 6, 7, 8")]
     pub(super) reason: Option<RejectReason>,
+    /// Replaces the reason. Older programs skip this field, and read that the leader is busy.
+    #[prost(bool, tag = "9")]
+    pub(super) is_too_large: bool,
 }
 
 #[derive(Clone, PartialEq, Oneof)]

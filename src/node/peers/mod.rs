@@ -1,5 +1,7 @@
 //! The other nodes: their addresses, and sending messages to them.
 
+pub(super) mod relay;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -7,12 +9,16 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tracing::debug;
 
+use self::relay::Relay;
 use super::neighbours::Neighbours;
 use crate::http::Address;
 use crate::http::link::Links;
 use crate::paxos::codec::frame;
+use crate::paxos::detours::{Detours, Hops};
 use crate::paxos::message::{Envelope, Outbound};
-use crate::types::{AcceptorId, EpochId, FormatVersion, LearnerId, NodeId, ProposerId, Role};
+use crate::types::{
+    AcceptorId, EpochId, FormatVersion, Instant, LearnerId, NodeId, ProposerId, Role,
+};
 
 /// Another node, as the configuration or gossip describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +74,7 @@ pub struct Peers {
     links: Arc<Links>,
     neighbours: Arc<Neighbours>,
     directory: watch::Receiver<Directory>,
+    relay: Option<Arc<Relay>>,
 }
 
 impl Peers {
@@ -80,22 +87,20 @@ impl Peers {
         neighbours: Arc<Neighbours>,
         directory: watch::Receiver<Directory>,
     ) -> Self {
-        Self { me, links, neighbours, directory }
+        Self { me, links, neighbours, directory, relay: None }
+    }
+
+    /// Lets messages take the detours of `relay`.
+    pub(super) fn with_relay(self, relay: Relay) -> Self {
+        Self { relay: Some(Arc::new(relay)), ..self }
     }
 
     /// Sends a message. Drops it if there is no link: the protocol repeats every message that
     /// matters. Returns whether the link took it.
     pub fn send(&self, epoch: Option<EpochId>, outbound: Outbound) -> bool {
-        if self.neighbours.has(outbound.to()) {
-            let (to, message) = outbound.into_parts();
-            return self.neighbours.send(to, vec![Envelope::new(self.me, epoch, message)]) == 0;
-        }
-        let Some((to, frame)) = self.frame(epoch, outbound) else { return false };
-        let sent = self.links.send(to, frame);
-        if let Err(error) = &sent {
-            debug!(%to, %error, "message dropped");
-        }
-        sent.is_ok()
+        let mut is_taken = false;
+        self.route(epoch, outbound, |to, envelope| is_taken |= self.send_hop(to, envelope));
+        is_taken
     }
 
     /// Sends messages at once, without waking another task. Drops them as [`Peers::send`] does, and
@@ -105,16 +110,15 @@ impl Peers {
         let mut near = Vec::<(NodeId, Vec<Envelope>)>::new();
         let mut dropped = 0;
         for outbound in outbounds {
-            if self.neighbours.has(outbound.to()) {
-                let (to, message) = outbound.into_parts();
-                add(&mut near, to, Envelope::new(self.me, epoch, message));
-                continue;
-            }
-            let Some((to, frame)) = self.frame(epoch, outbound) else {
-                dropped += 1;
-                continue;
-            };
-            add(&mut by_node, to, frame);
+            self.route(epoch, outbound, |to, envelope| {
+                if self.neighbours.has(to) {
+                    add(&mut near, to, envelope);
+                } else if let Some(frame) = self.frame(to, &envelope) {
+                    add(&mut by_node, to, frame);
+                } else {
+                    dropped += 1;
+                }
+            });
         }
         for (to, frames) in by_node {
             for error in self.links.send_now(to, frames) {
@@ -129,15 +133,66 @@ impl Peers {
         dropped
     }
 
-    /// `None` if the program of the receiver is too old to read the message: it could misread it.
-    fn frame(&self, epoch: Option<EpochId>, outbound: Outbound) -> Option<(NodeId, Bytes)> {
+    /// The nodes that messages reach only through another node, each with that helper.
+    #[must_use]
+    pub fn detours(&self) -> BTreeMap<NodeId, NodeId> {
+        self.relay.as_ref().map(|relay| relay.routes()).unwrap_or_default()
+    }
+
+    /// The leader, if messages reach it only through another node.
+    #[must_use]
+    pub fn leader_by_detour(&self) -> Option<NodeId> {
+        self.relay.as_ref()?.leader()
+    }
+
+    /// Changes the detours, and sends the messages that follow from it.
+    pub(super) fn with_detours<T: Default>(
+        &self,
+        step: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
+    ) -> T {
+        let Some(relay) = &self.relay else { return T::default() };
+        let (result, hops) = relay.step(step);
+        for (to, envelope) in hops {
+            self.send_hop(to, envelope);
+        }
+        result
+    }
+
+    /// Passes a message to `hop`, with the next node on its way.
+    fn route(
+        &self,
+        epoch: Option<EpochId>,
+        outbound: Outbound,
+        mut hop: impl FnMut(NodeId, Envelope),
+    ) {
         let (to, message) = outbound.into_parts();
         let envelope = Envelope::new(self.me, epoch, message);
+        match &self.relay {
+            Some(relay) => relay.route(to, envelope, hop),
+            None => hop(to, envelope),
+        }
+    }
+
+    /// Sends a message directly to `to`. Returns whether the link took it.
+    fn send_hop(&self, to: NodeId, envelope: Envelope) -> bool {
+        if self.neighbours.has(to) {
+            return self.neighbours.send(to, vec![envelope]) == 0;
+        }
+        let Some(frame) = self.frame(to, &envelope) else { return false };
+        let sent = self.links.send(to, frame);
+        if let Err(error) = &sent {
+            debug!(%to, %error, "message dropped");
+        }
+        sent.is_ok()
+    }
+
+    /// `None` if the program of the receiver is too old to read the message: it could misread it.
+    fn frame(&self, to: NodeId, envelope: &Envelope) -> Option<Bytes> {
         if self.is_too_old(to, || envelope.format()) {
             debug!(%to, "message dropped: the node needs a newer version of paxosd to read it");
             return None;
         }
-        Some((to, frame::encode(&envelope)))
+        Some(frame::encode(envelope))
     }
 
     /// Whether the program of `node` is too old to read something of this format version.

@@ -1,0 +1,136 @@
+//! Runs the [`Detours`] of this node, between its roles and its links.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use crate::config::{Config, NodeConfig};
+use crate::node::Shared;
+use crate::node::clock::Clock;
+use crate::node::wakeups::{Wakeup, Wakeups};
+use crate::paxos::detours::{Detours, Hops};
+use crate::paxos::message::Envelope;
+use crate::types::{Instant, NodeId};
+
+/// The detours of a node. All its roles and links use them, so they are behind a lock. While there
+/// is no detour, only heartbeats take it.
+#[derive(Debug)]
+pub(in crate::node) struct Relay {
+    clock: Clock,
+    detours: Mutex<Detours>,
+    has_routes: AtomicBool,
+}
+
+impl Relay {
+    pub(in crate::node) fn new(me: &NodeConfig, config: &Config, clock: Clock) -> Self {
+        let detours = Detours::new(me.id, me.role, clock.now(), timeout_of(config));
+        Self { clock, detours: Mutex::new(detours), has_routes: AtomicBool::new(false) }
+    }
+
+    /// Passes a message of this node to `hop`, with the next node on its way to `to`.
+    pub(super) fn route(
+        &self,
+        to: NodeId,
+        envelope: Envelope,
+        mut hop: impl FnMut(NodeId, Envelope),
+    ) {
+        if !self.has_routes.load(Ordering::Relaxed) && !Detours::concerns(&envelope.message) {
+            return hop(to, envelope);
+        }
+        let ((), hops) = self.step(|detours, now, out| detours.send(now, to, envelope, out));
+        for (to, envelope) in hops {
+            hop(to, envelope);
+        }
+    }
+
+    /// The nodes that are reached over a detour, each with its helper.
+    pub(super) fn routes(&self) -> BTreeMap<NodeId, NodeId> {
+        if !self.has_routes.load(Ordering::Relaxed) {
+            return BTreeMap::new();
+        }
+        self.lock().routes().collect()
+    }
+
+    /// The leader, if it is reached over a detour.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        self.has_routes.load(Ordering::Relaxed).then(|| self.lock().leader())?
+    }
+
+    /// Changes the detours. The messages are sent after the lock is released, because a node of
+    /// this process may answer at once.
+    pub(super) fn step<T>(
+        &self,
+        step: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
+    ) -> (T, Hops) {
+        let mut hops = Hops::new();
+        let mut detours = self.lock();
+        let result = step(&mut detours, self.clock.now(), &mut hops);
+        self.has_routes.store(detours.routes().next().is_some(), Ordering::Relaxed);
+        (result, hops)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Detours> {
+        self.detours.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Starts the task that gives the detours their time, their peers and their timeout.
+pub(in crate::node) fn start(shared: &Arc<Shared>) {
+    shared.tracker.spawn(run(shared.clone()));
+}
+
+async fn run(shared: Arc<Shared>) {
+    let _guard = shared.failed.on_panic("relay");
+    let mut wakeups = Wakeups::new(&shared);
+    let mut wakeup = Wakeup::Peers;
+    let mut reported = None;
+    loop {
+        match wakeup {
+            Wakeup::Stop => return,
+            Wakeup::Peers => {
+                let peers: Vec<_> =
+                    shared.peers.known().0.values().map(|it| (it.id, it.role)).collect();
+                shared.peers.with_detours(|detours, _, _| detours.set_peers(peers));
+            }
+            Wakeup::Settings(config) => {
+                let timeout = timeout_of(&config);
+                shared.peers.with_detours(|detours, now, _| detours.set_timeout(now, timeout));
+            }
+            Wakeup::Inputs | Wakeup::Time => {}
+        }
+        let (deadline, own) = shared.peers.with_detours(|detours, now, out| {
+            if detours.deadline().is_some_and(|deadline| deadline <= now) {
+                detours.tick(now, out);
+            }
+            let own = detours.routes().find(|&(node, _)| Some(node) == detours.leader());
+            (detours.deadline(), own)
+        });
+        if std::mem::replace(&mut reported, own) != own {
+            report(&shared, own);
+        }
+        wakeup = wakeups.next(std::future::pending::<()>(), deadline).await;
+    }
+}
+
+/// Tells the operator that the way to the leader has changed.
+fn report(shared: &Shared, detour: Option<(NodeId, NodeId)>) {
+    let Some((node, helper)) = detour else {
+        let text = "this node no longer uses a detour to the leader";
+        info!("{text}");
+        return shared.ring.note("detour-ended", None, text.to_owned());
+    };
+    let (leader, helper) = (shared.name_of(node), shared.name_of(helper));
+    let text = format!(
+        "this node reaches the leader {leader} only through {helper}; check the network between \
+         this node and {leader}"
+    );
+    warn!("{text}");
+    shared.ring.note("detour", Some(node), text);
+}
+
+fn timeout_of(config: &Config) -> Duration {
+    Duration::from_millis(config.election.timeout_ms)
+}
