@@ -23,8 +23,11 @@ pub(super) struct TwinWatch {
 impl TwinWatch {
     /// Tells the links which nodes run in this process.
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        let me = &shared.me;
-        shared.links.twins().runs(me.id, Address::new(&me.host, me.api_port));
+        let config = shared.config();
+        let others = shared.neighbours.others(shared.me.id);
+        for node in others.iter().filter_map(|id| config.node(*id)).chain([&shared.me]) {
+            shared.links.twins().runs(node.id, Address::new(&node.host, node.api_port));
+        }
         Self { shared: shared.clone(), reported: BTreeSet::new() }
     }
 
