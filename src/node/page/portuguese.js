@@ -52,9 +52,25 @@ export const FINDINGS = {
         `Nada pode ser gravado, porque ${because(nodes, "não vota", "não votam")}.`,
         `${start(nodes, "ou")} Uma gravação precisa do voto da maioria dos acceptors.`,
     ],
-    not_formed: (nodes) => [
+    not_formed: (nodes) => nodes.length === 0 ? [
+        "O cluster novo ainda não funciona, embora todos os acceptors e learners estejam no ar.",
+        "Um proposer precisa alcançar todos eles. Se continuar assim, `paxosd logs` mostra o motivo.",
+    ] : [
         `O cluster novo ainda não funciona, porque ${because(nodes, "não vota", "não votam")}.`,
         `${start(nodes)} Na primeira vez, todos os acceptors e learners precisam estar no ar.`,
+    ],
+    acceptors_lost: (nodes) => [
+        `Nada pode ser gravado, e nenhum líder pode ser eleito: ${all(nodes)} ` +
+            `${fits(nodes, "perdeu", "perderam")} os dados.`,
+        "Se os diretórios antigos ainda existem, ponha-os de volta. Se não, pare todos os nós e " +
+            "junte os diretórios que restam em DIR. Então `paxosd recover DIR --name LEARNER` " +
+            "começa um cluster novo com os dados deles.",
+    ],
+    mixed_directories: (nodes) => [
+        `Os diretórios de dois clusters estão misturados: ${all(nodes)} ` +
+            `${fits(nodes, "tem", "têm")} os dados de outro cluster.`,
+        "Ponha os diretórios certos de volta. Depois de uma restauração, pare todos os nós, tire " +
+            "os diretórios antigos e inicie todos de novo. `paxosd why` dá os detalhes.",
     ],
     no_proposer: (nodes) => [
         `O cluster está sem líder, porque ${because(nodes, "não atende", "não atendem")}.`,
@@ -91,11 +107,26 @@ export const FINDINGS = {
     acceptor_not_voting: (nodes) => [
         `${all(nodes)} não vota. Abra o nó para ver o motivo.`,
         "Se o diretório foi trocado, ponha o certo de volta. Se ele se perdeu, inicie o acceptor " +
-            "com um diretório vazio e use `paxosd members replace`. Nunca copie o diretório de outro.",
+            "com um diretório vazio e use `paxosd members replace NOME`. Nunca copie o diretório " +
+            "de outro.",
     ],
     cut_off: ([leader, ...others]) => [
         `${leader.name} é o líder e não alcança ${all(others)}.`,
         "Verifique a rede e os firewalls entre eles.",
+    ],
+    client_cut_off: (nodes) => [
+        `${all(nodes)} não ${fits(nodes, "alcança o líder e recusa", "alcançam o líder e recusam")} gravações.`,
+        "Verifique a rede e os firewalls entre eles. Até lá, use outros clients.",
+    ],
+    detour: ([node, ...others]) => [
+        `${node.name} só alcança ${all(others)} por meio de outro nó.`,
+        "Verifique a rede e os firewalls entre eles.",
+    ],
+    member_unlisted: (nodes) => [
+        `${all(nodes)} ${fits(nodes, "ainda é membro, mas não responde e não está",
+            "ainda são membros, mas não respondem e não estão")} na configuração.`,
+        "Ponha cada um de volta na configuração e inicie-o. Ou remova de vez: " +
+            `\`paxosd members remove ${nodes.map((node) => node.id).join(" ")}\`.`,
     ],
     node_down: (nodes) => [`${because(nodes, "não responde", "não respondem")}.`, start(nodes)],
     node_unhealthy: (nodes) => [
