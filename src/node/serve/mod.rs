@@ -7,6 +7,7 @@ mod etcd;
 pub mod files;
 pub(in crate::node) mod keys;
 pub(in crate::node) mod outcome;
+mod revision;
 pub(in crate::node) mod sizes;
 
 use std::future::ready;
@@ -118,6 +119,7 @@ enum Endpoint {
     PutKey,
     DeleteKey,
     Txn,
+    RaiseRevision,
     KeyEvents,
     Leases,
     Lease,
@@ -205,6 +207,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::PUT, "/keys/{*key}", WRITE, Endpoint::PutKey),
             (Method::DELETE, "/keys/{*key}", WRITE, Endpoint::DeleteKey),
             (Method::POST, "/txn", READ_AND_WRITE, Endpoint::Txn),
+            (Method::POST, "/revision", WRITE, Endpoint::RaiseRevision),
             (Method::GET, "/watch/keys", READ, Endpoint::KeyEvents),
             (Method::GET, "/leases", READ, Endpoint::Leases),
             (Method::POST, "/leases", WRITE, Endpoint::GrantLease),
@@ -397,6 +400,7 @@ impl Endpoint {
             | Self::PutKey
             | Self::DeleteKey => "/keys",
             Self::Txn => "/txn",
+            Self::RaiseRevision => "/revision",
             Self::WatchKeys | Self::KeyEvents => "/watch/keys",
             Self::Leases
             | Self::Lease
@@ -488,6 +492,7 @@ impl App {
             Endpoint::WatchKeys => Box::pin(self.watch_keys(request)),
             Endpoint::SaveKeys => Box::pin(async move { self.save_keys(&request).await }),
             Endpoint::Txn => Box::pin(self.txn(request)),
+            Endpoint::RaiseRevision => Box::pin(self.raise_revision(request)),
             Endpoint::KeyEvents => Box::pin(async move { self.key_events(&request).await }),
             Endpoint::Leases => Box::pin(async move { self.leases(&request).await }),
             Endpoint::Lease => Box::pin(async move { self.lease(param, &request).await }),
@@ -663,6 +668,7 @@ mod tests {
         ("POST /watch", "node"),
         ("POST /saved-keys", "node"),
         ("POST /txn", "read+write"),
+        ("POST /revision", "write"),
         ("GET /watch/keys", "read"),
         ("GET /leases", "read"),
         ("POST /leases", "write"),

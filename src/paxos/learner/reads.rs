@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::types::{AcceptorId, Bug, Index, Instant, Slot, Tally, planted};
 
 use super::{Effect, Learner, Outbound, ToAcceptor};
+use crate::paxos::log::Jump;
 
 /// A round that begins within this time of the last one asks only the quorum that answered then. It
 /// asks the other acceptors after the same time.
@@ -214,7 +215,7 @@ impl Learner {
         if round.nonce != nonce || !round.answers.insert(acceptor) {
             return;
         }
-        round.highest = round.highest.max(slot);
+        round.highest = round.highest.max(slot).max(Jump::slot_for_reads(membership.epoch()));
         if !membership.quorum().is_phase1(&round.answers) && !planted(Bug::ReadFromOne) {
             return;
         }

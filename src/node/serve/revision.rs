@@ -1,0 +1,46 @@
+//! `POST /revision`: raises the revision of the keys above that of a store which they come from.
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{Answer, App, timeout_of};
+use crate::http::body::{json as json_answer, parse_json};
+use crate::http::{Problem, Query};
+use crate::node::gateway::store::KeysError;
+use crate::paxos::keys::{RAISE_MAX, Refusal, Request as Change};
+use crate::types::{FormatVersion, Revision};
+
+/// The body of the request.
+#[derive(Deserialize)]
+struct RaiseBody {
+    /// The newest revision of the other store.
+    above: u64,
+}
+
+impl App {
+    /// Raises the revision, unless it is higher already.
+    pub(super) async fn raise_revision(&self, mut request: Request<Incoming>) -> Answer {
+        let RaiseBody { above } = parse_json(&self.json_body(&mut request).await?)?;
+        if above > RAISE_MAX {
+            return Err(Problem::bad_request("The revision is too high")
+                .detail("programs that read JSON could not tell the later ones apart")
+                .hint(format!("name a revision of at most {RAISE_MAX}")));
+        }
+        let timeout = timeout_of(Query::of(request.uri()), self.shared.config().client.timeout_ms)?;
+        match self.change_keys(Change::Raise(Revision::new(above)), timeout).await {
+            Ok(changed) => {
+                let is_raised = changed.after > changed.before;
+                let body = json!({ "revision": changed.after.get(), "raised": is_raised });
+                Ok(json_answer(StatusCode::OK, &body))
+            }
+            Err(KeysError::Refused(Refusal::Malformed)) => {
+                Err(Problem::conflict("The cluster cannot raise its revision yet")
+                    .detail(format!("this needs format version {}", FormatVersion::JUMPS))
+                    .hint("upgrade all nodes, and do not set cluster.format_max lower"))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
