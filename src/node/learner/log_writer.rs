@@ -48,7 +48,7 @@ enum Keep {
 }
 
 /// How far the thread has written.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Progress {
     /// Locked only to add or take marks, never across an await.
     kept: Mutex<Kept>,

@@ -305,6 +305,8 @@ mod tests {
             keys: watch::Sender::new(None),
             fault: watch::channel(None).1,
             room: Room::default(),
+            caught_up: watch::channel(true).1,
+            progress: Arc::default(),
             searching: Arc::new(Semaphore::new(1)),
             reading: Arc::new(Semaphore::new(READING_MAX)),
             watches: Arc::new(Semaphore::new(1)),
