@@ -414,7 +414,7 @@ impl App {
             Some(RejectReason::NotLeader { leader }) => Problem::unavailable("No leader", RETRY)
                 .leader(leader.map(|leader| u64::from(leader.node().get())))
                 .detail("there was no leader in time; an election may be in progress"),
-            Some(_) => too_large_for_leader(&self.shared.config()),
+            Some(RejectReason::TooLarge) => too_large_for_leader(&self.shared.config()),
             None => Problem::unavailable("No proposer available", RETRY)
                 .leader(None)
                 .detail("no proposer could be reached")

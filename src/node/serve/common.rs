@@ -267,6 +267,7 @@ impl App {
         gauges.has_leader.set(i64::from(leader.is_some()));
         gauges.leader_id.set(leader.map_or(0, |leader| i64::from(leader.get())));
         gauges.cut_off.set(i64::from(self.shared.is_cut_off()));
+        gauges.detours.set(u64::try_from(self.shared.peers.detours().len()).unwrap_or(u64::MAX));
         gauges.certificate_ends.set(self.shared.access.certificate_ends_s());
         if let Some(ballot) = self.shared.leader_seen() {
             gauges.ballot_round.set(ballot.round);
