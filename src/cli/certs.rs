@@ -221,7 +221,7 @@ fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, KeyPair>, Fail
         let message = format!("{CA_KEY_FILE} belongs to no certificate in {CA_FILE}");
         Failure::new(Exit::Refused, message)
             .hint(format!("put the right {CA_KEY_FILE} into {}", dir.display()))
-            .also_hint("with a new directory, `paxosd certs` makes a new CA")
+            .also_hint("with a new directory, `paxosd certs DIR` makes a new CA")
     })?;
     Issuer::from_ca_cert_der(certificate, key).map_err(|error| failed(&error))
 }

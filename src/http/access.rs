@@ -122,7 +122,10 @@ pub enum SecretsError {
     #[error("`{0}` is not the name of a token; write 1 to 63 letters, digits and any of `-_.@`")]
     Name(String),
     /// A hash that is none.
-    #[error("the sha256 of `{0}` does not have 64 hex digits; `paxosd token` writes it")]
+    #[error(
+        "the sha256 of `{0}` does not have 64 hex digits; remove the line, and add a new one with \
+         `paxosd token NAME --may read --file FILE`"
+    )]
     Hash(String),
     /// A token without rights.
     #[error("`{0}` may do nothing; write `may: [read]`, or remove it")]

@@ -24,7 +24,7 @@ use tracing::{Instrument as _, debug, info, warn};
 
 use super::connection::Connection;
 use super::line::Line;
-use super::twins::{IS_TWIN, Twins};
+use super::twins::{IS_TWIN, TWIN_PAUSE, Twins};
 use super::{
     Identity, IdentityError, LinkEvent, Listed, NodeNames, PATH, PROTOCOL, bare, notice_silence,
 };
@@ -289,8 +289,8 @@ pub(super) enum DialError {
     Timeout(Duration),
     #[error("it refuses the link: {status} {detail}")]
     Refused { status: StatusCode, detail: String },
-    #[error("it refuses the link: {0}")]
-    Twin(String),
+    #[error("it refuses the link: {detail}")]
+    Twin { detail: String, real_runs: bool },
     #[error("another process runs as this node, and this peer is too old to tell the two apart")]
     LeftAlone,
     #[error("its answer does not identify it: {0}")]
@@ -304,7 +304,7 @@ impl DialError {
     fn is_misconfiguration(&self) -> bool {
         match self {
             Self::Refused { status, .. } => *status != StatusCode::SERVICE_UNAVAILABLE,
-            Self::Twin(_)
+            Self::Twin { .. }
             | Self::LeftAlone
             | Self::Request(_)
             | Self::Certificate(_)
@@ -370,6 +370,7 @@ impl Dialler {
                 },
                 dialled = dial(self.node, &address, &self.config, &self.twins) => dialled,
             };
+            let is_twin = matches!(dialled, Err(DialError::Twin { .. } | DialError::LeftAlone));
             match dialled {
                 Ok((stream, peer)) => {
                     let since = Instant::now();
@@ -385,7 +386,7 @@ impl Dialler {
                 Err(error) => self.on_failure(&address, &error),
             }
             pause_max = (pause_max * 2).min(self.config.retry_max);
-            let pause = self.pause(pause_max);
+            let pause = self.pause(pause_max) + if is_twin { TWIN_PAUSE } else { Duration::ZERO };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -405,7 +406,7 @@ impl Dialler {
     fn on_failure(&mut self, address: &Address, error: &DialError) {
         let (node, text) = (self.node, error.to_string());
         let name = self.config.names.of(node);
-        if matches!(error, DialError::Twin(_)) {
+        if matches!(error, DialError::Twin { real_runs: true, .. }) {
             self.twins.refused();
         }
         if self.last_failure.as_ref() == Some(&text) {
@@ -624,8 +625,8 @@ async fn refusal(answer: Response<Incoming>) -> DialError {
     let text = collect(&mut answer.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();
     let problem: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
     let detail = problem.get("detail").and_then(serde_json::Value::as_str).unwrap_or_default();
-    if problem.get(IS_TWIN).is_some() {
-        return DialError::Twin(detail.to_owned());
+    if let Some(real_runs) = problem.get(IS_TWIN).and_then(serde_json::Value::as_bool) {
+        return DialError::Twin { detail: detail.to_owned(), real_runs };
     }
     DialError::Refused { status, detail: detail.to_owned() }
 }

@@ -34,11 +34,14 @@ use crate::types::{Incarnation, NodeId};
 /// The address of the caller in its own configuration. Released programs do not send it.
 const ADDRESS: HeaderName = HeaderName::from_static("paxos-address");
 
-/// The member of a refusal that tells a twin that the real node runs.
+/// The member of a refusal that marks the caller as a twin. It says whether the real node runs.
 pub(super) const IS_TWIN: &str = "twin";
 
-/// A twin dials twice a second. After this time without a call, it has stopped.
-const FORGET_AFTER: Duration = Duration::from_secs(5);
+/// How long a twin waits before it dials again. It may run for weeks, and should cost little.
+pub(super) const TWIN_PAUSE: Duration = Duration::from_secs(2);
+
+/// After this time without a call, a twin has stopped.
+const FORGET_AFTER: Duration = Duration::from_secs(7);
 
 /// While a twin calls, how often the address is checked. It may lead to the twin by now.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -307,7 +310,8 @@ impl Unwelcome {
                 conflict(format!("another process runs as {name}, at {address}"))
                     .member(IS_TWIN, true)
             }
-            Self::Replaced => conflict(format!("another process has replaced this one as {name}")),
+            Self::Replaced => conflict(format!("another process has replaced this one as {name}"))
+                .member(IS_TWIN, false),
         }
     }
 }

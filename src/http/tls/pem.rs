@@ -133,7 +133,7 @@ pub fn chain_fault(chain: &str, key: Option<&str>) -> Option<String> {
     } else if first.is_ca() {
         Some(format!(
             "it has the certificate of a CA (\"{subject}\"), not that of a node; the CA belongs \
-             in tls.ca_file, and `paxosd certs` makes certificates for nodes"
+             in tls.ca_file, and `paxosd certs DIR` makes certificates for nodes"
         ))
     } else if matches!(first.subject_alternative_name(), Ok(None)) {
         Some(

@@ -27,7 +27,8 @@ impl Picture<'_> {
                 !(it.kind == Kind::Restarts.word() && is_about_twin)
             });
             let text = format!(
-                "A second process{second} runs as {}, which {} at {real}. The other nodes ignore it.",
+                "A second process{second} runs as {}, which {} at {real}. The other nodes ignore \
+                 it.",
                 all_of(&nodes),
                 verb(&nodes, "is", "are"),
             );
