@@ -87,6 +87,73 @@ mod tests {
         }
     }
 
+    /// Checks the page `id` and all below it, as bbolt expects them. Returns how many levels they
+    /// have, and the first key. `used` gets the ids of the pages.
+    fn check_tree<'a>(file: &'a [u8], id: usize, used: &mut Vec<usize>) -> (usize, &'a [u8]) {
+        let page = &file[id * PAGE..];
+        let number = |at: usize, length: usize| {
+            page[at..at + length].iter().rev().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
+        };
+        let (kind, count, further) = (number(8, 2), number(10, 2), number(12, 4));
+        assert_eq!(number(0, 8), id);
+        used.extend(id..=id + further);
+        let key = |head: usize, at: usize| &page[head + number(at, 4)..][..number(at + 4, 4)];
+        if kind == usize::from(LEAF) {
+            assert!(count >= 1, "leaf {id} is empty");
+            return (1, key(PAGE_HEAD, PAGE_HEAD + 4));
+        }
+        assert!(count >= 2, "branch {id} has {count} child");
+        assert!(further == 0 || count < 4, "branch {id} could be split");
+        let child = |place: usize| {
+            let head = PAGE_HEAD + ELEMENT_HEAD * place;
+            let (levels, first) = check_tree(file, number(head + 8, 8), used);
+            assert!(first == key(head, head), "branch {id} has another key than its child");
+            levels
+        };
+        let levels: Vec<usize> = (0..count).map(child).collect();
+        assert!(levels.iter().all(|it| *it == levels[0]), "the leaves of {id} differ in depth");
+        (levels[0] + 1, key(PAGE_HEAD, PAGE_HEAD))
+    }
+
+    /// Writes and checks a tree with so many leaves. Returns how many levels it has.
+    fn levels_of(leaves: u32, key_bytes: usize) -> usize {
+        let value = Bytes::from(vec![b'x'; PAGE / 2]);
+        let pair = |number: u32| {
+            let mut key = number.to_be_bytes().to_vec();
+            key.resize(key_bytes, 0);
+            (Bytes::from(key), value.clone())
+        };
+        let database = Database::new(Vec::new(), vec![("large", (0..leaves).map(pair))]);
+        let file = database.collect::<Vec<_>>().concat();
+        assert!(read(&file, "large").unwrap().into_iter().eq((0..leaves).map(pair)));
+        let bucket = 3 * PAGE + PAGE_HEAD + ELEMENT_HEAD + "large".len();
+        let root = usize::from_le_bytes(*file[bucket..].first_chunk().unwrap());
+        let mut used = Vec::new();
+        let (levels, _) = check_tree(&file, root, &mut used);
+        used.sort_unstable();
+        assert!(used.into_iter().eq(4..file.len() / PAGE), "each page is used once");
+        levels
+    }
+
+    #[test]
+    fn every_shape_of_a_tree_is_one_that_bbolt_accepts() {
+        // With these keys a branch has room for 5, 4, 3, 2, 1 and no children. So the last page of
+        // each of several levels gets every number of children.
+        for key_bytes in [800, 1000, 1300, 2000, 3000, 5000] {
+            let levels = (1..=130).map(|leaves| levels_of(leaves, key_bytes)).max();
+            assert!(levels >= Some(4), "{key_bytes}: {levels:?}");
+        }
+    }
+
+    #[test]
+    fn no_branch_has_a_single_child_with_the_keys_of_etcd() {
+        const CHILDREN: u32 = 123;
+        for full in [CHILDREN, 2 * CHILDREN, CHILDREN * CHILDREN] {
+            let levels = [0, 1, 2].map(|more| levels_of(full + more, 17));
+            assert_eq!(levels[2], if full < 1000 { 3 } else { 4 });
+        }
+    }
+
     #[test]
     fn a_page_that_is_named_twice_is_an_error() {
         let mut file = written(&pairs(150));

@@ -36,12 +36,15 @@ pub struct Reader<R> {
     file: R,
     page_bytes: usize,
     root: u64,
+    /// How many pages are in use.
+    pages: u64,
 }
 
 /// What a page that describes the database says.
 struct Meta {
     page_bytes: usize,
     root: u64,
+    pages: u64,
     number: u64,
 }
 
@@ -55,8 +58,21 @@ impl<R: Read + Seek> Reader<R> {
         let page_bytes = first.as_ref().map_or(PAGE, |meta| meta.page_bytes);
         let second = meta_at(&mut file, page_bytes)?;
         let newest = first.into_iter().chain(second).max_by_key(|meta| meta.number);
-        let Meta { page_bytes, root, .. } = newest.ok_or(BoltError::Foreign)?;
-        Ok(Self { file, page_bytes, root })
+        let Meta { page_bytes, root, pages, .. } = newest.ok_or(BoltError::Foreign)?;
+        Ok(Self { file, page_bytes, root, pages })
+    }
+
+    /// The length that the file must have at least.
+    pub fn bytes(&self) -> u64 {
+        self.pages.saturating_mul(u64::try_from(self.page_bytes).unwrap_or(u64::MAX))
+    }
+
+    /// Whether there is a bucket with this name.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or is damaged.
+    pub fn has_bucket(&mut self, name: &str) -> Result<bool, BoltError> {
+        Ok(!self.bucket(name)?.open.is_empty())
     }
 
     /// The pairs of a bucket. A bucket that does not exist is empty.
@@ -127,10 +143,11 @@ fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>>
     let page_bytes = usize::try_from(meta.get_u32_le()).unwrap_or(0);
     meta.advance(4);
     let root = meta.get_u64_le();
-    meta.advance(24);
+    meta.advance(16);
+    let pages = meta.get_u64_le();
     let number = meta.get_u64_le();
     let is_possible = (1024..=PAGE_BYTES_MAX).contains(&page_bytes);
-    Ok(is_possible.then_some(Meta { page_bytes, root, number }))
+    Ok(is_possible.then_some(Meta { page_bytes, root, pages, number }))
 }
 
 /// A page in memory, and where it is in the file.

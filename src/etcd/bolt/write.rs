@@ -88,7 +88,7 @@ impl<I: Iterator<Item = Pair>> Iterator for Database<I> {
 #[derive(Debug)]
 struct Tree<I> {
     pairs: I,
-    /// The page of each level that is not full yet, the leaf first.
+    /// The elements of each level that are not written yet, the leaf first.
     open: Vec<Vec<Element>>,
     /// Pages that are complete.
     written: VecDeque<Vec<u8>>,
@@ -102,18 +102,20 @@ impl<I: Iterator<Item = Pair>> Tree<I> {
         Self { pairs, open: Vec::new(), written: VecDeque::new(), next_page, root: None }
     }
 
-    /// Adds an element to a level. If the page is full, it is written before.
+    /// Adds an element to a level. A full page is written as soon as enough elements are left for
+    /// the next one.
     fn add(&mut self, level: usize, element: Element) {
         if self.open.len() == level {
             self.open.push(Vec::new());
         }
         let Some(open) = self.open.get_mut(level) else { return };
-        let bytes: usize = open.iter().map(Element::bytes).sum();
-        if !open.is_empty() && PAGE_HEAD + bytes + element.bytes() > PAGE {
-            let full = mem::replace(open, vec![element]);
+        open.push(element);
+        let least = elements_min(level);
+        let before = open.len().saturating_sub(least);
+        if before >= least && open.get(..=before).is_some_and(|one_more| !fits(one_more)) {
+            let rest = open.split_off(before);
+            let full = mem::replace(open, rest);
             self.write(level, &full);
-        } else {
-            open.push(element);
         }
     }
 
@@ -134,6 +136,11 @@ impl<I: Iterator<Item = Pair>> Tree<I> {
             match left[..] {
                 [Element { content: Content::Page(root), .. }] if level + 1 == self.open.len() => {
                     self.root = Some(root);
+                }
+                _ if !fits(&left) && left.len() >= 2 * elements_min(level) => {
+                    let (full, rest) = left.split_at(left.len() - elements_min(level));
+                    self.write(level, full);
+                    self.write(level, rest);
                 }
                 _ => self.write(level, &left),
             }
@@ -196,6 +203,17 @@ impl Element {
     fn bytes(&self) -> usize {
         ELEMENT_HEAD + self.key.len() + self.value().len()
     }
+}
+
+/// The fewest elements that a page of this level has. bbolt panics when it changes a page whose
+/// branch has no other child.
+const fn elements_min(level: usize) -> usize {
+    if level == 0 { 1 } else { 2 }
+}
+
+/// Whether these elements fit into one page.
+fn fits(elements: &[Element]) -> bool {
+    PAGE_HEAD + elements.iter().map(Element::bytes).sum::<usize>() <= PAGE
 }
 
 /// A page of a tree, as it is in the file.

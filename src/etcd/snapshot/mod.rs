@@ -3,6 +3,7 @@
 //! Versions of keys are under their revision and a number inside it. The newest version of a key
 //! counts, and a deletion is one too.
 
+mod other;
 mod read;
 mod write;
 
@@ -15,6 +16,10 @@ use crate::types::Revision;
 /// The buckets that matter here.
 const KEYS: &str = "key";
 const LEASES: &str = "lease";
+const META: &str = "meta";
+
+/// Under these names, `META` has the place of the compacted revision.
+const COMPACTED: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 /// The length of the checksum.
 const HASH_BYTES: usize = 32;
@@ -36,6 +41,7 @@ mod tests {
     use std::io::Cursor;
 
     use super::*;
+    use crate::etcd::bolt::Database;
     use crate::etcd::messages::KeyValue;
     use crate::paxos::keys::{
         Attach, Delete, Entry, Grant, KeyRange, LeaseId, Op, Put, Range, Request, Store, Txn,
@@ -95,10 +101,56 @@ mod tests {
     fn a_snapshot_that_was_changed_or_cut_is_refused() {
         let mut file: Vec<u8> = Snapshot::of(&store()).flatten().collect();
         let half = file.len() / 2 / 4096 * 4096;
-        assert!(matches!(saved(&file[..half]), Err(SavedError::Cut | SavedError::Database(_))));
+        assert!(matches!(saved(&file[..half]), Err(SavedError::Cut)));
         assert!(matches!(saved(&file[..half + 100]), Err(SavedError::Cut)));
         file[half] ^= 1;
         assert!(matches!(saved(&file), Err(SavedError::Changed)));
-        assert!(saved(b"no database").is_err());
+    }
+
+    #[test]
+    fn a_file_without_its_checksum_is_read_and_says_so() {
+        let file: Vec<u8> = Snapshot::of(&store()).flatten().collect();
+        let has_checksum = |file: &[u8]| Saved::open(Cursor::new(file)).unwrap().has_checksum();
+        assert!(has_checksum(&file));
+        assert!(!has_checksum(&file[..file.len() - HASH_BYTES]));
+    }
+
+    #[test]
+    fn another_kind_of_file_is_named_whatever_its_length() {
+        let none = Vec::<(_, std::iter::Empty<_>)>::new();
+        let bolt = Database::new(vec![("logs", Vec::new())], none).flatten().collect();
+        let tar = [&b"etcd.db"[..], &[0; 250], b"ustar"].concat();
+        for (head, filling, kind) in [
+            (b"\x1f\x8b\x08".to_vec(), 7, "a gzip file"),
+            (tar, 0, "a tar file"),
+            (b"PXBACKU1".to_vec(), 7, "a backup of paxosd"),
+            (b"{\"kvs\": []}\n".to_vec(), b' ', "it is text"),
+            (vec![0], 0, "no database"),
+        ] {
+            for length in [1000, 8192, 8192 + HASH_BYTES] {
+                let mut file = head.clone();
+                file.resize(length, filling);
+                assert!(saved(&file).unwrap_err().to_string().contains(kind), "{kind}");
+            }
+        }
+        for (file, kind) in [(Vec::new(), "empty"), (bolt, "another program")] {
+            assert!(saved(&file).unwrap_err().to_string().contains(kind), "{kind}");
+        }
+    }
+
+    #[test]
+    fn a_file_whose_revisions_are_not_in_order_is_refused() {
+        let pairs = [3, 2].map(|revision| (place(Revision::new(revision), 0), Bytes::new()));
+        let database = Database::new(Vec::new(), vec![(KEYS, pairs.into_iter())]);
+        let file: Vec<u8> = database.flatten().collect();
+        assert!(matches!(saved(&file), Err(SavedError::Disordered)));
+    }
+
+    #[test]
+    fn the_revision_is_known_although_no_key_has_it() {
+        let mut store = store();
+        store.apply(&Request::Skip(Revision::new(70_000))).unwrap();
+        let file: Vec<u8> = Snapshot::of(&store).flatten().collect();
+        assert_eq!(Saved::open(Cursor::new(file)).unwrap().revision(), 70_000);
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
 
-use bytes::Buf as _;
+use bytes::{Buf as _, Bytes};
 use prost::{DecodeError, Message as _};
 use sha2::{Digest as _, Sha256};
 
-use super::{DELETED, HASH_BYTES, KEYS, LEASES, place};
+use super::other::{HEAD_BYTES, error_for};
+use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
 use crate::etcd::bolt::{BoltError, Reader};
 use crate::etcd::messages::{KeyValue, StoredLease};
 use crate::types::Revision;
@@ -21,15 +22,47 @@ pub enum SavedError {
     /// The database cannot be read.
     #[error(transparent)]
     Database(#[from] BoltError),
+    /// It has no bytes.
+    #[error("it is empty")]
+    Empty,
+    /// It is compressed, or an archive, in this format.
+    #[error("it is a {0} file")]
+    Packed(&'static str),
+    /// `paxosd backup` wrote it.
+    #[error("it is a backup of paxosd, not a snapshot of etcd")]
+    Backup,
+    /// It is text, such as the output of `etcdctl get`.
+    #[error("it is text, not a snapshot of etcd")]
+    Text,
+    /// It is a database of bbolt without the keys of etcd.
+    #[error("it is a bbolt database of another program than etcd")]
+    OtherProgram,
     /// The end is missing.
     #[error("it is not complete")]
     Cut,
     /// The checksum is another one.
     #[error("it was changed or damaged since it was saved: its checksum is wrong")]
     Changed,
+    /// The newest version of a key cannot be told.
+    #[error("it is damaged: its revisions are not in order")]
+    Disordered,
     /// A key or a lease cannot be read.
     #[error("it has something that is no key or lease of etcd: {0}")]
     Foreign(#[from] DecodeError),
+}
+
+impl SavedError {
+    /// What the user can do about it.
+    #[must_use]
+    pub const fn hint(&self) -> &'static str {
+        if matches!(self, Self::Packed(_)) {
+            "unpack it first"
+        } else if matches!(self, Self::Backup) {
+            "`paxosd restore` begins a new cluster with it"
+        } else {
+            "save a new one with `etcdctl snapshot save`"
+        }
+    }
 }
 
 impl From<io::Error> for SavedError {
@@ -48,6 +81,7 @@ pub struct Saved<R> {
     revision: u64,
     /// The time of each lease, in seconds.
     leases: BTreeMap<i64, i64>,
+    has_checksum: bool,
 }
 
 impl<R: Read + Seek> Saved<R> {
@@ -56,11 +90,19 @@ impl<R: Read + Seek> Saved<R> {
     /// # Errors
     /// When the file is damaged, or another kind of file.
     pub fn open(mut file: R) -> Result<Self, SavedError> {
-        check(&mut file)?;
+        let has_checksum = check(&mut file)?;
         let mut database = Reader::open(file)?;
+        if !database.has_bucket(KEYS)? {
+            return Err(SavedError::OtherProgram);
+        }
         let (mut newest, mut revision) = (BTreeMap::new(), 0);
+        let mut last = Bytes::new();
         for pair in database.bucket(KEYS)? {
             let (place, value) = pair?;
+            if place <= last {
+                return Err(SavedError::Disordered);
+            }
+            last = place.clone();
             let key = KeyValue::decode(value)?.key.to_vec();
             revision = place.clone().try_get_u64().unwrap_or(revision);
             if place.len() > self::place(Revision::ZERO, 0).len() && place.last() == Some(&DELETED)
@@ -70,12 +112,26 @@ impl<R: Read + Seek> Saved<R> {
                 newest.insert(key, place.to_vec());
             }
         }
+        // A compaction removes the newest revision if that was a deletion, and a restore can raise
+        // the revision without a change.
+        for pair in database.bucket(META)? {
+            let (name, mut place) = pair?;
+            if COMPACTED.iter().any(|it| name == it.as_bytes()) {
+                revision = revision.max(place.try_get_u64().unwrap_or(0));
+            }
+        }
         let mut leases = BTreeMap::new();
         for pair in database.bucket(LEASES)? {
             let lease = StoredLease::decode(pair?.1)?;
             leases.insert(lease.ID, lease.TTL);
         }
-        Ok(Self { database, newest, revision, leases })
+        Ok(Self { database, newest, revision, leases, has_checksum })
+    }
+
+    /// Whether the file has a checksum. Without one, a changed value is not noticed.
+    #[must_use]
+    pub const fn has_checksum(&self) -> bool {
+        self.has_checksum
     }
 
     /// The newest revision.
@@ -109,15 +165,26 @@ impl<R: Read + Seek> Saved<R> {
     }
 }
 
-/// Compares the checksum at the end, if there is one.
-fn check(file: &mut (impl Read + Seek)) -> Result<(), SavedError> {
+/// Checks that the file is a whole database, and compares the checksum at its end. Returns whether
+/// it has one.
+fn check(file: &mut (impl Read + Seek)) -> Result<bool, SavedError> {
     let length = file.seek(SeekFrom::End(0))?;
+    let needed = match Reader::open(&mut *file) {
+        Ok(database) => database.bytes(),
+        Err(BoltError::Foreign) => {
+            let mut head = Vec::new();
+            file.rewind()?;
+            file.take(HEAD_BYTES).read_to_end(&mut head)?;
+            return Err(error_for(&head));
+        }
+        Err(error) => return Err(error.into()),
+    };
     let hash_bytes = u64::try_from(HASH_BYTES).unwrap_or(u64::MAX);
-    if length % SECTOR_BYTES == 0 {
-        return Ok(());
-    }
-    if length % SECTOR_BYTES != hash_bytes {
+    if length < needed || ![0, hash_bytes].contains(&(length % SECTOR_BYTES)) {
         return Err(SavedError::Cut);
+    }
+    if length % SECTOR_BYTES == 0 {
+        return Ok(false);
     }
     file.seek(SeekFrom::Start(0))?;
     let (mut hash, mut left) = (Sha256::new(), length - hash_bytes);
@@ -131,5 +198,5 @@ fn check(file: &mut (impl Read + Seek)) -> Result<(), SavedError> {
     }
     let mut expected = Vec::new();
     file.read_to_end(&mut expected)?;
-    if hash.finalize()[..] == expected[..] { Ok(()) } else { Err(SavedError::Changed) }
+    if hash.finalize()[..] == expected[..] { Ok(true) } else { Err(SavedError::Changed) }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use super::{DELETED, HASH_BYTES, KEYS, LEASES, place};
+use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
 use crate::etcd::bolt::{Database, Pair};
 use crate::etcd::messages::{KeyValue, StoredLease};
 use crate::paxos::keys::{Entry, KeyRange, LeaseId, Store, Watch};
@@ -44,9 +44,9 @@ impl Snapshot {
         let mut leases: Vec<(LeaseId, u64)> = store.leases().filter_map(lease).collect();
         leases.sort_by_key(|(id, _)| id.get().to_be_bytes());
         let compacted = place(now, 0);
-        let revisions = ["finishedCompactRev", "scheduledCompactRev"]
-            .map(|name| (Bytes::from_static(name.as_bytes()), compacted.clone()));
-        let small = iter::once(("meta", revisions.into()))
+        let revisions =
+            COMPACTED.map(|name| (Bytes::from_static(name.as_bytes()), compacted.clone()));
+        let small = iter::once((META, revisions.into()))
             .chain(EMPTY.map(|name| (name, Vec::new())))
             .collect();
         let keys = Rows::Keys { entries: entries.into(), next: 0, last: (Revision::ZERO, 0) };
