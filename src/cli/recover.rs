@@ -8,6 +8,7 @@ use std::iter;
 use rustix::io::Errno;
 
 use super::args::RecoverArgs;
+use super::backup::keys_in;
 use super::exit::{Exit, Failure};
 use super::output;
 use super::restore::Founder;
@@ -21,7 +22,7 @@ pub(super) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     let mut founder = Founder::of(&args.founder, env)?;
     // The values that only acceptors have come after the skipped indices, so the skip is a part of
     // what is found.
-    let skip_to = founder.skip_to.take();
+    let skip_to = founder.continuation.skip_to.take();
     let (_, now_ms) = founder.settings;
     let found = Survivors::find(&args.places, skip_to, now_ms).map_err(refused)?;
     let Contents { epoch, index, .. } = found.contents();
@@ -85,7 +86,9 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
             lines.push("Callers may have seen other values at these indices.".to_owned());
         }
     }
+    lines.push(format!("It gets {}. {}", keys_in(&found.keys), founder.revisions()));
     lines.push("Newer values are lost, even if they were confirmed.".to_owned());
+    lines.push("So are newer changes of keys and leases.".to_owned());
     if *left_out > 0 {
         let why = "An acceptor has some of them, but what came before them is missing.";
         lines.push(why.to_owned());

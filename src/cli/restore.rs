@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::args::{FounderArgs, RestoreArgs};
-use super::backup::{input, unusable};
+use super::backup::{input, keys_in, unusable};
 use super::endpoint::config_file;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::{Env, NodeConfig, Origin};
 use crate::storage::{
-    Backup, BackupError, Identity, RestoreError, check_target, restore as restore_into,
+    Backup, BackupError, Continuation, Identity, RestoreError, check_target,
+    restore as restore_into,
 };
 use crate::types::{Index, Role};
 
@@ -30,7 +31,7 @@ pub(super) struct Founder {
     pub(super) identity: Identity,
     /// The size of a segment, and the time.
     pub(super) settings: (u64, u64),
-    pub(super) skip_to: Option<Index>,
+    pub(super) continuation: Continuation,
     /// All nodes of the new cluster.
     pub(super) nodes: Vec<NodeConfig>,
 }
@@ -55,20 +56,32 @@ impl Founder {
             path,
             identity: Identity { cluster, node: node.id, role: node.role },
             settings: (config.journal.segment_bytes, now_ms),
-            skip_to: args.skip_to.map(Index::new),
+            continuation: Continuation {
+                skip_to: args.skip_to.map(Index::new),
+                keeps_revisions: args.keep_revisions,
+            },
             nodes: config.nodes,
         })
     }
 
     /// Checks whether it can begin with values up to the index `newest`.
     pub(super) fn check(&self, newest: Index) -> Result<(), Failure> {
-        check_target(&self.path, newest, self.skip_to)
+        check_target(&self.path, newest, self.continuation.skip_to)
             .map_err(|error| refused(error, |error| Failure::from(anyhow::Error::new(error))))
     }
 
     /// The index of the first value that the new cluster gets, if the newest one has `newest`.
     pub(super) fn next(&self, newest: Index) -> Index {
-        self.skip_to.unwrap_or_else(|| newest.next())
+        self.continuation.skip_to.unwrap_or_else(|| newest.next())
+    }
+
+    /// Says with which revisions the keys continue.
+    pub(super) const fn revisions(&self) -> &'static str {
+        if self.continuation.keeps_revisions {
+            "The keys continue with the next revision, which callers may have seen before."
+        } else {
+            "The keys continue at a far higher revision, and all earlier ones are compacted."
+        }
     }
 
     /// Gives it everything that `backup` contains. `broken` makes the failure for a bad backup.
@@ -78,12 +91,15 @@ impl Founder {
         broken: impl Fn(BackupError) -> Failure,
     ) -> Result<(), Failure> {
         let next = self.next(backup.contents().index);
-        restore_into(&self.path, &self.identity, backup, self.skip_to, self.settings)
-            .map_err(|error| refused(error, broken))?;
+        let keys =
+            restore_into(&self.path, &self.identity, backup, self.continuation, self.settings)
+                .map_err(|error| refused(error, broken))?;
         output::line(&format!(
             "{} has everything now. Start all nodes of the new cluster; the next value gets index \
-             {next}.",
-            self.name
+             {next}.\nIt has {}. {}",
+            self.name,
+            keys_in(&keys),
+            self.revisions()
         ))
     }
 }

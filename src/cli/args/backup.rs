@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::GatewayArgs;
+use super::{GatewayArgs, UrlArgs};
 
 /// What to import.
 #[derive(Debug, Args)]
@@ -30,8 +30,10 @@ pub struct BackupArgs {
     /// Only check whether the backup in FILE is complete and unchanged.
     #[arg(long)]
     pub check: bool,
-    /// The configuration file. Its learners are asked. Default: `PAXOSD_CONFIG`, or else the local
-    /// cluster of `paxosd dev`.
+    /// The cluster to ask.
+    #[command(flatten)]
+    pub at: UrlArgs,
+    /// The configuration file. Its learners are asked. Default: see --url.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Ask only this learner.
@@ -86,4 +88,10 @@ pub struct FounderArgs {
     /// then gives the indices from this one on to the values that only acceptors have.
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..=1 << 53))]
     pub skip_to: Option<u64>,
+    /// Let the keys continue with their next revision, instead of far above it.
+    ///
+    /// Revisions that callers may have seen are then used again: fencing tokens can fall, and
+    /// running watchers miss changes. Use it only if no program remembers a revision.
+    #[arg(long)]
+    pub keep_revisions: bool,
 }

@@ -1,0 +1,147 @@
+//! `paxosd backup`: writes a backup of the cluster into a file, and checks backups.
+
+mod replacement;
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use tokio::time::timeout;
+
+pub(super) use self::replacement::Replacement;
+use super::args::BackupArgs;
+use super::ask::{self, Answer};
+use super::endpoint::Nodes;
+use super::exit::{Exit, Failure};
+use super::output;
+use crate::config::Env;
+use crate::http::Body;
+use crate::paxos::keys::Store;
+use crate::storage::{Backup, Contents};
+use crate::types::Role;
+
+/// How long a learner may take to begin.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long a learner may be silent. While clients write, it pauses between the parts.
+const SILENCE_MAX: Duration = Duration::from_secs(120);
+
+/// The name that stands for standard input or output.
+const STANDARD: &str = "-";
+
+/// Writes a backup, or checks one.
+pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
+    if args.check {
+        return output::line(&check(&args.file)?);
+    }
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let mut stream = Stream::open(&nodes, &args).await?;
+    if args.file == Path::new(STANDARD) {
+        while let Some(bytes) = stream.next().await? {
+            output::bytes(&bytes)?;
+        }
+        return Ok(());
+    }
+    // An older backup stays until the new one is complete and checked.
+    let failed = |error: io::Error| Failure::io(format!("write {}", args.file.display()), &error);
+    let mut new = Replacement::of(&args.file).map_err(failed)?;
+    while let Some(bytes) = stream.next().await? {
+        new.file.write_all(&bytes).map_err(failed)?;
+    }
+    let found = check(new.path())?;
+    new.finish().map_err(failed)?;
+    output::line(&found)
+}
+
+/// Reads the whole backup, and says what it contains.
+fn check(file: &Path) -> Result<String, Failure> {
+    let broken = |error| unusable(file, &error);
+    let mut backup = Backup::open(input(file)?).map_err(broken)?;
+    let (deleted, before) = (backup.log().index(), backup.log().count());
+    while backup.slots().map_err(broken)?.is_some() {}
+    let count = backup.log().count() - before;
+    let Contents { epoch, index, .. } = backup.contents();
+    let (values, keys) = (counted(count, "value"), keys_in(backup.log().store()));
+    let range = if count == 0 {
+        format!("the next one gets an index above {index}")
+    } else {
+        format!("from index {} to {index}", deleted.next())
+    };
+    Ok(format!("The backup of cluster `{}` is complete: {values}, {range}; {keys}.", epoch.cluster))
+}
+
+/// Says how many keys and leases there are, and at which revision.
+pub(super) fn keys_in(store: &Store) -> String {
+    let [keys, leases] =
+        [store.len(), store.leases().count()].map(|count| u64::try_from(count).unwrap_or(u64::MAX));
+    let (keys, leases) = (counted(keys, "key"), counted(leases, "lease"));
+    format!("{keys} and {leases} at revision {}", store.revision())
+}
+
+/// A number with its noun.
+pub(super) fn counted(count: u64, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The file, or standard input.
+pub(super) fn input(file: &Path) -> Result<Box<dyn Read>, Failure> {
+    if file == Path::new(STANDARD) {
+        return Ok(Box::new(BufReader::new(io::stdin())));
+    }
+    let opened = File::open(file);
+    let opened = opened.map_err(|error| Failure::io(format!("open {}", file.display()), &error))?;
+    Ok(Box::new(BufReader::new(opened)))
+}
+
+/// The failure for a backup that cannot be used because of `error`.
+pub(super) fn unusable(file: &Path, error: &dyn std::error::Error) -> Failure {
+    let message = format!("the backup {} cannot be used: {error}", file.display());
+    Failure::new(Exit::Error, message).hint("use another backup")
+}
+
+/// A backup on its way from a learner.
+struct Stream {
+    learner: String,
+    body: Body,
+}
+
+impl Stream {
+    /// Asks the learners in turn until one sends a backup.
+    async fn open(nodes: &Nodes, args: &BackupArgs) -> Result<Self, Failure> {
+        let learners = match &args.name {
+            Some(name) => vec![nodes.named(name)?],
+            None => nodes.with_role(Role::Learner).collect(),
+        };
+        let path = if args.stale { "/backup?consistency=stale" } else { "/backup" };
+        let endpoints: Vec<_> = learners.iter().map(|node| node.api.clone()).collect();
+        if endpoints.is_empty() {
+            return Err(Failure::new(Exit::Error, "the cluster has no learner"));
+        }
+        let asked = ask::get_any(&nodes.client, &endpoints, path, PATIENCE).await;
+        let (position, answer) = asked.map_err(|failure| failure.offering(&[ask::hints::STALE]))?;
+        let learner = learners.get(position).map(|node| node.name.clone()).unwrap_or_default();
+        match answer {
+            Answer::Events(body) => Ok(Self { learner, body }),
+            Answer::Whole(_) => {
+                Err(Failure::new(Exit::Error, format!("{learner} did not send a backup")))
+            }
+        }
+    }
+
+    /// The next bytes. Returns `None` at the end.
+    async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        let broken = |why: &str| {
+            let message = format!("the backup from {} broke off: {why}", self.learner);
+            Failure::new(Exit::Unavailable, message).hint("start it again")
+        };
+        match timeout(SILENCE_MAX, self.body.frame()).await {
+            Ok(Some(Ok(frame))) => Ok(Some(frame.into_data().unwrap_or_default())),
+            Ok(Some(Err(error))) => Err(broken(&error.to_string())),
+            Ok(None) => Ok(None),
+            Err(_) => Err(broken("the learner does not answer any more")),
+        }
+    }
+}

@@ -1,0 +1,366 @@
+//! `paxosd keys import`: copies the keys of an etcd out of a file of `etcdctl snapshot save`.
+//!
+//! First the revision is raised above the file's. Then the keys are written, many in one
+//! transaction (`step`). A key is created only if it does not exist, so the command can be repeated
+//! after an error.
+
+mod step;
+mod summary;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::mem;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::{Method, Request, StatusCode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use self::step::{Step, request_bytes};
+use self::summary::{Summary, name_of};
+use super::read;
+use crate::cli::args::{Format, ImportArgs};
+use crate::cli::ask::{Effect, ask_with, http_client};
+use crate::cli::backup::counted;
+use crate::cli::endpoint::{Call, Endpoint, find_gateways};
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::output;
+use crate::config::{Env, Limits};
+use crate::etcd::messages::{
+    KeyValue, LeaseGrantRequest, LeaseGrantResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse, RangeRequest, RangeResponse, TxnResponse,
+};
+use crate::etcd::{Saved, SavedError};
+use crate::http::HttpClient;
+use crate::paxos::keys::RAISE_MAX;
+use crate::types::Role;
+
+const CALLS: [Call; 1] = [(Role::Client, "")];
+
+/// The most keys of one transaction, and about how many bytes they have. A longer key comes alone.
+const KEYS_MAX: usize = 100;
+const BYTES_MAX: usize = 512 << 10;
+
+/// Writes keys to the cluster.
+struct Import<'a> {
+    args: &'a ImportArgs,
+    client: HttpClient,
+    endpoints: Vec<Endpoint>,
+    /// The longest request that the cluster takes, as far as the configuration tells.
+    request_bytes_max: usize,
+    /// How long each lease lasts, in seconds.
+    leases: BTreeMap<i64, i64>,
+    waiting: Vec<KeyValue>,
+    waiting_bytes: usize,
+    summary: Summary,
+}
+
+/// The answer of `POST /revision`.
+#[derive(Deserialize)]
+struct Raised {
+    revision: u64,
+    raised: bool,
+}
+
+/// The answer of `POST /txn`.
+#[derive(Deserialize)]
+struct Applied {
+    succeeded: bool,
+}
+
+/// Copies the keys of a file.
+pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
+    let broken = |error: SavedError| unusable(&args.file, &error);
+    let mut saved = open(&args.file)?;
+    let gateways = find_gateways(&args.gateways, &CALLS, env).await?;
+    let limits = gateways.config.as_ref().map(|config| config.limits.request_bytes);
+    let mut import = Import {
+        args,
+        client: http_client(gateways.config.as_ref(), env)?,
+        endpoints: gateways.endpoints,
+        request_bytes_max: limits.unwrap_or_else(|| Limits::default().request_bytes),
+        leases: saved.leases().clone(),
+        waiting: Vec::new(),
+        waiting_bytes: 0,
+        summary: Summary { revision: saved.revision(), ..Summary::default() },
+    };
+    if !args.dry_run {
+        import.raise_revision().await.map_err(|failure| import.stopped(failure))?;
+    }
+    let mut leased = Vec::new();
+    for key in saved.keys().map_err(broken)? {
+        match key.map_err(broken)? {
+            key if key.lease == 0 => import.add(key).await?,
+            key => leased.push(key),
+        }
+    }
+    import.write().await?;
+    // Keys with leases may be locks, and the oldest one holds its lock. So each gets a revision of
+    // its own, in their order. They come last, because their time begins now.
+    leased.sort_by_key(|key| key.create_revision);
+    for key in leased {
+        import.add(key).await?;
+        import.write().await?;
+    }
+    // Programs renew leases that have no keys yet too.
+    for id in saved.leases().keys() {
+        import.lease(*id).await.map_err(|failure| import.stopped(failure))?;
+    }
+    import.report()
+}
+
+/// Opens the file, and warns if nothing shows that it is unchanged.
+fn open(path: &Path) -> Result<Saved<File>, Failure> {
+    let failed = |error| Failure::io(format!("open {}", path.display()), &error);
+    let kind = fs::metadata(path).map_err(failed)?;
+    if !kind.is_file() {
+        let what = if kind.is_dir() { "a directory" } else { "a pipe or a device" };
+        let message = format!("{} cannot be imported: it is {what}", path.display());
+        return Err(Failure::new(Exit::Error, message).hint(
+            "name a file of `etcdctl snapshot save`, or member/snap/db in the directory of an etcd \
+             that does not run",
+        ));
+    }
+    let saved = Saved::open(File::open(path).map_err(failed)?);
+    let saved = saved.map_err(|error| unusable(path, &error))?;
+    if !saved.has_checksum() {
+        output::complain(&format!(
+            "warning: {} has no checksum, so damage may go unnoticed\n  a copy of etcd's own \
+             database has none, but a file of `etcdctl snapshot save` must have one",
+            path.display()
+        ));
+    }
+    Ok(saved)
+}
+
+fn unusable(file: &Path, error: &SavedError) -> Failure {
+    let message = format!("{} cannot be imported: {error}", file.display());
+    Failure::new(Exit::Error, message).hint(error.hint())
+}
+
+impl Import<'_> {
+    /// Raises the revision above the file's, so that watchers of the old etcd list their keys again
+    /// and fencing tokens keep rising. Warns if the cluster cannot do that.
+    async fn raise_revision(&mut self) -> Result<(), Failure> {
+        let above = self.summary.revision;
+        let body = json!({ "above": above });
+        // A client node of an older version does not know the call, but the next one may.
+        let attempts = if above > RAISE_MAX { 0 } else { self.endpoints.len() };
+        for _ in 0..attempts {
+            match self.call(Effect::Idempotent, "/revision", &body).await {
+                Ok(Raised { raised: false, .. }) => return Ok(()),
+                Ok(Raised { revision, .. }) => {
+                    output::complain(&format!("the revision is now {revision}, above the file's"));
+                    self.summary.raised_to = Some(revision);
+                    return Ok(());
+                }
+                Err(failure) if has_status(&failure, StatusCode::NOT_FOUND) => {
+                    self.endpoints.rotate_left(1);
+                }
+                Err(failure) if has_status(&failure, StatusCode::CONFLICT) => break,
+                Err(failure) => return Err(failure),
+            }
+        }
+        let any = RangeRequest { key: vec![0].into(), count_only: true, ..RangeRequest::default() };
+        let found: RangeResponse = self.call(Effect::None, "/v3/kv/range", &any).await?;
+        let revision = found.header.map_or(0, |header| header.revision.unsigned_abs());
+        if revision <= above {
+            let why = if above > RAISE_MAX {
+                "programs that read JSON could not tell such revisions apart"
+            } else {
+                "some nodes run an older version, or cluster.format_max is below 7; change that, \
+                 and import the file again"
+            };
+            output::complain(&format!(
+                "warning: cannot raise the revision from {revision} above the file's {above}\n  \
+                 {why}\n  until then, restart all programs that watch keys, or they miss changes"
+            ));
+        }
+        Ok(())
+    }
+
+    async fn add(&mut self, key: KeyValue) -> Result<(), Failure> {
+        let bytes = key.key.len() + key.value.len();
+        if self.args.dry_run {
+            match request_bytes(&key) {
+                needs if needs > self.request_bytes_max => self.summary.leave_out(&key, needs),
+                _ => self.summary.add(&key),
+            }
+            return Ok(());
+        }
+        if self.waiting.len() == KEYS_MAX || self.waiting_bytes + bytes > BYTES_MAX {
+            self.write().await?;
+        }
+        self.waiting_bytes += bytes;
+        self.waiting.push(key);
+        Ok(())
+    }
+
+    /// Writes the keys that wait.
+    async fn write(&mut self) -> Result<(), Failure> {
+        self.waiting_bytes = 0;
+        let keys = mem::take(&mut self.waiting);
+        let Some(first) = keys.first().map(name_of) else { return Ok(()) };
+        let written = self.write_all(keys).await;
+        written.map_err(|failure| self.stopped(failure.about(&format!("at the key {first}"))))
+    }
+
+    /// The same failure, with how far the import has come.
+    fn stopped(&self, failure: Failure) -> Failure {
+        let imported = counted(self.summary.imported, "new key");
+        let failure = failure.about(&format!("stopped after {imported}"));
+        failure.also_hint("then import the file again: it continues")
+    }
+
+    async fn write_all(&mut self, mut keys: Vec<KeyValue>) -> Result<(), Failure> {
+        for key in &mut keys {
+            key.lease = self.lease(key.lease).await?;
+        }
+        let (created, existing) = self.apply(Step::Create, keys).await?;
+        for key in &created {
+            self.summary.add(key);
+        }
+        let (same, other) = self.apply(Step::Compare, existing).await?;
+        let count = |keys: &[KeyValue]| u64::try_from(keys.len()).unwrap_or(u64::MAX);
+        self.summary.unchanged += count(&same);
+        if self.args.overwrite {
+            let (replaced, _) = self.apply(Step::Replace, other).await?;
+            self.summary.replaced += count(&replaced);
+        } else {
+            self.summary.kept += count(&other);
+        }
+        Ok(())
+    }
+
+    /// Applies `step` to all keys. Returns those for which it succeeded, and those for which it did
+    /// not. Keys that are too large are in neither list.
+    async fn apply(
+        &mut self,
+        step: Step,
+        keys: Vec<KeyValue>,
+    ) -> Result<(Vec<KeyValue>, Vec<KeyValue>), Failure> {
+        let mut together = self.apply_together(step, &keys).await?.into_iter();
+        let (mut succeeded, mut failed) = (Vec::new(), Vec::new());
+        for key in keys {
+            let has_succeeded = match together.next() {
+                Some(has_succeeded) => Some(has_succeeded),
+                None => self.apply_alone(step, &key).await?,
+            };
+            match has_succeeded {
+                Some(true) => succeeded.push(key),
+                Some(false) => failed.push(key),
+                None => self.summary.leave_out(&key, request_bytes(&key)),
+            }
+        }
+        Ok((succeeded, failed))
+    }
+
+    /// Returns for each key whether `step` succeeded, or nothing if they are too large together.
+    async fn apply_together(
+        &mut self,
+        step: Step,
+        keys: &[KeyValue],
+    ) -> Result<Vec<bool>, Failure> {
+        let bytes: usize = keys.iter().map(|key| key.key.len() + key.value.len()).sum();
+        if keys.is_empty() || bytes > BYTES_MAX.min(self.request_bytes_max) {
+            return Ok(Vec::new());
+        }
+        let answer: TxnResponse =
+            match self.call(step.effect(), "/v3/kv/txn", &step.for_all(keys)).await {
+                Err(failure) if is_too_large(&failure) => return Ok(Vec::new()),
+                answer => answer?,
+            };
+        let held = |txn: Option<TxnResponse>| txn.is_some_and(|txn| txn.succeeded);
+        Ok(answer.responses.into_iter().map(|answer| held(answer.response_txn)).collect())
+    }
+
+    /// Returns whether `step` succeeded, or `None` if the key is too large.
+    async fn apply_alone(&mut self, step: Step, key: &KeyValue) -> Result<Option<bool>, Failure> {
+        match self.call(step.effect(), "/txn", &step.for_one(key)).await {
+            Ok(Applied { succeeded }) => Ok(Some(succeeded)),
+            Err(failure) if is_too_large(&failure) => Ok(None),
+            // A node may close the connection before all of a long request is sent.
+            Err(Failure { exit: Exit::Unknown, body: None, .. })
+                if request_bytes(key) > self.request_bytes_max =>
+            {
+                Ok(None)
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// The lease with this id in the file. If it does not exist here, it is created with its full
+    /// time. A lease that had ended in etcd is none.
+    async fn lease(&mut self, id: i64) -> Result<i64, Failure> {
+        let Some(ttl) = self.leases.get(&id).copied() else { return Ok(0) };
+        if !self.summary.leases.contains(&id) && !self.args.dry_run {
+            let ask = LeaseTimeToLiveRequest { ID: id, keys: false };
+            let known: LeaseTimeToLiveResponse =
+                self.call(Effect::None, "/v3/lease/timetolive", &ask).await?;
+            if known.TTL < 0 {
+                let grant = LeaseGrantRequest { TTL: ttl, ID: id };
+                let _: LeaseGrantResponse =
+                    self.call(Effect::Write, "/v3/lease/grant", &grant).await?;
+            }
+        }
+        self.summary.leases.insert(id);
+        Ok(id)
+    }
+
+    /// Prints what was done. Fails if keys were left out.
+    fn report(&self) -> Result<(), Failure> {
+        match self.args.gateways.output {
+            Format::Json => output::line(&json!(self.summary).to_string())?,
+            Format::Text => output::line(&self.summary.text(self.args.dry_run))?,
+        }
+        let Some((keys, hint)) = self.summary.too_large() else { return Ok(()) };
+        if self.args.dry_run {
+            // The running cluster may have another limit.
+            let limit = self.request_bytes_max;
+            output::complain(&format!("warning: if limits.request_bytes is {limit}, {keys}"));
+            return Ok(());
+        }
+        Err(Failure::new(Exit::Refused, format!("left out, because {keys}")).hint(hint))
+    }
+
+    /// Asks the node that answered last, or else the next ones.
+    async fn call<T: DeserializeOwned>(
+        &mut self,
+        effect: Effect,
+        path: &str,
+        message: &impl Serialize,
+    ) -> Result<T, Failure> {
+        let body = Bytes::from(json!(message).to_string());
+        let request = |left: Duration| {
+            let mut request = Request::new(Full::new(body.clone()));
+            *request.method_mut() = Method::POST;
+            (format!("{path}?timeout_ms={}", left.as_millis().max(1)), request)
+        };
+        let timeout = Duration::from_millis(self.args.gateways.timeout_ms);
+        let asked = ask_with(&self.client, &self.endpoints, timeout, effect, request).await;
+        let (position, reply) = asked.map_err(|setbacks| {
+            let failure = setbacks.sum_up();
+            if failure.message.contains("database space exceeded") {
+                return failure.hint("the store is full; delete keys");
+            }
+            failure
+        })?;
+        self.endpoints.rotate_left(position);
+        read(&reply)
+    }
+}
+
+/// Whether a node has answered with a problem document of this status.
+fn has_status(failure: &Failure, status: StatusCode) -> bool {
+    let problem = failure.body.as_ref().and_then(|body| serde_json::from_slice::<Value>(body).ok());
+    problem.is_some_and(|it| it.get("status") == Some(&status.as_u16().into()))
+}
+
+fn is_too_large(failure: &Failure) -> bool {
+    has_status(failure, StatusCode::PAYLOAD_TOO_LARGE)
+        || failure.message.contains("etcdserver: request is too large")
+}
