@@ -4,7 +4,6 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -14,15 +13,21 @@ use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 use serde::de::{DeserializeOwned, Error as _, SeqAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 
 /// The most elements of a list in a request. A transaction may have 128 operations. An empty one
 /// takes two bytes here, and hundreds in memory.
 const ELEMENTS_MAX: usize = 1000;
 
-/// Some clients leave out the padding.
+/// How much of a wrong value an error repeats.
+const SHOWN_CHARS_MAX: usize = 40;
+
+/// Some clients leave out the padding. etcd also ignores the bits that are left over at the end.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
-    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+    GeneralPurposeConfig::new()
+        .with_decode_allow_trailing_bits(true)
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
 /// A type that a field can have.
@@ -129,7 +134,7 @@ macro_rules! long_numbers {
             }
 
             fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                from.deserialize_any(Number(PhantomData))
+                number(from)
             }
         }
     )*};
@@ -153,7 +158,19 @@ macro_rules! plain {
     )*};
 }
 
-plain! { u32 = uint32 bool = bool String = string }
+plain! { bool = bool String = string }
+
+impl Field for u32 {
+    protobuf!(uint32);
+
+    fn to_json<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.serialize(to)
+    }
+
+    fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        number(from)
+    }
+}
 
 impl Field for Bytes {
     protobuf!(bytes);
@@ -165,11 +182,10 @@ impl Field for Bytes {
     fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text: Option<String> = Option::deserialize(from)?;
         let text = text.unwrap_or_default();
-        let decoded = if text.contains(['-', '_']) {
-            BASE64.decode(text.replace('-', "+").replace('_', "/"))
-        } else {
-            BASE64.decode(text)
-        };
+        // Most texts have the usual alphabet and no line breaks, so that is tried first.
+        let decoded = BASE64.decode(&text).or_else(|_| {
+            BASE64.decode(text.replace(['\r', '\n'], "").replace('-', "+").replace('_', "/"))
+        });
         decoded.map(Self::from).map_err(D::Error::custom)
     }
 }
@@ -277,29 +293,42 @@ impl<T: Part> Field for T {
     }
 }
 
-/// Reads a number, which may be written as a string.
-struct Number<T>(PhantomData<T>);
+/// Reads a whole number, which may be written as a string. It reads the text itself, because a
+/// float would round the id of a lease.
+fn number<'de, D: Deserializer<'de>, T: TryFrom<i128> + Default>(from: D) -> Result<T, D::Error> {
+    let written = Box::<RawValue>::deserialize(from)?;
+    let number = match written.get() {
+        "null" => Some(T::default()),
+        text if text.starts_with('"') => {
+            serde_json::from_str::<String>(text).ok().and_then(|text| whole_number(&text))
+        }
+        text => whole_number(text),
+    };
+    number.ok_or_else(|| {
+        let shown: String = written.get().chars().take(SHOWN_CHARS_MAX).collect();
+        D::Error::invalid_value(Unexpected::Other(&shown), &"a whole number")
+    })
+}
 
-impl<T: FromStr + TryFrom<i64> + TryFrom<u64> + Default> Visitor<'_> for Number<T> {
-    type Value = T;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a whole number")
+/// The number in `text`, such as `30`, `30.0` or `3e1`, if it is whole and fits into `T`.
+pub(super) fn whole_number<T: TryFrom<i128>>(text: &str) -> Option<T> {
+    if let Ok(number) = text.parse::<i128>() {
+        return T::try_from(number).ok();
     }
-
-    fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<T, E> {
-        T::try_from(number).map_err(|_| E::invalid_value(Unexpected::Signed(number), &self))
+    let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole, fraction].concat();
+    if whole.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
     }
-
-    fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<T, E> {
-        T::try_from(number).map_err(|_| E::invalid_value(Unexpected::Unsigned(number), &self))
+    let exponent = i128::from(exponent.parse::<i64>().ok()?);
+    let significant = digits.trim_end_matches('0');
+    if significant.is_empty() {
+        return T::try_from(0).ok();
     }
-
-    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<T, E> {
-        text.parse().map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
-    }
-
-    fn visit_unit<E: serde::de::Error>(self) -> Result<T, E> {
-        Ok(T::default())
-    }
+    let length = |text: &str| i128::try_from(text.len()).ok();
+    let zeros = u32::try_from(exponent + length(whole)? - length(significant)?).ok()?;
+    let number = significant.parse::<i128>().ok()?.checked_mul(10_i128.checked_pow(zeros)?)?;
+    T::try_from(sign * number).ok()
 }

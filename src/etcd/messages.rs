@@ -161,6 +161,10 @@ messages! {
     ProclaimResponse { 1 header: Option<ResponseHeader> }
     ResignRequest { 1 leader: Option<LeaderKey> }
     ResignResponse { 1 header: Option<ResponseHeader> }
+
+    /// Of gRPC's health service. An empty name means the whole server.
+    HealthCheckRequest { 1 service: String }
+    HealthCheckResponse { 1 status: ServingStatus }
 }
 
 enumerations! {
@@ -174,6 +178,10 @@ enumerations! {
     EventType { 0 Put "PUT", 1 Delete "DELETE" }
     AlarmAction { 0 Get "GET", 1 Activate "ACTIVATE", 2 Deactivate "DEACTIVATE" }
     AlarmType { 0 None "NONE", 1 NoSpace "NOSPACE", 2 Corrupt "CORRUPT" }
+    ServingStatus {
+        0 Unknown "UNKNOWN", 1 Serving "SERVING", 2 NotServing "NOT_SERVING",
+        3 ServiceUnknown "SERVICE_UNKNOWN",
+    }
 }
 
 #[cfg(test)]
@@ -213,6 +221,46 @@ mod tests {
             json!([]),
         ] {
             assert!(serde_json::from_value::<RangeRequest>(wrong.clone()).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_whole_number_may_have_a_fraction_or_an_exponent_and_stays_exact() {
+        let limit = |text: &str| {
+            let request = serde_json::from_str::<RangeRequest>(&format!(r#"{{"limit": {text} }}"#));
+            request.ok().map(|it| it.limit)
+        };
+        for (text, number) in [
+            ("30.0", 30),
+            ("1e2", 100),
+            ("-1.5E+1", -15),
+            ("1200e-2", 12),
+            ("-0.0", 0),
+            ("0e999", 0),
+            ("9007199254740993.0", 9_007_199_254_740_993),
+            ("-9.223372036854775808e18", i64::MIN),
+        ] {
+            assert_eq!([limit(text), limit(&format!(r#""{text}""#))], [Some(number); 2], "{text}");
+        }
+        assert_eq!(limit(r#""\u0037""#), Some(7));
+        for wrong in ["1.5", "1e-1", "1e19", "1e99999999999", "30.00000000000000001", "true", "[1]"]
+        {
+            assert_eq!(limit(wrong), None, "{wrong}");
+        }
+        for wrong in ["", ".", "e1", "1e", "-", "--1.0", "1.-0", "NaN", "null", "1 "] {
+            assert_eq!(limit(&format!(r#""{wrong}""#)), None, "{wrong}");
+        }
+        let range: RangeRequest = serde_json::from_str(r#"{"sort_order": 2.0}"#).unwrap();
+        assert_eq!(range.sort_order, SortOrder::Descend);
+        let hash: HashResponse = serde_json::from_str(r#"{"hash": "1e1"}"#).unwrap();
+        assert_eq!(hash.hash, 10);
+    }
+
+    #[test]
+    fn base64_may_have_line_breaks_and_bits_that_are_left_over() {
+        for key in ["Zm9vYg==\n", "Zm9v\r\nYg==\r\n", "\nZm\n9vYg=\n=", "Zm9vYh=="] {
+            let request: RangeRequest = serde_json::from_value(json!({ "key": key })).unwrap();
+            assert_eq!(request.key, "foob", "{key}");
         }
     }
 

@@ -193,6 +193,12 @@ macro_rules! enumerations {
                         small.map($name::of_number).map_err(E::custom)
                     }
 
+                    fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<$name, E> {
+                        let whole = field::whole_number(&number.to_string());
+                        let wrong = || E::invalid_value(Unexpected::Float(number), &self);
+                        whole.map($name::of_number).ok_or_else(wrong)
+                    }
+
                     fn visit_unit<E: serde::de::Error>(self) -> Result<$name, E> {
                         Ok($name::default())
                     }
