@@ -9,7 +9,7 @@ use http_body_util::channel::{Channel, Sender};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::header::{CONTENT_TYPE, EXPECT, HeaderMap, HeaderValue};
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Version};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, timeout};
@@ -62,6 +62,10 @@ const fn bodies() -> Semaphore {
 /// How long a body waits for memory while other bodies use it.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The bodies on HTTP/2 connections that may wait for memory. With HTTP/1.1 the kernel keeps what
+/// has arrived meanwhile, but here it is in this process: 64 KiB of each body.
+static WAITING: Semaphore = Semaphore::const_new(2048);
+
 /// How many bodies are dropped at the same time because there is no memory for them. The others are
 /// read meanwhile.
 static DISCARDS: Semaphore = Semaphore::const_new(8);
@@ -81,6 +85,18 @@ pub struct BodyLimit {
     pub bytes_max: usize,
     /// How long the whole body may take to arrive.
     pub read_timeout: Duration,
+}
+
+/// How a body waits for memory.
+#[derive(Debug, Clone, Copy)]
+struct Wait {
+    timeout: Duration,
+    /// Limits how many wait.
+    queue: Option<&'static Semaphore>,
+}
+
+impl Wait {
+    const FOR_EVER: Self = Self { timeout: Duration::MAX, queue: None };
 }
 
 /// The body of any answer.
@@ -286,7 +302,7 @@ pub fn pretty(mut response: Response<Body>) -> Response<Body> {
 }
 
 /// The bytes of a body that is complete.
-fn take_whole(body: &mut Body) -> Option<Bytes> {
+pub(super) fn take_whole(body: &mut Body) -> Option<Bytes> {
     if !matches!(body.0, Kind::Full(_) | Kind::Counted(_)) {
         return None;
     }
@@ -360,12 +376,32 @@ where
 {
     let is_short = request.body().size_hint().exact().is_some_and(|it| it <= SHORT_BYTES_MAX);
     let room = if is_short { &SHORT_REQUESTS } else { &REQUESTS };
-    read_within(room, ROOM_TIMEOUT, request, limit).await
+    let queue = (request.version() == Version::HTTP_2).then_some(&WAITING);
+    read_within(room, Wait { timeout: ROOM_TIMEOUT, queue }, request, limit).await
+}
+
+/// Reserves memory for a gRPC message of `bytes`, unless it is short.
+pub(super) async fn reserve_message(
+    bytes: usize,
+    timeout: Duration,
+) -> Result<Option<SemaphorePermit<'static>>, Problem> {
+    if bytes <= UNCOUNTED_BYTES_MAX {
+        return Ok(None);
+    }
+    let is_short = u64::try_from(bytes).is_ok_and(|it| it <= SHORT_BYTES_MAX);
+    let room = if is_short { &SHORT_REQUESTS } else { &REQUESTS };
+    take(room, Wait { timeout, queue: Some(&WAITING) }, bytes).await.map(Some).ok_or_else(no_room)
+}
+
+fn no_room() -> Problem {
+    Problem::too_many_requests("Too many large requests", ROOM_RETRY)
+        .detail("the bodies of other requests use all the memory for bodies")
+        .hint("send fewer large requests at once")
 }
 
 async fn read_within<B>(
     room: &'static Semaphore,
-    room_timeout: Duration,
+    wait: Wait,
     request: &mut Request<B>,
     limit: &BodyLimit,
 ) -> Result<Bytes, Problem>
@@ -385,9 +421,9 @@ where
         }
         return Err(too_large(Some(size)));
     }
-    let gathered = match reserve(room, room_timeout, body).await {
+    let gathered = match reserve(room, wait, body).await {
         Ok(place) => {
-            let gathered = gather(room, room_timeout, place, body, limit.bytes_max);
+            let gathered = gather(room, wait, place, body, limit.bytes_max);
             timeout(limit.read_timeout, gathered).await
         }
         Err(NoRoom) => Ok(Ok(None)),
@@ -399,14 +435,14 @@ where
             if !waits {
                 // A caller that is still sending would see a cut connection instead of the answer.
                 let discarded = async {
-                    let _turn = DISCARDS.acquire().await;
+                    // With HTTP/2, a body that waits here would keep memory.
+                    let _turn =
+                        if wait.queue.is_none() { DISCARDS.acquire().await.ok() } else { None };
                     discard(body, bytes_max).await
                 };
                 drop(timeout(limit.read_timeout, discarded).await);
             }
-            Err(Problem::too_many_requests("Too many large requests", ROOM_RETRY)
-                .detail("the bodies of other requests use all the memory for bodies")
-                .hint("send fewer large requests at once"))
+            Err(no_room())
         }
         Ok(Err(CollectError::TooLong { read })) => {
             let rest = discard(body, DISCARD_BYTES_MAX);
@@ -489,8 +525,8 @@ where
     // This waits for memory as long as its caller waits, so there is always a result. The memory is
     // released before the body is used. Otherwise a caller that keeps one answer and asks for the
     // next could wait for itself.
-    let place = reserve(&REPLIES, Duration::MAX, body).await.unwrap_or_default();
-    let gathered = gather(&REPLIES, Duration::MAX, place, body, bytes_max).await?;
+    let place = reserve(&REPLIES, Wait::FOR_EVER, body).await.unwrap_or_default();
+    let gathered = gather(&REPLIES, Wait::FOR_EVER, place, body, bytes_max).await?;
     Ok(gathered.map(|(bytes, _)| bytes).unwrap_or_default())
 }
 
@@ -500,22 +536,22 @@ struct NoRoom;
 /// Reserves memory for a body that declares its length, unless it is short.
 async fn reserve<B: HttpBody>(
     room: &'static Semaphore,
-    room_timeout: Duration,
+    wait: Wait,
     body: &B,
 ) -> Result<Option<SemaphorePermit<'static>>, NoRoom> {
     let bytes = usize::try_from(body.size_hint().exact().unwrap_or(0)).unwrap_or(usize::MAX);
     if bytes <= UNCOUNTED_BYTES_MAX {
         return Ok(None);
     }
-    take(room, room_timeout, bytes).await.map(Some).ok_or(NoRoom)
+    take(room, wait, bytes).await.map(Some).ok_or(NoRoom)
 }
 
 /// Reads all of `body`, at most `bytes_max` bytes, and returns it with its reserved memory, if any;
-/// `None` when there is no memory for it within `room_timeout`. A body that arrives in one piece is
+/// `None` when there is no memory for it in time. A body that arrives in one piece is
 /// not copied.
 async fn gather<B>(
     room: &'static Semaphore,
-    room_timeout: Duration,
+    wait: Wait,
     mut place: Option<SemaphorePermit<'static>>,
     body: &mut B,
     bytes_max: usize,
@@ -533,7 +569,7 @@ where
         }
         if length > UNCOUNTED_BYTES_MAX && place.is_none() {
             // Its length was not declared, so it reserves memory for the longest.
-            let Some(taken) = take(room, room_timeout, bytes_max).await else { return Ok(None) };
+            let Some(taken) = take(room, wait, bytes_max).await else { return Ok(None) };
             place = Some(taken);
         }
         if length == data.len() {
@@ -557,11 +593,15 @@ where
 /// Reserves memory for `bytes`, or all there is if that is less.
 async fn take(
     room: &'static Semaphore,
-    room_timeout: Duration,
+    wait: Wait,
     bytes: usize,
 ) -> Option<SemaphorePermit<'static>> {
     let bytes = u32::try_from(bytes.min(BODIES_BYTES_MAX)).unwrap_or(u32::MAX);
-    timeout(room_timeout, room.acquire_many(bytes)).await.ok()?.ok()
+    if let Ok(permit) = room.try_acquire_many(bytes) {
+        return Some(permit);
+    }
+    let _queued = wait.queue.map(Semaphore::try_acquire).transpose().ok()?;
+    timeout(wait.timeout, room.acquire_many(bytes)).await.ok()?.ok()
 }
 
 /// The error for a body that ended early.
@@ -672,7 +712,8 @@ mod tests {
         let read = async |bytes| {
             let limit = BodyLimit { bytes_max: 100 << 20, ..LIMIT };
             let mut request = Request::new(Full::from(vec![b'1'; bytes]));
-            read_within(room, Duration::from_millis(20), &mut request, &limit).await
+            let wait = Wait { timeout: Duration::from_millis(20), queue: None };
+            read_within(room, wait, &mut request, &limit).await
         };
         let first = read(60 << 20).await.unwrap();
         let refused = read(8 << 20).await.unwrap_err();
@@ -687,6 +728,21 @@ mod tests {
         // A body that is longer than all the memory for bodies can still be read.
         drop(read(80 << 20).await.unwrap());
         assert_eq!(room.available_permits(), bodies().available_permits());
+    }
+
+    #[tokio::test]
+    async fn a_body_is_refused_at_once_if_too_many_wait_for_memory() {
+        static ROOM: Semaphore = Semaphore::const_new(1);
+        static QUEUE: Semaphore = Semaphore::const_new(1);
+        let take = || take(&ROOM, Wait { queue: Some(&QUEUE), ..Wait::FOR_EVER }, 1);
+        let first = take().await.unwrap();
+        let third = async move {
+            assert!(take().await.is_none());
+            drop(first);
+        };
+        let (second, ()) = in_time(async { tokio::join!(take(), third) }).await;
+        assert!(second.is_some());
+        assert_eq!(QUEUE.available_permits(), 1);
     }
 
     #[tokio::test]
@@ -706,7 +762,7 @@ mod tests {
             sender.send_data(Bytes::from(vec![b'1'; UNCOUNTED_BYTES_MAX])).await.unwrap();
         }
         drop(sender);
-        let gathered = gather(room, Duration::ZERO, None, &mut body, 8 << 20).await;
+        let gathered = gather(room, Wait::FOR_EVER, None, &mut body, 8 << 20).await;
         let (bytes, place) = gathered.ok().flatten().unwrap();
         assert_eq!(bytes.len(), 2 * UNCOUNTED_BYTES_MAX);
         assert_eq!(place.unwrap().num_permits(), bytes.len());

@@ -2,15 +2,20 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use rustix::io::Errno;
-use socket2::{Domain, Protocol, Socket, Type};
-use tokio::net::TcpListener;
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use tokio::net::{TcpListener, TcpStream};
+use tracing::debug;
 
 use super::address::Address;
 
 /// Connections that the kernel keeps waiting while the node is busy.
 const BACKLOG: i32 = 1024;
+
+/// How long a connection may say nothing before the kernel asks whether its caller is there.
+const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Why a node cannot listen on a port.
 #[derive(Debug, thiserror::Error)]
@@ -110,6 +115,23 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
+}
+
+/// Sets the options of a connection that a port has accepted.
+pub(super) fn set_options(stream: &TcpStream, stall_timeout: Duration) {
+    if let Err(error) = stream.set_nodelay(true) {
+        debug!(%error, "cannot set TCP_NODELAY");
+    }
+    // The kernel ends the connection when the caller has not read for this long. That also ends the
+    // answer, whoever writes it.
+    if let Err(error) = SockRef::from(stream).set_tcp_user_timeout(Some(stall_timeout)) {
+        debug!(%error, "cannot set TCP_USER_TIMEOUT");
+    }
+    // A stream may say nothing for hours. This shows whether its caller is still there.
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+    if let Err(error) = SockRef::from(stream).set_tcp_keepalive(&keepalive) {
+        debug!(%error, "cannot set SO_KEEPALIVE");
+    }
 }
 
 #[cfg(test)]

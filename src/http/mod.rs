@@ -7,6 +7,7 @@
 //! - [`listen`] opens the ports, [`server`] serves them, [`HttpClient`] calls other nodes, and
 //!   [`sse`] streams events. [`identity`] refuses calls from other clusters.
 //! - [`access`] decides who may make which call. [`tls`] encrypts a [`Stream`].
+//! - [`grpc`] has what gRPC adds to HTTP/2.
 //! - [`link`] carries frames between nodes.
 //! - [`room`] limits the memory that all callers use together.
 
@@ -14,6 +15,7 @@ pub mod access;
 pub mod address;
 pub mod body;
 pub mod client;
+pub mod grpc;
 mod http2;
 pub mod identity;
 pub mod lines;
@@ -35,6 +37,7 @@ pub use access::{Bearer, Caller, Guard, Needs, Right};
 pub use address::Address;
 pub use body::{Body, BodyLimit};
 pub use client::{ClientError, ClientLimits, HttpClient, Reply};
+pub use http2::MayWait;
 pub use identity::{ClusterId, OfCluster, OtherCluster, epoch_of};
 pub use listen::{BindError, bind, bind_all};
 pub use problem::{Problem, QuorumState};

@@ -347,6 +347,12 @@ impl Problem {
         self.0.status
     }
 
+    /// The short text that programs may compare.
+    #[must_use]
+    pub fn error(&self) -> &str {
+        &self.0.error
+    }
+
     /// The document as compact JSON.
     ///
     /// # Panics

@@ -83,6 +83,12 @@ impl Room {
         AbortOnDropHandle::new(tokio::spawn(self.take(bytes))).await.ok()
     }
 
+    /// Whether anybody waits for bytes to be given back.
+    #[must_use]
+    pub fn is_needed(&self) -> bool {
+        self.waiting.load(Ordering::SeqCst) > 0
+    }
+
     fn try_add(&self, bytes: usize) -> bool {
         let added = self.taken.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |taken| {
             let sum = taken.saturating_add(bytes);

@@ -17,7 +17,6 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, Version};
 use hyper_util::rt::TokioTimer;
 use rustix::io::ioctl_fionread;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{sleep, timeout};
@@ -28,6 +27,7 @@ use tracing::{Instrument as _, debug, warn};
 use super::body::Body;
 use super::http2::{Http2, PREFACE};
 use super::link;
+use super::listen::set_options;
 use super::places::{Answering, Place, Places, Seat, Wire};
 use super::problem::Problem;
 use super::seldom::Seldom;
@@ -40,9 +40,6 @@ pub const REFUSALS_MAX: usize = 32;
 
 /// How long such a connection may take to send its request. Nodes send theirs at once.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long a connection may say nothing before the kernel asks whether its caller is there.
-const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// How long it may take to agree about TLS.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,7 +97,8 @@ pub struct ServerLimits {
     pub header_read_timeout: Duration,
     /// How long an answer may wait for its caller to read. The connection is cut if the caller
     /// reads nothing in this time, or less than about a sixteenth of its socket's buffer. The rest
-    /// of the answer stays in memory meanwhile.
+    /// of the answer stays in memory meanwhile. With HTTP/2, a caller can also stop reading a single
+    /// answer. Then only that one is cancelled, unless it [may wait](super::MayWait).
     pub stall_timeout: Duration,
     /// How long requests may continue after a shutdown has begun.
     pub drain_timeout: Duration,
@@ -228,6 +226,7 @@ impl<S: Service> Connection<S> {
         let tls = service.tls();
         let must_encrypt = || tls.now().is_some_and(|it| it.mode() == TlsMode::Required);
         let is_plain_allowed = !must_encrypt();
+        let from = stream.peer_addr().ok().map(|from| link::CalledFrom(from.ip()));
         let patience = if is_served { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
         let certificates = tls.now();
         let opened = tokio::select! {
@@ -257,6 +256,9 @@ impl<S: Service> Connection<S> {
         let wire = Wire::new(stream, Arc::clone(&seat));
         let answer = service_fn(|mut request: Request<Incoming>| {
             mark(&mut request, secured.as_ref(), is_plain_allowed, &tls);
+            if let Some(from) = from.filter(|_| is_link(&request)) {
+                request.extensions_mut().insert(from);
+            }
             // The next request may be on its way already, so it is still answered.
             let must_end = if secured.is_some() { has_ended() } else { must_encrypt() };
             let busy = seat.busy();
@@ -323,22 +325,6 @@ pub(super) async fn drain(
     }
     debug!("cut a connection that did not drain");
     Ok(())
-}
-
-fn set_options(stream: &TcpStream, stall_timeout: Duration) {
-    if let Err(error) = stream.set_nodelay(true) {
-        debug!(%error, "cannot set TCP_NODELAY");
-    }
-    // The kernel ends the connection when the caller has not read for this long. That also ends the
-    // answer, whoever writes it.
-    if let Err(error) = SockRef::from(stream).set_tcp_user_timeout(Some(stall_timeout)) {
-        debug!(%error, "cannot set TCP_USER_TIMEOUT");
-    }
-    // A stream may say nothing for hours. This shows whether its caller is still there.
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
-    if let Err(error) = SockRef::from(stream).set_tcp_keepalive(&keepalive) {
-        debug!(%error, "cannot set SO_KEEPALIVE");
-    }
 }
 
 /// Notes how a request came.

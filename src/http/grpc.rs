@@ -1,0 +1,252 @@
+//! What gRPC adds to HTTP/2: a status in the headers, a timeout, and messages that begin with their
+//! length.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http_body_util::BodyExt as _;
+use hyper::body::Body as HttpBody;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Response, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use super::body::{self, Body, BodyLimit, DISCARD_BYTES_MAX, discard, incomplete};
+use super::problem::Problem;
+use super::room::hold;
+
+/// The media type of requests and answers.
+pub const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+
+/// The header in which a caller says how long it waits.
+pub const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+
+const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+
+/// What cannot stand in the text of a status.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
+/// A message begins with a byte of flags, and its length in four bytes.
+const PREFIX_BYTES: usize = 5;
+
+/// How long a message waits for memory. Clients start thousands of calls at once, and expect them
+/// to wait for their turn. Those that cannot wait so long set a timeout.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Whether these headers declare gRPC.
+#[must_use]
+pub fn is_declared(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// The trailers of a call that succeeded.
+#[must_use]
+pub fn success() -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    trailers.insert(STATUS, const { HeaderValue::from_static("0") });
+    trailers
+}
+
+/// The trailers of a call that failed with this status code.
+#[must_use]
+pub fn failure(code: u16, text: &str) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    trailers.insert(STATUS, code.into());
+    if let Ok(text) = HeaderValue::try_from(utf8_percent_encode(text, ESCAPED).to_string()) {
+        trailers.insert(MESSAGE, text);
+    }
+    trailers
+}
+
+/// An answer that has only a status.
+#[must_use]
+pub fn refusal(code: u16, text: &str) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.headers_mut() = failure(code, text);
+    response.headers_mut().insert(CONTENT_TYPE, GRPC);
+    response
+}
+
+/// Turns an HTTP error into a gRPC status with the same explanation. Clients of gRPC would show
+/// only the number, or an error about the media type.
+pub(super) fn with_status(mut response: Response<Body>) -> Response<Body> {
+    #[derive(Deserialize)]
+    struct Explanation {
+        detail: String,
+        hint: Option<String>,
+    }
+
+    let status = response.status();
+    if status.is_success() {
+        return response;
+    }
+    let problem = body::take_whole(response.body_mut());
+    let text = match problem.and_then(|it| serde_json::from_slice(&it).ok()) {
+        Some(Explanation { detail, hint: Some(hint) }) => format!("{detail}; {hint}"),
+        Some(Explanation { detail, hint: None }) => detail,
+        None => status.to_string(),
+    };
+    refusal(code_of(status), &text)
+}
+
+fn code_of(status: StatusCode) -> u16 {
+    match status.as_u16() {
+        404 | 405 | 415 | 426 | 501 => 12, // unimplemented
+        401 => 16,                         // unauthenticated
+        403 => 7,                          // permission denied
+        413 | 429 => 8,                    // resource exhausted
+        408 | 421 | 500.. => 14,           // unavailable: clients try another node
+        _ => 3,                            // invalid argument
+    }
+}
+
+/// The value of [`TIMEOUT`]: up to eight digits and a unit. `None` if it is malformed.
+#[must_use]
+pub fn parse_timeout(value: &HeaderValue) -> Option<Duration> {
+    let (unit, digits) = value.as_bytes().split_last()?;
+    if !(1..=8).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let count = digits.iter().fold(0, |count, digit| count * 10 + u64::from(digit - b'0'));
+    Some(match unit {
+        b'H' => Duration::from_secs(count * 3600),
+        b'M' => Duration::from_secs(count * 60),
+        b'S' => Duration::from_secs(count),
+        b'm' => Duration::from_millis(count),
+        b'u' => Duration::from_micros(count),
+        b'n' => Duration::from_nanos(count),
+        _ => return None,
+    })
+}
+
+/// Reads the only message of a request, with its prefix. It reserves only as much memory as the
+/// prefix announces. If the body ends early, the result is shorter than that.
+///
+/// # Errors
+/// As [`body::read`].
+pub async fn read<B>(body: &mut B, limit: &BodyLimit) -> Result<Bytes, Problem>
+where
+    B: HttpBody<Data = Bytes> + Unpin,
+    B::Error: std::fmt::Display,
+{
+    let start = extend(Bytes::new(), PREFIX_BYTES, body, limit).await?;
+    let Some(&[_, a, b, c, d]) = start.first_chunk() else { return Ok(start) };
+    let announced = u32::from_be_bytes([a, b, c, d]);
+    let length = usize::try_from(announced).unwrap_or(usize::MAX);
+    let bytes_max = u64::try_from(limit.bytes_max).unwrap_or(u64::MAX);
+    let problem = if length > limit.bytes_max {
+        Problem::payload_too_large(limit.name, bytes_max, Some(announced.into()))
+    } else if start.len() >= PREFIX_BYTES + length {
+        return Ok(start);
+    } else {
+        // In boxes, so that short messages need not carry the memory of these futures.
+        match Box::pin(body::reserve_message(length, MEMORY_TIMEOUT)).await {
+            Ok(permit) => {
+                let whole = extend(start, PREFIX_BYTES + length, body, limit).await?;
+                return Ok(hold(whole, permit));
+            }
+            Err(problem) => problem,
+        }
+    };
+    // Otherwise the stream is reset while the caller still sends, and `h2` counts that against
+    // the connection.
+    if u64::from(announced) <= bytes_max.saturating_add(DISCARD_BYTES_MAX) {
+        drop(Box::pin(timeout(limit.read_timeout, discard(body, announced.into()))).await);
+    }
+    Err(problem)
+}
+
+/// Adds to `start` until there are at least `length` bytes, or `body` ends. What arrives in one
+/// piece is not copied.
+async fn extend<B>(
+    start: Bytes,
+    length: usize,
+    body: &mut B,
+    limit: &BodyLimit,
+) -> Result<Bytes, Problem>
+where
+    B: HttpBody<Data = Bytes> + Unpin,
+    B::Error: std::fmt::Display,
+{
+    let extended = async {
+        let mut joined = BytesMut::new();
+        if !start.is_empty() {
+            joined.reserve(length);
+            joined.extend_from_slice(&start);
+        }
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|error| incomplete(&error))?;
+            let Ok(data) = frame.into_data() else { continue };
+            if joined.is_empty() && data.len() >= length {
+                return Ok(data);
+            }
+            joined.extend_from_slice(&data);
+            if joined.len() >= length {
+                break;
+            }
+        }
+        Ok(joined.freeze())
+    };
+    let extended = timeout(limit.read_timeout, extended).await;
+    extended.unwrap_or_else(|_| Err(Problem::request_timeout(limit.read_timeout)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: BodyLimit =
+        BodyLimit { name: "limit", bytes_max: 7, read_timeout: Duration::from_secs(5) };
+
+    #[test]
+    fn a_timeout_has_up_to_eight_digits_and_a_unit() {
+        let nanos = |text| parse_timeout(&HeaderValue::from_static(text)).map(|it| it.as_nanos());
+        let read = ["0n", "7n", "7u", "7m", "7S", "1M", "99999999H"].map(|it| nanos(it).unwrap());
+        let second = 1_000_000_000;
+        assert_eq!(
+            read,
+            [0, 7, 7000, 7_000_000, 7 * second, 60 * second, 359_999_996_400 * second]
+        );
+        for malformed in ["", "S", "5", "5s", "-5S", "+5S", "1.5S", "123456789n"] {
+            assert_eq!(nanos(malformed), None, "{malformed}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_message_is_read_wherever_its_body_is_cut() {
+        let message = b"\0\0\0\0\x07message";
+        for size in 1..=message.len() {
+            assert_eq!(read_in_parts(message, size).await.unwrap(), message[..], "{size}");
+        }
+        assert_eq!(read_in_parts(&message[..3], 1).await.unwrap(), message[..3]);
+        assert_eq!(read_in_parts(&message[..9], 1).await.unwrap(), message[..9]);
+    }
+
+    #[tokio::test]
+    async fn a_message_that_announces_too_much_is_refused() {
+        for message in [&b"\0\0\0\0\x08messages"[..], b"\0\xff\xff\xff\xff"] {
+            let refused = read_in_parts(message, 100).await.unwrap_err();
+            assert_eq!(refused.status(), StatusCode::PAYLOAD_TOO_LARGE);
+        }
+    }
+
+    #[test]
+    fn a_problem_becomes_a_status_with_its_detail_and_hint() {
+        let response = with_status(Problem::not_found("/é").hint("ask client1").into_response());
+        assert_eq!(response.status(), StatusCode::OK);
+        assert!(is_declared(response.headers()) && response.body().is_end_stream());
+        assert_eq!(response.headers()[STATUS], "12");
+        assert_eq!(response.headers()[MESSAGE], "there is nothing at /%C3%A9; ask client1");
+    }
+
+    async fn read_in_parts(bytes: &'static [u8], size: usize) -> Result<Bytes, Problem> {
+        let (mut sender, _gone, mut body) = Body::channel(bytes.len());
+        for part in bytes.chunks(size) {
+            sender.send_data(Bytes::from_static(part)).await.unwrap();
+        }
+        drop(sender);
+        read(&mut body, &LIMIT).await
+    }
+}

@@ -1,0 +1,388 @@
+//! Repairs the `:authority` of old gRPC clients in Go, before `h2` would refuse their requests.
+//!
+//! They send the whole target in place of a host, such as `http://host:2379` or
+//! `#initially=[a;b]`, and Go's servers accept that. `h2` has no setting for it, so the value is
+//! replaced in the bytes that arrive. Both sides keep a table of earlier headers (HPACK, RFC 7541),
+//! and count the lengths of its entries. So the replacement has the same length: it is all zeros.
+//!
+//! A client has one authority for each connection. If the first request has a valid one, the rest
+//! of the connection passes unread.
+
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, BytesMut};
+use hyper::http::uri::Authority;
+use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
+
+/// What a client sends before its first frame.
+const PREFACE_BYTES: usize = 24;
+
+/// A frame begins with its length in three bytes, its type, its flags and its stream.
+const FRAME_HEAD_BYTES: usize = 9;
+
+/// The longest content of a frame. `h2` ends a connection that sends a longer one.
+pub(super) const FRAME_BYTES_MAX: u16 = 16 << 10;
+
+/// The type of the frame that begins a request.
+const HEADERS: u8 = 1;
+
+/// Its flags for a byte, and for five bytes, before the headers.
+const PADDED: u8 = 0x08;
+const PRIORITY: u8 = 0x20;
+
+/// The index of `:authority`, with an empty value, in HPACK's static table.
+const AUTHORITY: usize = 1;
+
+/// The printable characters in HPACK's Huffman code, by the length of their codes from 1 bit on.
+/// The code is canonical, so their order is all that is needed (RFC 7541, appendix B).
+const CODES: [&[u8]; 15] = [
+    b"",
+    b"",
+    b"",
+    b"",
+    b"012aceiost",
+    b" %-./3456789=A_bdfghlmnpru",
+    b":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz",
+    b"&*,;XZ",
+    b"",
+    b"!\"()?",
+    b"'+|",
+    b"#>",
+    b"\0$@[]~",
+    b"^}",
+    b"<`{",
+];
+
+/// The socket of an HTTP/2 connection, with each malformed authority replaced.
+#[derive(Debug)]
+pub(super) struct Repaired<T> {
+    io: T,
+    /// What has arrived and is not passed on yet: at most one frame and one read.
+    arrived: BytesMut,
+    /// How many of the next bytes need no check, whether they have arrived or not.
+    checked: usize,
+    client: Client,
+}
+
+/// What the first request of a connection has shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Client {
+    Unknown,
+    Correct,
+    /// It sends the value again whenever that has dropped out of the table.
+    Old,
+}
+
+impl<T> Repaired<T> {
+    pub(super) fn new(io: T) -> Self {
+        Self { io, arrived: BytesMut::new(), checked: PREFACE_BYTES, client: Client::Unknown }
+    }
+
+    /// Checks the frame at the start of `arrived`, if enough of it is there.
+    fn check_frame(&mut self) {
+        let Some(&[a, b, c, kind, flags]) = self.arrived.first_chunk() else { return };
+        let length = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
+        let end = FRAME_HEAD_BYTES + length;
+        if kind != HEADERS || length > FRAME_BYTES_MAX.into() {
+            self.checked = end;
+            return;
+        }
+        let Some(frame) = self.arrived.get(..end) else { return };
+        let start = FRAME_HEAD_BYTES
+            + usize::from(flags & PADDED != 0)
+            + 5 * usize::from(flags & PRIORITY != 0);
+        self.checked = end;
+        if let Some((range, replacement)) = repair(frame, start) {
+            let mut bytes = self.arrived.to_vec();
+            self.checked = end - range.len() + replacement.len();
+            bytes.splice(range, replacement);
+            let [.., a, b, c] = (self.checked - FRAME_HEAD_BYTES).to_be_bytes();
+            bytes.splice(..3, [a, b, c]);
+            self.arrived = bytes.as_slice().into();
+            self.client = Client::Old;
+        } else if self.client == Client::Unknown {
+            self.checked = self.arrived.len();
+            self.client = Client::Correct;
+        }
+    }
+}
+
+impl<T: Read + Unpin> Repaired<T> {
+    /// Kept apart, so that other connections need not clear its buffer.
+    #[inline(never)]
+    fn poll_checked(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut to: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut buffer = [0; 8 << 10];
+        while to.remaining() > 0 {
+            if self.checked == 0 {
+                self.check_frame();
+            }
+            let count = self.checked.min(self.arrived.len()).min(to.remaining());
+            if count > 0 {
+                to.put_slice(self.arrived.split_at(count).0);
+                self.arrived.advance(count);
+                self.checked -= count;
+                break;
+            }
+            let mut read = ReadBuf::new(&mut buffer);
+            ready!(Pin::new(&mut self.io).poll_read(cx, read.unfilled()))?;
+            if read.filled().is_empty() {
+                break;
+            }
+            self.arrived.extend_from_slice(read.filled());
+        }
+        if self.client == Client::Correct && self.arrived.is_empty() {
+            self.arrived = BytesMut::new();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<T: Read + Unpin> Read for Repaired<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        to: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.client == Client::Correct && self.arrived.is_empty() {
+            return Pin::new(&mut self.io).poll_read(cx, to);
+        }
+        self.poll_checked(cx, to)
+    }
+}
+
+impl<T: Write + Unpin> Write for Repaired<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(cx, bytes)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write_vectored(cx, parts)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+/// Looks for a malformed authority among the headers of `frame`, which begin at `start`. Returns
+/// the bytes to replace, and their replacement, which is never longer.
+fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
+    let mut rest = frame.get(start..)?;
+    let position = |rest: &[u8]| frame.len() - rest.len();
+    loop {
+        let field = position(rest);
+        // The first bits say what kind of field this is (RFC 7541 §6).
+        let (index_bits, is_stored) = match rest.first()? {
+            0x80.. => {
+                if integer(&mut rest, 7)? == AUTHORITY {
+                    // It is empty. A request need not have one.
+                    return Some((field..position(rest), Vec::new()));
+                }
+                continue;
+            }
+            0x40.. => (6, true),
+            0x20.. => {
+                integer(&mut rest, 5)?;
+                continue;
+            }
+            _ => (4, false),
+        };
+        let is_authority = match integer(&mut rest, index_bits)? {
+            0 => string(&mut rest)?.is(b":authority"),
+            index => index == AUTHORITY,
+        };
+        let value_start = position(rest);
+        let value = string(&mut rest)?;
+        if !is_authority {
+            continue;
+        }
+        let value = value.decoded().filter(|it| Authority::try_from(it.as_slice()).is_err())?;
+        return match (is_stored, value.len()) {
+            (false, _) => Some((field..position(rest), Vec::new())),
+            // Any other value would change the size of the table.
+            (true, 0) => None,
+            (true, length) => Some((value_start..position(rest), zeros(length))),
+        };
+    }
+}
+
+/// Takes an integer that begins in the last `bits` of the first byte (RFC 7541 §5.1).
+fn integer(rest: &mut &[u8], bits: u32) -> Option<usize> {
+    let mask = (1 << bits) - 1;
+    let mut number = usize::from(*rest.split_off_first()?) & mask;
+    if number < mask {
+        return Some(number);
+    }
+    for shift in [0, 7, 14, 21] {
+        let byte = *rest.split_off_first()?;
+        number += usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+/// A name or a value, as it was sent.
+struct Text<'a> {
+    bytes: &'a [u8],
+    is_huffman: bool,
+}
+
+/// Takes a name or a value (RFC 7541 §5.2).
+fn string<'a>(rest: &mut &'a [u8]) -> Option<Text<'a>> {
+    let is_huffman = *rest.first()? >= 0x80;
+    let length = integer(rest, 7)?;
+    Some(Text { bytes: rest.split_off(..length)?, is_huffman })
+}
+
+impl Text<'_> {
+    fn is(&self, text: &[u8]) -> bool {
+        self.decoded().is_some_and(|it| it == text)
+    }
+
+    /// `None` if it has a character that is not in [`CODES`].
+    fn decoded(&self) -> Option<Vec<u8>> {
+        if !self.is_huffman {
+            return Some(self.bytes.to_vec());
+        }
+        let mut text = Vec::new();
+        // The bits of the present code, and its distance from the first code of that length.
+        let (mut bits, mut offset) = (0, 0);
+        for byte in self.bytes {
+            for shift in (0..8).rev() {
+                let characters = CODES.get(bits)?;
+                offset = offset * 2 + usize::from(byte >> shift & 1);
+                if let Some(character) = characters.get(offset) {
+                    text.push(*character);
+                    (bits, offset) = (0, 0);
+                } else {
+                    (bits, offset) = (bits + 1, offset - characters.len());
+                }
+            }
+        }
+        Some(text)
+    }
+}
+
+/// A string of `count` times the digit zero. Its code is five bits of zeros, and none is shorter.
+fn zeros(count: usize) -> Vec<u8> {
+    let length = (5 * count).div_ceil(8);
+    let low = |number: usize| 0x80 | number.to_le_bytes()[0];
+    let mut string = vec![low(length.min(0x7f))];
+    if let Some(mut more) = length.checked_sub(0x7f) {
+        while more >= 0x80 {
+            string.push(low(more));
+            more >>= 7;
+        }
+        string.push(low(more) & 0x7f);
+    }
+    string.resize(string.len() + length - 1, 0);
+    // The bits that are left over are ones.
+    string.push((1 << (8 * length - 5 * count)) - 1);
+    string
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper_util::rt::TokioIo;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    #[test]
+    fn the_examples_of_the_specification_are_decoded() {
+        for (bytes, text) in [
+            (&b"\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff"[..], "www.example.com"),
+            (
+                b"\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3",
+                "https://www.example.com",
+            ),
+            // Codes of 12, 13, 8 and 15 bits.
+            (b"\xff\xaf\xfd\xfd\xff\xfc", "#[;<"),
+        ] {
+            assert!(Text { bytes, is_huffman: true }.is(text.as_bytes()), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_replacement_has_the_length_of_the_original_and_is_valid() {
+        for count in 1..600 {
+            let written = zeros(count);
+            let mut rest = written.as_slice();
+            let read = string(&mut rest).unwrap().decoded().unwrap();
+            assert!(rest.is_empty() && read == vec![b'0'; count], "{count}");
+            Authority::try_from(read).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn only_malformed_authorities_change_wherever_the_bytes_are_cut() {
+        let data = frame(0, b"\x41\x03a/b");
+        let connection = |first: &[u8], second: &[u8]| {
+            [vec![b'P'; PREFACE_BYTES], frame(HEADERS, first), data.clone(), frame(HEADERS, second)]
+                .concat()
+        };
+        let valid = connection(b"\x83\x41\x03a:1\x84", b"\x83\xbe\x84");
+        let malformed = connection(b"\x83\x41\x03a/b\x84", b"\x83\x00\x0a:authority\x01#\x84");
+        let repaired = connection(b"\x83\x41\x82\x00\x01\x84", b"\x83\x84");
+        for size in 1..=malformed.len() {
+            assert_eq!(passed(&valid, size).await, valid, "{size}");
+            assert_eq!(passed(&malformed, size).await, repaired, "{size}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn no_headers_make_a_frame_longer(value: Vec<u8>, is_huffman: bool, before: [u8; 2]) {
+            let length = u8::try_from(value.len()).unwrap() | u8::from(is_huffman) << 7;
+            let frame = [&before[..], &[0x41, length], &value].concat();
+            for start in 0..frame.len() {
+                if let Some((range, replacement)) = repair(&frame, start) {
+                    prop_assert!(range.end <= frame.len() && replacement.len() <= range.len());
+                }
+            }
+        }
+    }
+
+    fn frame(kind: u8, content: &[u8]) -> Vec<u8> {
+        [&[0, 0, content.len().try_into().unwrap(), kind, 4, 0, 0, 0, 1], content].concat()
+    }
+
+    /// What `h2` reads if `bytes` arrive in parts of `size`.
+    async fn passed(bytes: &[u8], size: usize) -> Vec<u8> {
+        let (mut client, server) = duplex(size);
+        let mut server = TokioIo::new(Repaired::new(TokioIo::new(server)));
+        let mut read = Vec::new();
+        let write = async move { client.write_all(bytes).await };
+        tokio::try_join!(write, server.read_to_end(&mut read)).unwrap();
+        read
+    }
+}

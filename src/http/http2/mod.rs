@@ -1,0 +1,278 @@
+//! HTTP/2 connections, which clients with gRPC use, and browsers with TLS. Each carries many
+//! requests at the same time.
+
+mod authority;
+#[cfg(test)]
+mod tests;
+mod unread;
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, SystemTime};
+
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONNECTION, CONTENT_LENGTH, DATE, HOST, HeaderMap, HeaderValue, UPGRADE};
+use hyper::rt::Executor;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper::{Method, Request};
+use hyper_util::rt::TokioTimer;
+use tokio::task::{self, AbortHandle, JoinSet};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{Instrument as _, debug};
+
+use self::authority::{FRAME_BYTES_MAX, Repaired};
+pub use self::unread::MayWait;
+use self::unread::{Parts, Unread};
+use super::grpc;
+use super::places::{Answering, Seat, Wire};
+use super::seldom::Seldom;
+use super::server::{ServerLimits, Service, crowded, drain, mark};
+use super::stream::Stream;
+use super::tls::Tls;
+
+/// How a caller who does not begin with TLS asks for HTTP/2. No other method begins so.
+pub(super) const PREFACE: &[u8] = b"PRI";
+
+/// The protocols that a node offers with TLS, the best one first.
+pub(super) const PROTOCOLS: [&[u8]; 2] = [HTTP2, b"http/1.1"];
+
+/// The name of HTTP/2 among them.
+pub(super) const HTTP2: &[u8] = b"h2";
+
+/// Requests at the same time on one connection. Kubernetes has one for each kind of object.
+const REQUESTS_MAX: u32 = 4096;
+
+/// Bytes of one body that a caller may send before anybody reads them.
+const UNREAD_BYTES_MAX: u32 = 64 << 10;
+
+/// The window of the connection has room for all its bodies. With a smaller one, those that wait
+/// for memory could fill it, and those that have the memory could never finish. `body` limits how
+/// many bodies may wait.
+const ALL_UNREAD_BYTES_MAX: u32 = REQUESTS_MAX * UNREAD_BYTES_MAX;
+
+/// Requests that arrive together with their cancellation, in one turn of the connection's task.
+/// `h2` ends the connection above this, by default at 20. A node that was paused finds thousands.
+const CANCELLED_MAX: usize = 1 << 16;
+
+/// Streams that `h2` resets as errors in the whole life of a connection, before it ends that; by
+/// default 1024. Correct clients cause them too, with a body that arrives after its refusal. A
+/// limit must remain, because each reset waits in memory until the caller reads.
+const RESETS_MAX: usize = 1 << 16;
+
+/// Bytes of one answer that wait for the socket, if the caller's window has room for them.
+const UNSENT_BYTES_MAX: usize = 400 << 10;
+
+/// The longest header of a request.
+const HEADER_BYTES_MAX: u32 = 64 << 10;
+
+/// How often a caller must show that it is still there. An answer that streams may say nothing for
+/// hours.
+const PING: Duration = Duration::from_secs(30);
+
+/// How long its reply may take. The kernel notices sooner if the caller's machine is gone.
+const PING_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often it is checked whether callers read their answers.
+const CHECK: Duration = Duration::from_secs(1);
+
+/// How long a connection without requests may take to end.
+const FAREWELL: Duration = Duration::from_secs(1);
+
+/// What a connection needs from its server.
+pub(super) struct Http2 {
+    /// Its place among the others.
+    pub(super) seat: Arc<Seat>,
+    /// The limits of the port.
+    pub(super) limits: ServerLimits,
+    /// How long it may have no request.
+    pub(super) idle_timeout: Duration,
+    /// Cancelled when the server stops.
+    pub(super) shutdown: CancellationToken,
+    /// Has the tasks of its requests.
+    pub(super) tracker: TaskTracker,
+    /// The certificates that count.
+    pub(super) tls: Tls,
+    /// Whether callers without TLS were served when it opened.
+    pub(super) is_plain_allowed: bool,
+}
+
+impl Http2 {
+    /// Serves a connection until it ends. One that `is_served` has a place; others get a 503.
+    pub(super) async fn serve<S: Service>(self, stream: Stream, service: Arc<S>, is_served: bool) {
+        let Self { seat, limits, idle_timeout, shutdown, tracker, tls, is_plain_allowed } = self;
+        let secured = stream.secured();
+        let unread = Unread::default();
+        let (its, parts, shown) = (seat.clone(), unread.clone(), secured.clone());
+        // Cancelled when a caller without a place has its answer.
+        let refused = CancellationToken::new();
+        let (refusal, certificates) = (refused.clone(), tls.clone());
+        let answer = service_fn(move |mut request: Request<Incoming>| {
+            name_host(&mut request);
+            mark(&mut request, shown.as_ref(), is_plain_allowed, &certificates);
+            let (busy, unread) = (its.busy(), parts.clone());
+            let is_head = request.method() == Method::HEAD;
+            let is_grpc = grpc::is_declared(request.headers());
+            // In a box, because hyper moves this future several times.
+            let call = is_served.then(|| Box::pin(Arc::clone(&service).call(request)));
+            if !is_served {
+                refusal.cancel();
+            }
+            async move {
+                let mut answer = match call {
+                    Some(call) => call.await,
+                    None => crowded(limits.connections_max),
+                };
+                if is_grpc {
+                    answer = grpc::with_status(answer);
+                }
+                if is_head {
+                    // hyper leaves the body out only with HTTP/1.1.
+                    if let Some(length) = answer.body().size_hint().exact() {
+                        answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+                    }
+                    *answer.body_mut() = super::Body::empty();
+                }
+                finish_headers(answer.headers_mut());
+                let may_wait = answer.extensions().get().copied();
+                Ok::<_, Infallible>(
+                    answer.map(|body| Parts::new(Answering::new(body, busy), may_wait, unread)),
+                )
+            }
+        });
+        let running = Arc::default();
+        let connection = builder(Tasks { tracker, running: Arc::downgrade(&running) })
+            .serve_connection(Repaired::new(Wire::lasting(stream, seat.clone())), answer);
+        let mut connection = pin!(connection);
+        let mut must_end = Seldom::new(async {
+            tokio::select! {
+                () = shutdown.cancelled() => {}
+                () = refused.cancelled() => {}
+                // If TLS was required from the start, answers tell callers without it.
+                why = tls.outdates(secured.as_ref()), if secured.is_some() || is_plain_allowed => {
+                    debug!(%why, "a connection must end");
+                }
+            }
+        });
+        let done = loop {
+            tokio::select! {
+                            biased;
+                            done = connection.as_mut() => break done,
+                            () = &mut must_end => {
+                                connection.as_mut().graceful_shutdown();
+                                break drain(connection, &shutdown, limits).await;
+                            }
+                            () = Seldom::new(seat.unused(idle_timeout)) => {
+                                connection.as_mut().graceful_shutdown();
+                                tokio::select! {
+                                    biased;
+                                    done = connection.as_mut() => break done,
+                                    // A request may have arrived just before.
+                                    () = sleep(FAREWELL) => if !seat.is_busy() { return },
+                                }
+                            }
+                            () = sleep(CHECK) => {
+            let stalled = unread.stalled(limits.stall_timeout);
+            lock(&running).cancel(&stalled);
+            }
+                        }
+        };
+        if let Err(error) = done {
+            debug!(%error, "a connection broke");
+        }
+    }
+}
+
+/// Sets every limit that hyper offers, so that none depends on its defaults.
+fn builder(tasks: Tasks) -> http2::Builder<Tasks> {
+    let mut builder = http2::Builder::new(tasks);
+    builder
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .max_concurrent_streams(REQUESTS_MAX)
+        .initial_connection_window_size(ALL_UNREAD_BYTES_MAX)
+        .initial_stream_window_size(UNREAD_BYTES_MAX)
+        .max_frame_size(u32::from(FRAME_BYTES_MAX))
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .max_send_buf_size(UNSENT_BYTES_MAX)
+        .max_pending_accept_reset_streams(CANCELLED_MAX)
+        .max_local_error_reset_streams(RESETS_MAX)
+        .keep_alive_interval(PING)
+        .keep_alive_timeout(PING_TIMEOUT);
+    builder
+}
+
+/// HTTP/2 names the host in another place. The check for calls from other websites looks for it in
+/// the headers.
+fn name_host(request: &mut Request<Incoming>) {
+    if request.headers().contains_key(HOST) {
+        return;
+    }
+    let host = request.uri().authority().map(|host| HeaderValue::from_str(host.as_str()));
+    if let Some(Ok(host)) = host {
+        request.headers_mut().insert(HOST, host);
+    }
+}
+
+/// Adds the date, and removes what is about HTTP/1.1 connections. gRPC uses neither.
+fn finish_headers(headers: &mut HeaderMap) {
+    if grpc::is_declared(headers) {
+        return;
+    }
+    headers.remove(CONNECTION);
+    headers.remove(UPGRADE);
+    if let Ok(now) = httpdate::fmt_http_date(SystemTime::now()).try_into() {
+        headers.entry(DATE).or_insert(now);
+    }
+}
+
+/// Runs the requests of a connection, at most until it ends.
+#[derive(Debug, Clone)]
+struct Tasks {
+    tracker: TaskTracker,
+    /// The connection owns them, so they end with it.
+    running: Weak<Mutex<Running>>,
+}
+
+impl<F> Executor<F> for Tasks
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    fn execute(&self, request: F) {
+        let Some(running) = self.running.upgrade() else { return };
+        lock(&running).spawn(self.tracker.track_future(request).in_current_span());
+    }
+}
+
+/// The tasks of the requests of one connection.
+#[derive(Debug, Default)]
+struct Running {
+    tasks: JoinSet<()>,
+    handles: HashMap<task::Id, AbortHandle>,
+}
+
+impl Running {
+    fn spawn(&mut self, request: impl Future<Output = ()> + Send + 'static) {
+        while let Some(ended) = self.tasks.try_join_next_with_id() {
+            self.handles.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
+        }
+        let handle = self.tasks.spawn(request);
+        self.handles.insert(handle.id(), handle);
+    }
+
+    /// Ends these requests. `h2` resets their streams, and frees what they have not sent.
+    fn cancel(&self, tasks: &[task::Id]) {
+        for handle in tasks.iter().filter_map(|task| self.handles.get(task)) {
+            debug!("cancelled an answer that its caller does not read");
+            handle.abort();
+        }
+    }
+}
+
+fn lock(running: &Mutex<Running>) -> MutexGuard<'_, Running> {
+    running.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,259 @@
+//! Tests of HTTP/2 connections, with a real server.
+
+use std::future::pending;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::{Response, StatusCode};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+
+use super::*;
+use crate::http::body::{Body, json_bytes};
+use crate::http::fixture::{Answer, Authority, LIMITS, Raw, Server, in_time};
+use crate::http::room::{Room, hold};
+use crate::http::{Address, TlsMode};
+
+type Caller = SendRequest<Empty<Bytes>>;
+
+async fn open(to: &Address) -> Caller {
+    let stream = TcpStream::connect((&*to.host, to.port)).await.unwrap();
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.initial_stream_window_size(65_535);
+    let (caller, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
+    tokio::spawn(connection);
+    caller
+}
+
+fn get(path: &str) -> Request<Empty<Bytes>> {
+    Request::get(format!("http://node{path}")).body(Empty::new()).unwrap()
+}
+
+/// Answers with the host that the caller named, never to `/never`, and with much to `/long`.
+async fn answer(request: Request<Incoming>) -> Response<Body> {
+    match request.uri().path() {
+        "/never" => pending().await,
+        "/long" => json_bytes(StatusCode::OK, vec![b' '; 8 << 20].into()),
+        _ => json_bytes(StatusCode::OK, Bytes::copy_from_slice(request.headers()[HOST].as_bytes())),
+    }
+}
+
+async fn text(response: Response<Incoming>) -> Vec<u8> {
+    response.into_body().collect().await.unwrap().to_bytes().to_vec()
+}
+
+#[tokio::test]
+async fn requests_do_not_wait_for_each_other_and_other_callers_get_their_protocol() {
+    let server = Server::start(Answer(answer)).await;
+    let mut caller = open(&server.address).await;
+    let never = tokio::spawn(caller.send_request(get("/never")));
+    let response = in_time(caller.send_request(get("/"))).await.unwrap();
+    httpdate::parse_http_date(response.headers()[DATE].to_str().unwrap()).unwrap();
+    assert_eq!(text(response).await, b"node\n");
+    let long = in_time(caller.send_request(get("/long"))).await.unwrap();
+    assert_eq!(in_time(text(long)).await.len(), (8 << 20) + 1);
+    assert!(!never.is_finished());
+    // The first bytes come one by one, and are not those of HTTP/2.
+    let mut raw = Raw::open(&server.address).await;
+    for part in ["P", "O", "ST / HTTP/1.1\r\nhost: a\r\n\r\n"] {
+        raw.write(part).await;
+        sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(raw.read_answer().await.1, "a");
+    drop((caller, never, raw));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_connection_ends_when_it_is_idle_and_stays_while_it_has_a_request() {
+    let header_read_timeout = Duration::from_millis(300);
+    let limits = ServerLimits { header_read_timeout, ..LIMITS };
+    let server = Server::start_with(limits, Answer(answer)).await;
+    let (mut idle, mut busy) = (open(&server.address).await, open(&server.address).await);
+    in_time(idle.send_request(get("/"))).await.unwrap();
+    let never = tokio::spawn(busy.send_request(get("/never")));
+    in_time(async {
+        while !idle.is_closed() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    assert!(!busy.is_closed() && !never.is_finished());
+    server.stop().await;
+    assert!(in_time(never).await.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
+    static FREE: Room = Room::new(1);
+    static NEEDED: Room = Room::new(1);
+    static PLAIN: Room = Room::new(1);
+    const BYTES: usize = 1 << 20;
+    let answer = |request: Request<Incoming>| async move {
+        let (room, may_wait) = match request.uri().path() {
+            "/always" => (None, Some(MayWait::Always)),
+            "/free" => (Some(&FREE), Some(MayWait::UnlessNeeded(&FREE))),
+            "/needed" => (Some(&NEEDED), Some(MayWait::UnlessNeeded(&NEEDED))),
+            _ => (Some(&PLAIN), None),
+        };
+        let memory = room.map(|room| room.try_take(1).unwrap());
+        let mut response = Response::new(Body::full(hold(vec![0; BYTES].into(), memory)));
+        if let Some(may_wait) = may_wait {
+            response.extensions_mut().insert(may_wait);
+        }
+        response
+    };
+    let limits = ServerLimits { stall_timeout: Duration::from_millis(100), ..LIMITS };
+    let server = Server::start_with(limits, Answer(answer)).await;
+    let mut caller = open(&server.address).await;
+    let mut unread = Vec::new();
+    for path in ["/always", "/free", "/needed", "/plain"] {
+        unread.push(in_time(caller.send_request(get(path))).await.unwrap());
+    }
+
+    // Their memory comes free.
+    in_time(async { tokio::join!(NEEDED.take(1), PLAIN.take(1)) }).await;
+
+    let mut lengths = Vec::new();
+    for response in unread {
+        let body = in_time(response.into_body().collect()).await;
+        lengths.push(body.ok().map(|it| it.to_bytes().len()));
+    }
+    assert_eq!(lengths, [Some(BYTES), Some(BYTES), None, None]);
+    drop(caller);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn bodies_that_nobody_reads_yet_do_not_block_the_connection() {
+    let server = Server::start(Answer(async |request: Request<Incoming>| {
+        if request.uri().path() == "/never" {
+            return pending().await;
+        }
+        let body = request.into_body().collect().await.unwrap().to_bytes();
+        Response::new(Body::full(body.len().to_string()))
+    }))
+    .await;
+    let stream = TcpStream::connect((&*server.address.host, server.address.port)).await.unwrap();
+    let builder = Builder::new(TokioExecutor::new());
+    let (mut caller, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
+    tokio::spawn(connection);
+    let body = Bytes::from(vec![0; 1 << 20]);
+    let mut post = |path: &str| {
+        let request = Request::post(format!("http://node{path}"));
+        caller.send_request(request.body(Body::full(body.clone())).unwrap())
+    };
+    let waiting: Vec<_> = (0..300).map(|_| post("/never")).collect();
+    assert_eq!(text(in_time(post("/")).await.unwrap()).await, b"1048576");
+    drop((waiting, caller));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn thousands_of_cancelled_requests_do_not_end_the_connection() {
+    let cancelled = |stream| [frame(1, 4, stream, NEVER), frame(3, 0, stream, &[0, 0, 0, 8])];
+    let frames = (0..5000).flat_map(|number| cancelled(2 * number + 1));
+    assert_eq!(answer_after(frames, 10_001, ROOT).await, b"a\n");
+}
+
+#[tokio::test]
+async fn thousands_of_streams_with_errors_do_not_end_the_connection() {
+    // They have no scheme.
+    let frames = (0..2000).map(|number| frame(1, 5, 2 * number + 1, b"\x82\x84"));
+    assert_eq!(answer_after(frames, 4001, ROOT).await, b"a\n");
+}
+
+#[tokio::test]
+async fn many_short_messages_that_nobody_reads_yet_do_not_end_the_connection() {
+    let messages = (0..9000).map(|_| frame(0, 0, 1, b"\0\0\0\0\x02\x08\x07"));
+    let frames = [frame(1, 4, 1, NEVER)].into_iter().chain(messages);
+    assert_eq!(answer_after(frames, 3, ROOT).await, b"a\n");
+}
+
+#[tokio::test]
+async fn a_malformed_authority_is_replaced_in_the_table_of_headers_too() {
+    for authority in ["http://127.0.0.1:2379", "#initially=[a:1;b:2]", "/run/etcd.sock"] {
+        let length = u8::try_from(authority.len()).unwrap();
+        let first = [b"\x82\x86\x04\x06/never\x41", &[length][..], authority.as_bytes()].concat();
+        // The second request refers to the entry that the first one has made.
+        let host = answer_after([frame(1, 5, 1, &first)], 3, b"\x82\x86\x84\xbe").await;
+        assert_eq!(host.trim_ascii_end(), vec![b'0'; authority.len()]);
+    }
+}
+
+#[tokio::test]
+async fn idle_connections_make_room_for_others() {
+    let limits = ServerLimits { connections_max: 4, ..LIMITS };
+    let server = Server::start_with(limits, Answer(answer)).await;
+    let mut callers = Vec::new();
+    for _ in 0..8 {
+        let mut caller = open(&server.address).await;
+        let response = in_time(caller.send_request(get("/"))).await.unwrap();
+        assert_eq!(response.status(), StatusCode::OK);
+        callers.push(caller);
+        sleep(Duration::from_millis(250)).await;
+    }
+    assert!(callers[0].is_closed() && !callers[7].is_closed());
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn with_tls_both_sides_agree_on_the_protocol() {
+    let authority = Authority::new();
+    let node = authority.certify(TlsMode::Required, Some(authority.issue("node", |_| {})));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    for (offered, chosen) in [(vec![HTTP2.to_vec()], true), (Vec::new(), false)] {
+        let accepted = async {
+            let (stream, _) = listener.accept().await.unwrap();
+            node.accept(stream, Duration::from_secs(5)).await.unwrap()
+        };
+        let client = authority.client(offered);
+        let connected = async {
+            let stream = TcpStream::connect(address).await.unwrap();
+            let name = "node".try_into().unwrap();
+            tokio_rustls::TlsConnector::from(client).connect(name, stream).await.unwrap()
+        };
+        let (stream, mut caller) = tokio::join!(accepted, connected);
+        assert_eq!(stream.is_http2(), chosen);
+        drop(stream);
+        drop(in_time(caller.read(&mut [0])).await);
+    }
+}
+
+/// The headers of `GET /` and `GET /never` for the host `a`, in HPACK.
+const ROOT: &[u8] = b"\x82\x86\x84\x01\x01a";
+const NEVER: &[u8] = b"\x82\x86\x04\x06/never\x01\x01a";
+
+fn frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
+    let [.., a, b, c] = content.len().to_be_bytes();
+    [&[a, b, c, kind, flags], &stream.to_be_bytes()[..], content].concat()
+}
+
+/// Sends `frames` all at once, and then a request with these `headers`. Returns its answer.
+async fn answer_after(
+    frames: impl IntoIterator<Item = Vec<u8>>,
+    stream: u32,
+    headers: &[u8],
+) -> Vec<u8> {
+    let server = Server::start(Answer(answer)).await;
+    let mut raw = Raw::open(&server.address).await;
+    let mut bytes = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat();
+    bytes.extend(frames.into_iter().flatten().chain(frame(1, 5, stream, headers)));
+    raw.write(bytes).await;
+    let answer = loop {
+        let mut head = [0; 9];
+        in_time(raw.0.read_exact(&mut head)).await.unwrap();
+        let mut content = vec![0; usize::from(head[1]) << 8 | usize::from(head[2])];
+        in_time(raw.0.read_exact(&mut content)).await.unwrap();
+        assert_ne!(head[3], 7, "GOAWAY: {}", String::from_utf8_lossy(&content));
+        if head[3] == 0 && head[5..] == stream.to_be_bytes() {
+            break content;
+        }
+    };
+    drop(raw);
+    server.stop().await;
+    answer
+}
