@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 macro_rules! calls {
-    ($($(#[$about:meta])* $call:ident $path:literal $rpc:literal $($other:literal)?,)*) => {
+    ($($(#[$about:meta])* $call:ident $path:literal $($other:literal)*,)*) => {
         /// A call of etcd's API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Rpc {
@@ -26,7 +26,7 @@ macro_rules! calls {
         /// The route of a path that gRPC uses, or that is written in another way.
         fn other_path(path: &str) -> Option<&'static str> {
             match path {
-                $($rpc $(| $other)? => Some($path),)*
+                $($($other => Some($path),)*)*
                 _ => None,
             }
         }
@@ -89,6 +89,10 @@ calls! {
     Observe "/v3/election/observe" "/v3electionpb.Election/Observe",
     /// Lets the next one lead.
     Resign "/v3/election/resign" "/v3electionpb.Election/Resign",
+    /// Tells whether the server can serve calls. This is gRPC's own service.
+    HealthCheck "/grpc.health.v1.Health/Check",
+    /// Streams the same.
+    HealthWatch "/grpc.health.v1.Health/Watch",
 }
 
 /// The path of the route that serves `path`. Clients of an older etcd write `v3beta`.

@@ -13,6 +13,8 @@ pub enum Code {
     Unknown,
     /// The request can never succeed.
     InvalidArgument,
+    /// The caller's own timeout has passed.
+    DeadlineExceeded,
     /// There is no such thing.
     NotFound,
     /// The caller may not do this.
@@ -25,6 +27,8 @@ pub enum Code {
     OutOfRange,
     /// This server does not have the call.
     Unimplemented,
+    /// The call breaks the rules of gRPC.
+    Internal,
     /// The server cannot answer now. Clients try another one.
     Unavailable,
     /// The caller must say who it is.
@@ -38,12 +42,14 @@ impl Code {
         match self {
             Self::Unknown => 2,
             Self::InvalidArgument => 3,
+            Self::DeadlineExceeded => 4,
             Self::NotFound => 5,
             Self::PermissionDenied => 7,
             Self::ResourceExhausted => 8,
             Self::FailedPrecondition => 9,
             Self::OutOfRange => 11,
             Self::Unimplemented => 12,
+            Self::Internal => 13,
             Self::Unavailable => 14,
             Self::Unauthenticated => 16,
         }
@@ -53,7 +59,8 @@ impl Code {
     #[must_use]
     pub const fn status(self) -> u16 {
         match self {
-            Self::Unknown => 500,
+            Self::Unknown | Self::Internal => 500,
+            Self::DeadlineExceeded => 504,
             Self::InvalidArgument | Self::OutOfRange => 400,
             Self::NotFound => 404,
             Self::PermissionDenied => 403,
@@ -107,6 +114,12 @@ impl Error {
     #[must_use]
     pub fn timed_out() -> Self {
         Self::unavailable("etcdserver: request timed out")
+    }
+
+    /// The request is longer than allowed.
+    #[must_use]
+    pub fn too_large() -> Self {
+        Self::invalid("etcdserver: request is too large")
     }
 
     /// Paxosd does not offer this.

@@ -21,6 +21,13 @@ impl Frames {
         self.0.extend_from_slice(bytes);
     }
 
+    /// The length of the next message, as soon as it is known.
+    #[must_use]
+    pub fn next_length(&self) -> Option<usize> {
+        let &[_, a, b, c, d] = self.0.first_chunk::<HEAD_BYTES>()?;
+        usize::try_from(u32::from_be_bytes([a, b, c, d])).ok()
+    }
+
     /// Takes the next message, if it is complete.
     ///
     /// # Errors

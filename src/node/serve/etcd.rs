@@ -37,6 +37,8 @@ pub(super) const ROUTES: &[Route] = &[
     route(Rpc::Snapshot, READ),
     route(Rpc::Authenticate, OPEN),
     route(Rpc::AuthStatus, OPEN),
+    route(Rpc::HealthCheck, OPEN),
+    route(Rpc::HealthWatch, OPEN),
     route(Rpc::Unknown, OPEN),
 ];
 

@@ -33,8 +33,10 @@ impl Etcd {
         let members = nodes.into_iter().map(|(id, address)| MemberInfo {
             ID: id.get().into(),
             name: shared.name_of(id),
+            // Other nodes open their links at the API port too.
+            peerURLs: vec![format!("{scheme}://{address}")],
             clientURLs: vec![format!("{scheme}://{address}")],
-            ..MemberInfo::default()
+            isLearner: false,
         });
         let header = self.member().header(self.revision().await?);
         Ok(MemberListResponse { header, members: members.collect() })

@@ -1,33 +1,27 @@
 //! Reads and writes messages as JSON or as gRPC.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Response, StatusCode};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::etcd::messages::TxnRequest;
 use crate::etcd::{Error, Frames, frame, message_in, unframe, weigh_json, weigh_txn};
 use crate::http::Body;
 use crate::http::body::{BodySender, JSON, json_bytes};
+use crate::http::grpc::{self, GRPC};
 use crate::http::room::hold;
 use crate::http::sse::unbuffered;
-
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
-const OK: HeaderValue = HeaderValue::from_static("0");
-const STATUS: HeaderName = HeaderName::from_static("grpc-status");
-const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-
-/// What cannot stand in the text of an error.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Most messages are shorter in JSON, so their buffer need not grow.
 const USUAL_BYTES: usize = 512;
@@ -44,12 +38,7 @@ pub(super) enum Format {
 impl Format {
     /// The format that the headers of a request declare.
     pub(super) fn of(headers: &HeaderMap) -> Self {
-        let kind = headers.get(CONTENT_TYPE);
-        if kind.is_some_and(|kind| kind.as_bytes().starts_with(GRPC.as_bytes())) {
-            Self::Grpc
-        } else {
-            Self::Json
-        }
+        if grpc::is_declared(headers) { Self::Grpc } else { Self::Json }
     }
 
     /// Reads the only message of a request.
@@ -58,7 +47,7 @@ impl Format {
         T: Message + Default + DeserializeOwned,
     {
         match self {
-            Self::Json if body.is_empty() => Ok(T::default()),
+            Self::Json if body.trim_ascii_start().is_empty() => Ok(T::default()),
             Self::Json => {
                 weigh_json(body)?;
                 serde_json::from_slice(body).map_err(|error| Error::invalid(error.to_string()))
@@ -81,7 +70,7 @@ impl Format {
             Self::Json => json_bytes(StatusCode::OK, line(message)),
             Self::Grpc => {
                 let mut response =
-                    Response::new(Body::with_trailers(frame(message), trailers(None)));
+                    Response::new(Body::with_trailers(frame(message), grpc::success()));
                 response.headers_mut().insert(CONTENT_TYPE, GRPC);
                 response
             }
@@ -96,12 +85,7 @@ impl Format {
                 let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
                 json_bytes(status, written(&error.to_json()).into())
             }
-            Self::Grpc => {
-                let mut response = Response::new(Body::empty());
-                *response.headers_mut() = trailers(Some(error));
-                response.headers_mut().insert(CONTENT_TYPE, GRPC);
-                response
-            }
+            Self::Grpc => grpc::refusal(error.code.number(), &error.text),
         }
     }
 }
@@ -110,19 +94,6 @@ fn written(value: &impl Serialize) -> Vec<u8> {
     let mut text = Vec::with_capacity(USUAL_BYTES);
     serde_json::to_writer(&mut text, value).expect("messages have only texts and numbers");
     text
-}
-
-/// What gRPC sends after the last message.
-fn trailers(error: Option<&Error>) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
-    trailers.insert(STATUS, error.map_or(OK, |error| error.code.number().into()));
-    if let Some(error) = error {
-        let text = utf8_percent_encode(&error.text, ESCAPED).to_string();
-        if let Ok(text) = HeaderValue::try_from(text) {
-            trailers.insert(MESSAGE, text);
-        }
-    }
-    trailers
 }
 
 /// A stream of JSON that is complete.
@@ -139,6 +110,8 @@ const JSON_REQUESTS_MAX: usize = 1000;
 pub(super) struct Requests<T> {
     waiting: VecDeque<T>,
     frames: Frames,
+    /// The longest message.
+    bytes_max: usize,
     body: Option<Incoming>,
 }
 
@@ -153,12 +126,12 @@ impl<T: Message + Default + DeserializeOwned> Requests<T> {
             }
             waiting.push_back(request.map_err(|error| Error::invalid(error.to_string()))?);
         }
-        Ok(Self { waiting, frames: Frames::default(), body: None })
+        Ok(Self { waiting, frames: Frames::default(), bytes_max: body.len(), body: None })
     }
 
     /// Those in `body`, which the caller is still writing.
-    pub(super) fn of_grpc(body: Incoming) -> Self {
-        Self { waiting: VecDeque::new(), frames: Frames::default(), body: Some(body) }
+    pub(super) fn of_grpc(body: Incoming, bytes_max: usize) -> Self {
+        Self { waiting: VecDeque::new(), frames: Frames::default(), bytes_max, body: Some(body) }
     }
 
     /// The next request. `None` if the caller sends no more. If this future is dropped, no request
@@ -167,6 +140,9 @@ impl<T: Message + Default + DeserializeOwned> Requests<T> {
         loop {
             if let Some(next) = self.waiting.pop_front() {
                 return Ok(Some(next));
+            }
+            if self.frames.next_length().is_some_and(|length| length > self.bytes_max) {
+                return Err(Error::too_large());
             }
             if let Some(next) = self.frames.take()? {
                 return Ok(Some(next));
@@ -187,10 +163,11 @@ impl<T: Message + Default + DeserializeOwned> Requests<T> {
 /// Messages to a caller that wait for its connection.
 const WAITING_MAX: usize = 2;
 
-/// Writes an answer with any number of messages.
+/// Writes an answer with any number of messages. A clone can end it when its writer was dropped.
+#[derive(Clone)]
 pub(super) struct Answers {
     format: Format,
-    to: BodySender,
+    to: Arc<Mutex<BodySender>>,
 }
 
 impl Answers {
@@ -200,7 +177,7 @@ impl Answers {
         let mut response = unbuffered(Response::new(body));
         let kind = if format == Format::Json { JSON } else { GRPC };
         response.headers_mut().insert(CONTENT_TYPE, kind);
-        (Self { format, to }, gone, response)
+        (Self { format, to: Arc::new(Mutex::new(to)) }, gone, response)
     }
 
     /// Sends a message. If the caller has gone, this task ends soon.
@@ -218,17 +195,20 @@ impl Answers {
             Format::Json => line(&json_result(message)),
             Format::Grpc => frame(message),
         };
-        drop(self.to.send_data(hold(bytes, place)).await);
+        drop(self.to.lock().await.send_data(hold(bytes, place)).await);
     }
 
     /// Ends the answer, maybe with an error.
-    pub(super) async fn end(mut self, result: Result<(), Error>) {
-        let error = result.err();
+    pub(super) async fn end(self, result: Result<(), Error>) {
+        let mut to = self.to.lock().await;
         // The caller may have gone; then nobody needs this.
-        drop(match (self.format, &error) {
-            (Format::Json, None) => Ok(()),
-            (Format::Json, Some(error)) => self.to.send_data(line(&json_error(error))).await,
-            (Format::Grpc, error) => self.to.send_trailers(trailers(error.as_ref())).await,
+        drop(match (self.format, result) {
+            (Format::Json, Ok(())) => Ok(()),
+            (Format::Json, Err(error)) => to.send_data(line(&json_error(&error))).await,
+            (Format::Grpc, Ok(())) => to.send_trailers(grpc::success()).await,
+            (Format::Grpc, Err(Error { code, text })) => {
+                to.send_trailers(grpc::failure(code.number(), &text)).await
+            }
         });
     }
 }

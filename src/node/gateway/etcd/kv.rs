@@ -95,7 +95,7 @@ fn check_length(length: usize) -> Result<(), Error> {
     if length <= WRITE_BYTES_MAX {
         return Ok(());
     }
-    Err(Error::invalid("etcdserver: request is too large"))
+    Err(Error::too_large())
 }
 
 /// Whether the caller takes an answer that may be late: it says so in every read.

@@ -3,10 +3,12 @@
 
 mod admin;
 mod format;
+mod health;
 mod kv;
 mod lease;
 mod line;
 mod snapshot;
+mod terms;
 mod watch;
 
 use std::pin::Pin;
@@ -21,11 +23,13 @@ use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::format::{Answers, Format, Requests};
+use self::terms::{Terms, is_write};
 use super::store::{Changed, KeysError};
+use super::watching::EVENTS;
 use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::body::{check_json, json_bytes, read};
-use crate::http::{Body, BodyLimit, Needs, Problem, Right};
+use crate::http::{Body, BodyLimit, MayWait, Needs, Problem, Right, Seldom, grpc};
 use crate::node::serve::App;
 use crate::paxos::keys::{Content, Found, KeyRange, Lookup, Range, Request as Change};
 use crate::types::Revision;
@@ -33,11 +37,16 @@ use crate::types::Revision;
 /// The version of etcd whose API this is. Clients compare it, so it has digits and dots only.
 const VERSION: &str = "3.5.17";
 
-/// The longest request. A write has at most half of it; in JSON it is a third longer.
+/// The longest request, unless `limits.request_bytes` is lower. A write has at most half of it; in
+/// JSON it is a third longer.
 const REQUEST_BYTES_MAX: usize = 3 << 20;
 
 /// How long a request may take to arrive.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the gateway tries a write after its caller's deadline. The gateway counts whole
+/// milliseconds, and must not give up before the caller.
+const GRACE: Duration = Duration::from_millis(5);
 
 /// The header in which clients of etcd show their token.
 const TOKEN: HeaderName = HeaderName::from_static("token");
@@ -67,6 +76,12 @@ pub(in crate::node) fn refused(headers: &HeaderMap, problem: &Problem) -> Respon
         Error { code: Code::Unauthenticated, .. } if !headers.contains_key(AUTHORIZATION) => {
             Error::invalid("etcdserver: user name is empty")
         }
+        // No token would help, so etcd's text would mislead.
+        Error { code, .. } if problem.error() == "TLS required" => Error::new(
+            code,
+            "TLS required: this node takes encrypted calls only; give your client the certificate \
+             of the CA",
+        ),
         error => error,
     };
     Format::of(headers).refuse(&error)
@@ -82,7 +97,7 @@ fn error_of(problem: &Problem) -> Error {
         StatusCode::FORBIDDEN => {
             Error::new(Code::PermissionDenied, "etcdserver: permission denied")
         }
-        StatusCode::PAYLOAD_TOO_LARGE => Error::invalid("etcdserver: request is too large"),
+        StatusCode::PAYLOAD_TOO_LARGE => Error::too_large(),
         StatusCode::TOO_MANY_REQUESTS => {
             Error::new(Code::ResourceExhausted, "etcdserver: too many requests")
         }
@@ -106,26 +121,25 @@ impl App {
     pub(in crate::node) async fn etcd(
         self: &Arc<Self>,
         rpc: Rpc,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
     ) -> Response<Body> {
         let format = Format::of(request.headers());
+        let terms = match Terms::of(rpc, format, request.headers()) {
+            Ok(terms) => terms,
+            Err(error) => return format.refuse(&error),
+        };
         let guard = self.shared.access.guard();
         let may = |right| guard.admit(Needs::OneOf(right), &request).is_ok();
         let (may_read, may_write) = (may(&[Right::Read]), may(&[Right::Write]));
-        let etcd = Etcd { app: self.clone(), may_read, may_write };
-        let answer = if rpc == Rpc::Unknown {
-            Err(Error::unimplemented("this call"))
-        } else if matches!(rpc, Rpc::Watch | Rpc::Observe | Rpc::Snapshot)
-            || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
-        {
-            Box::pin(etcd.stream(rpc, request)).await
-        } else {
-            match etcd.body(&mut request).await {
-                Ok(body) => etcd.answer(rpc, format, &body).await,
-                Err(error) => Err(error),
-            }
+        // Locks write again after their caller has gone, so its deadline does not count for them.
+        let write_terms = is_write(rpc).then_some(terms);
+        let etcd = Etcd { app: self.clone(), may_read, may_write, write_terms };
+        let answer = tokio::select! {
+            biased;
+            answer = etcd.call(rpc, format, terms, request) => answer,
+            error = terms.broken(&self.shared) => Err(error),
         };
-        answer.unwrap_or_else(|error| format.refuse(&error))
+        answer.unwrap_or_else(|error| format.refuse(&terms.explain(error)))
     }
 }
 
@@ -136,21 +150,51 @@ struct Etcd {
     /// What the caller may do.
     may_read: bool,
     may_write: bool,
+    /// The terms of the call, if it is a single write.
+    write_terms: Option<Terms>,
 }
 
 impl Etcd {
+    async fn call(
+        self,
+        rpc: Rpc,
+        format: Format,
+        terms: Terms,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<Body>, Error> {
+        if rpc == Rpc::Unknown {
+            return Err(Error::unimplemented("this call"));
+        }
+        terms.check(&self.app.shared)?;
+        if matches!(rpc, Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch)
+            || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
+        {
+            return Box::pin(self.stream(rpc, format, terms, request)).await;
+        }
+        let body = self.body(format, &mut request).await?;
+        self.answer(rpc, format, body).await
+    }
+
     /// The body of a request. Programs need not declare it, but pages in a browser must declare
     /// JSON: then the browser asks this node first, and other websites cannot write here.
-    async fn body(&self, request: &mut Request<Incoming>) -> Result<Bytes, Error> {
+    async fn body(&self, format: Format, request: &mut Request<Incoming>) -> Result<Bytes, Error> {
         if request.headers().contains_key(ORIGIN) {
             check_json(request.headers()).map_err(|problem| error_of(&problem))?;
         }
         let limit = BodyLimit {
             name: "the longest request of etcd's API",
-            bytes_max: REQUEST_BYTES_MAX,
+            bytes_max: self.request_bytes_max(),
             read_timeout: READ_TIMEOUT,
         };
-        read(request, &limit).await.map_err(|problem| error_of(&problem))
+        let body = match format {
+            Format::Json => read(request, &limit).await,
+            Format::Grpc => grpc::read(request.body_mut(), &limit).await,
+        };
+        body.map_err(|problem| error_of(&problem))
+    }
+
+    fn request_bytes_max(&self) -> usize {
+        self.app.shared.config().limits.request_bytes.min(REQUEST_BYTES_MAX)
     }
 
     /// Answers a call with one request and one answer. Large futures are in boxes, so that reads
@@ -159,8 +203,9 @@ impl Etcd {
         &self,
         rpc: Rpc,
         format: Format,
-        body: &Bytes,
+        owned: Bytes,
     ) -> Result<Response<Body>, Error> {
+        let body = &owned;
         Ok(match rpc {
             Rpc::Range => format.answer(&self.range(format.read(body)?).await?),
             Rpc::Put => format.answer(&self.put(format.read(body)?).await?),
@@ -181,13 +226,23 @@ impl Etcd {
             Rpc::Hash => format.answer(&Box::pin(self.hash_all()).await?),
             Rpc::Authenticate => format.answer(&self.authenticate(&format.read(body)?)?),
             Rpc::AuthStatus => format.answer(&self.auth_status()),
-            Rpc::Lock => format.answer(&Box::pin(self.lock(format.read(body)?)).await?),
+            // These two may wait for hours, and must not keep memory that is reserved for requests.
+            Rpc::Lock => {
+                let request = format.read(body)?;
+                drop(owned);
+                format.answer(&Box::pin(self.lock(request)).await?)
+            }
+            Rpc::Campaign => {
+                let request = format.read(body)?;
+                drop(owned);
+                format.answer(&Box::pin(self.campaign(request)).await?)
+            }
             Rpc::Unlock => format.answer(&Box::pin(self.unlock(format.read(body)?)).await?),
-            Rpc::Campaign => format.answer(&Box::pin(self.campaign(format.read(body)?)).await?),
             Rpc::Proclaim => format.answer(&Box::pin(self.proclaim(format.read(body)?)).await?),
             Rpc::Leader => format.answer(&Box::pin(self.leader(&format.read(body)?)).await?),
             Rpc::Resign => format.answer(&Box::pin(self.resign(format.read(body)?)).await?),
-            Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::Unknown => {
+            Rpc::HealthCheck => format.answer(&self.check_health(&format.read(body)?)?),
+            Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch | Rpc::Unknown => {
                 return Err(Error::unimplemented("this call"));
             }
         })
@@ -205,27 +260,47 @@ impl Etcd {
     async fn stream(
         self,
         rpc: Rpc,
+        format: Format,
+        terms: Terms,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
-        let format = Format::of(request.headers());
-        let needs_leader = request.headers().contains_key("hasleader");
-        let (answers, gone, response) = Answers::begin(format);
-        let shared = self.app.shared.clone();
+        let (answers, gone, mut response) = Answers::begin(format);
+        let (shared, ending) = (self.app.shared.clone(), answers.clone());
+        let bytes_max = self.request_bytes_max();
         let stream: Pin<Box<dyn Future<Output = ()> + Send>> = if rpc == Rpc::Watch {
             // With JSON, all requests are there before the first answer.
             let requests = match format {
-                Format::Json => Requests::of_json(&self.body(&mut request).await?)?,
-                Format::Grpc => Requests::of_grpc(request.into_body()),
+                Format::Json => Requests::of_json(&self.body(format, &mut request).await?)?,
+                Format::Grpc => Requests::of_grpc(request.into_body(), bytes_max),
             };
-            Box::pin(self.watch(requests, answers, needs_leader))
+            Box::pin(self.watch(requests, answers, terms.needs_leader))
         } else if rpc == Rpc::LeaseKeepAlive {
-            Box::pin(self.keep_alive(Requests::of_grpc(request.into_body()), answers))
+            Box::pin(self.keep_alive(Requests::of_grpc(request.into_body(), bytes_max), answers))
         } else if rpc == Rpc::Snapshot {
             Box::pin(self.save(answers))
         } else {
             // A copy, because the stream must not keep memory that is reserved for requests.
-            let asked = format.read(&Bytes::copy_from_slice(&self.body(&mut request).await?))?;
-            Box::pin(self.observe(asked, answers))
+            let body = Bytes::copy_from_slice(&self.body(format, &mut request).await?);
+            if rpc == Rpc::Observe {
+                Box::pin(self.observe(format.read(&body)?, answers))
+            } else {
+                Box::pin(self.watch_health(format.read(&body)?, answers))
+            }
+        };
+        // A snapshot may not wait for its caller, because a learner makes one at a time.
+        if matches!(rpc, Rpc::Watch | Rpc::Observe) {
+            response.extensions_mut().insert(MayWait::UnlessNeeded(&EVENTS));
+        } else if rpc != Rpc::Snapshot {
+            response.extensions_mut().insert(MayWait::Always);
+        }
+        let node = shared.clone();
+        let stream = async move {
+            let error = tokio::select! {
+                biased;
+                error = Seldom::new(terms.broken(&node)) => error,
+                () = stream => return,
+            };
+            ending.end(Err(error)).await;
         };
         shared.tracker.spawn(async move { gone.run_until_cancelled(stream).await });
         Ok(response)
@@ -244,7 +319,9 @@ impl Etcd {
     }
 
     async fn change(&self, change: Change) -> Result<Changed, Error> {
-        Ok(self.app.change_keys(change, self.patience()).await?)
+        let left = self.write_terms.as_ref().and_then(Terms::time_left);
+        let timeout = left.unwrap_or(Duration::MAX).saturating_add(GRACE).min(self.patience());
+        Ok(self.app.change_keys(change, timeout).await?)
     }
 
     async fn look_up(&self, lookup: Lookup, is_linearizable: bool) -> Result<Found, Error> {

@@ -1,1 +1,0 @@
-//! Many gRPC calls on one connection do not harm each other.

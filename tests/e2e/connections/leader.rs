@@ -1,0 +1,91 @@
+//! A client node that is cut off sends the clients of etcd to another one.
+
+use paxosd::config::Config;
+use paxosd::etcd::messages::{
+    HealthCheckResponse, LeaderRequest, LeaderResponse, LockRequest, RangeRequest, ServingStatus,
+};
+use paxosd::types::Role;
+
+use super::client::{Call, Connection};
+use super::{
+    CAMPAIGN, CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, RENEWAL, WATCH_HEALTH, count, put,
+    renewals, start_with, watch, when_writable,
+};
+use crate::cluster::Cluster;
+use crate::layout::apart;
+use crate::released;
+use crate::secured::without_tls;
+
+#[test]
+fn calls_that_need_a_leader_end_while_their_node_is_cut_off() {
+    apart("only the proposers pause");
+    let (cluster, connection) = start_with(slow_timeouts);
+    cut_off_and_heal(&cluster, &connection);
+}
+
+#[test]
+#[ignore = "needs the released programs: tests/released.sh"]
+fn calls_that_need_a_leader_end_beside_released_nodes_too() {
+    apart("only one node is new");
+    without_tls("the client for gRPC does not encrypt");
+    let mut cluster = Cluster::prepare(|config| {
+        slow_timeouts(config);
+        config.cluster.format_max = 6;
+    });
+    for name in cluster.names() {
+        if name != "client1" {
+            cluster.programs.insert(name.clone(), released::program(released::SECOND));
+        }
+        cluster.start_node(&name);
+    }
+    cluster.wait_serving();
+    cut_off_and_heal(&cluster, &when_writable(&cluster));
+}
+
+/// A node is cut off after three seconds, long before its calls time out.
+fn slow_timeouts(config: &mut Config) {
+    config.election.timeout_ms = 1000;
+    config.client.timeout_ms = 40_000;
+}
+
+fn cut_off_and_heal(cluster: &Cluster, plain: &Connection) {
+    let strict = plain.with("hasleader", "true");
+    let no_leader = (14, "etcdserver: no leader".to_owned());
+    let status = |call: &mut Call| call.next::<HealthCheckResponse>().unwrap().status;
+    let mut health = plain.call(WATCH_HEALTH, &());
+    assert_eq!(status(&mut health), ServingStatus::Serving);
+    let lock = LockRequest { name: "lock".into(), lease: 0 };
+    assert_eq!(strict.call(CAMPAIGN, &lock).status(), OK);
+    let name = LeaderRequest { name: lock.name.clone() };
+    let mut observer = strict.call("/v3electionpb.Election/Observe", &name);
+    observer.next::<LeaderResponse>().unwrap();
+    let open = [renewals(plain), watch(&strict), observer, strict.call(LOCK, &lock)];
+    cluster.poll("a caller waits for the lock", || (count(plain, "lock/") == 2).then_some(()));
+    let proposers = cluster.names_of(Role::Proposer);
+
+    for proposer in &proposers {
+        cluster.pause(proposer);
+    }
+    let on_its_way = strict.call(PUT, &put("k", 1));
+
+    assert_eq!(status(&mut health), ServingStatus::NotServing);
+    let unknown = "etcdserver: request timed out, possibly due to connection lost";
+    assert_eq!(on_its_way.status(), (14, unknown.to_owned()));
+    assert_eq!(status(&mut plain.call(CHECK_HEALTH, &())), ServingStatus::NotServing);
+    for call in open {
+        assert_eq!(call.status(), no_leader);
+    }
+    let stale = RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() };
+    assert_eq!(plain.call(RANGE, &stale).status(), OK);
+    assert_eq!(strict.call(RANGE, &stale).status(), no_leader);
+    assert_eq!(strict.call(PUT, &put("k", 1)).status(), no_leader);
+    assert_eq!(strict.stream(KEEP_ALIVE, &RENEWAL).status(), no_leader);
+
+    for proposer in &proposers {
+        cluster.resume(proposer);
+    }
+
+    assert_eq!(status(&mut health), ServingStatus::Serving);
+    cluster
+        .poll("client1 writes", || (strict.call(PUT, &put("k", 1)).status() == OK).then_some(()));
+}
