@@ -703,6 +703,8 @@ mod tests {
         ("POST /v3/maintenance/snapshot", "read"),
         ("POST /v3/auth/authenticate", ""),
         ("POST /v3/auth/status", ""),
+        ("POST /grpc.health.v1.Health/Check", ""),
+        ("POST /grpc.health.v1.Health/Watch", ""),
         ("POST /v3/{*call}", ""),
     ];
 
