@@ -119,7 +119,8 @@ async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
     // `paxosd lock` gets these too, and decides.
     let _others = (Signals::listen(&PASSED_ON)?, Signals::listen(&STOPS)?);
     let orders = pipe::OpenOptions::new().open_receiver(orders);
-    let orders = orders.map_err(|error| Failure::io("reach `paxosd lock`", &error))?;
+    let orders =
+        orders.map_err(|error| Failure::io("reach the process that holds the lock", &error))?;
     let mut orders = BufReader::new(orders).lines();
     let mut kill_at =
         match orders.next_line().await.ok().flatten().as_deref().and_then(Order::parse) {
