@@ -3,8 +3,8 @@
 //! Callers may know revisions that the backup does not have: of the old cluster, or of another one
 //! that began with the same backup. So the revisions rise in two steps. The restore leaves out a
 //! fixed number, which is the same on every learner. Then the first leader proposes a jump in the
-//! first slot. It depends on the leader's clock, so a later cluster begins higher than an earlier
-//! one. Paxos chooses one jump, and no clock is read when it is applied.
+//! first slot. It depends on the leader's clock, so a later restore of the same backup begins
+//! higher. Paxos chooses one jump, and no clock is read when it is applied.
 
 use crate::paxos::keys::Request;
 use crate::types::{
