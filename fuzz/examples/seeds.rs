@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use bytes::{Bytes, BytesMut};
 use fuzz::TARGETS;
+use paxosd::etcd::{self, Snapshot, messages};
 use paxosd::paxos::codec::frame;
 use paxosd::paxos::codec::record::{Record, Summary};
 use paxosd::paxos::keys::{
@@ -24,7 +25,9 @@ use paxosd::types::{
     Incarnation, Index, LearnerId, LogLimits, NodeId, Operation, ProposerId, Revision, Sequence,
     SessionId, Slot, StorageId, Succession,
 };
+use prost::Message as Protobuf;
 use rand::RngExt;
+use serde::de::DeserializeOwned;
 use sim::chance::Chance;
 use uuid::Uuid;
 
@@ -46,6 +49,9 @@ fn main() -> io::Result<()> {
 fn seeds(target: &str) -> Vec<Vec<u8>> {
     match target {
         "config" => configs(),
+        "etcd_file" => etcd_files(),
+        "etcd_json" => etcd_messages().into_iter().map(|(json, _)| json).collect(),
+        "etcd_protobuf" => etcd_streams(),
         "http_body" => bodies(),
         "wire" => frames().into_iter().chain(records()).collect(),
         "keys" => keys(),
@@ -85,6 +91,7 @@ fn keys() -> Vec<Vec<u8>> {
         tick(4),
         Request::Skip(Revision::new(99)),
         Request::Revoke(lease),
+        Request::Raise(Revision::new(200)),
     ];
     let (mut store, mut inputs, mut all) = (Store::default(), Vec::new(), Vec::new());
     for request in requests {
@@ -100,6 +107,71 @@ fn keys() -> Vec<Vec<u8>> {
     inputs.sort();
     inputs.dedup();
     inputs
+}
+
+/// Snapshots for etcd: without keys, with one leaf, and with a branch and a long value.
+fn etcd_files() -> Vec<Vec<u8>> {
+    let lease = LeaseId::new(7).expect("it is not 0");
+    let put = |key, bytes, lease| Op::Put(Put { lease, ..Put::new(key, vec![b'x'; bytes]) });
+    let delete = Op::Delete(Delete { keys: KeyRange::One("a".into()), returns_previous: false });
+    let requests = [
+        Request::Grant(Grant { lease, ttl: 60 }),
+        Request::Txn(Txn::of(vec![put("a", 1, Attach::None), put("b", 9, Attach::To(lease))])),
+        Request::Txn(Txn::of(vec![put("c", 5000, Attach::None), delete])),
+    ];
+    let mut store = Store::default();
+    let file = |request| {
+        store.apply(&request).expect("the request is valid");
+        Snapshot::of(&store).collect::<Vec<_>>().concat()
+    };
+    let files = requests.map(file);
+    // Changes of a file with a checksum are refused at once, so only the first keeps it.
+    let unchecked = files.iter().map(|file| file.split_at(file.len() / 512 * 512).0.to_vec());
+    unchecked.chain(files.first().cloned()).collect()
+}
+
+/// Messages of etcd's API, in JSON and in protobuf.
+fn etcd_messages() -> Vec<(Vec<u8>, Vec<u8>)> {
+    fn both<T: Protobuf + DeserializeOwned>(json: &str) -> (Vec<u8>, Vec<u8>) {
+        let message: T = serde_json::from_str(json).expect("the seed is valid");
+        (json.into(), message.encode_to_vec())
+    }
+    let range =
+        r#"{"key":"YQ==","rangeEnd":"AA==","limit":2,"sort_order":"DESCEND","sort_target":3}"#;
+    let put = r#"{"key":"YQ==","value":"__4_","lease":"0","prev_kv":true,"other":[{}]}"#;
+    let delete = r#"{"key":"Yg==","range_end":null,"prev_kv":true}"#;
+    let compare = r#"{"result":"GREATER","target":"MOD","key":"YQ==","mod_revision":"0"}"#;
+    let inner = format!(r#"{{"compare":[{compare}],"success":[{{"request_put":{put}}}]}}"#);
+    let txn = format!(
+        r#"{{"success":[{{"request_txn":{inner}}},{{"request_range":{range}}}],
+        "failure":[{{"request_delete_range":{delete}}}]}}"#
+    );
+    let watch = r#"{"create_request":{"key":"YQ==","start_revision":2,"filters":["NOPUT",1,7]}}"#;
+    let events = r#"{"header":{"cluster_id":"18446744073709551615"},"cancel_reason":"\u00e9",
+        "events":[{"type":"DELETE","kv":{"key":"YQ==","version":1}}]}"#;
+    vec![
+        both::<messages::RangeRequest>(range),
+        both::<messages::PutRequest>(put),
+        both::<messages::DeleteRangeRequest>(delete),
+        both::<messages::TxnRequest>(&inner),
+        both::<messages::TxnRequest>(&txn),
+        both::<messages::WatchRequest>(watch),
+        both::<messages::WatchResponse>(events),
+        both::<messages::LeaseGrantRequest>(r#"{"TTL":30,"ID":"-9223372036854775808"}"#),
+        both::<messages::AuthenticateRequest>(r#"{"name":"root","password":"secret"}"#),
+        both::<messages::ProclaimRequest>(r#"{"leader":{"name":"YQ==","rev":4},"value":"Yg"}"#),
+        both::<messages::MemberListResponse>(r#"{"members":[{"ID":1,"clientURLs":["a",""]}]}"#),
+    ]
+}
+
+/// The same in protobuf, and a stream of gRPC.
+fn etcd_streams() -> Vec<Vec<u8>> {
+    let cancel = |watch_id| {
+        let cancel_request = Some(messages::WatchCancelRequest { watch_id });
+        etcd::frame(&messages::WatchRequest { cancel_request, ..Default::default() })
+    };
+    let stream = [0, 300, -1].map(cancel).concat();
+    etcd_messages().into_iter().map(|(_, protobuf)| protobuf).chain([stream]).collect()
 }
 
 fn noise(seed: u64, length: usize) -> Vec<u8> {

@@ -6,6 +6,8 @@
 //! - [`keys`]: requests to the keys, and snapshots of them.
 //! - [`wire`]: frames of peers and the records and commands inside.
 //! - [`http_body`]: bodies, headers and queries of callers.
+//! - [`etcd_message`]: the messages of etcd's API, in protobuf and in JSON.
+//! - [`etcd_file`]: the bbolt files of etcd.
 //! - [`config`]: configuration files and environments.
 //! - [`acceptor`]: requests to one acceptor over a disk that crashes.
 //! - [`cluster`]: the whole cluster, the bytes being its schedule.
@@ -13,6 +15,8 @@
 pub mod acceptor;
 pub mod cluster;
 pub mod config;
+pub mod etcd_file;
+pub mod etcd_message;
 pub mod http_body;
 mod input;
 pub mod journal;
@@ -24,10 +28,13 @@ pub mod wire;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target.
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 10] = [
     ("acceptor", acceptor::run),
     ("cluster", cluster::run),
     ("config", config::run),
+    ("etcd_file", etcd_file::run),
+    ("etcd_json", etcd_message::run_json),
+    ("etcd_protobuf", etcd_message::run_protobuf),
     ("http_body", http_body::run),
     ("journal", journal::run),
     ("keys", keys::run),

@@ -32,6 +32,21 @@ fn config_holds_over_its_corpus() {
 }
 
 #[test]
+fn etcd_file_holds_over_its_corpus() {
+    over_corpus("etcd_file", CHANGED);
+}
+
+#[test]
+fn etcd_json_holds_over_its_corpus() {
+    over_corpus("etcd_json", CHANGED);
+}
+
+#[test]
+fn etcd_protobuf_holds_over_its_corpus() {
+    over_corpus("etcd_protobuf", CHANGED);
+}
+
+#[test]
 fn http_body_holds_over_its_corpus() {
     over_corpus("http_body", CHANGED);
 }
