@@ -50,6 +50,8 @@ pub struct Disk {
     draft: Vec<u8>,
     /// The learner's snapshots, in the order of their slots.
     pub(crate) snapshots: BTreeMap<Cut, Bytes>,
+    /// The learner began with an empty directory, and has not stored all that it missed.
+    pub(crate) is_catching_up: bool,
     /// The next sync fails.
     pub is_failing: bool,
     /// No new segment can be had.
@@ -72,6 +74,7 @@ impl Disk {
             checkpoint: None,
             draft: Vec::new(),
             snapshots: BTreeMap::new(),
+            is_catching_up: false,
             is_failing: false,
             is_full: false,
             segment_bytes,

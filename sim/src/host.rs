@@ -133,6 +133,8 @@ pub(crate) enum Output {
     Durable(Slot),
     /// A read may be served, with these keys.
     Ready(ReadToken, Index, Option<Box<Keys>>),
+    /// The learner answers stale reads from now on. It has the values through this index.
+    Serves(Index),
     /// Learners disagree.
     Diverged(LearnerId, Index),
     /// The learner's backup is not that of its cluster.
@@ -438,6 +440,8 @@ pub(crate) struct LearnerHost {
     restored: Option<Snapshot>,
     waiting: Vec<Entry>,
     writes: u64,
+    /// Whether [`Output::Serves`] was given since the start.
+    serves: bool,
     retention: Retention,
 }
 
@@ -459,6 +463,8 @@ impl LearnerHost {
         let durable = store.slot();
         let clock = SteadyClock::of(config.me);
         let mut learner = Learner::new(config, now, kept.state);
+        learner.begin_catching_up(disk.borrow().is_catching_up);
+        disk.borrow_mut().is_catching_up = !learner.has_stored_catch_up();
         let Cut { slot, index, .. } = store.deleted();
         learner.step(now, learner::Input::Deleted(slot, index), &mut Vec::new());
         learner.step(now, known.for_learner(), &mut Vec::new());
@@ -477,6 +483,7 @@ impl LearnerHost {
             restored: None,
             waiting: Vec::new(),
             writes: 0,
+            serves: false,
             retention,
         })
     }
@@ -563,6 +570,12 @@ impl LearnerHost {
         }
         if has_delivered && let Some(log) = self.learner.log() {
             out.push(Output::Hash(log.slot(), hash_of(log)));
+        }
+        if self.learner.has_caught_up() && !std::mem::replace(&mut self.serves, true) {
+            out.push(Output::Serves(self.learner.status().delivered_index));
+        }
+        if self.learner.has_stored_catch_up() {
+            self.disk.borrow_mut().is_catching_up = false;
         }
         out
     }

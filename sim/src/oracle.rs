@@ -150,6 +150,8 @@ pub(crate) struct Oracle {
     key_uses: BTreeMap<IdempotencyKey, Index>,
     durable: BTreeMap<LearnerId, Slot>,
     wiped_learners: BTreeSet<LearnerId>,
+    /// What had been answered when each learner began with an empty directory.
+    began_at: BTreeMap<LearnerId, Index>,
     answered: Index,
     subject: Subject,
     violation: Option<Violation>,
@@ -182,6 +184,7 @@ impl Oracle {
             key_uses: BTreeMap::new(),
             durable: BTreeMap::new(),
             wiped_learners: BTreeSet::new(),
+            began_at: BTreeMap::new(),
             answered: Index::ZERO,
             subject: Subject::default(),
             violation: None,
@@ -522,6 +525,7 @@ impl Oracle {
     /// A learner's directory was deleted.
     pub(crate) fn on_learner_wiped(&mut self, learner: LearnerId) {
         self.durable.remove(&learner);
+        self.began_at.remove(&learner);
         self.wiped_learners.insert(learner);
     }
 
@@ -533,7 +537,19 @@ impl Oracle {
             format!("learner {learner} starts at slot {slot}, but it had reported {durable}")
         });
         self.durable.insert(learner, slot);
+        if slot == Slot::ZERO {
+            self.began_at.insert(learner, self.answered);
+        }
         self.on_hash(learner, slot, hash);
+    }
+
+    /// A learner begins to answer stale reads, with the values through `index`.
+    pub(crate) fn on_serves(&mut self, learner: LearnerId, index: Index) {
+        let floor = self.began_at.get(&learner).copied().unwrap_or(Index::ZERO);
+        self.turn_to(Subject::default());
+        self.check(index >= floor, "a new learner catches up before it serves", || {
+            format!("learner {learner} serves at {index}; {floor} was answered before it began")
+        });
     }
 
     /// A learner's state hash after a slot.

@@ -606,6 +606,7 @@ impl World {
                     self.counters.slots = self.counters.slots.max(delivered.slot.get());
                 }
                 Output::Hash(slot, hash) => self.oracle.on_hash(LearnerId(id), slot, hash),
+                Output::Serves(index) => self.oracle.on_serves(LearnerId(id), index),
                 Output::Durable(slot) => self.oracle.on_durable(LearnerId(id), slot),
                 Output::Ready(token, index, store) => {
                     let latency = self.options.latency.clone();

@@ -147,6 +147,8 @@ bugs! {
     /// A linearizable read that waits for the last slot of an epoch is answered there, although
     /// later writes may have been answered in the next epoch.
     AnswerAtSeal,
+    /// A learner that began with an empty directory answers stale reads before it has caught up.
+    ServeWhileEmpty,
     /// A learner counts votes of the last epoch by the quorums of the next one.
     KeepUncountedVotes,
 

@@ -547,6 +547,11 @@ const RULES: &[(&str, &str)] = &[
          an older state: a stale read.",
     ),
     (
+        "a new learner catches up before it serves",
+        "A learner that began with an empty directory must first get every write that was answered \
+         before. Here it answers stale reads without some of them.",
+    ),
+    (
         "only members vote",
         "Only the acceptors of an epoch may vote in it, each with the directory that the epoch \
          names. Here one votes with another directory, without its earlier votes.",

@@ -785,6 +785,52 @@ fn a_read_that_waits_for_an_open_slot_asks_the_leader_to_decide_it() {
     assert_eq!(asked[0].1, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(1) });
 }
 
+// A new directory.
+
+#[test]
+fn a_new_learner_has_caught_up_when_it_has_delivered_the_highest_vote_of_a_quorum() {
+    let mut lab = Lab::new(None);
+    lab.learner.begin_catching_up(false);
+    lab.form();
+    let nonce = asked_mark(&lab.seen).unwrap();
+    lab.choose(1);
+    lab.tell(highest_vote(4, nonce, 1));
+    lab.tell(highest_vote(5, nonce, 2));
+    assert!(!lab.learner.has_caught_up());
+    lab.choose(2);
+    assert!(lab.learner.has_caught_up() && !lab.learner.has_stored_catch_up());
+    lab.step(Input::Durable(slot(2)));
+    assert!(lab.learner.has_stored_catch_up());
+    assert_eq!((ready(&lab.seen), lab.status().reads_waiting), (vec![], 0));
+}
+
+#[test]
+fn a_learner_with_slots_serves_after_a_restart_unless_it_was_catching_up() {
+    let mut before = Lab::formed();
+    before.choose(1);
+    for was_catching_up in [false, true] {
+        let mut lab = Lab::new(Some((epoch(), before.learner.log().unwrap().clone())));
+        lab.learner.begin_catching_up(was_catching_up);
+        assert_eq!(lab.learner.has_caught_up(), !was_catching_up);
+    }
+}
+
+#[test]
+fn a_read_of_a_caller_proves_that_a_new_learner_has_caught_up() {
+    let mut lab = Lab::new(None);
+    lab.learner.begin_catching_up(false);
+    lab.form();
+    let nonce = asked_mark(&lab.seen).unwrap();
+    // One acceptor has a vote that may never be chosen.
+    lab.tell(highest_vote(4, nonce, 9));
+    lab.tell(highest_vote(5, nonce, 0));
+    let nonce = lab.read(1);
+    lab.tell(highest_vote(5, nonce, 0));
+    assert_eq!(ready(&lab.tell(highest_vote(6, nonce, 0))), [1]);
+    assert!(lab.learner.has_caught_up());
+    assert_eq!(lab.status().reads_waiting, 0);
+}
+
 // Comparing states.
 
 #[test]
