@@ -598,6 +598,25 @@ const RULES: &[(&str, &str)] = &[
         "When the faults are over and a majority is up, new writes and reads must be answered, \
          and no outcome may stay unknown. Here something was still missing after a minute.",
     ),
+    (
+        "progress in a lasting partition",
+        "While a majority of the acceptors, one proposer, one learner and one client reach one \
+         another, writes and reads must be answered and leases must expire. Here they did not.",
+    ),
+    (
+        "a node that is cut off refuses writes",
+        "A client node that reaches no leader must notice it soon, and send its callers elsewhere. \
+         Here it lets them wait.",
+    ),
+    (
+        "a batch fits into a message",
+        "A leader must propose only what every link can carry and every journal can store. Here a \
+         batch is larger.",
+    ),
+    (
+        "no command ends a node",
+        "Nothing that a caller sends may make a node fail. Here a journal cannot store a record.",
+    ),
     ("progress", "The cluster must finish its work. Here it went on without end, or stopped."),
     (
         "assertions hold",
