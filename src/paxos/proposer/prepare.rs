@@ -10,6 +10,7 @@ use crate::types::{
 
 use super::accept::Leading;
 use super::{Effect, Event, Phase, Proposer};
+use crate::paxos::log::Jump;
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToWitness};
 
 /// One page of a promise.
@@ -174,9 +175,7 @@ struct Settled {
 impl Proposer {
     /// Starts phase 1 with a higher ballot than any seen so far.
     pub(super) fn prepare(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let clock_ms = u64::try_from(now.since(Instant::default()).as_millis()).unwrap_or(0);
-        let clock_ms = self.config.clock_ms_at_zero.saturating_add(clock_ms);
-        let clock_ms = if planted(Bug::ReuseBallot) { 0 } else { clock_ms };
+        let clock_ms = if planted(Bug::ReuseBallot) { 0 } else { self.clock_ms(now) };
         self.highest_round = clock_ms.max(self.highest_round.saturating_add(1));
         assert!(self.highest_round <= Ballot::ROUND_MAX, "the ballot space is used up");
         let ballot = Ballot {
@@ -265,6 +264,12 @@ impl Proposer {
         }
     }
 
+    /// The time of day, in milliseconds since 1970.
+    fn clock_ms(&self, now: Instant) -> u64 {
+        let passed_ms = u64::try_from(now.since(Instant::default()).as_millis()).unwrap_or(0);
+        self.config.clock_ms_at_zero.saturating_add(passed_ms)
+    }
+
     /// How long phase 1 may continue without a new answer.
     fn patience(&mut self) -> Duration {
         self.config.settings.timeout * 4 + self.jitter(self.config.settings.timeout)
@@ -273,10 +278,17 @@ impl Proposer {
     pub(super) fn lead(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let Some(membership) = &self.membership else { return };
         let phase = std::mem::replace(&mut self.phase, Phase::Left);
-        let Phase::Preparing(preparing) = phase else {
+        let Phase::Preparing(mut preparing) = phase else {
             unreachable!("only a proposer in phase 1 becomes leader")
         };
         let ballot = preparing.ballot;
+        // A restored cluster begins with a jump of the revisions, unless the slot has a value.
+        let jump = Jump::of(membership.epoch()).filter(|_| !planted(Bug::LeadWithoutJump));
+        if let Some((slot, jump)) = jump {
+            let batch = jump.batch(self.config.me.node(), self.clock_ms(now));
+            let unvoted = (Accepted { slot, ballot, batch }, Tally::default());
+            preparing.best.entry(slot).or_insert(unvoted);
+        }
         let first = preparing.from_slot.max(preparing.trimmed.next());
         self.chosen_through = self.chosen_through.max(first.previous());
         let promised = preparing.complete;
