@@ -636,6 +636,7 @@ mod tests {
             include_str!("../world.rs"),
             include_str!("../faults.rs"),
             include_str!("../links.rs"),
+            include_str!("../split.rs"),
             include_str!("../workload.rs"),
         ];
         let mut rules = 0;
