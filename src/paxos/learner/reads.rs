@@ -133,7 +133,8 @@ impl Learner {
     ///
     /// A learner that has caught up before serves at once, also without a quorum of acceptors.
     pub fn begin_catching_up(&mut self, was_catching_up: bool) {
-        if was_catching_up || self.delivered_slot() == Slot::ZERO {
+        let is_new = was_catching_up || self.delivered_slot() == Slot::ZERO;
+        if is_new && !planted(Bug::ServeWhileEmpty) {
             self.reads.caught_up_at = None;
             self.reads.next_round.insert(OWN_READ);
         }
