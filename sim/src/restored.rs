@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use crate::chance::{Chance, Of};
 use crate::disk::SimStorage;
+use crate::gossip::CLOCK_MS;
 use crate::oracle::OperationId;
 use crate::report::{ACCEPTORS, PROPOSERS};
 use crate::roles::CLUSTER;
@@ -60,6 +61,10 @@ impl World {
             self.on_keys_delivered(slot);
         }
         self.oracle.on_restored(&delivered, answered);
+        if let Some(keys) = self.keys.as_mut().filter(|_| !continuation.keeps_revisions) {
+            // Another cluster began with the same backup a moment ago, and had the same callers.
+            keys.on_answered_elsewhere(log.jump().revision_at(CLOCK_MS - 1));
+        }
     }
 
     /// What a caller of the old cluster did.

@@ -96,6 +96,11 @@ impl Keys {
         self.judge.answered
     }
 
+    /// Callers know `revision` from an earlier cluster.
+    pub(crate) fn on_answered_elsewhere(&mut self, revision: Revision) {
+        self.judge.answered = self.judge.answered.max(revision);
+    }
+
     /// How many leases have ended by themselves.
     pub(crate) fn ended(&self) -> u64 {
         self.judge.ended
