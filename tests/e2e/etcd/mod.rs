@@ -10,7 +10,7 @@ mod grpc;
 mod json;
 mod line;
 #[path = "../../etcd/server.rs"]
-mod server;
+pub(super) mod server;
 
 use paxosd::paxos::keys::Store;
 use serde_json::{Value, json};
