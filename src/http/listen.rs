@@ -157,7 +157,7 @@ mod tests {
         let both = bind_all(0).await.unwrap();
         let port = both.local_addr().unwrap().port();
         for host in ["127.0.0.1", "::1"] {
-            match tokio::net::TcpStream::connect((host, port)).await {
+            match TcpStream::connect((host, port)).await {
                 // Not every machine has IPv6.
                 Err(error) if is_not_this_machine(&error) && host == "::1" => {}
                 connected => drop(connected.unwrap()),

@@ -66,11 +66,13 @@ fn cut_off_and_heal(cluster: &Cluster, plain: &Connection) {
     for proposer in &proposers {
         cluster.pause(proposer);
     }
-    let on_its_way = strict.call(PUT, &put("k", 1));
+    let on_their_way = [PUT, "/v3lockpb.Lock/Unlock"].map(|it| strict.call(it, &put("k", 0)));
 
     assert_eq!(status(&mut health), ServingStatus::NotServing);
     let unknown = "etcdserver: request timed out, possibly due to connection lost";
-    assert_eq!(on_its_way.status(), (14, unknown.to_owned()));
+    for write in on_their_way {
+        assert_eq!(write.status(), (14, unknown.to_owned()));
+    }
     assert_eq!(status(&mut plain.call(CHECK_HEALTH, &())), ServingStatus::NotServing);
     for call in open {
         assert_eq!(call.status(), no_leader);

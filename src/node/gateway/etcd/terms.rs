@@ -101,7 +101,15 @@ impl Terms {
 pub(super) const fn is_write(rpc: Rpc) -> bool {
     matches!(
         rpc,
-        Rpc::Put | Rpc::DeleteRange | Rpc::Txn | Rpc::Compact | Rpc::LeaseGrant | Rpc::LeaseRevoke
+        Rpc::Put
+            | Rpc::DeleteRange
+            | Rpc::Txn
+            | Rpc::Compact
+            | Rpc::LeaseGrant
+            | Rpc::LeaseRevoke
+            | Rpc::Unlock
+            | Rpc::Proclaim
+            | Rpc::Resign
     )
 }
 
