@@ -97,7 +97,7 @@ pub struct ServerLimits {
     pub header_read_timeout: Duration,
     /// How long an answer may wait for its caller to read. The connection is cut if the caller
     /// reads nothing in this time, or less than about a sixteenth of its socket's buffer. The rest
-    /// of the answer stays in memory meanwhile. With HTTP/2, a caller can also stop reading a single
+    /// of the answer stays in memory meanwhile. With HTTP/2, a caller can also stop reading one
     /// answer. Then only that one is cancelled, unless it [may wait](super::MayWait).
     pub stall_timeout: Duration,
     /// How long requests may continue after a shutdown has begun.

@@ -7,6 +7,7 @@ mod health;
 mod kv;
 mod lease;
 mod line;
+mod pace;
 mod snapshot;
 mod terms;
 mod watch;
@@ -172,6 +173,7 @@ impl Etcd {
             return Box::pin(self.stream(rpc, format, terms, request)).await;
         }
         let body = self.body(format, &mut request).await?;
+        let _turn = if is_write(rpc) { pace::turn(body.len()).await? } else { None };
         self.answer(rpc, format, body).await
     }
 
