@@ -1,9 +1,9 @@
 //! `paxosd certs`: makes the certificates of a cluster.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::DirBuilder;
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,6 +16,7 @@ use rustls::pki_types::pem::PemObject as _;
 use x509_parser::parse_x509_certificate;
 
 use super::args::CertsArgs;
+use super::backup::Replacement;
 use super::endpoint::cluster;
 use super::exit::{Exit, Failure};
 use super::output;
@@ -246,18 +247,19 @@ fn failed(error: &rcgen::Error) -> Failure {
 /// Writes a file that only its owner may read. A node that reads it at this moment finds the old
 /// text or the new one.
 fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
-    let (file, new) = (dir.join(name), dir.join(format!(".{name}.new")));
+    let file = dir.join(name);
     let write = || {
-        let mut opened =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        opened.write_all(text.as_bytes())?;
-        fs::rename(&new, &file)
+        let mut new = Replacement::of(&file)?;
+        new.file.write_all(text.as_bytes())?;
+        new.finish()
     };
     write().map_err(|error| Failure::io(format_args!("write {}", file.display()), &error))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::cli::endpoint::shipped_dev;
     use crate::node::access::read;

@@ -60,7 +60,10 @@ fn add(file: &Path, line: &str) -> Result<(), Failure> {
     // A node that reads the file at this moment finds it with or without the line.
     let mut opened =
         File::options().append(true).create(true).open(file).map_err(|it| failure("open", it))?;
-    opened.write_all(new.as_bytes()).map_err(|error| failure("write", error))
+    opened
+        .write_all(new.as_bytes())
+        .and_then(|()| opened.sync_all())
+        .map_err(|error| failure("write", error))
 }
 
 /// The token that this program shows: `PAXOSD_TOKEN`, or else the text of `PAXOSD_TOKEN_FILE`. No

@@ -48,6 +48,7 @@ fn a_replaced_machine_that_boots_again_is_ignored_and_named() {
         .unwrap();
     let said = String::from_utf8(why.stdout).unwrap();
     assert!(why.status.code() == Some(1) && said.contains("second process at 127.0.0.3"), "{said}");
+    assert!(said.contains("(its calls come from 127.0.0.1)"), "{said}");
     assert_undisturbed(&cluster, FIRST);
     assert!(!cluster.log(THIRD).contains("another process uses the id of this node"));
     assert!(cluster.client(1).text("/metrics").unwrap().contains("\npaxosd_twins 4\n"));
