@@ -1,5 +1,6 @@
 //! `GET /read` and `GET /keys`: forwards a read to a learner that answers.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,12 +8,13 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
+use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::http::RETRY;
 use crate::http::body::json_bytes;
-use crate::http::{Address, Body, ClientError, HttpClient, Problem, Query};
+use crate::http::{Address, Body, ClientError, HttpClient, Problem, Query, Reply};
 use crate::node::Shared;
 use crate::node::gateway::Call;
 use crate::node::learner::http::{is_linearizable, no_learners};
@@ -29,8 +31,9 @@ const HEDGE: Duration = Duration::from_millis(250);
 /// The most values that a read over a link may ask for. Longer reads use HTTP.
 const SHORT_VALUES_MAX: u32 = 16;
 
-/// A linearizable read of an index that no list reaches.
-const EMPTY_READ: &str = "/get-values?limit=1&from=9000000000000000000";
+/// A linearizable read of an index that no list reaches. Its timeout lets a learner name the
+/// missing acceptors before this node gives up.
+const EMPTY_READ: &str = "/get-values?limit=1&from=9000000000000000000&timeout_ms=350";
 
 /// The header with the name of the learner that served a read.
 const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");
@@ -104,37 +107,30 @@ impl App {
                 )
             },
         );
-        let needs_quorum = is_linearizable(query).unwrap_or(false);
-        Ok(match self.unless_without_quorum(needs_quorum, asked).await? {
+        let is_linearizable = is_linearizable(query).unwrap_or(false);
+        Ok(match self.unless_without_quorum(is_linearizable, timeout, asked).await? {
             Ok(response) | Err(Unanswered { last: Some(response), .. }) => response,
             Err(Unanswered { last: None, strangers }) if strangers.is_empty() => no_learners(),
             Err(Unanswered { last: None, strangers }) => only_strangers(&strangers),
         })
     }
 
-    /// Waits for `read`. If it `needs_quorum`, gives up early on a node that is cut off, so that
-    /// the caller can go to another one.
-    ///
-    /// Reads need no proposer, and some take long for good reasons. So this gives up only if an
-    /// empty linearizable read gets no answer either.
+    /// Waits for `read`. A linearizable one with a long `timeout` gives up early on a node that is
+    /// cut off, so that the caller can go to another node.
     ///
     /// # Errors
     /// 503 if it gives up.
     pub(super) async fn unless_without_quorum<T>(
         &self,
-        needs_quorum: bool,
+        is_linearizable: bool,
+        timeout: Duration,
         read: impl Future<Output = T>,
     ) -> Result<T, Problem> {
         let without_quorum = async {
             loop {
                 self.shared.until_cut_off().await;
-                let probe = self.ask_learners(
-                    None,
-                    |http, _, address| async move { http.get(&address, EMPTY_READ, RETRY).await },
-                    |reply| reply.status == StatusCode::OK,
-                );
-                if self.shared.unless_cut_off(Box::pin(probe)).await.is_none() {
-                    return;
+                if let Err(problem) = Box::pin(self.probe_quorum()).await {
+                    return problem;
                 }
                 sleep(RETRY).await;
             }
@@ -142,10 +138,34 @@ impl App {
         tokio::select! {
             biased;
             result = read => Ok(result),
-            () = without_quorum, if needs_quorum => {
-                Err(Problem::unavailable("The read was not served in time", RETRY)
+            problem = without_quorum, if is_linearizable && timeout > RETRY => Err(problem),
+        }
+    }
+
+    /// Makes an empty linearizable read on a node that is cut off. Reads need no proposer, and some
+    /// take long for good reasons, so only this shows that waiting is of no use.
+    async fn probe_quorum(&self) -> Result<(), Problem> {
+        let quorum = OnceLock::new();
+        let is_served = |reply: &Reply| {
+            let body: Option<Value> = serde_json::from_slice(&reply.body).ok();
+            if let Some(told) = body.as_ref().and_then(|body| body.get("quorum")) {
+                quorum.get_or_init(|| told.clone());
+            }
+            reply.status == StatusCode::OK
+        };
+        let probe = self.ask_learners(
+            None,
+            |http, _, address| async move { http.get(&address, EMPTY_READ, RETRY).await },
+            is_served,
+        );
+        match (self.shared.unless_cut_off(probe).await, quorum.get()) {
+            // If the learners refuse for another reason, the read itself gets that reason.
+            (Some(Ok(_)), _) | (Some(Err(_)), None) => Ok(()),
+            (Some(Err(_)) | None, quorum) => {
+                let problem = Problem::unavailable("The read was not served in time", RETRY)
                     .detail("this node is cut off from the leader and from a quorum of acceptors")
-                    .hint("read through another node; ?consistency=stale needs no quorum"))
+                    .hint("read through another node, or start the missing acceptors");
+                Err(quorum.into_iter().fold(problem, |it, told| it.member("quorum", told.clone())))
             }
         }
     }

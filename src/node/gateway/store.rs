@@ -136,7 +136,8 @@ impl App {
         let consistency = if is_linearizable { "linearizable" } else { "stale" };
         let path = format!("/keys?consistency={consistency}&timeout_ms={}", timeout.as_millis());
         let asked = self.post_to_learners(slow, &path, body, timeout);
-        match self.unless_without_quorum(is_linearizable, asked).await.map_err(KeysError::Failed)? {
+        let asked = self.unless_without_quorum(is_linearizable, timeout, asked);
+        match asked.await.map_err(KeysError::Failed)? {
             Ok(reply) => readable(reply.body),
             Err(Unanswered { last, .. }) => Err(KeysError::Failed(unanswered(last))),
         }
