@@ -1,1 +1,0 @@
-//! Requests with sizes around every limit: each is applied or refused, and no node ends.
