@@ -104,8 +104,8 @@ pub fn check_target(
     Ok(())
 }
 
-/// Creates the learner's directory `path` with everything that `backup` contains. Only its owner can
-/// read it. Returns the keys as they are in the backup.
+/// Creates the learner's directory `path` with everything that `backup` contains. Only its owner
+/// can read it. Returns the keys as they are in the backup.
 ///
 /// # Errors
 /// When the backup cannot be used, there is something in the directory already, or the disk fails.

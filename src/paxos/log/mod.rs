@@ -123,7 +123,7 @@ pub struct Log {
     keys_hash: u128,
     /// How many requests to the keys were applied or refused.
     requests: u64,
-    /// The time that the last [`Jump`] has counted, in milliseconds since 1970; 0 if there was none.
+    /// The time that the last [`Jump`] has counted, in milliseconds since 1970, or else 0.
     jumped_ms: u64,
     format: FormatVersion,
 }

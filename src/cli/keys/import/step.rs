@@ -41,7 +41,10 @@ impl Step {
     /// The body of `POST /txn` for one key.
     pub(super) fn for_one(self, key: &KeyValue) -> Value {
         let (name, value) = (STANDARD.encode(&key.key), STANDARD.encode(&key.value));
-        let put = || json!([{ "put": { "key_base64": name, "value_base64": value, "lease": key.lease } }]);
+        let put = || {
+            let put = json!({ "key_base64": name, "value_base64": value, "lease": key.lease });
+            json!([{ "put": put }])
+        };
         match self {
             Self::Create => {
                 json!({ "if": [{ "key_base64": name, "exists": false }], "then": put() })
