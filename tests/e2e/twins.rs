@@ -39,8 +39,8 @@ pub(crate) fn with_old_machine() -> Cluster {
 #[test]
 fn a_replaced_machine_that_boots_again_is_ignored_and_named() {
     let mut cluster = with_old_machine();
-    let findings = wait_named(&cluster);
-    assert_eq!(findings.len(), 1, "{findings:?}");
+    wait_named(&cluster);
+    wait_found(&cluster, &["twin"]);
     let why = Command::new(env!("CARGO_BIN_EXE_paxosd"))
         .args(["why", "--config"])
         .arg(cluster.config_file())
@@ -51,7 +51,9 @@ fn a_replaced_machine_that_boots_again_is_ignored_and_named() {
     assert!(said.contains("(its calls come from 127.0.0.1)"), "{said}");
     assert_undisturbed(&cluster, FIRST);
     assert!(!cluster.log(THIRD).contains("another process uses the id of this node"));
-    assert!(cluster.client(1).text("/metrics").unwrap().contains("\npaxosd_twins 4\n"));
+    cluster.poll("the metric counts them", || {
+        cluster.client(1).text("/metrics").ok()?.contains("\npaxosd_twins 4\n").then_some(())
+    });
 
     // The old one does not take over while the new one restarts.
     cluster.kill9(THIRD);
@@ -157,9 +159,13 @@ fn an_old_machine_and_a_replacement_of_the_released_program_are_told_apart() {
 fn an_old_machine_leaves_released_nodes_alone() {
     without_tls("the files are those of the first release");
     let mut cluster = before_the_replacement(&[SECOND]);
+    // The released machine has links to the old one, and would keep them.
     move_third(&mut cluster);
-    cluster.kill9(OLD);
     start_new(&mut cluster);
+    wait_named(&cluster);
+    assert_undisturbed(&cluster, SECOND);
+
+    cluster.kill9(OLD);
     start_old(&mut cluster);
     wait_named(&cluster);
     assert_undisturbed(&cluster, SECOND);
@@ -194,6 +200,11 @@ fn move_third(cluster: &mut Cluster) {
     let mut new = cluster.config.clone();
     new.data_dir.push("new");
     write(cluster, &new, "new.yaml");
+    for machine in [FIRST, SECOND] {
+        cluster.poll("the four nodes know the new address", || {
+            (cluster.log(machine).matches("client3.host: 127.0.0.3 -> ").count() >= 4).then_some(())
+        });
+    }
 }
 
 fn set_third_host(config: &mut Config, host: &str) {
@@ -237,16 +248,15 @@ fn wait_found(cluster: &Cluster, kinds: &[&str]) {
     });
 }
 
-/// Waits until a finding names the old machine with all its nodes, and returns all findings.
-fn wait_named(cluster: &Cluster) -> Vec<Value> {
+/// Waits until a finding names the old machine with all its nodes.
+fn wait_named(cluster: &Cluster) {
     let names_it = |finding: &Value| {
         finding["kind"] == "twin"
             && finding["nodes"].as_array().unwrap().len() == 4
             && finding["text"].as_str().unwrap().starts_with("A second process at 127.0.0.3")
     };
-    cluster.poll("the old machine is named", || {
-        findings(cluster).filter(|findings| findings.iter().any(names_it))
-    })
+    cluster
+        .poll("the old machine is named", || findings(cluster)?.iter().any(names_it).then_some(()));
 }
 
 /// Waits until the new machine has written for two seconds, in which `machine` has neither lost a

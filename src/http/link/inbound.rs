@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, debug, info, warn};
 
-use super::twins::{Claimant, Twins};
+use super::twins::{Claimant, KNOWS_TWINS, Twins};
 use super::{
     Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, notice_silence,
 };
@@ -112,6 +112,8 @@ enum End {
     Replaced,
     #[error("another process answers at the address of the peer")]
     Displaced,
+    #[error("another process runs as this node, and the peer must look for that one")]
+    Twin,
     #[error("this node is stopping")]
     Stopped,
 }
@@ -215,6 +217,12 @@ impl<D: Deliver> InboundLinks<D> {
                 ))
                 .hint(format!("run paxosd versions with the same {VERSION} on all nodes")));
         }
+        if peer.format < KNOWS_TWINS && self.twins.is_twin_itself() {
+            return Err(Problem::conflict("Two processes").detail(format!(
+                "another process runs as node {}; correct its address in the configuration",
+                me.node
+            )));
+        }
         if peer.node == me.node {
             return Err(Problem::conflict("My own id")
                 .detail(format!("this node has the id {} too", me.node))
@@ -274,6 +282,8 @@ impl<D: Deliver> InboundLinks<D> {
                 () = self.shutdown.cancelled() => End::Stopped,
                 () = claim.replaced.cancelled() => End::Replaced,
                 () = self.twins.displaces(node, peer.incarnation) => End::Displaced,
+                // A released program keeps a link that is up, even if the address has changed.
+                () = self.twins.until_twin_itself(), if peer.format < KNOWS_TWINS => End::Twin,
                 outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
             }
         });
@@ -291,6 +301,7 @@ impl<D: Deliver> InboundLinks<D> {
             | End::Outdated(_)
             | End::Replaced
             | End::Displaced
+            | End::Twin
             | End::Stopped => {
                 info!(%node, %name, link = link.0, %end, "inbound link is down");
             }

@@ -24,7 +24,7 @@ use tracing::{Instrument as _, debug, info, warn};
 
 use super::connection::Connection;
 use super::line::Line;
-use super::twins::{IS_TWIN, TWIN_PAUSE, Twins};
+use super::twins::{IS_TWIN, KNOWS_TWINS, TWIN_PAUSE, Twins};
 use super::{
     Identity, IdentityError, LinkEvent, Listed, NodeNames, PATH, PROTOCOL, bare, notice_silence,
 };
@@ -41,9 +41,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How much of a refusal is read.
 const REFUSAL_BYTES_MAX: usize = 16 * 1024;
-
-/// Programs that read this format version tell a node from its twin.
-const KNOWS_TWINS: FormatVersion = FormatVersion::new(7);
 
 /// The configuration of outbound links.
 #[derive(Debug, Clone)]

@@ -29,13 +29,16 @@ use super::{INCARNATION, Identity, Listed, NODE, field};
 use crate::http::address::Address;
 use crate::http::problem::Problem;
 use crate::paxos::log::Outcome;
-use crate::types::{Incarnation, NodeId};
+use crate::types::{FormatVersion, Incarnation, NodeId};
 
 /// The address of the caller in its own configuration. Released programs do not send it.
 const ADDRESS: HeaderName = HeaderName::from_static("paxos-address");
 
 /// The member of a refusal that marks the caller as a twin. It says whether the real node runs.
 pub(super) const IS_TWIN: &str = "twin";
+
+/// Programs that read this format version tell a node from its twin.
+pub(super) const KNOWS_TWINS: FormatVersion = FormatVersion::new(7);
 
 /// How long a twin waits before it dials again. It may run for weeks, and should cost little.
 pub(super) const TWIN_PAUSE: Duration = Duration::from_secs(2);
@@ -195,7 +198,7 @@ impl Twins {
     /// which cannot tell it from the real node.
     #[must_use]
     pub fn is_twin_itself(&self) -> bool {
-        self.0.table.borrow().refused_at.is_some_and(|at| at.elapsed() < FORGET_AFTER)
+        self.0.table.borrow().is_twin_itself()
     }
 
     /// Names this process in the headers of a call.
@@ -253,9 +256,16 @@ impl Twins {
     /// Notes that another node has called this process a twin.
     pub(super) fn refused(&self) {
         self.0.table.send_if_modified(|table| {
+            let is_news = !table.is_twin_itself();
             table.refused_at = Some(Instant::now());
-            false
+            is_news
         });
+    }
+
+    /// Completes when another node says that this process is a twin.
+    pub(super) async fn until_twin_itself(&self) {
+        let mut changes = self.0.table.subscribe();
+        drop(changes.wait_for(Table::is_twin_itself).await);
     }
 
     /// Whether a caller with the id `node` waits for a decision.
@@ -313,6 +323,12 @@ impl Unwelcome {
             Self::Replaced => conflict(format!("another process has replaced this one as {name}"))
                 .member(IS_TWIN, false),
         }
+    }
+}
+
+impl Table {
+    fn is_twin_itself(&self) -> bool {
+        self.refused_at.is_some_and(|at| at.elapsed() < FORGET_AFTER)
     }
 }
 
