@@ -70,6 +70,7 @@ fn quiet_streams_stay_at_a_released_node_until_it_hangs() {
 
 #[test]
 fn keys_are_read_without_a_quorum_and_hints_name_only_options_of_the_command() {
+    apart("the learners must keep running while the acceptors are killed");
     let mut cluster = Cluster::start();
     cluster.wait_for_format();
     assert_eq!(run(&cluster, &["keys", "put", "color", "blue"]).0, 0);
