@@ -19,7 +19,7 @@ pub(super) const EPOCH: &str = "epoch";
 /// The health check that fails while a learner is far behind, or has never caught up.
 pub(super) const CAUGHT_UP: &str = "caught-up";
 
-/// The check that a survey adds for a node that does not accept its key or token.
+/// The check that a survey adds for a node that refuses it, or whose certificate it refuses.
 pub(super) const ACCESS: &str = "access";
 
 /// A node and its answer.
@@ -174,7 +174,7 @@ pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
     let at = &target.ask_at;
     let answer = match client.get(at, "/view-logs?limit=0&brief=true", PATIENCE).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-            let detail = "it refuses the key, token or certificate of the one who asks";
+            let detail = "it refuses the key or the token of the one who asks";
             Ok(Report::new(vec![Check::failed(ACCESS, detail)], None, State::default(), ""))
         }
         Ok(reply) => {
@@ -189,6 +189,12 @@ pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
                 }
                 (_, _) => ask_older(client, at, state).await,
             }
+        }
+        // TLS has failed. The node runs, so it would not help to start it.
+        Err(ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. })
+            if cause.contains(" certificate") =>
+        {
+            Ok(Report::new(vec![Check::failed(ACCESS, &cause)], None, State::default(), ""))
         }
         Err(error) => Err(Silence::of(error)),
     };

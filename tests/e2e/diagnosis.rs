@@ -5,16 +5,18 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use paxosd::cli::args::Cli;
-use paxosd::config::{Config, NodeConfig};
-use paxosd::types::NodeId;
+use paxosd::config::{Config, NodeConfig, TlsMode};
+use paxosd::types::{NodeId, Role};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, write_config};
+use crate::credentials::write_chain;
 use crate::http::TOKEN;
 use crate::layout::machines;
 use crate::partitions::network::Network;
 use crate::released;
-use crate::secured::{ask_for_tokens, without_tls};
+use crate::secured::{ask_for_tokens, settings, without_tls};
+use crate::twins::with_old_machine;
 
 /// Makes a test of each row: a function that puts a cluster into a state, the exit code of
 /// `paxosd why`, the kind of its finding, and words that it must say.
@@ -48,6 +50,14 @@ states! {
     directories_of_an_earlier_cluster =>
         1, Some("mixed_directories"), ["acceptor3 and learner3 have the data of another cluster"];
     a_client_that_is_cut_off => 1, Some("client_cut_off"), ["client1 is cut off from the leader"];
+    a_cut_link_to_the_leader => 1, Some("detour"), ["only through another node"];
+    a_refused_file_of_tokens => 1, Some("credentials_refused"), ["api.tokens_file"];
+    a_refused_certificate => 1, Some("credentials_refused"), ["client2.crt", "`paxosd check FILE`"];
+    a_chain_that_expires_soon =>
+        1, Some("certificate_ends"), ["intermediate certificate", "expires in 5 days"];
+    a_node_with_a_certificate_of_another_ca =>
+        1, Some("node_unhealthy"), ["client2 runs, but cannot be asked: its certificate"];
+    a_replaced_machine_that_boots_again => 1, Some("twin"), ["second process"];
     a_caller_without_a_token => 4, None, ["needs a valid token", "set PAXOSD_TOKEN"];
 }
 
@@ -124,6 +134,47 @@ fn a_client_that_is_cut_off() -> Stage {
     let (cluster, mut network) = Network::three_machines();
     network.cut_off("client1");
     Stage { _network: Some(network), ..Stage::of(cluster) }
+}
+
+fn a_cut_link_to_the_leader() -> Stage {
+    let (cluster, mut network) = Network::three_machines();
+    let leader = cluster.leader();
+    network.cut(&[&leader], &[if leader == "proposer3" { "client2" } else { "client3" }]);
+    Stage { _network: Some(network), ..Stage::of(cluster) }
+}
+
+fn a_refused_file_of_tokens() -> Stage {
+    let stage = Stage::start(ask_for_tokens);
+    fs::write(&stage.cluster.config.api.tokens_file, "- {name: a}\n").unwrap();
+    stage
+}
+
+fn a_refused_certificate() -> Stage {
+    let stage = Stage::start_with_chain([900, 900, 300]);
+    fs::write(stage.cluster.data_dir().join("tls/client2.crt"), "no certificate").unwrap();
+    stage
+}
+
+fn a_chain_that_expires_soon() -> Stage {
+    Stage::start_with_chain([900, 5, 300])
+}
+
+fn a_node_with_a_certificate_of_another_ca() -> Stage {
+    let mut stage = Stage::start_with_chain([900, 900, 300]);
+    let mut config = stage.cluster.config.clone();
+    let cluster = &mut stage.cluster;
+    let (dir, file) = (cluster.data_dir().join("other"), cluster.data_dir().join("other.yaml"));
+    write_chain(cluster, &dir, [900, 900, 300]);
+    config.tls = settings(&dir, TlsMode::Required);
+    write_config(&config, &file);
+    cluster.kill9("client2");
+    cluster.own_files.insert("client2".to_owned(), file);
+    cluster.start_node("client2");
+    stage
+}
+
+fn a_replaced_machine_that_boots_again() -> Stage {
+    Stage::of(with_old_machine())
 }
 
 fn a_caller_without_a_token() -> Stage {
@@ -233,6 +284,13 @@ fn every_command_asks_the_cluster_at_the_urls() {
         (&["health"], "healthy"),
     ];
     let url = stage.url("client2");
+    let (other, mut config) =
+        (stage.file.with_file_name("other.yaml"), stage.cluster.config.clone());
+    "other".clone_into(&mut config.cluster.name);
+    for node in &mut config.nodes {
+        "127.0.0.2".clone_into(&mut node.host);
+    }
+    write_config(&config, &other);
     let succeeds = |command: &mut Command, words: &str| {
         stage.cluster.poll(&format!("{command:?} says `{words}`"), || {
             let (code, said) = run(command);
@@ -245,8 +303,7 @@ fn every_command_asks_the_cluster_at_the_urls() {
     for (verb, words) in commands.into_iter().chain(by_variable_only) {
         // The variable wins over a file of another cluster.
         let mut command = stage.without_file(verb);
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/config/missing.yaml");
-        succeeds(command.env("PAXOSD_ENDPOINTS", &url).env("PAXOSD_CONFIG", file), words);
+        succeeds(command.env("PAXOSD_ENDPOINTS", &url).env("PAXOSD_CONFIG", &other), words);
     }
 
     // If nothing answers at the URL, no other cluster is taken instead.
@@ -349,6 +406,23 @@ impl Stage {
         stage
     }
 
+    /// Machine 1 and client2 with TLS; all twelve nodes would need 132 handshakes. The CA, the
+    /// intermediate and the nodes' certificates are valid for so many `days`.
+    fn start_with_chain(days: [i64; 3]) -> Self {
+        without_tls("this test writes the certificates itself");
+        let mut stage = Self::prepare(|config| {
+            config.tls = settings(&config.data_dir.join("tls"), TlsMode::Required);
+            config.nodes.retain(|node| node.name.ends_with('1') || node.name == "client2");
+        });
+        let dir = stage.cluster.data_dir().join("tls");
+        write_chain(&stage.cluster, &dir, days);
+        stage.cluster.encrypt(&dir.join("ca.crt"));
+        stage.start_machines(&[1]);
+        stage.cluster.start_node("client2");
+        stage.write();
+        stage
+    }
+
     /// The machines `old` run the program of `release`.
     fn start_beside(release: &str, old: &[u8]) -> Self {
         without_tls("the first release has none");
@@ -383,7 +457,7 @@ impl Stage {
         cluster.poll("a value is written", || {
             cluster.client(1).send_as("once", "written").ok().filter(|it| it.status == 200)
         });
-        for learner in ["learner1", "learner2", "learner3"] {
+        for learner in &cluster.names_of(Role::Learner) {
             cluster.poll(&format!("{learner} has it on disk"), || {
                 let state = cluster.view_logs(learner)?;
                 let is_stored = state["durable_slot"] == state["delivered_slot"];

@@ -262,7 +262,10 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
     if !is_local || !is_own || !headers.contains_key(CONTENT_TYPE) {
         return Err(Problem::forbidden("Only for the page of `paxosd dev`")
             .detail("the request does not come from the page at this address")
-            .hint("in a terminal, use `paxosd dev kill NAME`, `start NAME` and `paxosd send`"));
+            .hint(
+                "in a terminal, use `paxosd dev kill NAME`, `paxosd dev start NAME` and \
+                 `paxosd send VALUE`",
+            ));
     }
     check_json(headers)
 }

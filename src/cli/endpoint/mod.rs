@@ -174,11 +174,6 @@ pub(super) fn told_urls(
     variable(env, PAXOSD_ENDPOINTS).filter(|_| flag.is_none()).map(listed).transpose()
 }
 
-/// The node of `config` called `name`.
-pub(super) fn named<'c>(config: &'c Config, name: &str) -> Result<&'c NodeConfig, Failure> {
-    config.named(name).ok_or_else(|| Failure::new(Exit::Usage, no_such_node(config, name)))
-}
-
 /// The error for a node that `config` does not list.
 pub(super) fn no_such_node(config: &Config, name: &str) -> String {
     let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
@@ -230,10 +225,15 @@ pub(super) async fn find_gateways(
     calls: &[Call],
     env: &Env,
 ) -> Result<Gateways, Failure> {
-    let Some(name) = &args.node else { return gateways(args, calls, env) };
+    let path_of = |wanted| calls.iter().find(|(role, _)| *role == wanted).map(|(_, path)| *path);
+    let Some(name) = &args.node else {
+        let (endpoints, config) = clients(args, env)?;
+        let path = path_of(Role::Client).expect("every verb asks clients");
+        return Ok(Gateways { endpoints, path, config });
+    };
     let nodes = Nodes::find(&args.urls, args.config.as_deref(), env).await?;
     let node = nodes.named(name)?;
-    let path = calls.iter().find(|(role, _)| *role == node.role).ok_or_else(|| {
+    let path = path_of(node.role).ok_or_else(|| {
         let roles: Vec<&str> = calls.iter().map(|(role, _)| role.as_str()).collect();
         let message =
             format!("{name} is {}; ask a {}", with_article(node.role), roles.join(" or a "));
@@ -244,28 +244,7 @@ pub(super) async fn find_gateways(
         Source::File(config) => Some(*config),
         Source::Report(_) | Source::Gossip(_) => None,
     };
-    Ok(Gateways { endpoints, path: path.1, config })
-}
-
-/// The same, but only a configuration can give the address of `--node`.
-pub(super) fn gateways(args: &GatewayArgs, calls: &[Call], env: &Env) -> Result<Gateways, Failure> {
-    let path_of = |wanted| calls.iter().find(|(role, _)| *role == wanted).map(|(_, path)| *path);
-    let Some(name) = &args.node else {
-        let (endpoints, config) = clients(args, env)?;
-        let path = path_of(Role::Client).expect("every verb asks clients");
-        return Ok(Gateways { endpoints, path, config });
-    };
-    let config = cluster(args.config.as_deref(), env)?;
-    let node = named(&config, name)?;
-    let path = path_of(node.role).ok_or_else(|| {
-        let roles: Vec<&str> = calls.iter().map(|(role, _)| role.as_str()).collect();
-        let roles = roles.join(" or a ");
-        let message = format!("{name} is {}; ask a {roles}", with_article(node.role));
-        Failure::new(Exit::Usage, message)
-    })?;
-    let cluster = told_cluster(&config, args.config.as_deref(), env);
-    let endpoints = vec![api_of(node, env).of(cluster)];
-    Ok(Gateways { endpoints, path, config: Some(config) })
+    Ok(Gateways { endpoints, path, config })
 }
 
 fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
@@ -352,6 +331,14 @@ mod tests {
     }
 
     const SEND: [Call; 2] = [(Role::Client, "/send"), (Role::Proposer, "/propose")];
+
+    fn gateways(args: &GatewayArgs, calls: &[Call], env: &Env) -> Result<Gateways, Failure> {
+        runtime().block_on(find_gateways(args, calls, env))
+    }
+
+    fn runtime() -> tokio::runtime::Runtime {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+    }
 
     fn args(urls: Vec<Endpoint>, config: Option<PathBuf>, node: Option<&str>) -> GatewayArgs {
         let node = node.map(str::to_owned);

@@ -66,6 +66,9 @@ impl App {
             let state = self.brief_state().await.ok_or_else(stopping)?;
             let state = self.with_members(state);
             let state = state.with("is_cut_off", &self.shared.is_cut_off());
+            let detours: Vec<u8> =
+                self.shared.peers.detours().into_keys().map(NodeId::get).collect();
+            let state = state.with("detours", &detours);
             let state = state.with("checks", &self.checks().await);
             let state = state.with("format_version_max", &FormatVersion::NEWEST.get());
             let state = state.with("credentials", &self.shared.access.report());

@@ -75,8 +75,10 @@ impl Picture<'_> {
             return Some(finding(Kind::LearnerDiverged, &[seen], text, advice));
         }
         if seen.fails(ACCESS) {
-            let text = format!("The state of {name} is not known: it refuses the one who asks.");
-            let advice = "Give all nodes the same key, tokens and CA.";
+            let why = reason?.replacen("access: ", "", 1);
+            let text = format!("{name} runs, but cannot be asked: {why}.");
+            let advice = "All nodes need the same key, tokens and CA, and valid certificates. On \
+                          its machine, `paxosd check FILE` tests the files of the configuration.";
             return Some(finding(Kind::NodeUnhealthy, &[seen], text, advice));
         }
         let argument = argument(seen);

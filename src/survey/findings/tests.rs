@@ -180,7 +180,7 @@ fn a_detour_counts_only_if_it_leads_to_a_running_node() {
 #[test]
 fn proposers_that_refuse_the_caller_are_not_said_to_be_electing() {
     let nodes = ill(wiped(&[]), "proposer1", "access", "it refuses the key");
-    let text = "No leader is known, because proposer1 refuses to tell.";
+    let text = "No leader is known, because proposer1 cannot be asked.";
     assert_says(&found(&nodes)[0], Kind::NoLeader, text, "Give all nodes the same key");
 }
 

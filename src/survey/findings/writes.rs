@@ -123,12 +123,9 @@ impl Picture<'_> {
         let refusing: Vec<&Seen> =
             proposers.iter().copied().filter(|it| it.fails(ACCESS)).collect();
         if !refusing.is_empty() {
-            let text = format!(
-                "No leader is known, because {} {} to tell.",
-                all_of(&refusing),
-                verb(&refusing, "refuses", "refuse")
-            );
-            let advice = "Give all nodes the same key, tokens and CA.";
+            let text =
+                format!("No leader is known, because {} cannot be asked.", all_of(&refusing));
+            let advice = "Give all nodes the same key, tokens and CA, and valid certificates.";
             return finding(Kind::NoLeader, &refusing, text, advice);
         }
         if answering.iter().any(|seen| reaches_quorum(&seen)) {
