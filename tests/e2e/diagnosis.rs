@@ -131,16 +131,16 @@ fn directories_of_an_earlier_cluster() -> Stage {
 }
 
 fn a_client_that_is_cut_off() -> Stage {
-    let (cluster, mut network) = Network::three_machines();
+    let (stage, mut network) = Stage::start_with_network();
     network.cut_off("client1");
-    Stage { _network: Some(network), ..Stage::of(cluster) }
+    Stage { _network: Some(network), ..stage }
 }
 
 fn a_cut_link_to_the_leader() -> Stage {
-    let (cluster, mut network) = Network::three_machines();
-    let leader = cluster.leader();
+    let (stage, mut network) = Stage::start_with_network();
+    let leader = stage.cluster.leader();
     network.cut(&[&leader], &[if leader == "proposer3" { "client2" } else { "client3" }]);
-    Stage { _network: Some(network), ..Stage::of(cluster) }
+    Stage { _network: Some(network), ..stage }
 }
 
 fn a_refused_file_of_tokens() -> Stage {
@@ -394,6 +394,8 @@ impl Stage {
         Self::of(Cluster::prepare_from("config/three.yaml", |config| {
             config.api.admin_calls = true;
             config.acceptor.replace_after_ms = 0;
+            // On a busy machine the leader would change so often that `why` warns about it.
+            (config.election.heartbeat_ms, config.election.timeout_ms) = (200, 1500);
             change(config);
         }))
     }
@@ -404,6 +406,13 @@ impl Stage {
         stage.write();
         stage.cluster.wait_for_format();
         stage
+    }
+
+    fn start_with_network() -> (Self, Network) {
+        let mut stage = Self::prepare(|_| {});
+        let processes = machines(stage.cluster.names());
+        let network = Network::start(&mut stage.cluster, &processes);
+        (stage, network)
     }
 
     /// Machine 1 and client2 with TLS; all twelve nodes would need 132 handshakes. The CA, the
