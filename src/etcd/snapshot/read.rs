@@ -58,7 +58,7 @@ impl SavedError {
         if matches!(self, Self::Packed(_)) {
             "unpack it first"
         } else if matches!(self, Self::Backup) {
-            "`paxosd restore` begins a new cluster with it"
+            "`paxosd restore FILE` begins a new cluster with it"
         } else {
             "save a new one with `etcdctl snapshot save`"
         }
