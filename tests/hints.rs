@@ -76,8 +76,8 @@ fn every_setting_is_in_the_configuration() {
 /// Stands for what a message fills in. It is a valid name, path and number.
 const PLACEHOLDER: &str = "1";
 
-/// Fails if `fault` finds something wrong with a part that `find` takes from a message. It must find
-/// at `least` so many, or else the search is broken.
+/// Fails if `fault` finds something wrong with a part that `find` takes from a message. It must
+/// find at `least` so many, or else the search is broken.
 fn check(
     least: usize,
     find: impl Fn(&str) -> Vec<String>,

@@ -34,8 +34,8 @@ struct Seen {
     /// Only the leader knows it. Earlier versions do not.
     #[serde(default)]
     unused_acceptors: Option<Vec<String>>,
-    /// The acceptors that may be about to join, and the learners that do not count. Earlier versions
-    /// do not send them.
+    /// The acceptors that may be about to join, and the learners that do not count. Earlier
+    /// versions do not send them.
     #[serde(default)]
     waiting_acceptors: Vec<String>,
     #[serde(default)]
@@ -184,7 +184,8 @@ impl Change {
                 }
             }
         }
-        // Another proposer may get the request, and have other names for nodes that it does not list.
+        // Another proposer may get the request, and have other names for nodes that it does not
+        // list.
         for name in next.acceptors.iter_mut().chain(&mut next.learners).chain(&mut next.renewed) {
             if let Some(id) = id_in(name) {
                 *name = id.to_string();

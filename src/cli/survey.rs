@@ -13,8 +13,9 @@ use crate::types::{NodeId, Role};
 /// The states of a node that does not answer.
 const SILENT: [&str; 2] = ["down", "no answer"];
 
-/// The state of the cluster. One node answers for all. If it misses other nodes, or says that nothing
-/// can be written, the network between them may be cut; then this process asks all nodes itself.
+/// The state of the cluster. One node answers for all. If it misses other nodes, or says that
+/// nothing can be written, the network between them may be cut; then this process asks all nodes
+/// itself.
 ///
 /// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
 pub(super) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {

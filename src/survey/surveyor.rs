@@ -75,8 +75,8 @@ impl Surveyor {
         let (leader, quorum) = (leader(&nodes), votes(&nodes));
         let picture = Picture { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
         let Findings { mut certain, doubtful } = picture.findings();
-        // The nodes answer at different moments. So a cluster that is just forming can look as if it
-        // had lost directories, and the advice for that is drastic.
+        // The nodes answer at different moments. So a cluster that is just forming can look as if
+        // it had lost directories, and the advice for that is drastic.
         let grave = [Kind::AcceptorsLost, Kind::MixedDirectories].map(Kind::word);
         let is_grave = certain.iter().any(|finding| grave.contains(&finding.kind.as_str()));
         let is_newly_grave = !std::mem::replace(&mut self.was_grave, is_grave) && is_grave;
@@ -114,8 +114,8 @@ fn is_alike(one: &Finding, other: &Finding) -> bool {
     one.kind == other.kind && one.nodes == other.nodes
 }
 
-/// Separates clusters of the same name. The epoch that most acceptors have is the right one, or else
-/// that of most nodes. The other nodes belong to another cluster.
+/// Separates clusters of the same name. The epoch that most acceptors have is the right one, or
+/// else that of most nodes. The other nodes belong to another cluster.
 fn part_epochs(nodes: &mut [Seen], cluster: &str) {
     let mut counts = BTreeMap::<String, (usize, usize)>::new();
     let epoch_of = |seen: &Seen| seen.report()?.epoch.clone();

@@ -509,8 +509,8 @@ impl Stage {
         self.start_machines(&[1, 2, 3]);
     }
 
-    /// Runs `paxosd members` with `order` until the next epoch has begun, and returns the members. An
-    /// answer can be lost when the leader changes.
+    /// Runs `paxosd members` with `order` until the next epoch has begun, and returns the members.
+    /// An answer can be lost when the leader changes.
     fn change_members(&self, order: &[&str]) -> String {
         let epoch = |said: &str| said.trim_end().rsplit_once("epoch ")?.1.parse::<u64>().ok();
         let before = epoch(&self.wait_until(&["members"], |code, _| code == 0));

@@ -201,8 +201,8 @@ impl App {
         nodes.map(|node| self.name_of(node)).collect()
     }
 
-    /// The ids of the nodes with these names or ids, which must have this `role`. A member of `epoch`
-    /// is found even if no configuration lists it any more.
+    /// The ids of the nodes with these names or ids, which must have this `role`. A member of
+    /// `epoch` is found even if no configuration lists it any more.
     fn resolve(
         &self,
         role: Role,

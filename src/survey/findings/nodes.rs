@@ -97,8 +97,8 @@ impl Picture<'_> {
             let text = format!("{name} does not vote: {why}.");
             let advice = format!(
                 "If its directory was replaced, put the right one back. If it is lost, start the \
-                 acceptor with an empty one and run `paxosd members replace {argument}`. Never copy \
-                 the directory of another one."
+                 acceptor with an empty one and run `paxosd members replace {argument}`. Never \
+                 copy the directory of another one."
             );
             return Some(finding(Kind::AcceptorNotVoting, &[seen], text, advice));
         }
