@@ -1,19 +1,22 @@
-//! Data that the released version stored: every later version opens it, whole.
+//! Data that the released versions stored: every later version opens it, whole.
 //!
-//! `stored.tar.gz` has the directories of acceptors and learners, and `answers.json`: what their
-//! cluster answered. To make it again:
+//! `stored.tar.gz` is from the first release, and `format-6.tar.gz` from the second. Each has the
+//! directories of acceptors and learners, and `answers.json`: what their cluster answered. To make
+//! them again:
 //! `tests/released.sh && cargo test --test e2e -- --ignored make_the_stored_data`
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
+use hyper::Method;
 use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::{Value, json};
 
 use super::backup::{done, paxosd};
 use super::cluster::{Cluster, as_released};
+use super::released;
 use super::secured::without_tls;
 use super::segment::with_segments_of;
 
@@ -26,8 +29,11 @@ const IDEMPOTENCY_WINDOW: u64 = 60;
 /// The file in the archive with the answers.
 const ANSWERS: &str = "answers.json";
 
-fn archive() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/stored.tar.gz")
+/// The file in `format-6.tar.gz` with a backup.
+const BACKUP: &str = "old.backup";
+
+fn archive(name: &str) -> String {
+    format!("{}/tests/e2e/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn configure(config: &mut Config) {
@@ -69,7 +75,7 @@ fn answers(cluster: &Cluster, requests: &[String]) -> Value {
 #[ignore = "it writes the data that the other test reads"]
 fn make_the_stored_data() {
     without_tls("the released program has neither");
-    let released = super::released::program(super::released::FIRST);
+    let released = released::program(released::FIRST);
     let mut cluster = Cluster::prepare(configure);
     let file = fs::read_to_string(cluster.config_file()).unwrap();
     fs::write(cluster.config_file(), as_released(&file)).unwrap();
@@ -97,27 +103,39 @@ fn make_the_stored_data() {
         }
     });
     let answers = json!({ "ids": requests, "answers": answers(&cluster, &requests) });
+    pack(&mut cluster, "stored", &answers, &[]);
+}
+
+/// Stops the cluster, and puts its directories, `answers` and `more` files into an archive.
+fn pack(cluster: &mut Cluster, name: &str, answers: &Value, more: &[&str]) {
     for name in cluster.names() {
         cluster.terminate(&name);
     }
     fs::write(cluster.data_dir().join(ANSWERS), answers.to_string()).unwrap();
-    let archive = archive();
-    let mut arguments = vec!["-czf", archive.to_str().unwrap(), ANSWERS];
-    let directories = directories(&cluster);
-    arguments.extend(directories.iter().map(String::as_str));
+    let (archive, directories) = (archive(name), directories(cluster));
+    let mut arguments = vec!["-czf", &archive, ANSWERS];
+    arguments.extend(directories.iter().map(String::as_str).chain(more.iter().copied()));
     tar(&arguments, cluster.data_dir());
+}
+
+/// Puts the files of an archive into the directory of a cluster, and returns its answers.
+fn unpack(cluster: &Cluster, name: &str) -> Value {
+    tar(&["-xzf", &archive(name)], cluster.data_dir());
+    serde_json::from_slice(&fs::read(cluster.data_dir().join(ANSWERS)).unwrap()).unwrap()
+}
+
+fn start_all(cluster: &mut Cluster) {
+    for name in cluster.names() {
+        cluster.start_node(&name);
+    }
+    cluster.wait_serving();
 }
 
 #[test]
 fn what_the_first_release_stored_opens_whole() {
     let mut cluster = Cluster::prepare(configure);
-    tar(&["-xzf", archive().to_str().unwrap()], cluster.data_dir());
-    let expected = fs::read(cluster.data_dir().join(ANSWERS)).unwrap();
-    let expected: Value = serde_json::from_slice(&expected).unwrap();
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    let expected = unpack(&cluster, "stored");
+    start_all(&mut cluster);
     let ids = expected["ids"].as_array().unwrap();
     let ids: Vec<String> = ids.iter().map(|id| id.as_str().unwrap().to_owned()).collect();
     assert_eq!(answers(&cluster, &ids), expected["answers"]);
@@ -141,18 +159,12 @@ fn the_keys_snapshots_and_backups_of_format_version_5_open_whole() {
         configure(config);
         "format-5".clone_into(&mut config.cluster.name);
     });
-    tar(
-        &["-xzf", archive().with_file_name("format-5.tar.gz").to_str().unwrap()],
-        cluster.data_dir(),
-    );
-    let backup = cluster.data_dir().join("old.backup");
+    tar(&["-xzf", &archive("format-5")], cluster.data_dir());
+    let backup = cluster.data_dir().join(BACKUP);
     assert!(done(&paxosd(&cluster, "backup", &backup, &["--check"])).contains("to 100"));
     // One learner starts from its checkpoint, and the other one from a snapshot of the first.
     cluster.wipe("learner2");
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    start_all(&mut cluster);
     cluster.wait_for_format();
     for learner in cluster.names_of(Role::Learner) {
         let get = |path| cluster.node_caller(&learner).get(path).unwrap().json;
@@ -164,4 +176,84 @@ fn the_keys_snapshots_and_backups_of_format_version_5_open_whole() {
         cluster.client(1).get("/leases/7").unwrap().json["keys"],
         json!([{ "key": "held" }])
     );
+}
+
+fn configure_format_6(config: &mut Config) {
+    configure(config);
+    "format-6".clone_into(&mut config.cluster.name);
+    config.learner.retain_values = 10;
+}
+
+/// What a cluster of `format-6.tar.gz` has now, without its revision and the time that passes.
+fn contents(cluster: &Cluster) -> Value {
+    let get = |path| cluster.client(1).get(path).unwrap().json;
+    let all = json!({ "key": "AA==", "range_end": "AA==" });
+    let lease = get("/leases/7");
+    json!({
+        "keys": cluster.client(1).post("/v3/kv/range", &all).unwrap().json["kvs"],
+        "lease": [lease["ttl"], lease["keys"]],
+        "values": get("/read?from=95")["values"],
+    })
+}
+
+/// The keys at an earlier revision, and whether the one before it is compacted.
+fn history(cluster: &Cluster) -> Value {
+    let at = |revision: u64| {
+        let all = json!({ "key": "AA==", "range_end": "AA==", "revision": revision });
+        cluster.client(1).post("/v3/kv/range", &all).unwrap().json
+    };
+    json!([at(20)["kvs"], at(20)["header"]["revision"], at(19)["code"]])
+}
+
+#[test]
+#[ignore = "it writes the data that another test reads"]
+fn make_the_stored_data_of_the_second_release() {
+    let program = released::program(released::SECOND);
+    let mut cluster = Cluster::prepare(configure_format_6);
+    cluster.programs.extend(cluster.names().into_iter().map(|name| (name, program.clone())));
+    start_all(&mut cluster);
+    cluster.wait_for_format();
+    let client = cluster.client(1);
+    let call = |method, path: &str, body: &str| {
+        let answer = client.call(method, path, &[], body).unwrap();
+        assert_eq!(answer.status, 200, "{path}: {}", answer.json);
+    };
+    call(Method::POST, "/v3/lease/grant", r#"{"ID": 7, "TTL": 3600}"#);
+    call(Method::PUT, "/keys/held?lease=7", "by the lease");
+    for number in 0..100 {
+        let value = format!("{number}: {}", "x".repeat(number * 97 % 9000));
+        assert_eq!(client.send_as(&format!("order-{number}"), &value).unwrap().status, 200);
+        call(Method::PUT, &format!("/keys/item/{}", number % 12), &format!("ä {number}"));
+    }
+    call(Method::DELETE, "/keys/item/3", "");
+    call(Method::POST, "/v3/kv/compaction", r#"{"revision": 20}"#);
+    let mut backup = Command::new(&program);
+    backup.args(["backup", BACKUP, "--config"]).arg(cluster.config_file());
+    done(&backup.current_dir(cluster.data_dir()).output().unwrap());
+    let answers = json!({ "contents": contents(&cluster), "history": history(&cluster) });
+    pack(&mut cluster, "format-6", &answers, &[BACKUP]);
+}
+
+#[test]
+fn what_the_second_release_stored_opens_whole() {
+    let mut cluster = Cluster::prepare(configure_format_6);
+    let expected = unpack(&cluster, "format-6");
+    assert_eq!(expected["contents"]["keys"].as_array().unwrap().len(), 12);
+    start_all(&mut cluster);
+    cluster.wait_for_format();
+    assert_eq!(json!({ "contents": contents(&cluster), "history": history(&cluster) }), expected);
+}
+
+#[test]
+fn a_backup_of_the_second_release_is_restored_whole() {
+    let mut cluster = Cluster::prepare(configure_format_6);
+    let expected = unpack(&cluster, "format-6");
+    for name in directories(&cluster) {
+        cluster.wipe(&name);
+    }
+    let backup = cluster.data_dir().join(BACKUP);
+    done(&paxosd(&cluster, "restore", &backup, &["--name", "learner1"]));
+    start_all(&mut cluster);
+    cluster.wait_for_format();
+    assert_eq!(contents(&cluster), expected["contents"]);
 }

@@ -1,12 +1,12 @@
-//! Upgrades from the released version, node by node, and back, while clients write.
+//! Upgrades from each released version, node by node, and back, while clients write.
 
 use std::fs;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use hyper::Method;
 use paxosd::types::{FormatVersion, Role};
 use rand::seq::SliceRandom;
+use serde_json::json;
 use serde_yaml::Value as Yaml;
 
 use super::chance;
@@ -29,23 +29,30 @@ enum Version {
 
 struct Rollout {
     cluster: Cluster,
-    released: PathBuf,
+    /// The commit of the released program.
+    release: &'static str,
     /// The writers of each client.
     loads: [Option<Load>; 2],
     failed: Vec<String>,
     sent: Vec<super::load::Sent>,
+    /// How often [`Self::use_keys`] has written its key.
+    key_version: u64,
 }
 
 impl Rollout {
-    fn start(released: PathBuf) -> Self {
+    fn start(release: &'static str) -> Self {
         let mut cluster = Cluster::prepare(|_| {});
         cluster.deadline = Instant::now() + Duration::from_secs(300);
+        let (failed, sent) = (Vec::new(), Vec::new());
         let mut rollout =
-            Self { cluster, released, loads: [None, None], failed: Vec::new(), sent: Vec::new() };
+            Self { cluster, release, loads: [None, None], failed, sent, key_version: 0 };
         for name in rollout.cluster.names() {
             rollout.start_node(&name, Version::Released);
         }
         rollout.cluster.wait_serving();
+        if rollout.has_keys() {
+            rollout.cluster.wait_for_format();
+        }
         rollout.write_through(1);
         rollout.write_through(2);
         rollout
@@ -68,19 +75,19 @@ impl Rollout {
     fn start_node(&mut self, name: &str, version: Version) {
         let mut text = fs::read_to_string(self.cluster.config_file()).unwrap();
         match version {
-            Version::Released => text = as_released(&text),
+            Version::Released if self.release == released::FIRST => text = as_released(&text),
             Version::Held => {
                 let mut file: Yaml = serde_yaml::from_str(&text).unwrap();
-                file["cluster"]["format_max"] = 1.into();
+                file["cluster"]["format_max"] = self.released_format().into();
                 text = serde_yaml::to_string(&file).unwrap();
             }
-            Version::Newest => {}
+            Version::Released | Version::Newest => {}
         }
         let own = self.cluster.data_dir().join(format!("{name}.yaml"));
         fs::write(&own, text).unwrap();
         self.cluster.own_files.insert(name.to_owned(), own);
         if version == Version::Released {
-            self.cluster.programs.insert(name.to_owned(), self.released.clone());
+            self.cluster.programs.insert(name.to_owned(), released::program(self.release));
         } else {
             self.cluster.programs.remove(name);
         }
@@ -105,7 +112,33 @@ impl Rollout {
             for load in self.loads.iter().flatten() {
                 load.wait_for(&self.cluster, WRITERS);
             }
+            if self.has_keys() {
+                self.use_keys();
+            }
         }
+    }
+
+    /// Writes a key with a new lease through each client, and reads it through the other one.
+    fn use_keys(&mut self) {
+        for (one, other) in [(1, 2), (2, 1)] {
+            let (one, other) = (self.cluster.client(one), self.cluster.client(other));
+            let lease = one.post("/leases", &json!({ "ttl": 600 })).unwrap().json;
+            let path = format!("/keys/turn?lease={}", lease["id"]);
+            let put = one.call(Method::PUT, &path, &[], "mine").unwrap();
+            assert_eq!(put.status, 200, "{} after {lease}", put.json);
+            self.key_version += 1;
+            let read = other.get("/keys/turn").unwrap().json;
+            assert_eq!(read["version"], self.key_version, "{read}");
+        }
+    }
+
+    /// The newest format version of the released program.
+    fn released_format(&self) -> u64 {
+        if self.release == released::FIRST { 1 } else { 6 }
+    }
+
+    fn has_keys(&self) -> bool {
+        self.released_format() >= u64::from(FormatVersion::KEYS.get())
     }
 
     fn format_of(&self, name: &str) -> Option<u64> {
@@ -117,8 +150,7 @@ impl Rollout {
 #[ignore = "needs the released programs: tests/released.sh"]
 fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
     without_tls("the released program has neither");
-    let released = released::program(released::FIRST);
-    let mut rollout = Rollout::start(released);
+    let mut rollout = Rollout::start(released::FIRST);
     rollout.stop_writing_through(1);
     rollout.cluster.terminate("client1");
     rollout.start_node("client1", Version::Newest);
@@ -141,15 +173,25 @@ fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
 #[ignore = "needs the released programs: tests/released.sh"]
 fn a_cluster_is_upgraded_node_by_node_and_back_without_a_failed_write() {
     without_tls("the released program has neither");
-    let released = released::program(released::FIRST);
-    let mut chance = chance("a_cluster_is_upgraded_node_by_node_and_back_without_a_failed_write");
-    let mut rollout = Rollout::start(released);
+    upgrade_and_go_back(released::FIRST);
+}
+
+#[test]
+#[ignore = "needs the released programs: tests/released.sh"]
+fn a_cluster_is_upgraded_from_the_second_release_while_its_keys_are_in_use() {
+    upgrade_and_go_back(released::SECOND);
+}
+
+fn upgrade_and_go_back(release: &'static str) {
+    let mut chance = chance("a_cluster_is_upgraded");
+    let mut rollout = Rollout::start(release);
     rollout.replace_all(Version::Held, &mut chance);
     let voting = [Role::Acceptor, Role::Learner, Role::Proposer];
     let voting: Vec<String> =
         voting.iter().flat_map(|role| rollout.cluster.names_of(*role)).collect();
     for name in &voting {
-        assert_eq!(rollout.format_of(name), Some(1), "{name}: the way back is open");
+        let held = Some(rollout.released_format());
+        assert_eq!(rollout.format_of(name), held, "{name}: the way back is open");
     }
     rollout.replace_all(Version::Released, &mut chance);
     rollout.replace_all(Version::Newest, &mut chance);
