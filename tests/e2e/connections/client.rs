@@ -127,7 +127,8 @@ impl Call {
                 }
             }
         };
-        runtime.block_on(async { timeout(TIMEOUT, next).await }).expect("an answer comes")
+        let answer = runtime.block_on(async { timeout(TIMEOUT, next).await });
+        answer.unwrap_or_else(|_| panic!("no answer comes"))
     }
 
     /// Skips all messages, and returns the status.
