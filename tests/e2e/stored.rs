@@ -209,7 +209,10 @@ fn history(cluster: &Cluster) -> Value {
 #[ignore = "it writes the data that another test reads"]
 fn make_the_stored_data_of_the_second_release() {
     let program = released::program(released::SECOND);
-    let mut cluster = Cluster::prepare(configure_format_6);
+    let mut cluster = Cluster::prepare(|config| {
+        configure_format_6(config);
+        config.cluster.format_max = 6;
+    });
     cluster.programs.extend(cluster.names().into_iter().map(|name| (name, program.clone())));
     start_all(&mut cluster);
     cluster.wait_for_format();

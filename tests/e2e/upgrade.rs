@@ -76,12 +76,13 @@ impl Rollout {
         let mut text = fs::read_to_string(self.cluster.config_file()).unwrap();
         match version {
             Version::Released if self.release == released::FIRST => text = as_released(&text),
-            Version::Held => {
+            // The file has all settings, and the second release knows no higher `format_max`.
+            Version::Released | Version::Held => {
                 let mut file: Yaml = serde_yaml::from_str(&text).unwrap();
                 file["cluster"]["format_max"] = self.released_format().into();
                 text = serde_yaml::to_string(&file).unwrap();
             }
-            Version::Released | Version::Newest => {}
+            Version::Newest => {}
         }
         let own = self.cluster.data_dir().join(format!("{name}.yaml"));
         fs::write(&own, text).unwrap();
