@@ -246,10 +246,12 @@ fn a_process_that_may_not_be_signalled_does_not_hold_the_lock() {
     // This user may use the files of the test and become another user, but not signal that one.
     let rights = "+setuid,+dac_override";
     let user = ["setpriv", "--reuid", "65534", "--inh-caps", rights, "--ambient-caps", rights];
-    let script = "setpriv --reuid 65533 sh -c 'echo $$; exec sleep 50' > other & exit 7";
+    let script = "setpriv --reuid 65533 sh -c 'echo $$; exec sleep 50' > other &
+        until [ -e seen ]; do sleep 0.05; done; exit 7";
     let line = [&user[..], &[PAXOSD, "lock", "a", "--", "sh", "-c", script]].concat();
     let mut holder = start(&cluster, &line, Stdio::null());
     let other = process_in(&cluster, "other");
+    fs::write(cluster.data_dir().join("seen"), "").unwrap();
     assert_eq!((code_in_time(&cluster, &mut holder), runs(other)), (Some(7), true));
     kill_process(other, Signal::KILL).unwrap();
 }
