@@ -266,7 +266,9 @@ fn with_a_terminal_the_command_reads_it_and_gets_each_sigint_once() {
         read line; echo $line > typed; while :; do sleep 0.05; done";
     fs::write(dir.join("job"), job).unwrap();
     let line = format!("echo $$ > holder; exec '{PAXOSD}' lock a -- sh job");
-    let mut terminal = start(&cluster, &["script", "-qec", &line, "/dev/null"], Stdio::piped());
+    // A job in the background inherits an ignored SIGINT, and the command would ignore it too.
+    let script = ["env", "--default-signal", "script", "-qec", &line, "/dev/null"];
+    let mut terminal = start(&cluster, &script, Stdio::piped());
     let mut keys = terminal.stdin.take().unwrap();
     let (holder, daemon) = (process_in(&cluster, "holder"), process_in(&cluster, "daemon"));
     keys.write_all(b"hello\n").unwrap();
