@@ -183,7 +183,8 @@ fn an_import_beside_released_nodes_warns_and_raises_the_revision_after_the_upgra
     cluster.wait_for_format();
     let again = import(&cluster, &file, &[]);
     assert!(again.status.success() && !errors(&again).contains("warning"), "{again:?}");
-    assert!(revision(&cluster) > ETCD_REVISION + FAR);
+    // The keys were there already, so nothing was written after the jump.
+    assert_eq!(revision(&cluster), ETCD_REVISION + FAR, "{again:?}");
 }
 
 #[test]
