@@ -64,11 +64,12 @@ fn an_acceptor_without_its_directory_does_not_vote_and_says_so() {
     cluster.kill9("acceptor3");
     cluster.wipe("acceptor3");
     cluster.start_node("acceptor3");
-    let health = cluster.poll("acceptor3 is unhealthy", || {
-        cluster.health("acceptor3").filter(|(status, _)| *status == 503)
+    // It is unhealthy from its start, and learns the reason from a proposer.
+    cluster.poll("acceptor3 says that it does not vote", || {
+        let (status, health) = cluster.health("acceptor3")?;
+        assert_eq!((status, health["status"].as_str()), (503, Some("unhealthy")), "{health}");
+        health.to_string().contains("does not vote").then_some(())
     });
-    assert_eq!(health.1["status"], "unhealthy");
-    assert!(health.1.to_string().contains("does not vote"), "{}", health.1);
     let state = cluster.view_logs("acceptor3").unwrap();
     assert_eq!(state["voting"], false);
     assert!(state["not_voting_because"].as_str().unwrap().contains("does not vote"), "{state}");
