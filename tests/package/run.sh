@@ -214,6 +214,7 @@ on_each 'sudo systemctl enable --now paxosd@{proposer,acceptor,learner,client}1'
 soon is_well machine1
 expect '12 of 12 nodes' "$(as_shown machine2 \
     'sudo -u paxosd paxosd status --config /etc/paxosd/cluster.yaml')"
+as_shown machine1 'sudo -u paxosd paxosd check /etc/paxosd/cluster.yaml'
 values=$(on machine3 'paxosd read')
 expect 'while machine3 starts again' "$values"
 [[ $values != *'after the backup'* ]] || fail "the backup has a newer value: $values"
