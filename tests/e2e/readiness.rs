@@ -80,10 +80,7 @@ fn serializable_reads_find_an_old_key_while_a_new_learner_catches_up() {
 #[ignore = "needs the released programs: tests/released.sh"]
 fn released_nodes_pass_over_a_new_learner_that_catches_up() {
     apart("each node has its own program");
-    let mut cluster = Cluster::prepare(|config| config.cluster.format_max = 6);
-    for name in cluster.names().into_iter().filter(|name| name != "learner2") {
-        cluster.programs.insert(name, released::program(released::SECOND));
-    }
+    let cluster = released::all_but("learner2", |_| {});
     check_reads_beside_a_new_learner(start_with_data(cluster));
 }
 

@@ -2,6 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use paxosd::config::Config;
+
+use super::cluster::Cluster;
+
 /// The first release. It has format 1: no keys, no TLS and no tokens.
 pub(crate) const FIRST: &str = "6700370";
 
@@ -15,4 +19,18 @@ pub(crate) fn program(commit: &str) -> PathBuf {
     let program = released.join(commit).join("paxosd");
     assert!(program.exists(), "{} is missing: run tests/released.sh", program.display());
     program
+}
+
+/// A cluster of which nothing runs yet. Only the node `new` gets the program under test, and all
+/// others that of the second release.
+pub(crate) fn all_but(new: &str, change: impl FnOnce(&mut Config)) -> Cluster {
+    let mut cluster = Cluster::prepare(|config| {
+        change(config);
+        // The second release refuses a file with a higher number.
+        config.cluster.format_max = 6;
+    });
+    for name in cluster.names().into_iter().filter(|name| name != new) {
+        cluster.programs.insert(name, program(SECOND));
+    }
+    cluster
 }

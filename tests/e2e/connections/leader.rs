@@ -28,14 +28,8 @@ fn calls_that_need_a_leader_end_while_their_node_is_cut_off() {
 fn calls_that_need_a_leader_end_beside_released_nodes_too() {
     apart("only one node is new");
     without_tls("the client for gRPC does not encrypt");
-    let mut cluster = Cluster::prepare(|config| {
-        slow_timeouts(config);
-        config.cluster.format_max = 6;
-    });
+    let mut cluster = released::all_but("client1", slow_timeouts);
     for name in cluster.names() {
-        if name != "client1" {
-            cluster.programs.insert(name.clone(), released::program(released::SECOND));
-        }
         cluster.start_node(&name);
     }
     cluster.wait_serving();

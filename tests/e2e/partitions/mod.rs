@@ -84,11 +84,8 @@ fn a_machine_that_is_cut_only_from_the_leaders_machine_goes_on() {
 #[ignore = "needs the released programs: tests/released.sh"]
 fn a_client_node_among_released_nodes_knows_when_it_is_cut_off_and_why() {
     without_tls("it needs no more than the messages of both programs");
-    let mut cluster = Cluster::prepare(|config| config.cluster.format_max = 6);
+    let mut cluster = released::all_but("client1", |_| {});
     let names = cluster.names();
-    for name in names.iter().filter(|name| *name != "client1") {
-        cluster.programs.insert(name.clone(), released::program(released::SECOND));
-    }
     let mut network = Network::start(&mut cluster, &names);
     let cut = network.cut_off("client1");
     wait_told(&cluster, "client1", "cut-off", "cut-off");

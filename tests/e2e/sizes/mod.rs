@@ -167,14 +167,9 @@ fn no_number_of_a_caller_ends_a_node() {
 #[test]
 #[ignore = "needs the released programs: tests/released.sh"]
 fn a_large_write_is_refused_beside_released_nodes() {
-    let mut cluster = Cluster::prepare(|config| {
-        with_segments_of(config, SMALL_FRAME_BYTES);
-        config.cluster.format_max = 6;
-    });
+    let mut cluster =
+        released::all_but("client1", |config| with_segments_of(config, SMALL_FRAME_BYTES));
     for name in cluster.names() {
-        if name != "client1" {
-            cluster.programs.insert(name.clone(), released::program(released::SECOND));
-        }
         cluster.start_node(&name);
     }
     cluster.wait_serving();
