@@ -9,7 +9,8 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 export PAXOSD_BIN=${PAXOSD_BIN:-$PWD/target/release/paxosd} PYTHONDONTWRITEBYTECODE=1
 
 if [[ ${1:-} != inside ]]; then
-    [[ -x target/debug/compare ]] || cargo build --locked --bin compare --package compare
+    # Together with a test, it shares all dependencies with `cargo test --workspace`.
+    cargo build --locked --workspace --bin compare --test tidy
     exec unshare --net tests/measurements.sh inside
 fi
 ip link set lo up
