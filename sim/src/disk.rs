@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use paxosd::paxos::journal::{Extent, Generation, Storage, StorageError};
-use paxosd::paxos::store::{Checkpoint, Cut, Decoder, Files};
+use paxosd::paxos::log_file::{Checkpoint, Cut, Decoder, Files};
 use paxosd::types::StorageId;
 use rand::RngExt;
 

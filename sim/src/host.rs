@@ -14,14 +14,14 @@ use paxosd::paxos::durable::Durable;
 use paxosd::paxos::event::Event;
 use paxosd::paxos::gateway::{self, Gateway};
 use paxosd::paxos::journal::{JournalError, Position, read_batch};
-use paxosd::paxos::keys::Store as Keys;
+use paxosd::paxos::keys::Store;
 use paxosd::paxos::learner::{self, Learner, LearnerConfig, ReadToken};
 use paxosd::paxos::log::{Delivered, Log, UnreadableSlot};
+use paxosd::paxos::log_file::{Cut, Entry, LogFile, Mark, Retention};
 use paxosd::paxos::message::{
     Accepted, Envelope, Message, Outbound, SnapshotPart, ToAcceptor, ToWitness,
 };
 use paxosd::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
-use paxosd::paxos::store::{Cut, Entry, Mark, Retention, Store};
 use paxosd::paxos::witness::{Voter, Witness};
 use paxosd::types::{
     AcceptorId, Batch, CommandId, Epoch, EpochId, FormatVersion, IdempotencyKey, Index, Instant,
@@ -132,7 +132,7 @@ pub(crate) enum Output {
     /// Slots are on the learner's disk.
     Durable(Slot),
     /// A read may be served, with these keys.
-    Ready(ReadToken, Index, Option<Box<Keys>>),
+    Ready(ReadToken, Index, Option<Box<Store>>),
     /// The learner answers stale reads from now on. It has the values through this index.
     Serves(Index),
     /// Learners disagree.
@@ -427,7 +427,7 @@ pub(crate) struct LearnerHost {
     learner: Learner,
     /// The epoch of the messages that are sent now.
     sends_in: Option<EpochId>,
-    store: Option<Store<SimStorage>>,
+    store: Option<LogFile<SimStorage>>,
     disk: SharedDisk,
     marks: Vec<Mark>,
     entries_bytes: usize,
@@ -457,7 +457,7 @@ impl LearnerHost {
         let checkpoint = disk.borrow().checkpoint.as_deref().and_then(read_checkpoint);
         let cuts: Vec<Cut> = disk.borrow().snapshots.keys().copied().collect();
         let storage = SimStorage(Rc::clone(&disk));
-        let (store, kept) = Store::open(config.storage, storage, checkpoint)?;
+        let (store, kept) = LogFile::open(config.storage, storage, checkpoint)?;
         let store = store.with_snapshots(&cuts);
         disk.borrow_mut().settle();
         let durable = store.slot();

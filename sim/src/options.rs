@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use paxosd::paxos::store::Retention;
+use paxosd::paxos::log_file::Retention;
 use paxosd::types::{LogLimits, Role};
 use rand::RngExt;
 

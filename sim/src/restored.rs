@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use paxosd::paxos::log::Log;
-use paxosd::paxos::store::{Entry, Store, StoredEntry};
+use paxosd::paxos::log_file::{Entry, LogFile, StoredEntry};
 use paxosd::storage::{Backup, Contents, Continuation, end_part, fill, slots_part};
 use paxosd::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey,
@@ -51,7 +51,7 @@ impl World {
         let Some(node) = self.nodes.get(&learner.node()) else { return };
         let mut files = SimStorage(Rc::clone(&node.disk));
         let id = node.disk.borrow().id;
-        let (store, _) = Store::open(id, files.clone(), None).expect("the disk is empty");
+        let (store, _) = LogFile::open(id, files.clone(), None).expect("the disk is empty");
         let backup = Backup::open(&backup[..]).expect("the backup is whole");
         let filled = fill(store, &mut files, CLUSTER, backup, continuation, 0);
         filled.expect("simulated files can be written");

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::log::{Log, UnreadableSlot};
-use crate::paxos::store::{Decoder, Entry, StoredEntry};
+use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
 use crate::types::{Epoch, FormatVersion, Index, Slot, StorageId};
 
 /// The first bytes of every backup. The last one is the version.

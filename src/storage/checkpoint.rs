@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use super::DiskError;
-use crate::paxos::store::{Checkpoint, Decoder};
+use crate::paxos::log_file::{Checkpoint, Decoder};
 
 const NAME: &str = "checkpoint";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
@@ -169,7 +169,7 @@ pub(super) fn sync_directory(dir: &Path) -> Result<(), DiskError> {
 pub(super) mod tests {
     use super::*;
     use crate::paxos::log::Log;
-    use crate::paxos::store::{Cut, Files, Retention, Store};
+    use crate::paxos::log_file::{Cut, Files, LogFile, Retention};
     use crate::storage::backup::tests::{LIMITS, deliver, node};
     use crate::storage::{Directory, Identity};
     use crate::types::{Epoch, Role};
@@ -188,7 +188,7 @@ pub(super) mod tests {
         let identity = Identity { cluster: "old".to_owned(), node: node(7), role: Role::Learner };
         let mut directory = Directory::open(dir, &identity).unwrap();
         let segments = directory.segments(1 << 20).unwrap();
-        let (store, _) = Store::open(directory.storage_id(), segments, None).unwrap();
+        let (store, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
         let epoch = Epoch {
             cluster: "old".to_owned(),
             acceptors: [].into(),

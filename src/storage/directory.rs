@@ -18,7 +18,7 @@ use super::checkpoint::{Draft, has_checkpoint, replace, sync_directory};
 use super::direct::Route;
 use super::segments::holds_segments;
 use super::{DiskError, Segments, Snapshots, read_checkpoint};
-use crate::paxos::store::Checkpoint;
+use crate::paxos::log_file::Checkpoint;
 use crate::types::{NodeId, Role, StorageId};
 
 const LOCK: &str = "lock";

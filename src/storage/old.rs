@@ -14,7 +14,7 @@ use crate::paxos::journal::{
     Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
 };
 use crate::paxos::log::Log;
-use crate::paxos::store::{Cut, Mark, Store};
+use crate::paxos::log_file::{Cut, LogFile, Mark};
 use crate::types::{AcceptorId, Epoch, Slot, StorageId};
 
 /// The directory of a node. No node can use it as long as this lives.
@@ -104,7 +104,7 @@ pub(super) struct OldLearner {
     /// The end of its journal, if that cannot be read.
     pub(super) torn: Option<Torn>,
     /// Keeps the directory locked.
-    _store: Store<OldSegments>,
+    _store: LogFile<OldSegments>,
 }
 
 impl OldLearner {
@@ -113,7 +113,7 @@ impl OldLearner {
         let OldDirectory { path, storage, segments, .. } = directory;
         let (snapshots, reader) = (Snapshots::of(&path), segments.reader.clone());
         let checkpoint = newest_checkpoint(&path)?;
-        let (store, kept) = Store::open(storage, segments, checkpoint)
+        let (store, kept) = LogFile::open(storage, segments, checkpoint)
             .map_err(SurvivorsError::unreadable(&path))?;
         let Some((epoch, log)) = kept.state else { return Ok(None) };
         let cuts = snapshots.all()?;

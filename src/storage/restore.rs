@@ -11,9 +11,9 @@ use xxhash_rust::xxh3::Xxh3;
 use super::checkpoint::sync_directory;
 use super::{Backup, BackupError, Contents, Directory, DiskError, Identity};
 use crate::paxos::journal::{JournalError, Storage, StorageError};
-use crate::paxos::keys::Store as Keys;
+use crate::paxos::keys::Store;
 use crate::paxos::log::{Jump, Log};
-use crate::paxos::store::{Entry, Files, Retention, Store};
+use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
 use crate::types::{
     Ballot, Batch, Command, CommandId, Epoch, EpochDigest, FormatVersion, Incarnation, Index,
     NodeId, Operation, ProposerId, Sequence, SessionId, Slot,
@@ -115,7 +115,7 @@ pub fn restore<R: Read>(
     backup: Backup<R>,
     continuation: impl Into<Continuation>,
     settings: (u64, u64),
-) -> Result<Keys, RestoreError> {
+) -> Result<Store, RestoreError> {
     let continuation = continuation.into();
     check_target(path, backup.contents().index, continuation.skip_to)?;
     // Until everything is there, it has another name, so that no node starts with a part of it.
@@ -141,13 +141,13 @@ fn create<R: Read>(
     backup: Backup<R>,
     continuation: Continuation,
     (segment_bytes, now_ms): (u64, u64),
-) -> Result<Keys, RestoreError> {
+) -> Result<Store, RestoreError> {
     let failed = || DiskError::io("create the directory", path);
     fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
     DirBuilder::new().mode(0o700).create(path).map_err(failed())?;
     let mut directory = Directory::open(path, identity)?;
     let segments = directory.segments(segment_bytes)?;
-    let (store, _) = Store::open(directory.storage_id(), segments, None)?;
+    let (store, _) = LogFile::open(directory.storage_id(), segments, None)?;
     fill(store, &mut directory, &identity.cluster, backup, continuation, now_ms)
 }
 
@@ -158,13 +158,13 @@ fn create<R: Read>(
 /// # Errors
 /// When the backup cannot be used, or the disk fails.
 pub fn fill<S: Storage, R: Read>(
-    store: Store<S>,
+    store: LogFile<S>,
     files: &mut impl Files,
     cluster: &str,
     mut backup: Backup<R>,
     continuation: impl Into<Continuation>,
     now_ms: u64,
-) -> Result<Keys, RestoreError> {
+) -> Result<Store, RestoreError> {
     let continuation = continuation.into();
     let mut epoch = beginning(cluster, backup.contents(), continuation);
     let mut store = store.keep_epoch(epoch.clone())?;
@@ -266,7 +266,7 @@ mod tests {
         Identity { cluster: "new".to_owned(), node: NodeId::new(7).unwrap(), role: Role::Learner }
     }
 
-    fn restore_to(path: &Path, bytes: &[u8], skip_to: Option<u64>) -> Result<Keys, RestoreError> {
+    fn restore_to(path: &Path, bytes: &[u8], skip_to: Option<u64>) -> Result<Store, RestoreError> {
         restore(path, &identity(), Backup::open(bytes)?, skip_to.map(Index::new), SETTINGS)
     }
 
@@ -282,7 +282,7 @@ mod tests {
         let directory = Directory::open(&path, &identity()).unwrap();
         let checkpoint = directory.read_checkpoint().unwrap();
         let segments = directory.segments(SETTINGS.0).unwrap();
-        let opened = Store::open(directory.storage_id(), segments, checkpoint);
+        let opened = LogFile::open(directory.storage_id(), segments, checkpoint);
         let (epoch, log) = opened.unwrap().1.state.unwrap();
         (dir, epoch, log)
     }

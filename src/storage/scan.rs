@@ -2,7 +2,7 @@
 
 use super::{Reader, Snapshot, slots_part, snapshot_part};
 use crate::paxos::journal::{Generation, JournalError, Position, StorageError};
-use crate::paxos::store::{Mark, StoredEntry};
+use crate::paxos::log_file::{Mark, StoredEntry};
 use crate::types::Slot;
 
 /// Bytes that are read at once for a backup.

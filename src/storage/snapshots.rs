@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::checkpoint::{Draft, READ_BYTES, state_offset, sync_directory};
 use super::{Directory, DiskError};
 use crate::paxos::journal::StorageError;
-use crate::paxos::store::{Checkpoint, Cut, Decoder, Files};
+use crate::paxos::log_file::{Checkpoint, Cut, Decoder, Files};
 use crate::types::{Index, Slot};
 
 const DIRECTORY: &str = "snapshots";

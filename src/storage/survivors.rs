@@ -21,7 +21,7 @@ use crate::paxos::acceptor::Acceptor;
 use crate::paxos::journal::{JournalError, Torn};
 use crate::paxos::keys::Store;
 use crate::paxos::log::{Log, UnreadableSlot};
-use crate::paxos::store::{Entry, StoredEntry};
+use crate::paxos::log_file::{Entry, StoredEntry};
 use crate::types::{AcceptorId, Epoch, Index, Role, Slot};
 
 /// Slots of acceptors in one part of the backup.
@@ -370,8 +370,8 @@ mod tests {
     use super::super::{Directory, Identity, restore};
     use super::*;
     use crate::paxos::acceptor::Request;
+    use crate::paxos::log_file::LogFile;
     use crate::paxos::message::ToAcceptor;
-    use crate::paxos::store::Store;
     use crate::types::{Ballot, Batch, StorageId};
     use std::collections::BTreeMap;
     use std::time::SystemTime;
@@ -421,7 +421,7 @@ mod tests {
         fn learner(&self, id: u64, deleted: usize, last: usize) {
             let mut directory = open(self.dir.path(), id, Role::Learner);
             let segments = directory.segments(SETTINGS.0).unwrap();
-            let (store, _) = Store::open(directory.storage_id(), segments, None).unwrap();
+            let (store, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
             let mut store = store.keep_epoch(self.epoch.clone()).unwrap();
             if deleted > 0 {
                 store = store.restore(&mut directory, &self.log(deleted).snapshot(), 7).unwrap();
@@ -513,7 +513,7 @@ mod tests {
         let directory = Directory::open(&path, &identity).unwrap();
         let checkpoint = directory.read_checkpoint().unwrap();
         let segments = directory.segments(SETTINGS.0).unwrap();
-        let opened = Store::open(directory.storage_id(), segments, checkpoint);
+        let opened = LogFile::open(directory.storage_id(), segments, checkpoint);
         opened.unwrap().1.state.unwrap()
     }
 

@@ -15,11 +15,11 @@ use paxosd::paxos::event::Event;
 use paxosd::paxos::keys::told_ttl;
 use paxosd::paxos::learner::{self, Learner, LearnerConfig, LearnerSettings, ReadToken};
 use paxosd::paxos::log::Log;
+use paxosd::paxos::log_file::{Entry, LogFile, Retention};
 use paxosd::paxos::message::{
     Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer, Vote,
 };
 use paxosd::paxos::proposer::{Effect, Input, Proposer, ProposerSettings};
-use paxosd::paxos::store::{Entry, Retention, Store};
 use paxosd::types::{
     AcceptorId, Ballot, Batch, Bug, Command, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
     Incarnation, LearnerId, NodeId, Operation, Sequence, SessionId, Slot, Succession,
@@ -439,7 +439,7 @@ fn a_late_grant_tells_a_shorter_time() {
 fn snapshot() -> (Slot, Bytes) {
     let disk = Rc::new(RefCell::new(Disk::new(ground::learner_directory(), SEGMENT_BYTES)));
     let mut files = SimStorage(Rc::clone(&disk));
-    let opened = Store::open(ground::learner_directory(), files.clone(), None);
+    let opened = LogFile::open(ground::learner_directory(), files.clone(), None);
     let store = opened.and_then(|(store, _)| store.keep_epoch(ground::epoch()));
     let id = CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(1) };
     let operation = Operation::RaiseFormat { version: FormatVersion::NEWEST };

@@ -15,7 +15,7 @@ use super::{Call, LearnerHandle};
 use crate::http::body::BodySender;
 use crate::http::{Body, Problem, Query};
 use crate::node::serve::{Answer, App, stopping};
-use crate::paxos::store::{Cut, Mark};
+use crate::paxos::log_file::{Cut, Mark};
 use crate::storage::{Contents, PartsLeft, Snapshots, end_part};
 use crate::types::Slot;
 

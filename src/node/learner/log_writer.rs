@@ -12,7 +12,7 @@ use crate::node::Shared;
 use crate::node::clock::Jumps;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::StorageError;
-use crate::paxos::store::{Cut, Entry, Mark, Retention, Saving, Store};
+use crate::paxos::log_file::{Cut, Entry, LogFile, Mark, Retention, Saving};
 use crate::storage::{Directory, Segments};
 use crate::types::{Epoch, Slot};
 
@@ -72,7 +72,7 @@ pub(super) struct Kept {
 
 impl Progress {
     /// The progress of a thread that has written nothing yet: what the disk had before.
-    fn of(store: &Store<Segments>) -> Self {
+    fn of(store: &LogFile<Segments>) -> Self {
         let kept = Kept { slot: store.slot(), deleted: store.deleted(), ..Kept::default() };
         Self { kept: Mutex::new(kept), changed: Notify::new() }
     }
@@ -115,7 +115,7 @@ impl LogWriter {
     pub(super) fn start(
         shared: &Arc<Shared>,
         directory: Directory,
-        store: Store<Segments>,
+        store: LogFile<Segments>,
     ) -> anyhow::Result<Self> {
         let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
         let room = Arc::new(Semaphore::new(KEEP_BYTES_MAX));
@@ -221,7 +221,7 @@ impl Backlog {
 fn keep_all(
     shared: &Shared,
     directory: &mut Directory,
-    mut store: Store<Segments>,
+    mut store: LogFile<Segments>,
     backlog: &mut Backlog,
     progress: &Progress,
 ) -> anyhow::Result<()> {
@@ -293,7 +293,7 @@ fn keep_all(
 
 /// Writes the next part of a checkpoint. Returns what is left of it.
 fn continue_save(
-    store: &mut Store<Segments>,
+    store: &mut LogFile<Segments>,
     directory: &mut Directory,
     saving: Option<Saving>,
 ) -> Result<Option<Saving>, StorageError> {
@@ -317,10 +317,10 @@ fn retention_now(shared: &Shared, jumps: &mut Jumps) -> (Retention, u64) {
 
 fn append(
     shared: &Shared,
-    store: Store<Segments>,
+    store: LogFile<Segments>,
     entries: &mut Vec<Entry>,
     progress: &Progress,
-) -> anyhow::Result<Store<Segments>> {
+) -> anyhow::Result<LogFile<Segments>> {
     if entries.is_empty() {
         return Ok(store);
     }
@@ -369,7 +369,7 @@ mod tests {
         let identity = Identity { cluster: "demo".to_owned(), node, role };
         let directory = Directory::open(dir.path(), &identity).unwrap();
         let segments = directory.segments(1 << 20).unwrap();
-        let (store, _) = Store::open(directory.storage_id(), segments, None).unwrap();
+        let (store, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
         let (store, _) = store.append(&[entry_of(1, b"0".to_vec().into())]).unwrap();
         assert_eq!(Progress::of(&store).take().slot, Slot::FIRST);
     }

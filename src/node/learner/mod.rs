@@ -34,13 +34,13 @@ use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::JournalError;
-use crate::paxos::keys::{Lookup, Store as Keys};
+use crate::paxos::keys::{Lookup, Store};
 use crate::paxos::learner::{self, Effect, Learner, LearnerConfig, LearnerSettings, ReadToken};
 use crate::paxos::log::{Log, Outcome};
+use crate::paxos::log_file::{Cut, Entry, LogFile, Mark, StoredEntry};
 use crate::paxos::message::{
     Accepted, Outbound, Page, Question, Reading, SnapshotPart, Subject, ToGateway, ToLearner,
 };
-use crate::paxos::store::{Cut, Entry, Mark, Store, StoredEntry};
 use crate::storage::{Contents, Directory, Identity, Reader, Snapshots, scan};
 use crate::types::{CommandId, EpochId, Index, Instant, LearnerId, NodeId, Role, Slot};
 
@@ -94,7 +94,7 @@ struct Task {
     caught_up: watch::Sender<bool>,
     /// Present until what the learner has caught up with is on disk.
     marker: Option<Marker>,
-    keys: watch::Sender<Option<Keys>>,
+    keys: watch::Sender<Option<Store>>,
     reader: Reader,
     snapshots: Snapshots,
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
@@ -126,7 +126,7 @@ pub fn start(
     let segments = directory.segments(config.journal.segment_bytes).context("open the log")?;
     let segments = segments.observed_by(shared.metrics.sync_observer());
     let reader = segments.reader();
-    let (store, kept) = Store::open(directory.storage_id(), segments, checkpoint).context(
+    let (store, kept) = LogFile::open(directory.storage_id(), segments, checkpoint).context(
         "replay the learner's log; if it is damaged, delete this node's directory: it then \
                   fetches everything from the other learners",
     )?;
@@ -409,7 +409,7 @@ impl Task {
     }
 
     /// A copy of the keys. It shares the memory.
-    fn keys(&self) -> Keys {
+    fn keys(&self) -> Store {
         self.learner.log().map(|log| log.store().clone()).unwrap_or_default()
     }
 
@@ -440,7 +440,7 @@ impl Task {
             return;
         }
         let Some(store) = self.learner.log().map(Log::store) else { return };
-        let is_shown = |it: &Keys| it.revision() == store.revision();
+        let is_shown = |it: &Store| it.revision() == store.revision();
         if !self.keys.borrow().as_ref().is_some_and(is_shown) {
             self.keys.send_replace(Some(store.clone()));
         }

@@ -15,7 +15,7 @@ use crate::http::{Body, Problem, Query};
 use crate::node::acceptor::AcceptorState;
 use crate::node::learner::{Origin, Wanted};
 use crate::node::ring::{Entry, Sample};
-use crate::paxos::store::ValueAt;
+use crate::paxos::log_file::ValueAt;
 use crate::survey::cluster::Value;
 use crate::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
 

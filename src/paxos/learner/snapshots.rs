@@ -11,8 +11,8 @@ use bytes::Bytes;
 use crate::types::{Bug, Instant, LearnerId, Membership, Slot, planted};
 
 use super::{Effect, Event, Learner};
+use crate::paxos::log_file::{Checkpoint, Decoder};
 use crate::paxos::message::{SnapshotPart, ToLearner};
-use crate::paxos::store::{Checkpoint, Decoder};
 
 /// How many times a part is requested before another learner is asked.
 const REQUESTS_MAX: u32 = 5;

@@ -10,11 +10,11 @@ use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
 use crate::paxos::keys::{Grant, LeaseId, Request, Tick};
 use crate::paxos::log::{Log, Outcome};
+use crate::paxos::log_file::snapshot_of;
 use crate::paxos::message::{
     Accepted, Envelope, Identity, Message, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway,
     ToLearner, ToProposer, Vote,
 };
-use crate::paxos::store::snapshot_of;
 use crate::types::{
     Ballot, Batch, Command, Epoch, EpochDigest, EpochId, FormatVersion, Index, NodeId, Operation,
     Slot,

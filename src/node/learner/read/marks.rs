@@ -1,6 +1,6 @@
 //! Remembers where slots are in the log files, so that a read need not begin at the start.
 
-use crate::paxos::store::{Cut, Mark};
+use crate::paxos::log_file::{Cut, Mark};
 use crate::types::{Index, Slot};
 
 /// Bytes from one mark to the next, if they are known so densely: of a log that was there at the

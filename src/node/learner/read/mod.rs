@@ -31,7 +31,7 @@ pub use self::text::{Origin, Text};
 use super::{Call, LearnerHandle};
 use crate::node::inbox::Input;
 use crate::paxos::journal::JournalError;
-use crate::paxos::store::{Mark, StoredEntry, ValueAt};
+use crate::paxos::log_file::{Mark, StoredEntry, ValueAt};
 use crate::storage::scan;
 use crate::types::Index;
 
@@ -239,7 +239,7 @@ impl LearnerHandle {
 mod tests {
     use super::*;
     use crate::node::learner::READING_MAX;
-    use crate::paxos::store::Store;
+    use crate::paxos::log_file::LogFile;
     use crate::storage::{Directory, Identity, Reader};
     use crate::types::{NodeId, Role, Slot};
     use tempfile::TempDir;
@@ -260,7 +260,7 @@ mod tests {
         let directory = Directory::open(dir.path(), &identity).unwrap();
         let segments = directory.segments(1 << 20).unwrap();
         let reader = segments.reader();
-        let (mut store, _) = Store::open(directory.storage_id(), segments, None).unwrap();
+        let (mut store, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
         let mut marks = Vec::new();
         let entries: Vec<_> =
             (1_u64..).zip(values).map(|(number, value)| entry_of(number, value.clone())).collect();

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::paxos::store::{StoredEntry, ValueAt};
+use crate::paxos::log_file::{StoredEntry, ValueAt};
 use crate::types::{Index, NodeId};
 
 /// Bytes of the log that are looked through for one answer.

@@ -7,7 +7,7 @@ use crate::node::serve::common::Fields;
 use crate::node::serve::outcome::describe;
 use crate::paxos::journal::JournalError;
 use crate::paxos::log::Outcome;
-use crate::paxos::store::{Mark, StoredEntry};
+use crate::paxos::log_file::{Mark, StoredEntry};
 use crate::storage::scan;
 use crate::types::{Ballot, CommandId, Index, Slot};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::{Place, Plan};
 use crate::paxos::log::Gaps;
+use crate::paxos::log_file::{Entry, Mark, StoredEntry};
 use crate::paxos::message::Reading;
-use crate::paxos::store::{Entry, Mark, StoredEntry};
 use crate::types::{Index, Slot};
 
 /// Bytes of delivered batches kept in memory for readers.

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::Plan;
 use crate::node::clock::date_time;
-use crate::paxos::store::{StoredEntry, ValueAt};
+use crate::paxos::log_file::{StoredEntry, ValueAt};
 use crate::types::Index;
 
 /// More bytes than an answer writes around one value.

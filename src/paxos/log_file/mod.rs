@@ -59,7 +59,7 @@ pub struct Entry {
 
 /// A learner's log on disk. A failed write consumes it, like a journal.
 #[derive(Debug)]
-pub struct Store<S> {
+pub struct LogFile<S> {
     journal: Journal<S>,
     storage: StorageId,
     epoch: Option<Epoch>,
@@ -70,9 +70,9 @@ pub struct Store<S> {
     cuts: Cuts,
 }
 
-impl<S: Storage> Store<S> {
+impl<S: Storage> LogFile<S> {
     /// Loads the checkpoint, if there is one, and replays the newer entries. Call
-    /// [`Store::with_snapshots`] next, if there may be snapshots.
+    /// [`LogFile::with_snapshots`] next, if there may be snapshots.
     ///
     /// # Errors
     /// When the journal is damaged or contradicts the checkpoint.

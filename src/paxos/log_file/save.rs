@@ -2,7 +2,7 @@
 
 use super::checkpoint::Encoder;
 use super::retention::Cuts;
-use super::{Cut, Files, Retention, Store, first_entry};
+use super::{Cut, Files, LogFile, Retention, first_entry};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::{Generation, JournalError, Position, Storage, StorageError};
@@ -21,8 +21,8 @@ pub struct Saving {
     needed: Option<Generation>,
 }
 
-impl<S: Storage> Store<S> {
-    /// Whether [`Store::save`] would delete something, or make a new cut for that.
+impl<S: Storage> LogFile<S> {
+    /// Whether [`LogFile::save`] would delete something, or make a new cut for that.
     #[must_use]
     pub fn is_save_due(&self, retention: Retention, now_ms: u64) -> bool {
         let Some((newest, _)) = self.journal.segments().last() else { return false };
@@ -52,7 +52,7 @@ impl<S: Storage> Store<S> {
         Ok(())
     }
 
-    /// Begins to do what [`Store::save`] does. Returns `None` if there is nothing to do.
+    /// Begins to do what [`LogFile::save`] does. Returns `None` if there is nothing to do.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -83,7 +83,7 @@ impl<S: Storage> Store<S> {
     }
 
     /// Writes the next part of a checkpoint. Returns what is left to do. Only this and
-    /// [`Store::append`] may be called in between.
+    /// [`LogFile::append`] may be called in between.
     ///
     /// # Errors
     /// When the disk returns an error.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Checkpoint, Cut, Decoder, Entry, Files, Kept, Mark, Retention, Store, StoredEntry};
+use super::{Checkpoint, Cut, Decoder, Entry, Files, Kept, LogFile, Mark, Retention, StoredEntry};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::fixture::*;
@@ -380,7 +380,7 @@ impl Files for Shelf {
 struct Lab {
     disk: Disk,
     files: Shelf,
-    store: Option<Store<Disk>>,
+    store: Option<LogFile<Disk>>,
     log: Log,
 }
 
@@ -429,7 +429,7 @@ impl Lab {
         kept
     }
 
-    fn store(&self) -> &Store<Disk> {
+    fn store(&self) -> &LogFile<Disk> {
         self.store.as_ref().unwrap()
     }
 
@@ -455,8 +455,11 @@ impl Lab {
     }
 }
 
-fn open_disk(disk: &Disk, checkpoint: Option<&[u8]>) -> Result<(Store<Disk>, Kept), JournalError> {
-    Store::open(directory(7), disk.clone(), checkpoint.and_then(decode))
+fn open_disk(
+    disk: &Disk,
+    checkpoint: Option<&[u8]>,
+) -> Result<(LogFile<Disk>, Kept), JournalError> {
+    LogFile::open(directory(7), disk.clone(), checkpoint.and_then(decode))
 }
 
 /// Reads a checkpoint that comes byte by byte.
