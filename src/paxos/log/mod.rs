@@ -3,13 +3,13 @@
 //! It depends only on the chosen batches in slot order. So every learner gets the same indices,
 //! outcomes and hash, also after a restart.
 //!
-//! `sessions` and `keys` remember what was applied. `list` counts and hashes the values. Beside the
+//! `sessions` and `idempotency` remember what was applied. `list` counts and hashes the values. Beside the
 //! list stands the [`Store`] of the keys that callers read and write. [`Log::deliver`] is the one
 //! entrance to all of them.
 
 mod gaps;
+mod idempotency;
 mod jump;
-mod keys;
 mod list;
 mod outcome;
 mod sessions;
@@ -25,9 +25,9 @@ use crate::types::{
 };
 
 pub use self::gaps::{Gap, Gaps};
+use self::idempotency::IdempotencyKeys;
+pub(super) use self::idempotency::KeyUse;
 pub use self::jump::Jump;
-pub(super) use self::keys::KeyUse;
-use self::keys::Keys;
 use self::list::List;
 pub use self::outcome::Outcome;
 use self::sessions::Sessions;
@@ -116,7 +116,7 @@ pub struct Log {
     limits: LogLimits,
     slot: Slot,
     sessions: Sessions,
-    keys: Keys,
+    idempotency: IdempotencyKeys,
     list: List,
     store: Store,
     /// A hash over all changes of the keys; 0 if there was none.
@@ -136,7 +136,7 @@ impl Log {
             limits,
             slot: Slot::ZERO,
             sessions: Sessions::default(),
-            keys: Keys::default(),
+            idempotency: IdempotencyKeys::default(),
             list: List::default(),
             store: Store::default(),
             keys_hash: 0,
@@ -317,7 +317,7 @@ impl Log {
             index: self.list.index.get(),
             hash: Bytes::copy_from_slice(&self.list.hash.to_le_bytes()),
             sessions: self.sessions.iter().map(|(id, it)| snapshot::session(*id, it)).collect(),
-            keys: self.keys.iter().map(|(key, used)| snapshot::key(key, used)).collect(),
+            keys: self.idempotency.iter().map(|(key, used)| snapshot::key(key, used)).collect(),
             touches: self.sessions.touches(),
             format: if self.format == FormatVersion::FIRST { 0 } else { self.format.get() },
             gaps: self.list.gaps.iter().map(snapshot::gap).collect(),
@@ -355,7 +355,7 @@ impl Log {
         for key in snapshot.keys.iter().filter(|_| !planted(Bug::ForgetKeys)) {
             let (key, used) = snapshot::read_key(key)?;
             let values = log.values_at(&used);
-            log.keys.insert(key, used, values);
+            log.idempotency.insert(key, used, values);
         }
         Some(log)
     }
@@ -485,17 +485,17 @@ impl Log {
             return Outcome::Applied { first, last };
         };
         let digest = Operation::value_digest(values);
-        if let Some(outcome) = self.keys.known(key, digest) {
+        if let Some(outcome) = self.idempotency.known(key, digest) {
             return outcome;
         }
         let (first, last) = self.list.append(command, values);
-        self.keys.insert(key, KeyUse { digest, first, last }, Index::new(self.count()));
+        self.idempotency.insert(key, KeyUse { digest, first, last }, Index::new(self.count()));
         Outcome::Applied { first, last }
     }
 
     /// Forgets old sessions and keys.
     fn evict(&mut self) {
         self.sessions.evict(self.age(), self.limits);
-        self.keys.evict(Index::new(self.count()), self.limits);
+        self.idempotency.evict(Index::new(self.count()), self.limits);
     }
 }

@@ -15,13 +15,13 @@ pub(in crate::paxos) struct KeyUse {
 
 /// The keys of the newest writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Keys {
+pub(super) struct IdempotencyKeys {
     used: BTreeMap<IdempotencyKey, KeyUse>,
     /// The keys in the order of their use, with the number of values at that time.
     order: VecDeque<(Index, IdempotencyKey)>,
 }
 
-impl Keys {
+impl IdempotencyKeys {
     /// The keys, the oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &KeyUse)> {
         self.order.iter().filter_map(|(_, key)| Some((*key, self.used.get(key)?)))
