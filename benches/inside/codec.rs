@@ -5,10 +5,10 @@ use std::hint::black_box;
 use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 use paxosd::paxos::codec::frame::{decode, encode};
-use paxosd::paxos::log::Outcome;
 use paxosd::paxos::message::{
     Envelope, Message, Notice, Submission, ToAcceptor, ToGateway, ToProposer, Vote,
 };
+use paxosd::paxos::state_machine::Outcome;
 use paxosd::types::{Batch, Command, Index, SessionId, Slot};
 use uuid::Uuid;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion};
 use paxosd::paxos::gateway::{self, Effect, GatewayConfig, GatewaySettings, Input};
-use paxosd::paxos::log::Outcome;
 use paxosd::paxos::message::{Notice, Outbound, ToGateway, ToProposer};
+use paxosd::paxos::state_machine::Outcome;
 use paxosd::types::{CommandId, Index, Instant, ProposerId, Slot};
 
 use crate::fixture::{

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use criterion::{BatchSize, Criterion};
 use paxosd::paxos::learner::{Effect, Input, Learner, LearnerConfig, LearnerSettings};
-use paxosd::paxos::log::Log;
 use paxosd::paxos::message::{Accepted, Outbound, ToGateway, ToLearner, Vote};
+use paxosd::paxos::state_machine::StateMachine;
 use paxosd::types::{Batch, Instant, ProposerId, Slot};
 
 use crate::fixture::{
@@ -64,7 +64,7 @@ impl Subject {
                 kept_bytes_max: 128 << 20,
             },
         };
-        let log = Log::new(LIMITS);
+        let log = StateMachine::new(LIMITS);
         let subject = Learner::new(config, Instant::default(), Some((epoch(), log)));
         let mut subject =
             Self { learner: subject, out: Vec::new(), commands: Commands::default(), slots: 0 };

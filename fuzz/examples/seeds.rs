@@ -14,12 +14,12 @@ use paxosd::paxos::keys::{
     Attach, Compare, Delete, Grant, KeyRange, LeaseId, Limits, Op, Put, Range, Relation, Request,
     Sort, SortBy, Store, Target, Tick, Txn,
 };
-use paxosd::paxos::log::Outcome;
 use paxosd::paxos::message::{
     Accepted, Envelope, Identity, JournalPressure, Message, Notice, Page, Question, Reading,
     Refusal, RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner,
     ToProposer, ToWitness, Vote,
 };
+use paxosd::paxos::state_machine::Outcome;
 use paxosd::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey,
     Incarnation, Index, LearnerId, LogLimits, NodeId, Operation, ProposerId, Revision, Sequence,

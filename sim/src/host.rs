@@ -16,12 +16,12 @@ use paxosd::paxos::gateway::{self, Gateway};
 use paxosd::paxos::journal::{JournalError, Position, read_batch};
 use paxosd::paxos::keys::Store;
 use paxosd::paxos::learner::{self, Learner, LearnerConfig, ReadToken};
-use paxosd::paxos::log::{Delivered, Log, UnreadableSlot};
 use paxosd::paxos::log_file::{Cut, Entry, LogFile, Mark, Retention};
 use paxosd::paxos::message::{
     Accepted, Envelope, Message, Outbound, SnapshotPart, ToAcceptor, ToWitness,
 };
 use paxosd::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
+use paxosd::paxos::state_machine::{Delivered, StateMachine, UnreadableSlot};
 use paxosd::paxos::witness::{Voter, Witness};
 use paxosd::types::{
     AcceptorId, Batch, CommandId, Epoch, EpochId, FormatVersion, IdempotencyKey, Index, Instant,
@@ -603,7 +603,7 @@ impl LearnerHost {
             Ok((store, marks)) => {
                 self.store = Some(store);
                 self.marks.extend(marks);
-                self.under_way = self.learner.log().map(Log::snapshot);
+                self.under_way = self.learner.log().map(StateMachine::snapshot);
                 self.is_writing = true;
                 out.push(Output::DiskStarted);
             }
@@ -674,7 +674,7 @@ impl LearnerHost {
 
 /// A hash of everything that learners have in common. Sometimes it includes all keys with their
 /// history, and the leases; this takes long.
-pub(crate) fn hash_of(log: &Log) -> u128 {
+pub(crate) fn hash_of(log: &StateMachine) -> u128 {
     let keys = log.store();
     let is_empty = keys.revision() == Revision::FIRST && !keys.has_leases();
     if is_empty || !log.slot().get().is_multiple_of(16) {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use paxosd::paxos::acceptor;
 use paxosd::paxos::gateway::Answer;
-use paxosd::paxos::log::{Delivered, Outcome};
 use paxosd::paxos::message::{Accepted, Vote};
+use paxosd::paxos::state_machine::{Delivered, Outcome};
 use paxosd::types::{
     AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, FormatVersion, IdempotencyKey, Index,
     LearnerId, LogLimits, NodeId, Operation, SessionId, Slot, StorageId,

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use paxosd::paxos::log::Log;
 use paxosd::paxos::log_file::{Entry, LogFile, StoredEntry};
+use paxosd::paxos::state_machine::StateMachine;
 use paxosd::storage::{Backup, Contents, Continuation, end_part, fill, slots_part};
 use paxosd::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey,
@@ -36,7 +36,7 @@ impl World {
         // Programs of the first release cannot read everything that a restored cluster has.
         self.programs.values_mut().for_each(|program| *program = FormatVersion::NEWEST);
         let mut chance = Chance::new(self.plan.seed, Of::Options).fork(1);
-        let mut log = Log::new(self.options.limits);
+        let mut log = StateMachine::new(self.options.limits);
         let mut entries = Vec::new();
         for number in 1..=slots {
             let operation = self.old_operation(number, &mut chance);
@@ -94,7 +94,7 @@ impl World {
 }
 
 /// Delivers the next slot of the old cluster.
-fn deliver(log: &mut Log, operation: Operation) -> Entry {
+fn deliver(log: &mut StateMachine, operation: Operation) -> Entry {
     let slot = log.slot().next();
     let command = Command {
         id: CommandId { session: SessionId(Uuid::from_u128(7)), sequence: Sequence(slot.get()) },
@@ -106,7 +106,7 @@ fn deliver(log: &mut Log, operation: Operation) -> Entry {
     Entry { delivered: delivered.expect("this program reads what it writes"), at_ms: 0 }
 }
 
-fn backup_of(log: &Log, entries: &[Entry], limits: LogLimits) -> Vec<u8> {
+fn backup_of(log: &StateMachine, entries: &[Entry], limits: LogLimits) -> Vec<u8> {
     let acceptor = AcceptorId(NodeId::new(ACCEPTORS).expect("it is a valid id"));
     let epoch = Epoch {
         cluster: "old".to_owned(),

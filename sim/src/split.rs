@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use paxosd::paxos::gateway::{Answer, Gateway};
 use paxosd::paxos::keys::{Grant, LeaseId, Request};
-use paxosd::paxos::log::{Log, Outcome};
+use paxosd::paxos::state_machine::{Outcome, StateMachine};
 use paxosd::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
 use rand::RngExt;
 
@@ -289,7 +289,7 @@ impl World {
         Some(host.gateway())
     }
 
-    fn log_of(&self, id: NodeId) -> Option<&Log> {
+    fn log_of(&self, id: NodeId) -> Option<&StateMachine> {
         let Host::Learner(host) = self.host(id)? else { return None };
         host.learner().log()
     }

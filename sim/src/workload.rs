@@ -8,7 +8,7 @@ use bytes::Bytes;
 use paxosd::paxos::gateway::Answer;
 use paxosd::paxos::keys::Store;
 use paxosd::paxos::learner::ReadToken;
-use paxosd::paxos::log::Outcome;
+use paxosd::paxos::state_machine::Outcome;
 use paxosd::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};
 use rand::RngExt;
 

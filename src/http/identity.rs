@@ -24,7 +24,7 @@ use super::link::{self, Twins};
 use super::problem::Problem;
 use super::server::Service;
 use super::tls::Tls;
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 use crate::types::EpochDigest;
 
 /// The name of a cluster, in calls and when a link opens.

@@ -14,7 +14,7 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use super::body::{Body, json_bytes};
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 
 /// The media type of a problem.
 pub const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");

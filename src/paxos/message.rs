@@ -11,7 +11,7 @@ use crate::types::{
 };
 
 use super::codec::command::is_for_keys;
-use super::log::Outcome;
+use super::state_machine::Outcome;
 
 /// A message with its sender and its epoch, as nodes send it.
 #[derive(Debug, Clone, PartialEq, Eq)]

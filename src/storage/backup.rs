@@ -10,8 +10,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use crate::paxos::codec::record::{Record, Summary};
-use crate::paxos::log::{Log, UnreadableSlot};
 use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
+use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
 use crate::types::{Epoch, FormatVersion, Index, Slot, StorageId};
 
 /// The first bytes of every backup. The last one is the version.
@@ -145,7 +145,7 @@ pub struct Backup<R> {
     /// Bytes read so far.
     at: u64,
     contents: Contents,
-    log: Log,
+    log: StateMachine,
     /// The first part after the snapshot, until it is used: where it begins, its kind and its
     /// payload.
     next: Option<(u64, u8, Bytes)>,
@@ -169,7 +169,7 @@ impl<R: Read> Backup<R> {
         let (begin, kind, head) = read_part(&mut input, &mut at)?;
         let contents = Contents::decode(head).filter(|_| kind == HEAD);
         let contents = contents.ok_or_else(|| damaged(begin, "its head cannot be read"))?;
-        let mut log = Log::new(contents.epoch.limits);
+        let mut log = StateMachine::new(contents.epoch.limits);
         let mut next = read_part(&mut input, &mut at)?;
         if next.1 == SNAPSHOT {
             let (begin, mut snapshot) = (next.0, Decoder::default());
@@ -190,7 +190,7 @@ impl<R: Read> Backup<R> {
 
     /// The state after everything that was read so far. Values through its index at the beginning
     /// were deleted before the backup was made.
-    pub const fn log(&self) -> &Log {
+    pub const fn log(&self) -> &StateMachine {
         &self.log
     }
 
@@ -282,7 +282,7 @@ fn damaged(at: u64, reason: &str) -> BackupError {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::paxos::log::{Delivered, Outcome};
+    use crate::paxos::state_machine::{Delivered, Outcome};
     use crate::types::{
         AcceptorId, Ballot, Batch, Command, CommandId, IdempotencyKey, Incarnation, LogLimits,
         NodeId, Operation, ProposerId, Sequence, SessionId,
@@ -301,18 +301,18 @@ pub(super) mod tests {
 
     /// Delivers the next slot. The first one opens a session, and the others each have two values,
     /// written under a key.
-    pub(in crate::storage) fn deliver(log: &mut Log) -> Entry {
+    pub(in crate::storage) fn deliver(log: &mut StateMachine) -> Entry {
         let number = log.slot().next().get();
         let delivered = deliver_as(log, number, number);
         Entry { delivered, at_ms: 1_000 + number }
     }
 
     /// Sends the write of slot `first` again as a new command, and returns the outcome.
-    pub(in crate::storage) fn again(log: &mut Log, first: u64) -> Outcome {
+    pub(in crate::storage) fn again(log: &mut StateMachine, first: u64) -> Outcome {
         deliver_as(log, first, 1_000).deliveries[0].outcome
     }
 
-    fn deliver_as(log: &mut Log, number: u64, sequence: u64) -> Delivered {
+    fn deliver_as(log: &mut StateMachine, number: u64, sequence: u64) -> Delivered {
         let values = vec![Bytes::from(format!("[{number}]")), Bytes::from_static(b"\"again\"")];
         let key = Some(IdempotencyKey(number.into()));
         let command = Command {
@@ -325,8 +325,8 @@ pub(super) mod tests {
     }
 
     /// A backup of so many slots, and the log that it contains.
-    pub(in crate::storage) fn backup_of(slots: u64) -> (Vec<u8>, Log) {
-        let mut log = Log::new(LIMITS);
+    pub(in crate::storage) fn backup_of(slots: u64) -> (Vec<u8>, StateMachine) {
+        let mut log = StateMachine::new(LIMITS);
         let entries: Vec<Entry> = (0..slots).map(|_| deliver(&mut log)).collect();
         let epoch = Epoch {
             cluster: "old".to_owned(),
@@ -344,7 +344,7 @@ pub(super) mod tests {
         (bytes, log)
     }
 
-    fn read_all(bytes: &[u8]) -> Result<Log, BackupError> {
+    fn read_all(bytes: &[u8]) -> Result<StateMachine, BackupError> {
         let mut backup = Backup::open(bytes)?;
         while backup.slots()?.is_some() {}
         Ok(backup.log().clone())

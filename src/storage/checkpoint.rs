@@ -168,8 +168,8 @@ pub(super) fn sync_directory(dir: &Path) -> Result<(), DiskError> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::paxos::log::Log;
     use crate::paxos::log_file::{Cut, Files, LogFile, Retention};
+    use crate::paxos::state_machine::StateMachine;
     use crate::storage::backup::tests::{LIMITS, deliver, node};
     use crate::storage::{Directory, Identity};
     use crate::types::{Epoch, Role};
@@ -184,7 +184,7 @@ pub(super) mod tests {
     }
 
     /// Writes a checkpoint of a log with so many slots.
-    fn save(dir: &Path, slots: usize) -> Log {
+    fn save(dir: &Path, slots: usize) -> StateMachine {
         let identity = Identity { cluster: "old".to_owned(), node: node(7), role: Role::Learner };
         let mut directory = Directory::open(dir, &identity).unwrap();
         let segments = directory.segments(1 << 20).unwrap();
@@ -196,14 +196,14 @@ pub(super) mod tests {
             limits: LIMITS,
             succession: None,
         };
-        let mut log = Log::new(LIMITS);
+        let mut log = StateMachine::new(LIMITS);
         let entries: Vec<_> = (0..slots).map(|_| deliver(&mut log)).collect();
         let (mut store, _) = store.keep_epoch(epoch).unwrap().append(&entries).unwrap();
         store.save(&mut directory, &log.snapshot(), Retention::default(), 1).unwrap();
         log
     }
 
-    fn read(dir: &Path) -> Option<Log> {
+    fn read(dir: &Path) -> Option<StateMachine> {
         read_checkpoint(dir).unwrap().map(Checkpoint::into_log)
     }
 

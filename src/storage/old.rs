@@ -13,8 +13,8 @@ use crate::paxos::durable::Durable;
 use crate::paxos::journal::{
     Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
 };
-use crate::paxos::log::Log;
 use crate::paxos::log_file::{Cut, LogFile, Mark};
+use crate::paxos::state_machine::StateMachine;
 use crate::types::{AcceptorId, Epoch, Slot, StorageId};
 
 /// The directory of a node. No node can use it as long as this lives.
@@ -95,7 +95,7 @@ impl Storage for OldSegments {
 pub(super) struct OldLearner {
     pub(super) path: PathBuf,
     pub(super) epoch: Epoch,
-    pub(super) log: Log,
+    pub(super) log: StateMachine,
     /// The snapshot after which its slots begin. `None` if it has all of them.
     pub(super) begin: Option<Cut>,
     pub(super) marks: Vec<Mark>,

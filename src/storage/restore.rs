@@ -12,8 +12,8 @@ use super::checkpoint::sync_directory;
 use super::{Backup, BackupError, Contents, Directory, DiskError, Identity};
 use crate::paxos::journal::{JournalError, Storage, StorageError};
 use crate::paxos::keys::Store;
-use crate::paxos::log::{Jump, Log};
 use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
+use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::{
     Ballot, Batch, Command, CommandId, Epoch, EpochDigest, FormatVersion, Incarnation, Index,
     NodeId, Operation, ProposerId, Sequence, SessionId, Slot,
@@ -71,7 +71,7 @@ impl Continuation {
     ///
     /// # Panics
     /// When this program cannot read what it writes, which only a bug can cause.
-    pub fn deliver(self, log: &mut Log, now_ms: u64) -> Option<Entry> {
+    pub fn deliver(self, log: &mut StateMachine, now_ms: u64) -> Option<Entry> {
         // Older programs could not read what follows.
         let needs =
             if self.keeps_revisions { FormatVersion::SNAPSHOTS } else { FormatVersion::KEYS };
@@ -210,12 +210,12 @@ fn complete(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
 ///
 /// # Panics
 /// When this program cannot read what it writes, which only a bug can cause.
-pub fn skip(log: &mut Log, to: Index, now_ms: u64) -> Entry {
+pub fn skip(log: &mut StateMachine, to: Index, now_ms: u64) -> Entry {
     Continuation::from(Some(to)).deliver(log, now_ms).expect("it leaves out something")
 }
 
 /// Delivers the next slot, with commands of no session.
-fn deliver_unproposed(log: &mut Log, operations: Vec<Operation>, now_ms: u64) -> Entry {
+fn deliver_unproposed(log: &mut StateMachine, operations: Vec<Operation>, now_ms: u64) -> Entry {
     let command = |(sequence, operation)| Command {
         id: CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(sequence) },
         lowest_open: Sequence(1),
@@ -256,7 +256,7 @@ mod tests {
     use super::super::backup::tests::{again, backup_of, deliver};
     use super::*;
     use crate::paxos::keys::{Op, Put, Request, Txn};
-    use crate::paxos::log::Outcome;
+    use crate::paxos::state_machine::Outcome;
     use crate::types::{Revision, Role};
     use tempfile::TempDir;
 
@@ -270,12 +270,12 @@ mod tests {
         restore(path, &identity(), Backup::open(bytes)?, skip_to.map(Index::new), SETTINGS)
     }
 
-    fn restored(bytes: &[u8], skip_to: Option<u64>) -> (TempDir, Epoch, Log) {
+    fn restored(bytes: &[u8], skip_to: Option<u64>) -> (TempDir, Epoch, StateMachine) {
         restored_with(bytes, skip_to.map(Index::new).into())
     }
 
     /// What a learner finds in its directory after a restore.
-    fn restored_with(bytes: &[u8], continuation: Continuation) -> (TempDir, Epoch, Log) {
+    fn restored_with(bytes: &[u8], continuation: Continuation) -> (TempDir, Epoch, StateMachine) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
         restore(&path, &identity(), Backup::open(bytes).unwrap(), continuation, SETTINGS).unwrap();
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!((epoch.seal(), found.count()), (log.slot().next(), log.count()));
         let next = deliver(&mut found).delivered;
         assert_eq!(next.first_index, Index::new(1_000_000));
-        assert_eq!(Log::from_snapshot(epoch.limits, found.snapshot()).unwrap(), found);
+        assert_eq!(StateMachine::from_snapshot(epoch.limits, found.snapshot()).unwrap(), found);
         // Both the session and the first key are older than that many indices.
         let repeated = again(&mut found, 2);
         assert_eq!(repeated, Outcome::Repeated { first: Index::new(1), last: Index::new(2) });
@@ -340,7 +340,7 @@ mod tests {
     fn revisions_of_the_keys_continue_far_above_those_of_the_backup() {
         let (_, mut log) = backup_of(1);
         let mut sequence = 1;
-        let mut deliver = |log: &mut Log, operation| {
+        let mut deliver = |log: &mut StateMachine, operation| {
             sequence += 1;
             let command = Command {
                 id: CommandId {

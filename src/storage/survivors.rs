@@ -20,8 +20,8 @@ use super::{
 use crate::paxos::acceptor::Acceptor;
 use crate::paxos::journal::{JournalError, Torn};
 use crate::paxos::keys::Store;
-use crate::paxos::log::{Log, UnreadableSlot};
 use crate::paxos::log_file::{Entry, StoredEntry};
+use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
 use crate::types::{AcceptorId, Epoch, Index, Role, Slot};
 
 /// Slots of acceptors in one part of the backup.
@@ -157,7 +157,8 @@ impl Survivors {
         let ends = ends.chain(acceptors.iter().map(|it| (&it.path, it.torn)));
         let torn = ends.filter_map(|(path, torn)| Some((name_of(path), torn?))).collect();
         let logs = in_order(learners);
-        let mut log = logs.last().map_or_else(|| Log::new(epoch.limits), |(it, _)| it.log.clone());
+        let mut log =
+            logs.last().map_or_else(|| StateMachine::new(epoch.limits), |(it, _)| it.log.clone());
         let delivered = log.index();
         if let Some(to) = skip_to.filter(|to| *to <= delivered) {
             return Err(SurvivorsError::Behind { newest: delivered, to });
@@ -296,7 +297,7 @@ fn in_order(mut learners: Vec<OldLearner>) -> Vec<(OldLearner, Slot)> {
 /// A majority may have chosen other values there. So the indices before `skip_to` are left out
 /// first.
 fn add_votes(
-    log: &mut Log,
+    log: &mut StateMachine,
     acceptors: &[&Acceptor],
     skip_to: Option<Index>,
     now_ms: u64,
@@ -390,7 +391,7 @@ mod tests {
     impl Old {
         fn with(slots: usize) -> Self {
             let dir = tempfile::tempdir().unwrap();
-            let mut log = Log::new(LIMITS);
+            let mut log = StateMachine::new(LIMITS);
             let entries = (0..slots).map(|_| deliver(&mut log)).collect();
             let mut acceptors = Vec::new();
             for id in 4..=6 {
@@ -408,8 +409,8 @@ mod tests {
         }
 
         /// The state after so many slots.
-        fn log(&self, slots: usize) -> Log {
-            let mut log = Log::new(LIMITS);
+        fn log(&self, slots: usize) -> StateMachine {
+            let mut log = StateMachine::new(LIMITS);
             for entry in &self.entries[..slots] {
                 let (slot, batch) = (entry.delivered.slot, entry.delivered.batch.clone());
                 log.deliver(slot, entry.delivered.ballot, batch).unwrap();
@@ -505,7 +506,7 @@ mod tests {
     }
 
     /// What the first learner of the new cluster finds in its directory.
-    fn begin(survivors: Survivors) -> (Epoch, Log) {
+    fn begin(survivors: Survivors) -> (Epoch, StateMachine) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
         let identity = Identity { cluster: "new".to_owned(), node: node(7), role: Role::Learner };
@@ -518,7 +519,7 @@ mod tests {
     }
 
     /// The first index and the state at the end of the backup.
-    fn read_all(survivors: Survivors) -> (Index, Log) {
+    fn read_all(survivors: Survivors) -> (Index, StateMachine) {
         let mut backup = survivors.into_backup().unwrap();
         let first = backup.log().index().next();
         while backup.slots().unwrap().is_some() {}

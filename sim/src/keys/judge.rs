@@ -7,7 +7,7 @@ use paxosd::paxos::keys::{
     Answer, Events, Found, FoundContent, KeyRange, LeaseId, Range, Refusal, Request, Store,
     TxnAnswer, Watch,
 };
-use paxosd::paxos::log::{Delivered, Log, Outcome};
+use paxosd::paxos::state_machine::{Delivered, Log, Outcome};
 use paxosd::types::{CommandId, FormatVersion, Instant, LogLimits, Operation, Revision};
 
 use super::model::{Model, read};

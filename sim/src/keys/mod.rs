@@ -14,7 +14,7 @@ use paxosd::paxos::keys::{
     Answer, Attach, Compare, Delete, Found, Grant, KeyRange, LeaseId, Op, OpAnswer, Put, Range,
     Relation, Request, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
 };
-use paxosd::paxos::log::{Delivered, Outcome};
+use paxosd::paxos::state_machine::{Delivered, Outcome};
 use paxosd::types::{CommandId, Instant, LogLimits, NodeId, Revision};
 use rand::RngExt;
 

@@ -14,12 +14,12 @@ use paxosd::paxos::durable::Durable;
 use paxosd::paxos::event::Event;
 use paxosd::paxos::keys::told_ttl;
 use paxosd::paxos::learner::{self, Learner, LearnerConfig, LearnerSettings, ReadToken};
-use paxosd::paxos::log::Log;
 use paxosd::paxos::log_file::{Entry, LogFile, Retention};
 use paxosd::paxos::message::{
     Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer, Vote,
 };
 use paxosd::paxos::proposer::{Effect, Input, Proposer, ProposerSettings};
+use paxosd::paxos::state_machine::StateMachine;
 use paxosd::types::{
     AcceptorId, Ballot, Batch, Bug, Command, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
     Incarnation, LearnerId, NodeId, Operation, Sequence, SessionId, Slot, Succession,
@@ -444,7 +444,7 @@ fn snapshot() -> (Slot, Bytes) {
     let id = CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(1) };
     let operation = Operation::RaiseFormat { version: FormatVersion::NEWEST };
     let raise = Command { id, lowest_open: Sequence(1), origin: ground::gateway(), operation };
-    let mut log = Log::new(ground::epoch().limits);
+    let mut log = StateMachine::new(ground::epoch().limits);
     let delivered = log.deliver(Slot::FIRST, ballot(1), Batch::of(&[raise]));
     let entry = Entry { delivered: delivered.expect("this program can read it"), at_ms: 0 };
     let stored = store.and_then(|store| store.append(&[entry]));
@@ -464,7 +464,7 @@ struct Reader {
 
 impl Reader {
     fn new() -> Self {
-        let log = Log::new(ground::epoch().limits);
+        let log = StateMachine::new(ground::epoch().limits);
         let learner = Learner::new(learner_config(), NOW, Some((ground::epoch(), log)));
         Self { learner, epoch: ground::epoch().id(), out: Vec::new() }
     }

@@ -26,7 +26,7 @@ use crate::http::{
 use crate::node::access;
 use crate::node::clock::rfc3339;
 use crate::node::page;
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 use crate::survey::{Live, Plan, Source};
 use crate::types::Role;
 

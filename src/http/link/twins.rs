@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout};
 use super::{INCARNATION, Identity, Listed, NODE, field};
 use crate::http::address::Address;
 use crate::http::problem::Problem;
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 use crate::types::{FormatVersion, Incarnation, NodeId};
 
 /// The address of the caller in its own configuration. Released programs do not send it.

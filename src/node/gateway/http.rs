@@ -24,8 +24,8 @@ use crate::node::serve::sizes::{
 };
 use crate::node::serve::{Answer, App, stopping};
 use crate::paxos::gateway::Answer as Answered;
-use crate::paxos::log::Outcome;
 use crate::paxos::message::RejectReason;
+use crate::paxos::state_machine::Outcome;
 use crate::types::{Batch, CommandId, IdempotencyKey, Index, Operation, Role};
 
 /// How long a caller should wait before it retries a request that was certainly not applied.

@@ -17,7 +17,7 @@ use crate::node::serve::{Answer, App, timeout_of};
 use crate::paxos::keys::{
     self, FoundContent, Grant, LeaseId, LeaseStatus, Lookup, Refusal, Request as Change, told_ttl,
 };
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 
 /// New ids are below this, because JavaScript and many other programs read larger numbers wrongly.
 const ID_END: u64 = 1 << 53;

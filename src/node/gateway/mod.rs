@@ -36,8 +36,8 @@ use crate::config::Config;
 use crate::paxos::gateway::{
     self, Answer, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus,
 };
-use crate::paxos::log::Outcome;
 use crate::paxos::message::{Outbound, Subject, ToGateway, ToLearner};
+use crate::paxos::state_machine::Outcome;
 use crate::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId};
 
 /// What the rest of the node asks of the gateway's task.

@@ -14,7 +14,7 @@ use crate::node::serve::common::parse_request_id;
 use crate::node::serve::outcome::{Described, describe};
 use crate::node::serve::{Answer, App, stopping};
 use crate::paxos::gateway::Answer as CommandOutcome;
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 use crate::types::{Ballot, CommandId, Slot};
 
 impl App {

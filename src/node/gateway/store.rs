@@ -19,7 +19,7 @@ use crate::node::serve::keys::refused;
 use crate::node::serve::sizes::{check_change, check_lookup};
 use crate::node::serve::{App, stopping};
 use crate::paxos::keys::{Answer, Found, FoundContent, Lookup, Refusal, Request as Change};
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 use crate::types::{LearnerId, Revision};
 
 /// How long a learner may take until it sends its keys. It reads all of them before.

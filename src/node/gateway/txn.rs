@@ -22,7 +22,7 @@ use crate::paxos::keys::{
     self, Attach, Compare, Delete, DeleteAnswer, FoundContent, KeyRange, LeaseId, Lookup, Op,
     OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
 };
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 use crate::types::Revision;
 
 /// The body of the request.

@@ -1,7 +1,7 @@
 //! Decides when a learner writes a checkpoint. A checkpoint contains all keys, so it can be
 //! expensive; but a restart must apply everything after it again.
 
-use crate::paxos::log::Delivered;
+use crate::paxos::state_machine::Delivered;
 use crate::types::Slot;
 
 /// Values of the list are replayed quickly. They must reach this part of the size of all keys.

@@ -11,9 +11,9 @@ use super::read::{Plan, Room, Search};
 use crate::node::inbox::Input;
 use crate::paxos::keys::{Lookup, Store};
 use crate::paxos::learner::LearnerStatus;
-use crate::paxos::log::Outcome;
 use crate::paxos::log_file::Mark;
 use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
+use crate::paxos::state_machine::Outcome;
 use crate::storage::{Contents, Reader};
 use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 

@@ -16,9 +16,9 @@ use crate::node::serve::common::{Fields, missing_information, parse_object, pars
 use crate::node::serve::outcome::describe;
 use crate::node::serve::{Answer, App, stopping, timeout_of};
 use crate::paxos::journal::JournalError;
-use crate::paxos::log::Outcome;
 use crate::paxos::log_file::ValueAt;
 use crate::paxos::message::Reading;
+use crate::paxos::state_machine::Outcome;
 use crate::types::{AcceptorId, CommandId, Index, NodeId, Role, Slot};
 
 /// Values of one page, unless asked for fewer or more.

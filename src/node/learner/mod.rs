@@ -36,11 +36,11 @@ use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::JournalError;
 use crate::paxos::keys::{Lookup, Store};
 use crate::paxos::learner::{self, Effect, Learner, LearnerConfig, LearnerSettings, ReadToken};
-use crate::paxos::log::{Log, Outcome};
 use crate::paxos::log_file::{Cut, Entry, LogFile, Mark, StoredEntry};
 use crate::paxos::message::{
     Accepted, Outbound, Page, Question, Reading, SnapshotPart, Subject, ToGateway, ToLearner,
 };
+use crate::paxos::state_machine::{Outcome, StateMachine};
 use crate::storage::{Contents, Directory, Identity, Reader, Snapshots, scan};
 use crate::types::{CommandId, EpochId, Index, Instant, LearnerId, NodeId, Role, Slot};
 
@@ -439,7 +439,7 @@ impl Task {
             self.keys.send_if_modified(|shown| shown.take().is_some());
             return;
         }
-        let Some(store) = self.learner.log().map(Log::store) else { return };
+        let Some(store) = self.learner.log().map(StateMachine::store) else { return };
         let is_shown = |it: &Store| it.revision() == store.revision();
         if !self.keys.borrow().as_ref().is_some_and(is_shown) {
             self.keys.send_replace(Some(store.clone()));
@@ -761,7 +761,7 @@ impl Task {
     }
 }
 
-fn look_up(log: Option<&Log>, name: CommandId) -> Known {
+fn look_up(log: Option<&StateMachine>, name: CommandId) -> Known {
     let Some(log) = log else { return (Outcome::Unknown, None) };
     let outcome = log.look_up(name);
     (outcome, if outcome == Outcome::Pending { log.orphan(name) } else { None })

@@ -54,8 +54,8 @@ fn bytes_of(notice: &Notice) -> usize {
 mod tests {
     use super::*;
     use crate::paxos::codec::frame::encode;
-    use crate::paxos::log::Outcome;
     use crate::paxos::message::{Envelope, Message};
+    use crate::paxos::state_machine::Outcome;
     use crate::types::{Ballot, CommandId, LearnerId, NodeId, Revision, Sequence, SessionId, Slot};
 
     const BYTES_MAX: usize = 50_000;

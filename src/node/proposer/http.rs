@@ -12,7 +12,7 @@ use crate::http::{Problem, Query};
 use crate::node::gateway::http::{Write, not_applied, render_values};
 use crate::node::serve::common::{Fields, parse_object};
 use crate::node::serve::{Answer, App, stopping};
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 use crate::types::{AcceptorId, IdempotencyKey, Role};
 
 impl App {

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::common::Fields;
-use crate::paxos::log::Outcome;
+use crate::paxos::state_machine::Outcome;
 use crate::types::{Ballot, Index, Revision, Slot};
 
 /// The fields that describe `outcome`. If the request was applied, `chosen` adds its slot and the

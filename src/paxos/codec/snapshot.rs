@@ -10,7 +10,7 @@ use crate::types::{
 };
 
 use crate::paxos::keys::{Refusal, Store};
-use crate::paxos::log::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
+use crate::paxos::state_machine::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
 
 /// The file `checkpoint` of a learner, without its keys. Their pieces follow as the field 6, and at
 /// the end there is a digest of everything before it as the field 7. `store/checkpoint.rs` writes
@@ -30,7 +30,7 @@ pub(in crate::paxos) struct CheckpointBytes {
     pub(in crate::paxos) deleted_index: u64,
 }
 
-/// The complete state of a log. [`Log::snapshot`](crate::paxos::log::Log::snapshot) creates it.
+/// The complete state of a log. [`StateMachine::snapshot`](crate::paxos::state_machine::StateMachine::snapshot) creates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
     pub(in crate::paxos) log: LogBytes,
@@ -278,12 +278,12 @@ pub(in crate::paxos) fn read_key(bytes: &KeyBytes) -> Option<(IdempotencyKey, Ke
 mod tests {
     use super::*;
     use crate::paxos::fixture::*;
-    use crate::paxos::log::Log;
+    use crate::paxos::state_machine::StateMachine;
     use crate::types::Batch;
 
     #[test]
     fn without_requests_to_the_keys_a_snapshot_has_no_new_field() {
-        let mut log = Log::new(LIMITS);
+        let mut log = StateMachine::new(LIMITS);
         let mut deliver = |commands: &[_]| {
             log.deliver(log.slot().next(), ballot(5, 1), Batch::of(commands)).unwrap();
             log.snapshot()

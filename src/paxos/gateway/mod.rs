@@ -20,8 +20,8 @@ use crate::types::{
 
 use self::silence::Silence;
 use super::event::Event;
-use super::log::Outcome;
 use super::message::{Notice, Outbound, RejectReason, Submission, ToGateway, ToProposer};
+use super::state_machine::Outcome;
 
 /// Settings of a gateway.
 #[derive(Debug, Clone)]

@@ -12,10 +12,10 @@ use super::{
 };
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
-use crate::paxos::log::{Log, Outcome};
 use crate::paxos::message::{
     Envelope, Notice, Outbound, RejectReason, Submission, ToGateway, ToProposer,
 };
+use crate::paxos::state_machine::{Outcome, StateMachine};
 use crate::types::{
     Ballot, Batch, Command, CommandId, FormatVersion, IdempotencyKey, Index, Instant, LogLimits,
     Operation, ProposerId, Revision, Sequence, SessionId,
@@ -622,7 +622,7 @@ fn any_fate() -> impl Strategy<Value = Fate> {
 /// A gateway, a log that soon forgets sessions, and messages that can take any time.
 struct World {
     lab: Lab,
-    log: Log,
+    log: StateMachine,
     round: u64,
     looked_at: usize,
     under_way: Vec<Sent>,
@@ -641,7 +641,7 @@ impl World {
         let limits = LogLimits { idempotency_window: 1, session_window: 3, sessions_max: 3 };
         let mut world = Self {
             lab,
-            log: Log::new(limits),
+            log: StateMachine::new(limits),
             round: 5,
             looked_at: 0,
             under_way: Vec::new(),

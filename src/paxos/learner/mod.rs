@@ -31,12 +31,12 @@ use self::ticks::Ticks;
 use super::codec::snapshot::Snapshot;
 use super::epochs::{self, Discovery, Herald, ask};
 use super::event::Event;
-use super::log::{Delivered, Log, UnreadableSlot};
 use super::message::{
     Accepted, Identity, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway, ToLearner,
     ToProposer,
 };
 use super::reminders::Memory;
+use super::state_machine::{Delivered, StateMachine, UnreadableSlot};
 
 pub use self::reads::ReadToken;
 pub use self::ticks::DueTick;
@@ -196,7 +196,7 @@ pub struct Learner {
     /// The requests of leaders to say when a slot is on disk, with their nonces.
     awaited: BTreeMap<ProposerId, (u64, Slot)>,
     /// The log. Absent until the epoch is known, because the epoch limits its memory.
-    log: Option<Log>,
+    log: Option<StateMachine>,
     /// What was restored from a backup, until this learner knows the first epoch: that epoch,
     /// without the members.
     restored: Option<Epoch>,
@@ -275,7 +275,7 @@ const REPORTS_A_REPEAT: u32 = 10;
 impl Learner {
     /// Starts a learner with the epoch and log that it had on disk, if any.
     #[must_use]
-    pub fn new(config: LearnerConfig, now: Instant, kept: Option<(Epoch, Log)>) -> Self {
+    pub fn new(config: LearnerConfig, now: Instant, kept: Option<(Epoch, StateMachine)>) -> Self {
         let mut learner = Self {
             votes: Votes::default(),
             memory: Memory::default(),
@@ -403,7 +403,7 @@ impl Learner {
 
     /// The log. Absent until the epoch is known.
     #[must_use]
-    pub fn log(&self) -> Option<&Log> {
+    pub fn log(&self) -> Option<&StateMachine> {
         self.log.as_ref()
     }
 
@@ -424,9 +424,9 @@ impl Learner {
             oldest_index: self.deleted.1.next(),
             highest_seen: self.catch_up.target.max(self.delivered_slot()),
             durable_slot: self.durable,
-            state_hash: self.log.as_ref().map_or(0, Log::list_hash),
+            state_hash: self.log.as_ref().map_or(0, StateMachine::list_hash),
             keys_revision: self.log.as_ref().map_or(Revision::FIRST, |it| it.store().revision()),
-            keys_hash: self.log.as_ref().map_or(0, Log::keys_hash),
+            keys_hash: self.log.as_ref().map_or(0, StateMachine::keys_hash),
             is_far_behind: self.is_far_behind(),
             diverged: self.diverged,
             leader: self.leader,
@@ -444,11 +444,11 @@ impl Learner {
     }
 
     fn delivered_slot(&self) -> Slot {
-        self.log.as_ref().map_or(Slot::ZERO, Log::slot)
+        self.log.as_ref().map_or(Slot::ZERO, StateMachine::slot)
     }
 
     fn delivered_index(&self) -> Index {
-        self.log.as_ref().map_or(Index::ZERO, Log::index)
+        self.log.as_ref().map_or(Index::ZERO, StateMachine::index)
     }
 
     fn receive(
@@ -581,7 +581,7 @@ impl Learner {
             return;
         }
         self.restored = None;
-        self.log.get_or_insert_with(|| Log::new(found.epoch().limits));
+        self.log.get_or_insert_with(|| StateMachine::new(found.epoch().limits));
         self.enter(found, out);
         self.report(out);
     }
@@ -773,7 +773,7 @@ impl Learner {
 
     /// The format version in force.
     fn format(&self) -> FormatVersion {
-        self.log.as_ref().map_or(FormatVersion::FIRST, Log::format)
+        self.log.as_ref().map_or(FormatVersion::FIRST, StateMachine::format)
     }
 
     /// Tells the acceptors what is on disk, and the proposers what is delivered. Before the epoch
@@ -822,7 +822,7 @@ impl Learner {
     }
 
     fn compare(&mut self, learner: LearnerId, position: Index, hash: u128, out: &mut Vec<Effect>) {
-        if position > self.log.as_ref().map_or(Index::ZERO, Log::position) {
+        if position > self.log.as_ref().map_or(Index::ZERO, StateMachine::position) {
             if self.foreign.len() < CHECKPOINTS_KEPT {
                 self.foreign.insert(position, (learner, hash));
             }
@@ -846,7 +846,7 @@ fn note_checkpoint(
     checkpoints: &mut BTreeMap<Index, (Index, u128)>,
     every: u64,
     before: Index,
-    log: &Log,
+    log: &StateMachine,
 ) {
     let every = every.max(1);
     if log.position().get() / every == before.get() / every {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::types::{AcceptorId, Bug, Index, Instant, Slot, Tally, planted};
 
 use super::{Effect, Learner, Outbound, ToAcceptor};
-use crate::paxos::log::Jump;
+use crate::paxos::state_machine::Jump;
 
 /// A round that begins within this time of the last one asks only the quorum that answered then. It
 /// asks the other acceptors after the same time.

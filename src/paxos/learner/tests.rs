@@ -9,12 +9,12 @@ use super::{Effect, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatu
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
 use crate::paxos::keys::{Grant, LeaseId, Request, Tick};
-use crate::paxos::log::{Log, Outcome};
 use crate::paxos::log_file::snapshot_of;
 use crate::paxos::message::{
     Accepted, Envelope, Identity, Message, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway,
     ToLearner, ToProposer, Vote,
 };
+use crate::paxos::state_machine::{Outcome, StateMachine};
 use crate::types::{
     Ballot, Batch, Command, Epoch, EpochDigest, EpochId, FormatVersion, Index, NodeId, Operation,
     Slot,
@@ -1155,8 +1155,8 @@ fn the_leader_is_not_asked_while_a_snapshot_arrives() {
 // Helpers.
 
 /// A snapshot after so many slots, with the state that it contains.
-fn snapshot_after(slots: u64) -> (Vec<u8>, Log) {
-    let mut log = Log::new(LIMITS);
+fn snapshot_after(slots: u64) -> (Vec<u8>, StateMachine) {
+    let mut log = StateMachine::new(LIMITS);
     for number in 1..=slots {
         log.deliver(slot(number), ballot(5, 1), value(number)).unwrap();
     }
@@ -1192,7 +1192,7 @@ struct Lab {
 }
 
 impl Lab {
-    fn new(kept: Option<(Epoch, Log)>) -> Self {
+    fn new(kept: Option<(Epoch, StateMachine)>) -> Self {
         let learner = Learner::new(config(), at(0), kept);
         let mut lab = Self { learner, now: 0, seen: Vec::new() };
         lab.step(Input::Peers {

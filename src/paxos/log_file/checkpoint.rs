@@ -14,7 +14,7 @@ use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::Generation;
 use crate::paxos::keys::{self, Piece, Restoring};
-use crate::paxos::log::Log;
+use crate::paxos::state_machine::StateMachine;
 use crate::types::{Epoch, Index, Slot};
 
 /// The field with a piece of the keys.
@@ -136,7 +136,7 @@ impl Decoder {
         else {
             return None;
         };
-        let log = Log::from_snapshot(epoch.limits, Snapshot { log: head.log?, store })?;
+        let log = StateMachine::from_snapshot(epoch.limits, Snapshot { log: head.log?, store })?;
         let generation = Generation::new(head.generation);
         let deleted = (Slot::new(head.deleted_slot), Index::new(head.deleted_index));
         Some(Checkpoint { generation, epoch, log, deleted })
@@ -196,7 +196,7 @@ pub struct Checkpoint {
     /// The segment from which to replay. It means nothing to other learners.
     pub(super) generation: Generation,
     pub(in crate::paxos) epoch: Epoch,
-    pub(in crate::paxos) log: Log,
+    pub(in crate::paxos) log: StateMachine,
     /// The last slot and index that were deleted.
     pub(super) deleted: (Slot, Index),
 }
@@ -204,7 +204,7 @@ pub struct Checkpoint {
 impl Checkpoint {
     /// The state at the checkpoint.
     #[must_use]
-    pub fn into_log(self) -> Log {
+    pub fn into_log(self) -> StateMachine {
         self.log
     }
 }

@@ -19,7 +19,7 @@ use crate::types::{
 
 use super::codec::record::{Record, Summary};
 use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Storage};
-use super::log::{Delivered, Gaps, Log};
+use super::state_machine::{Delivered, Gaps, StateMachine};
 
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable};
 use self::retention::Cuts;
@@ -30,7 +30,7 @@ pub use self::save::Saving;
 #[derive(Debug)]
 pub struct Kept {
     /// The epoch, and the state after the last durable slot.
-    pub state: Option<(Epoch, Log)>,
+    pub state: Option<(Epoch, StateMachine)>,
     /// The positions of entries in ascending order, with at least one for each segment.
     pub marks: Vec<Mark>,
     /// What the journal found when it was opened.
@@ -227,7 +227,7 @@ impl<S: Storage> LogFile<S> {
 
 fn replay(
     storage: StorageId,
-    state: &mut Option<(Epoch, Log)>,
+    state: &mut Option<(Epoch, StateMachine)>,
     marks: &mut Vec<Mark>,
     position: Position,
     record: Record,
@@ -280,10 +280,10 @@ fn first_entry(info: &SegmentInfo) -> Option<(Slot, Index)> {
 }
 
 /// The log continues in `epoch`, unless it is in a later one already.
-fn enter(state: &mut Option<(Epoch, Log)>, epoch: Epoch) {
+fn enter(state: &mut Option<(Epoch, StateMachine)>, epoch: Epoch) {
     match state {
         None => {
-            let log = Log::new(epoch.limits);
+            let log = StateMachine::new(epoch.limits);
             *state = Some((epoch, log));
         }
         Some((current, _)) if current.number() < epoch.number() || !current.has_members() => {

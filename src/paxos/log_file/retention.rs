@@ -5,7 +5,7 @@
 
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, StorageError};
-use crate::paxos::log::Gaps;
+use crate::paxos::state_machine::Gaps;
 use crate::types::{Index, Slot};
 
 /// Cuts kept at the same time. Each takes as much room on disk as a checkpoint.
@@ -190,7 +190,7 @@ impl Cut {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::log::Gap;
+    use crate::paxos::state_machine::Gap;
 
     const SEGMENT: u64 = 100;
 

@@ -9,7 +9,7 @@ use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::fixture::*;
 use crate::paxos::journal::torture::{cuts, flips, one_bit};
 use crate::paxos::journal::{Generation, Journal, JournalError, Position, StorageError};
-use crate::paxos::log::Log;
+use crate::paxos::state_machine::StateMachine;
 use crate::types::{Batch, Command, FormatVersion, Index, Operation, Slot};
 
 const SEGMENT: usize = 1024;
@@ -35,12 +35,12 @@ fn a_restart_restores_the_epoch_and_the_log() {
 #[test]
 fn the_epoch_is_stored_before_the_first_delivery() {
     let mut lab = Lab::formed();
-    assert_eq!(lab.restart(None).state, Some((epoch(), Log::new(LIMITS))));
+    assert_eq!(lab.restart(None).state, Some((epoch(), StateMachine::new(LIMITS))));
 }
 
 #[test]
 fn any_part_of_the_values_of_a_slot_can_be_read() {
-    let mut log = Log::new(LIMITS);
+    let mut log = StateMachine::new(LIMITS);
     let commands =
         [open(1), write(1, 2, &["a", "b"]), write(1, 2, &["again"]), write(1, 3, &["c", "d", "e"])];
     let delivered = log.deliver(slot(1), ballot(5, 1), Batch::of(&commands)).unwrap();
@@ -172,7 +172,7 @@ fn a_gap_is_never_kept() {
 
 #[test]
 fn a_log_that_contradicts_itself_or_its_owner_is_refused() {
-    let mut log = Log::new(LIMITS);
+    let mut log = StateMachine::new(LIMITS);
     let first = record_of(&next_entry(&mut log));
     next_entry(&mut log);
     let third = record_of(&next_entry(&mut log));
@@ -381,7 +381,7 @@ struct Lab {
     disk: Disk,
     files: Shelf,
     store: Option<LogFile<Disk>>,
-    log: Log,
+    log: StateMachine,
 }
 
 impl Lab {
@@ -389,7 +389,7 @@ impl Lab {
         let disk = Disk::new(SEGMENT);
         let (store, _) = open_disk(&disk, None).unwrap();
         let store = store.keep_epoch(epoch()).unwrap();
-        Self { disk, files: Shelf::default(), store: Some(store), log: Log::new(LIMITS) }
+        Self { disk, files: Shelf::default(), store: Some(store), log: StateMachine::new(LIMITS) }
     }
 
     /// Puts the newest format version in force.
@@ -470,7 +470,7 @@ fn decode(bytes: &[u8]) -> Option<Checkpoint> {
 }
 
 /// Delivers one more slot. The first one opens a session, and each later one contains one value.
-fn next_entry(log: &mut Log) -> Entry {
+fn next_entry(log: &mut StateMachine) -> Entry {
     let next = log.slot().next();
     let command = match next.get() {
         1 => open(1),

@@ -10,8 +10,8 @@ use crate::types::{
 
 use super::accept::Leading;
 use super::{Effect, Event, Phase, Proposer};
-use crate::paxos::log::Jump;
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToWitness};
+use crate::paxos::state_machine::Jump;
 
 /// One page of a promise.
 #[derive(Debug)]

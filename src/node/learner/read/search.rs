@@ -6,8 +6,8 @@ use crate::node::learner::{Call, LearnerHandle};
 use crate::node::serve::common::Fields;
 use crate::node::serve::outcome::describe;
 use crate::paxos::journal::JournalError;
-use crate::paxos::log::Outcome;
 use crate::paxos::log_file::{Mark, StoredEntry};
+use crate::paxos::state_machine::Outcome;
 use crate::storage::scan;
 use crate::types::{Ballot, CommandId, Index, Slot};
 

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::{Place, Plan};
-use crate::paxos::log::Gaps;
 use crate::paxos::log_file::{Entry, Mark, StoredEntry};
 use crate::paxos::message::Reading;
+use crate::paxos::state_machine::Gaps;
 use crate::types::{Index, Slot};
 
 /// Bytes of delivered batches kept in memory for readers.
@@ -153,7 +153,7 @@ impl Tail {
 pub(super) mod tests {
     use super::super::text::Text;
     use super::*;
-    use crate::paxos::log::{Delivered, Log};
+    use crate::paxos::state_machine::{Delivered, StateMachine};
     use crate::types::{
         Ballot, Batch, Command, CommandId, FormatVersion, Incarnation, LogLimits, NodeId,
         Operation, ProposerId, Sequence, SessionId,
@@ -235,8 +235,11 @@ pub(super) mod tests {
 
     #[test]
     fn an_answer_ends_before_a_gap_and_none_begins_in_it() {
-        let mut log =
-            Log::new(LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 });
+        let mut log = StateMachine::new(LogLimits {
+            idempotency_window: 1,
+            session_window: 1,
+            sessions_max: 1,
+        });
         let skip = Command { operation: Operation::Skip { to: Index::new(6) }, ..command(1) };
         let ballot = entry(1).delivered.ballot;
         let skipped = log.deliver(Slot::FIRST, ballot, Batch::of(&[skip])).unwrap();

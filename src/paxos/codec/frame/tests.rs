@@ -8,12 +8,12 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use crate::paxos::keys;
-use crate::paxos::log::Outcome;
 use crate::paxos::message::{
     Accepted, Identity, JournalPressure, Notice, Page, Question, Reading, Refusal, RejectReason,
     SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
     ToWitness, Vote,
 };
+use crate::paxos::state_machine::Outcome;
 use crate::types::{
     AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
     Incarnation, Index, LearnerId, LogLimits, NodeId, ProposerId, Revision, Sequence, SessionId,

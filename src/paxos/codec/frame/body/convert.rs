@@ -12,7 +12,7 @@ use super::{
 };
 use crate::paxos::codec::frame::WireError;
 use crate::paxos::keys;
-use crate::paxos::log;
+use crate::paxos::state_machine;
 use crate::types::{
     self, AcceptorId, BatchDigest, EpochDigest, Incarnation, Index, LearnerId, LogLimits, NodeId,
     ProposerId, Revision, Sequence, SessionId, Slot, StorageId,
@@ -348,30 +348,36 @@ impl Span {
 
 impl Outcome {
     /// The outcome of a delivered command. Learners report no other ones.
-    fn of(outcome: log::Outcome) -> Option<Self> {
+    fn of(outcome: state_machine::Outcome) -> Option<Self> {
         Some(match outcome {
-            log::Outcome::Opened => Self::Opened(()),
-            log::Outcome::Applied { first, last } => Self::Applied(Span::of(first, last)),
-            log::Outcome::Repeated { first, last } => Self::Repeated(Span::of(first, last)),
-            log::Outcome::KeyReused => Self::KeyReused(()),
-            log::Outcome::Keys { before, after } => Self::Keys(Span::between(before, after)),
-            log::Outcome::KeysRefused(refusal) => Self::KeysRefused(refusal.number()),
-            log::Outcome::TargetKeys { before, after } => {
+            state_machine::Outcome::Opened => Self::Opened(()),
+            state_machine::Outcome::Applied { first, last } => Self::Applied(Span::of(first, last)),
+            state_machine::Outcome::Repeated { first, last } => {
+                Self::Repeated(Span::of(first, last))
+            }
+            state_machine::Outcome::KeyReused => Self::KeyReused(()),
+            state_machine::Outcome::Keys { before, after } => {
+                Self::Keys(Span::between(before, after))
+            }
+            state_machine::Outcome::KeysRefused(refusal) => Self::KeysRefused(refusal.number()),
+            state_machine::Outcome::TargetKeys { before, after } => {
                 Self::TargetKeys(Span::between(before, after))
             }
-            log::Outcome::NotApplied => Self::NotApplied(()),
-            log::Outcome::Refused => Self::Refused(()),
-            log::Outcome::TargetApplied { first, last } => {
+            state_machine::Outcome::NotApplied => Self::NotApplied(()),
+            state_machine::Outcome::Refused => Self::Refused(()),
+            state_machine::Outcome::TargetApplied { first, last } => {
                 Self::TargetApplied(Span::of(first, last))
             }
-            log::Outcome::TargetNotApplied => Self::TargetNotApplied(()),
-            log::Outcome::TargetForgotten => Self::TargetForgotten(()),
-            log::Outcome::Pending | log::Outcome::Unknown | log::Outcome::Forgotten => return None,
+            state_machine::Outcome::TargetNotApplied => Self::TargetNotApplied(()),
+            state_machine::Outcome::TargetForgotten => Self::TargetForgotten(()),
+            state_machine::Outcome::Pending
+            | state_machine::Outcome::Unknown
+            | state_machine::Outcome::Forgotten => return None,
         })
     }
 }
 
-impl TryFrom<Outcome> for log::Outcome {
+impl TryFrom<Outcome> for state_machine::Outcome {
     type Error = WireError;
 
     fn try_from(outcome: Outcome) -> Result<Self, WireError> {

@@ -107,15 +107,15 @@ impl Jump {
 mod tests {
     use super::*;
     use crate::paxos::fixture::{LIMITS, ballot, epoch, node, slot, successor};
-    use crate::paxos::log::Log;
+    use crate::paxos::state_machine::StateMachine;
     use crate::types::EpochDigest;
 
     const NOW_MS: u64 = 1_800_000_000_000;
     const DAY_MS: u64 = 86_400_000;
 
     /// The log of a cluster that begins with `backup` when the clock shows `clock_ms`.
-    fn restored(backup: &Log, clock_ms: u64) -> Log {
-        let mut log = Log::from_snapshot(LIMITS, backup.snapshot()).unwrap();
+    fn restored(backup: &StateMachine, clock_ms: u64) -> StateMachine {
+        let mut log = StateMachine::from_snapshot(LIMITS, backup.snapshot()).unwrap();
         log.change(&log.skip_revisions()).unwrap();
         let batch = log.jump().batch(node(1), clock_ms);
         log.deliver(log.slot().next(), ballot(5, 1), batch).unwrap();
@@ -123,13 +123,13 @@ mod tests {
         log
     }
 
-    fn revision(log: &Log) -> u64 {
+    fn revision(log: &StateMachine) -> u64 {
         log.store().revision().get()
     }
 
     #[test]
     fn a_later_restore_of_the_same_backup_begins_higher() {
-        let first = Log::new(LIMITS);
+        let first = StateMachine::new(LIMITS);
         let second = restored(&first, NOW_MS);
         for backup in [first, second] {
             let [early, late] = [1, 1_001].map(|ms| revision(&restored(&backup, NOW_MS + ms)));
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_restore_each_day_for_a_hundred_years_leaves_revisions_that_json_can_tell() {
-        let mut log = Log::new(LIMITS);
+        let mut log = StateMachine::new(LIMITS);
         for day in 0..36_500 {
             let next = restored(&log, NOW_MS + day * DAY_MS);
             assert!(revision(&next) > revision(&log));
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_wrong_clock_still_gives_other_revisions_and_does_not_use_them_up() {
-        let backup = restored(&Log::new(LIMITS), NOW_MS);
+        let backup = restored(&StateMachine::new(LIMITS), NOW_MS);
         for wrong in [5_000, NOW_MS - DAY_MS, CLOCK_MS_MAX, u64::MAX - 1] {
             let [one, other] = [wrong, wrong + 1].map(|clock_ms| restored(&backup, clock_ms));
             assert_ne!(revision(&one), revision(&other));
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn only_the_first_epoch_of_a_restored_cluster_has_a_jump() {
-        let jump = Log::new(LIMITS).jump();
+        let jump = StateMachine::new(LIMITS).jump();
         let begin =
             |ballot| Epoch::restored("new".to_owned(), LIMITS, EpochDigest(7), (slot(9), ballot));
         let jumps = begin(jump.in_ballot(ballot(0, 1)));

@@ -4,7 +4,7 @@
 //! outcomes and hash, also after a restart.
 //!
 //! `sessions` and `idempotency` remember what was applied. `list` counts and hashes the values. Beside the
-//! list stands the [`Store`] of the keys that callers read and write. [`Log::deliver`] is the one
+//! list stands the [`Store`] of the keys that callers read and write. [`StateMachine::deliver`] is the one
 //! entrance to all of them.
 
 mod gaps;
@@ -109,10 +109,10 @@ const NEWER: &str = "this version of paxosd cannot read: run the version of the 
 
 /// The state after all delivered slots, without the values. These are on disk.
 ///
-/// [`Log::deliver`] is the only way to change it. Sessions and idempotency keys decide whether a
+/// [`StateMachine::deliver`] is the only way to change it. Sessions and idempotency keys decide whether a
 /// command is applied. Then the list of values applies it, or the store of the keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Log {
+pub struct StateMachine {
     limits: LogLimits,
     slot: Slot,
     sessions: Sessions,
@@ -128,7 +128,7 @@ pub struct Log {
     format: FormatVersion,
 }
 
-impl Log {
+impl StateMachine {
     /// A log without any delivered slot.
     #[must_use]
     pub fn new(limits: LogLimits) -> Self {
@@ -177,7 +177,7 @@ impl Log {
         self.list.index.plus(self.requests)
     }
 
-    /// The indices below [`Log::index`] that have no value.
+    /// The indices below [`StateMachine::index`] that have no value.
     #[must_use]
     pub fn gaps(&self) -> &Gaps {
         &self.list.gaps
@@ -197,7 +197,7 @@ impl Log {
     }
 
     /// A hash over index, command id and value of everything in the list. Two logs at the same
-    /// [`Log::index`] have the same one.
+    /// [`StateMachine::index`] have the same one.
     #[must_use]
     pub fn list_hash(&self) -> u128 {
         self.list.hash

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{Log, Outcome, UnreadableSlot};
+use super::{Outcome, StateMachine, UnreadableSlot};
 use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::fixture::*;
 use crate::paxos::keys::{Refusal, Request, Tick};
@@ -51,7 +51,7 @@ fn the_values_of_one_command_are_next_to_each_other() {
 
 #[test]
 fn a_delivered_slot_has_its_indices_and_skipped_commands() {
-    let mut log = Log::new(LIMITS);
+    let mut log = StateMachine::new(LIMITS);
     let batch = Batch::of(&[open(1), write(1, 1, &["a", "b"]), write(1, 1, &["a", "b"])]);
     let delivered = log.deliver(slot(1), ballot(5, 1), batch).unwrap();
     assert_eq!((delivered.first_index, delivered.last_index), (index(1), index(2)));
@@ -61,14 +61,14 @@ fn a_delivered_slot_has_its_indices_and_skipped_commands() {
 #[test]
 #[should_panic(expected = "without a gap")]
 fn a_gap_is_never_delivered() {
-    let _unreachable = Log::new(LIMITS).deliver(slot(2), ballot(5, 1), Batch::noop());
+    let _unreachable = StateMachine::new(LIMITS).deliver(slot(2), ballot(5, 1), Batch::noop());
 }
 
 #[test]
 fn an_invalid_command_ends_its_batch_for_every_learner() {
     let mut bytes = Batch::of(&[open(1), write(1, 1, &["a"])]).bytes().to_vec();
     bytes.extend([9, 0, 0, 0, 1]);
-    let mut log = Log::new(LIMITS);
+    let mut log = StateMachine::new(LIMITS);
     let delivered = log.deliver(slot(1), ballot(5, 1), Batch::from_bytes(bytes.into())).unwrap();
     assert_eq!(delivered.deliveries.len(), 2);
     assert_eq!((log.slot(), log.index()), (slot(1), index(1)));
@@ -316,7 +316,8 @@ fn requests_to_the_keys_let_sessions_expire_but_no_idempotency_key() {
     let mut story = Story::with(limits);
     story.deliver(&[open(2), write_once(2, 1, "k", &["a"])]);
     story.deliver(&[put(1, 1, "a", "1"), put(1, 2, "a", "2"), put(1, 3, "a", "3")]);
-    let mut restored = Story { log: Log::from_snapshot(limits, story.log.snapshot()).unwrap() };
+    let mut restored =
+        Story { log: StateMachine::from_snapshot(limits, story.log.snapshot()).unwrap() };
     for story in [&mut story, &mut restored] {
         assert_eq!(story.log.look_up(command_id(2, 1)), applied(1, 1));
         story.deliver(&[put(1, 4, "a", "4")]);
@@ -386,9 +387,9 @@ fn sessions_are_evicted_by_use_even_at_the_same_index() {
 #[test]
 fn the_hash_depends_on_order_id_and_value_only() {
     let commands = [open(1), write(1, 1, &["a"]), write(1, 2, &["b"])];
-    let mut together = Log::new(LIMITS);
+    let mut together = StateMachine::new(LIMITS);
     together.deliver(slot(1), ballot(5, 1), Batch::of(&commands)).unwrap();
-    let mut apart = Log::new(LIMITS);
+    let mut apart = StateMachine::new(LIMITS);
     for (number, command) in (1..).zip(&commands) {
         apart
             .deliver(
@@ -406,7 +407,7 @@ fn the_hash_depends_on_order_id_and_value_only() {
         [open(1), write(1, 1, &["a"]), write(1, 3, &["b"])],
     ];
     for other in others {
-        let mut log = Log::new(LIMITS);
+        let mut log = StateMachine::new(LIMITS);
         log.deliver(slot(1), ballot(5, 1), Batch::of(&other)).unwrap();
         assert_ne!(log.hash(), together.hash());
     }
@@ -418,7 +419,7 @@ fn a_snapshot_of_another_version_is_refused() {
     story.deliver(&[write_once(1, 1, "k", &["a"])]);
     let mut short = story.log.snapshot();
     short.log.hash = short.log.hash.slice(..15);
-    assert_eq!(Log::from_snapshot(LIMITS, short), None);
+    assert_eq!(StateMachine::from_snapshot(LIMITS, short), None);
 }
 
 proptest! {
@@ -429,11 +430,11 @@ proptest! {
         before in batches(), after in batches(),
     ) {
         let limits = LogLimits { idempotency_window: 4, session_window: 6, sessions_max: 3 };
-        let mut story = Story { log: Log::new(limits) };
+        let mut story = Story { log: StateMachine::new(limits) };
         for batch in before {
             story.deliver(&batch);
         }
-        let log = Log::from_snapshot(limits, story.log.snapshot()).unwrap();
+        let log = StateMachine::from_snapshot(limits, story.log.snapshot()).unwrap();
         let mut restarted = Story { log };
         prop_assert_eq!(&restarted.log, &story.log);
         for batch in after {
@@ -444,7 +445,7 @@ proptest! {
 
     #[test]
     fn indices_have_no_gap_and_no_command_is_applied_twice(batches in batches()) {
-        let mut story = Story { log: Log::new(LIMITS) };
+        let mut story = Story { log: StateMachine::new(LIMITS) };
         let mut applied = std::collections::BTreeMap::new();
         let mut next = Index::FIRST;
         for batch in batches {
@@ -495,7 +496,7 @@ fn renamed(session: SessionId, command: Command) -> Command {
 
 /// A log to which a test delivers one slot after the other.
 struct Story {
-    log: Log,
+    log: StateMachine,
 }
 
 impl Story {
@@ -505,7 +506,7 @@ impl Story {
     }
 
     fn with(limits: LogLimits) -> Self {
-        let mut story = Self { log: Log::new(limits) };
+        let mut story = Self { log: StateMachine::new(limits) };
         story.deliver(&[open(1)]);
         story
     }
@@ -555,16 +556,16 @@ fn raise(version: u32) -> Command {
 
 #[test]
 fn a_format_version_begins_for_good() {
-    let mut log = Log::new(LIMITS);
+    let mut log = StateMachine::new(LIMITS);
     let first = log.deliver(slot(1), ballot(5, 1), Batch::of(&[raise(2)])).unwrap();
     assert_eq!((first.format.get(), first.deliveries, first.skipped), (2, Vec::new(), vec![0]));
     log.deliver(slot(2), ballot(5, 1), Batch::of(&[raise(1)])).unwrap();
-    assert_eq!(Log::from_snapshot(LIMITS, log.snapshot()).unwrap().format().get(), 2);
+    assert_eq!(StateMachine::from_snapshot(LIMITS, log.snapshot()).unwrap().format().get(), 2);
 }
 
 #[test]
 fn a_list_can_continue_at_a_higher_index() {
-    let mut log = Log::new(LIMITS);
+    let mut log = StateMachine::new(LIMITS);
     let write = |sequence| write(1, sequence, &["a"]);
     log.deliver(slot(1), ballot(5, 1), Batch::of(&[open(1), write(2)])).unwrap();
     for (number, to, next) in [(2, 900, 900), (3, 5, 900)] {
@@ -575,17 +576,17 @@ fn a_list_can_continue_at_a_higher_index() {
     let delivered = log.deliver(slot(4), ballot(5, 1), Batch::of(&[write(3)])).unwrap();
     assert_eq!(delivered.deliveries[0].outcome, applied(900, 900));
     assert_eq!((log.count(), log.gaps().next_value(index(2))), (2, index(900)));
-    assert_eq!(Log::from_snapshot(LIMITS, log.snapshot()), Some(log));
+    assert_eq!(StateMachine::from_snapshot(LIMITS, log.snapshot()), Some(log));
 }
 
 #[test]
 fn the_keys_of_a_restored_list_begin_at_a_high_revision() {
     let revision_with = |operations: Vec<Operation>| {
-        let mut log = Log::new(LIMITS);
+        let mut log = StateMachine::new(LIMITS);
         for (number, operation) in (1..).zip(operations) {
             let command = Command { operation, ..open(1) };
             log.deliver(slot(number), ballot(5, 1), Batch::of(&[command])).unwrap();
-            log = Log::from_snapshot(LIMITS, log.snapshot()).unwrap();
+            log = StateMachine::from_snapshot(LIMITS, log.snapshot()).unwrap();
         }
         log.store().revision()
     };
@@ -601,7 +602,8 @@ fn the_keys_of_a_restored_list_begin_at_a_high_revision() {
 #[test]
 fn a_slot_for_newer_programs_stops_this_one() {
     let later = FormatVersion::NEWEST.get() + 1;
-    let refused = Log::new(LIMITS).deliver(slot(1), ballot(5, 1), Batch::of(&[raise(later)]));
+    let refused =
+        StateMachine::new(LIMITS).deliver(slot(1), ballot(5, 1), Batch::of(&[raise(later)]));
     let version = FormatVersion::new(later);
     assert_eq!(refused, Err(UnreadableSlot::Format { slot: slot(1), version }));
     let mut unknown = open(1).to_bytes().to_vec();
@@ -610,14 +612,15 @@ fn a_slot_for_newer_programs_stops_this_one() {
     batch.push(&unknown);
     let batch = batch.finish();
     assert_eq!(batch.format(), FormatVersion::NEWEST);
-    let refused = Log::new(LIMITS).deliver(slot(1), ballot(5, 1), batch).unwrap_err();
+    let refused = StateMachine::new(LIMITS).deliver(slot(1), ballot(5, 1), batch).unwrap_err();
     assert_eq!(refused, UnreadableSlot::Operation { slot: slot(1), operation: 99 });
     assert!(refused.to_string().contains("run the version of the other nodes"), "{refused}");
 }
 
 #[test]
 fn the_keys_get_more_room_only_with_format_version_6() {
-    let mut log = Log::new(LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 });
+    let mut log =
+        StateMachine::new(LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 });
     for (version, mebibytes) in [(FormatVersion::KEYS, 64), (FormatVersion::MANY_KEYS, 512)] {
         log.raise_format(version);
         assert_eq!(log.store().limits().bytes, mebibytes << 20);
