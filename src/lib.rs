@@ -25,6 +25,7 @@ pub mod etcd;
 pub mod gossip;
 #[cfg(not(planted))]
 pub mod http;
+pub mod kv;
 #[cfg(not(planted))]
 pub mod node;
 pub mod paxos;

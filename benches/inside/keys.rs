@@ -1,7 +1,7 @@
 //! The keys: writes and reads in a store of a hundred thousand keys.
 
 use criterion::Criterion;
-use paxosd::paxos::keys::{KeyRange, Op, Put, Range, Request, Store, Txn};
+use paxosd::kv::{KeyRange, Op, Put, Range, Request, Store, Txn};
 
 const KEYS: u64 = 100_000;
 

@@ -8,12 +8,12 @@ use std::{fs, io};
 use bytes::{Bytes, BytesMut};
 use fuzz::TARGETS;
 use paxosd::etcd::{self, Snapshot, messages};
-use paxosd::paxos::codec::frame;
-use paxosd::paxos::codec::record::{Record, Summary};
-use paxosd::paxos::keys::{
+use paxosd::kv::{
     Attach, Compare, Delete, Grant, KeyRange, LeaseId, Limits, Op, Put, Range, Relation, Request,
     Sort, SortBy, Store, Target, Tick, Txn,
 };
+use paxosd::paxos::codec::frame;
+use paxosd::paxos::codec::record::{Record, Summary};
 use paxosd::paxos::message::{
     Accepted, Envelope, Identity, JournalPressure, Message, Notice, Page, Question, Reading,
     Refusal, RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner,

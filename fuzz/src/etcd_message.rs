@@ -10,7 +10,7 @@ use paxosd::etcd::messages::{
     PutRequest, RangeRequest, StoredLease, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
 };
 use paxosd::etcd::{Frames, frame, unframe, watch, weigh_json, weigh_txn};
-use paxosd::paxos::keys::{Op, Put, Range, Request, Store, Txn};
+use paxosd::kv::{Op, Put, Range, Request, Store, Txn};
 use paxosd::types::Revision;
 use prost::Message;
 use serde::Serialize;

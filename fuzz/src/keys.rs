@@ -2,7 +2,7 @@
 //! refuse every request that can be read, and a snapshot of it must give the same store.
 
 use bytes::{Buf, Bytes};
-use paxosd::paxos::keys::{Answer, Request, Store};
+use paxosd::kv::{Answer, Request, Store};
 
 /// Reads `bytes` as a request, an answer and a store, and then as a list of requests, each after
 /// its length.

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd::kv::Store;
 use paxosd::paxos::acceptor::{AcceptorConfig, Answer, Request, Standing};
 use paxosd::paxos::codec::record::Record;
 use paxosd::paxos::codec::snapshot::Snapshot;
@@ -14,7 +15,6 @@ use paxosd::paxos::durable::Durable;
 use paxosd::paxos::event::Event;
 use paxosd::paxos::gateway::{self, Gateway};
 use paxosd::paxos::journal::{JournalError, Position, read_batch};
-use paxosd::paxos::keys::Store;
 use paxosd::paxos::learner::{self, Learner, LearnerConfig, ReadToken};
 use paxosd::paxos::log_file::{Cut, Entry, LogFile, Mark, Retention};
 use paxosd::paxos::message::{

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use paxosd::kv::{Grant, LeaseId, Request};
 use paxosd::paxos::gateway::{Answer, Gateway};
-use paxosd::paxos::keys::{Grant, LeaseId, Request};
 use paxosd::paxos::state_machine::{Outcome, StateMachine};
 use paxosd::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
 use rand::RngExt;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd::kv::Store;
 use paxosd::paxos::gateway::Answer;
-use paxosd::paxos::keys::Store;
 use paxosd::paxos::learner::ReadToken;
 use paxosd::paxos::state_machine::Outcome;
 use paxosd::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};

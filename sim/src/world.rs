@@ -8,11 +8,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use paxosd::gossip::Gossip;
+use paxosd::kv::{Found, Store};
 use paxosd::paxos::acceptor::{Answer, Reply};
 use paxosd::paxos::detours::Detours;
 use paxosd::paxos::event::Event as CoreEvent;
 use paxosd::paxos::journal::JournalError;
-use paxosd::paxos::keys::{Found, Store};
 use paxosd::paxos::message::{Envelope, Message, ToWitness};
 use paxosd::types::{
     AcceptorId, EpochId, FormatVersion, Index, Instant, LearnerId, NodeId, ProposerId, Role, Slot,

@@ -7,9 +7,7 @@ use super::messages::{
     DeleteRangeResponse, Event, EventType, KeyValue, PutResponse, RangeResponse, ResponseHeader,
     ResponseOp, TxnResponse, WatchResponse,
 };
-use crate::paxos::keys::{
-    self, DeleteAnswer, Entry, Head, LeaseId, OpAnswer, RangeAnswer, TxnAnswer,
-};
+use crate::kv::{self, DeleteAnswer, Entry, Head, LeaseId, OpAnswer, RangeAnswer, TxnAnswer};
 use crate::types::Revision;
 
 /// The term in every answer. Some clients leave a server whose term is lower than that of another
@@ -120,7 +118,7 @@ impl From<&Entry> for KeyValue {
 
 /// An event of a watch.
 #[must_use]
-pub fn event(event: &keys::Event) -> Event {
+pub fn event(event: &kv::Event) -> Event {
     let is_deletion = event.entry.is_deletion();
     Event {
         r#type: if is_deletion { EventType::Delete } else { EventType::Put },

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 
-use crate::paxos::keys::Refusal;
+use crate::kv::Refusal;
 
 /// The kind of an error: a status code of gRPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

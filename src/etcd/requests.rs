@@ -7,7 +7,7 @@ use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, FilterType, PutRequest,
     RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest, WatchCreateRequest,
 };
-use crate::paxos::keys::{
+use crate::kv::{
     self, Attach, Content, Delete, KeyRange, LeaseId, Op, Put, Range, Relation, Sort, SortBy,
     Target, Txn, Watch, Window,
 };
@@ -66,7 +66,7 @@ impl TryFrom<PutRequest> for Put {
     fn try_from(request: PutRequest) -> Result<Self, Error> {
         let PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease } = request;
         if key.is_empty() {
-            return Err(keys::Refusal::EmptyKey.into());
+            return Err(kv::Refusal::EmptyKey.into());
         }
         if ignore_value && !value.is_empty() {
             return Err(Error::invalid("etcdserver: value is provided"));
@@ -98,7 +98,7 @@ impl TryFrom<TxnRequest> for Txn {
         let ops = |ops: Vec<RequestOp>| -> Result<Vec<Op>, Error> {
             ops.into_iter().map(Op::try_from).collect()
         };
-        let compares = compare.into_iter().map(keys::Compare::try_from);
+        let compares = compare.into_iter().map(kv::Compare::try_from);
         Ok(Self {
             compares: compares.collect::<Result<_, _>>()?,
             then: ops(success)?,
@@ -117,12 +117,12 @@ impl TryFrom<RequestOp> for Op {
             RequestOp { request_delete_range: Some(delete), .. } => Ok(Self::Delete(delete.into())),
             RequestOp { request_txn: Some(txn), .. } => txn.try_into().map(Self::Txn),
             // This is what etcd says about an operation without content.
-            RequestOp { .. } => Err(keys::Refusal::KeyNotFound.into()),
+            RequestOp { .. } => Err(kv::Refusal::KeyNotFound.into()),
         }
     }
 }
 
-impl TryFrom<Compare> for keys::Compare {
+impl TryFrom<Compare> for kv::Compare {
     type Error = Error;
 
     fn try_from(compare: Compare) -> Result<Self, Error> {

@@ -4,7 +4,7 @@
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use super::error::Error;
-use crate::paxos::keys::Refusal;
+use crate::kv::Refusal;
 
 /// The most objects in a request. Every valid transaction with two levels has fewer.
 const OBJECTS_MAX: usize = 50_000;

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::journal::memory::MemoryStorage;
 use super::journal::{Extent, Generation, Storage, StorageError};
-use super::keys::{Op, Put, Request, Txn};
+use crate::kv::{Op, Put, Request, Txn};
 use crate::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, EpochId, IdempotencyKey, Incarnation,
     Instant, LearnerId, LogLimits, NodeId, Operation, ProposerId, Sequence, SessionId, Slot,

@@ -660,7 +660,7 @@ pub enum Subject {
     Keys {
         /// Whether the answer must contain every change that was answered before.
         linearizable: bool,
-        /// An encoded [`Lookup`](super::keys::Lookup).
+        /// An encoded [`Lookup`](crate::kv::Lookup).
         lookup: Bytes,
     },
 }

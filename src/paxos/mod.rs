@@ -33,7 +33,6 @@ pub mod event;
 mod fixture;
 pub mod gateway;
 pub mod journal;
-pub mod keys;
 pub mod learner;
 pub mod log_file;
 pub mod message;

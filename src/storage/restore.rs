@@ -10,8 +10,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::checkpoint::sync_directory;
 use super::{Backup, BackupError, Contents, Directory, DiskError, Identity};
+use crate::kv::Store;
 use crate::paxos::journal::{JournalError, Storage, StorageError};
-use crate::paxos::keys::Store;
 use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::{
@@ -255,7 +255,7 @@ fn remove(path: &Path) -> Result<(), DiskError> {
 mod tests {
     use super::super::backup::tests::{again, backup_of, deliver};
     use super::*;
-    use crate::paxos::keys::{Op, Put, Request, Txn};
+    use crate::kv::{Op, Put, Request, Txn};
     use crate::paxos::state_machine::Outcome;
     use crate::types::{Revision, Role};
     use tempfile::TempDir;

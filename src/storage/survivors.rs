@@ -17,9 +17,9 @@ use super::old::{OldAcceptor, OldDirectory, OldLearner};
 use super::{
     Backup, BackupError, Contents, Continuation, DiskError, PartsLeft, end_part, slots_part,
 };
+use crate::kv::Store;
 use crate::paxos::acceptor::Acceptor;
 use crate::paxos::journal::{JournalError, Torn};
-use crate::paxos::keys::Store;
 use crate::paxos::log_file::{Entry, StoredEntry};
 use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
 use crate::types::{AcceptorId, Epoch, Index, Role, Slot};

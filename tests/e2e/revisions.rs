@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use paxosd::etcd::Snapshot;
-use paxosd::paxos::keys::{Grant, LeaseId, Op, Put, Request, Store, Txn};
+use paxosd::kv::{Grant, LeaseId, Op, Put, Request, Store, Txn};
 use paxosd::types::{Revision, Role};
 use serde_json::json;
 

@@ -6,9 +6,7 @@ use paxosd::etcd::messages::{
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use paxosd::etcd::{Error, Member};
-use paxosd::paxos::keys::{
-    Answer, Grant, LeaseId, Op, OpAnswer, Range, Request, Store, Txn, TxnAnswer,
-};
+use paxosd::kv::{Answer, Grant, LeaseId, Op, OpAnswer, Range, Request, Store, Txn, TxnAnswer};
 use paxosd::types::Revision;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -1,7 +1,7 @@
 //! Random requests to the keys.
 
 use bytes::Bytes;
-use paxosd::paxos::keys::{
+use paxosd::kv::{
     Attach, Compare, Content, Delete, Grant, KeyRange, LeaseId, Op, Put, Range, Refusal, Relation,
     Request, Sort, SortBy, Store, Target, Txn, Window,
 };

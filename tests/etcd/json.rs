@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use paxosd::paxos::keys::{
+use paxosd::kv::{
     Attach, Compare, Content, Grant, KeyRange, Op, Range, Relation, Request, Sort, SortBy, Target,
     Txn,
 };

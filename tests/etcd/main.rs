@@ -23,7 +23,7 @@ mod server;
 use std::io::Write as _;
 
 use paxosd::etcd::{Snapshot, event};
-use paxosd::paxos::keys::{KeyRange, Store, Watch};
+use paxosd::kv::{KeyRange, Store, Watch};
 use serde_json::{Value, json};
 
 use chance::Chance;

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxosd::paxos::keys::{
+use paxosd::kv::{
     Answer, Events, Found, FoundContent, KeyRange, LeaseId, Range, Refusal, Request, Store,
     TxnAnswer, Watch,
 };
-use paxosd::paxos::state_machine::{Delivered, Log, Outcome};
+use paxosd::paxos::state_machine::{Delivered, Outcome, StateMachine};
 use paxosd::types::{CommandId, FormatVersion, Instant, LogLimits, Operation, Revision};
 
 use super::model::{Model, read};
@@ -42,7 +42,7 @@ struct Life {
 /// Judges the keys of one run.
 #[derive(Debug)]
 pub(super) struct Judge {
-    log: Log,
+    log: StateMachine,
     model: Model,
     /// What became of each request when it was applied first.
     settled: BTreeMap<CommandId, Outcome>,
@@ -69,7 +69,7 @@ fn check(holds: bool, rule: &'static str, detail: impl FnOnce() -> String) -> Re
 impl Judge {
     pub(super) fn new(limits: LogLimits) -> Self {
         Self {
-            log: Log::new(limits),
+            log: StateMachine::new(limits),
             model: Model::new(),
             settled: BTreeMap::new(),
             answers: BTreeMap::new(),

@@ -9,11 +9,11 @@ mod model;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxosd::paxos::gateway;
-use paxosd::paxos::keys::{
+use paxosd::kv::{
     Answer, Attach, Compare, Delete, Found, Grant, KeyRange, LeaseId, Op, OpAnswer, Put, Range,
     Relation, Request, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
 };
+use paxosd::paxos::gateway;
 use paxosd::paxos::state_machine::{Delivered, Outcome};
 use paxosd::types::{CommandId, Instant, LogLimits, NodeId, Revision};
 use rand::RngExt;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use paxosd::paxos::keys::{
+use paxosd::kv::{
     Attach, Compare, Delete, DeleteAnswer, Entry, Head, Key, KeyRange, LeaseId, Op, OpAnswer, Put,
     Range, RangeAnswer, Refusal, Relation, Target, Txn, TxnAnswer,
 };

@@ -9,10 +9,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd::kv::told_ttl;
 use paxosd::paxos::acceptor::{Reply, Request};
 use paxosd::paxos::durable::Durable;
 use paxosd::paxos::event::Event;
-use paxosd::paxos::keys::told_ttl;
 use paxosd::paxos::learner::{self, Learner, LearnerConfig, LearnerSettings, ReadToken};
 use paxosd::paxos::log_file::{Entry, LogFile, Retention};
 use paxosd::paxos::message::{

@@ -19,7 +19,7 @@ use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
 use crate::http::Body;
-use crate::paxos::keys::Store;
+use crate::kv::Store;
 use crate::storage::{Backup, Contents};
 use crate::types::Role;
 

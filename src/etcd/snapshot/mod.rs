@@ -43,7 +43,7 @@ mod tests {
     use super::*;
     use crate::etcd::bolt::Database;
     use crate::etcd::messages::KeyValue;
-    use crate::paxos::keys::{
+    use crate::kv::{
         Attach, Delete, Entry, Grant, KeyRange, LeaseId, Op, Put, Range, Request, Store, Txn,
     };
 

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
 use crate::etcd::bolt::{Database, Pair};
 use crate::etcd::messages::{KeyValue, StoredLease};
-use crate::paxos::keys::{Entry, KeyRange, LeaseId, Store, Watch};
+use crate::kv::{Entry, KeyRange, LeaseId, Store, Watch};
 use crate::types::Revision;
 
 /// The buckets that etcd has besides those with keys, leases and revisions.

@@ -18,8 +18,8 @@ use tokio::time::{Instant, timeout};
 
 use super::watching::{SILENCE, Watched};
 use crate::http::room::{Place, Room};
+use crate::kv::{Event, Events, KeyRange, Watch};
 use crate::node::serve::App;
-use crate::paxos::keys::{Event, Events, KeyRange, Watch};
 use crate::types::Revision;
 
 /// With fewer watches than this, none is shared: most changes would be sent here in vain.
@@ -374,7 +374,7 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::keys::{Op, Put, Request, Store, Txn};
+    use crate::kv::{Op, Put, Request, Store, Txn};
 
     fn one(key: &str) -> Watch {
         Watch::of(KeyRange::One(key.to_owned().into()))

@@ -13,9 +13,9 @@ use super::watching::{Watched, Watching};
 use crate::http::body::BodySender;
 use crate::http::room::{Room, hold};
 use crate::http::{Body, Problem, Query, sse};
+use crate::kv::{self, KeyRange, Watch};
 use crate::node::serve::keys::{decoded, describe};
 use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{self, KeyRange, Watch};
 use crate::types::Revision;
 
 /// Events that wait for their reader. Each has one revision.
@@ -81,7 +81,7 @@ async fn pass_on(first: Watched, mut watching: Watching, quiet: Duration, to: &m
         let through = watched.events.through;
         for changes in watched.events.events.chunk_by(|one, other| revision(one) == revision(other))
         {
-            let bytes = 2 * changes.iter().map(keys::Event::bytes).sum::<usize>();
+            let bytes = 2 * changes.iter().map(kv::Event::bytes).sum::<usize>();
             let place = if bytes > SHORT_BYTES { Some(TEXTS.take(bytes).await) } else { None };
             let text = hold(event(changes).to_text().into(), place);
             if to.send_data(text).await.is_err() {
@@ -101,7 +101,7 @@ async fn pass_on(first: Watched, mut watching: Watching, quiet: Duration, to: &m
     }
 }
 
-fn revision(event: &keys::Event) -> Revision {
+fn revision(event: &kv::Event) -> Revision {
     event.entry.modified()
 }
 
@@ -117,10 +117,10 @@ fn progress(revision: Revision) -> sse::Event {
 struct Changes<'a> {
     revision: u64,
     #[serde(serialize_with = "write_changes")]
-    changes: &'a [keys::Event],
+    changes: &'a [kv::Event],
 }
 
-fn event(changes: &[keys::Event]) -> sse::Event {
+fn event(changes: &[kv::Event]) -> sse::Event {
     let revision = changes.first().map_or(0, |it| revision(it).get());
     let data = serde_json::to_string(&Changes { revision, changes });
     let data = data.expect("changes are plain structures");
@@ -128,11 +128,11 @@ fn event(changes: &[keys::Event]) -> sse::Event {
 }
 
 /// Writes one change after the other, because one deletion may have hundreds of thousands.
-fn write_changes<S: Serializer>(changes: &[keys::Event], to: S) -> Result<S::Ok, S::Error> {
+fn write_changes<S: Serializer>(changes: &[kv::Event], to: S) -> Result<S::Ok, S::Error> {
     to.collect_seq(changes.iter().map(change))
 }
 
-fn change(event: &keys::Event) -> Value {
+fn change(event: &kv::Event) -> Value {
     let is_deletion = event.entry.is_deletion();
     let mut change = describe(&event.entry, !is_deletion);
     if let Some(fields) = change.as_object_mut() {
@@ -156,7 +156,7 @@ fn compacted(from: Revision, oldest: Revision) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::keys::{Entry, Head, Key};
+    use crate::kv::{Entry, Head, Key};
 
     #[test]
     fn an_event_has_all_changes_of_its_revision() {
@@ -164,7 +164,7 @@ mod tests {
         let head = Head { created: Revision::new(3), modified, version: 2, lease: None };
         let put = Entry::new(Key::new(b"a"), head, b"x");
         let changes = [put, Entry::deletion(Key::new(b"b"), modified)]
-            .map(|entry| keys::Event { entry, previous: None });
+            .map(|entry| kv::Event { entry, previous: None });
         let sse::Event { id, event, data } = event(&changes);
         assert_eq!((id, event), (Some(7), Some("change")));
         let expected = json!({ "revision": 7, "changes": [

@@ -9,12 +9,12 @@ use serde_json::json;
 use super::store::Changed;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
-use crate::node::serve::keys::{key_in, no_key, with_etag};
-use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{
+use crate::kv::{
     self, Attach, Compare, Content, Delete, DeleteAnswer, KeyRange, LeaseId, Op, OpAnswer, Put,
     Range, Relation, Target, Txn, TxnAnswer,
 };
+use crate::node::serve::keys::{key_in, no_key, with_etag};
+use crate::node::serve::{Answer, App, timeout_of};
 use crate::types::Revision;
 
 impl App {
@@ -55,10 +55,10 @@ impl App {
         let read = Range { content: Content::Keys, ..Range::of(KeyRange::One(key.clone())) };
         let txn = Txn { compares, then: vec![op], or_else: vec![Op::Range(read)] };
         let timeout = timeout_of(Query::of(request.uri()), self.shared.config().client.timeout_ms)?;
-        let changed = self.change_keys(keys::Request::Txn(txn), timeout).await?;
+        let changed = self.change_keys(kv::Request::Txn(txn), timeout).await?;
         let Changed { answer, before, after } = changed;
         let (succeeded, mut answers) = match answer {
-            Some(keys::Answer::Txn(TxnAnswer { succeeded, answers })) => (succeeded, answers),
+            Some(kv::Answer::Txn(TxnAnswer { succeeded, answers })) => (succeeded, answers),
             // The answer is lost. A transaction has changed something only if its condition held.
             Some(_) | None => (is_certain || after > before, Vec::new()),
         };

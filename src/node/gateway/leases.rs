@@ -11,12 +11,12 @@ use super::http::RETRY;
 use super::store::KeysError;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
+use crate::kv::{
+    self, FoundContent, Grant, LeaseId, LeaseStatus, Lookup, Refusal, Request as Change, told_ttl,
+};
 use crate::node::learner::http::is_linearizable;
 use crate::node::serve::keys::name;
 use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{
-    self, FoundContent, Grant, LeaseId, LeaseStatus, Lookup, Refusal, Request as Change, told_ttl,
-};
 use crate::paxos::state_machine::Outcome;
 
 /// New ids are below this, because JavaScript and many other programs read larger numbers wrongly.
@@ -101,8 +101,8 @@ impl App {
         let timeout = timeout_of(Query::of(request.uri()), self.shared.config().client.timeout_ms)?;
         let changed = self.change_keys(change, timeout).await?;
         let ttl = match changed.answer {
-            Some(keys::Answer::Lease(0)) => return Err(no_lease(lease)),
-            Some(keys::Answer::Lease(ttl)) => ttl,
+            Some(kv::Answer::Lease(0)) => return Err(no_lease(lease)),
+            Some(kv::Answer::Lease(ttl)) => ttl,
             Some(_) | None => 0,
         };
         let told = told_ttl(ttl, self.shared.clock.uptime().saturating_sub(received));
@@ -145,7 +145,7 @@ fn described(lease: LeaseId, LeaseStatus { ttl, left, keys }: &LeaseStatus) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::keys::Key;
+    use crate::kv::Key;
 
     #[test]
     fn a_lease_is_shown_with_its_keys() {

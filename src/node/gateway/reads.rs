@@ -15,13 +15,13 @@ use tokio::time::sleep;
 use super::http::RETRY;
 use crate::http::body::json_bytes;
 use crate::http::{Address, Body, ClientError, HttpClient, Problem, Query, Reply};
+use crate::kv::{Found, FoundContent, Lookup};
 use crate::node::Shared;
 use crate::node::gateway::Call;
 use crate::node::learner::http::{is_linearizable, no_learners};
 use crate::node::peers::{Directory, Peer};
 use crate::node::serve::keys::{key_in, one, range_of};
 use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{Found, FoundContent, Lookup};
 use crate::paxos::message::{Reading, Subject};
 use crate::types::{FormatVersion, Index, LearnerId, Role};
 

@@ -14,11 +14,11 @@ use super::http::RETRY;
 use super::reads::Unanswered;
 use super::watching::STREAM;
 use crate::http::{Body, Problem, Reply};
+use crate::kv::{Answer, Found, FoundContent, Lookup, Refusal, Request as Change};
 use crate::node::gateway::WriteReply;
 use crate::node::serve::keys::refused;
 use crate::node::serve::sizes::{check_change, check_lookup};
 use crate::node::serve::{App, stopping};
-use crate::paxos::keys::{Answer, Found, FoundContent, Lookup, Refusal, Request as Change};
 use crate::paxos::state_machine::Outcome;
 use crate::types::{LearnerId, Revision};
 
@@ -224,7 +224,7 @@ fn unanswered(last: Option<Reply>) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::keys::{Op, Put, Txn};
+    use crate::kv::{Op, Put, Txn};
 
     #[test]
     fn an_encoded_request_does_not_hold_the_value() {

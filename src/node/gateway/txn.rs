@@ -16,12 +16,12 @@ use serde_json::{Value, json};
 use super::store::Changed;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
-use crate::node::serve::keys::list;
-use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{
+use crate::kv::{
     self, Attach, Compare, Delete, DeleteAnswer, FoundContent, KeyRange, LeaseId, Lookup, Op,
     OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
 };
+use crate::node::serve::keys::list;
+use crate::node::serve::{Answer, App, timeout_of};
 use crate::paxos::state_machine::Outcome;
 use crate::types::Revision;
 
@@ -91,8 +91,8 @@ impl App {
             let FoundContent::Txn(answer) = found.content else { return Err(lost(found.revision)) };
             (answer, found.revision)
         } else {
-            let changed = self.change_keys(keys::Request::Txn(txn), timeout).await?;
-            let Changed { answer: Some(keys::Answer::Txn(answer)), after, .. } = changed else {
+            let changed = self.change_keys(kv::Request::Txn(txn), timeout).await?;
+            let Changed { answer: Some(kv::Answer::Txn(answer)), after, .. } = changed else {
                 return Err(lost(changed.after));
             };
             (answer, after)

@@ -13,8 +13,8 @@ use super::feed::Subscriber;
 use super::store::{MESSAGE_BYTES_MAX, post};
 use crate::http::room::{Place, Room};
 use crate::http::{Body, ClientError};
+use crate::kv::{Events, Found, FoundContent, Watch};
 use crate::node::serve::App;
-use crate::paxos::keys::{Events, Found, FoundContent, Watch};
 use crate::types::{LearnerId, Revision};
 
 /// Memory for events that callers have not read yet.

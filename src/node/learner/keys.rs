@@ -9,9 +9,9 @@ use super::Call;
 use super::http::{is_linearizable, too_many_reads};
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
+use crate::kv::{Entry, KeyRange, Refusal, Store};
 use crate::node::serve::keys::{decoded, key_in, list, one, range_of, refused};
 use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{Entry, KeyRange, Refusal, Store};
 use crate::types::Revision;
 
 /// Keys of one answer, unless asked for fewer or more.
@@ -92,7 +92,7 @@ fn page<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::keys::{Op, Put, Request, Txn};
+    use crate::kv::{Op, Put, Request, Txn};
 
     /// A store with these keys, each with a value of so many bytes.
     fn store(keys: &[&'static str], length: usize) -> Store {

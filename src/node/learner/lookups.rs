@@ -14,9 +14,9 @@ use super::read::cut_unless;
 use crate::http::body::BodySender;
 use crate::http::room::{Room, hold};
 use crate::http::{Body, Problem, Query};
+use crate::kv::{Found, FoundContent, Lookup, Request as Change, Store, Watch};
 use crate::node::serve::keys::refused;
 use crate::node::serve::{Answer, App, timeout_of};
-use crate::paxos::keys::{Found, FoundContent, Lookup, Request as Change, Store, Watch};
 use crate::types::Revision;
 
 /// How often a watch says how far it is, even if nothing changes.

@@ -32,9 +32,9 @@ use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
+use crate::kv::{Lookup, Store};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::JournalError;
-use crate::paxos::keys::{Lookup, Store};
 use crate::paxos::learner::{self, Effect, Learner, LearnerConfig, LearnerSettings, ReadToken};
 use crate::paxos::log_file::{Cut, Entry, LogFile, Mark, StoredEntry};
 use crate::paxos::message::{

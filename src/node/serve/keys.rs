@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::Answer;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Problem, Query};
-use crate::paxos::keys::{Entry, Head, KeyRange, LeaseId, Range, RangeAnswer, Refusal};
+use crate::kv::{Entry, Head, KeyRange, LeaseId, Range, RangeAnswer, Refusal};
 use crate::types::Revision;
 
 /// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
@@ -120,7 +120,7 @@ pub(in crate::node) fn list(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::keys::Key;
+    use crate::kv::Key;
 
     #[test]
     fn a_key_in_a_path_keeps_its_slashes_and_bytes() {

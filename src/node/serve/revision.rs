@@ -8,8 +8,8 @@ use serde_json::json;
 use super::{Answer, App, timeout_of};
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
+use crate::kv::{RAISE_MAX, Refusal, Request as Change};
 use crate::node::gateway::store::KeysError;
-use crate::paxos::keys::{RAISE_MAX, Refusal, Request as Change};
 use crate::types::{FormatVersion, Revision};
 
 /// The body of the request.

@@ -3,7 +3,7 @@
 //! | module | what | where |
 //! |---|---|---|
 //! | [`command`] | commands, and the batches of a slot | inside the others |
-//! | `keys` | requests to the keys, answers, and the keys themselves | commands, snapshots |
+//! | `kv` | requests to the keys, answers, and the keys themselves | commands, snapshots |
 //! | [`record`] | records of journals and logs | segment files |
 //! | [`snapshot`] | the state of a learner's log | checkpoints |
 //! | [`frame`] | messages between nodes | links |
@@ -13,6 +13,6 @@
 
 pub mod command;
 pub mod frame;
-mod keys;
+mod kv;
 pub mod record;
 pub mod snapshot;

@@ -9,7 +9,7 @@ use crate::types::{
     FormatVersion, IdempotencyKey, Index, NodeId, Revision, Sequence, SessionId, Slot, ValueDigest,
 };
 
-use crate::paxos::keys::{Refusal, Store};
+use crate::kv::{Refusal, Store};
 use crate::paxos::state_machine::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
 
 /// The file `checkpoint` of a learner, without its keys. Their pieces follow as the field 6, and at

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Effect, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadToken};
+use crate::kv::{Grant, LeaseId, Request, Tick};
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
-use crate::paxos::keys::{Grant, LeaseId, Request, Tick};
 use crate::paxos::log_file::snapshot_of;
 use crate::paxos::message::{
     Accepted, Envelope, Identity, Message, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::paxos::keys::{Request, Store, Tick};
+use crate::kv::{Request, Store, Tick};
 use crate::paxos::message::{Outbound, Submission, ToProposer};
 use crate::types::{Command, CommandId, Instant, NodeId, Operation, Sequence, SessionId};
 
@@ -125,8 +125,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::kv::{Grant, LeaseId};
     use crate::paxos::fixture::at;
-    use crate::paxos::keys::{Grant, LeaseId};
 
     /// Some learners, and one log that takes a while to choose a tick.
     struct Lab {

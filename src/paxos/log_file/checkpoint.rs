@@ -10,10 +10,10 @@ use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::kv::{self, Piece, Restoring};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::Generation;
-use crate::paxos::keys::{self, Piece, Restoring};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{Epoch, Index, Slot};
 
@@ -34,13 +34,13 @@ const FIELD_HEAD_BYTES: usize = 20;
 pub(super) struct Encoder {
     /// What is left of the first fields.
     head: Option<Vec<u8>>,
-    keys: Option<keys::Pieces>,
+    keys: Option<kv::Pieces>,
     digest: Option<Digest>,
 }
 
 impl Encoder {
     pub(super) fn new(head: &CheckpointBytes, log: &Snapshot) -> Self {
-        let has_keys = log.store != keys::Store::default();
+        let has_keys = log.store != kv::Store::default();
         Self {
             head: Some(head.encode_to_vec()),
             keys: has_keys.then(|| log.store.pieces()),
@@ -128,8 +128,8 @@ impl Decoder {
         let head = CheckpointBytes::decode(&self.head[..]).ok()?;
         let store = match (self.keys, &head.log.as_ref()?.store) {
             (Some(pieces), _) => pieces.finish()?,
-            (None, Some(store)) => keys::Store::decode_whole(store.whole.clone()).ok()?,
-            (None, None) => keys::Store::default(),
+            (None, Some(store)) => kv::Store::decode_whole(store.whole.clone()).ok()?,
+            (None, None) => kv::Store::default(),
         };
         let Ok(Record::Summary(Summary::Learner { epoch: Some(epoch), .. })) =
             Record::decode(head.summary)

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::accept::IN_FLIGHT_BYTES_MAX;
 use super::{Effect, Input, Peers, Proposer, ProposerConfig, ProposerSettings};
+use crate::kv::{Request as KeysRequest, Tick};
 use crate::paxos::acceptor::{AcceptorConfig, Answer, Request};
 use crate::paxos::durable::Durable;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::fixture::*;
-use crate::paxos::keys::{Request as KeysRequest, Tick};
 use crate::paxos::message::{
     Accepted, Envelope, Identity, JournalPressure, Message, Outbound, Refusal, RejectReason,
     Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness, Vote,

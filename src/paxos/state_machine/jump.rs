@@ -6,7 +6,7 @@
 //! first slot. It depends on the leader's clock, so a later restore of the same backup begins
 //! higher. Paxos chooses one jump, and no clock is read when it is applied.
 
-use crate::paxos::keys::Request;
+use crate::kv::Request;
 use crate::types::{
     Ballot, Batch, Bug, Command, CommandId, Epoch, Incarnation, NodeId, Operation, Revision,
     Sequence, SessionId, Slot, planted,

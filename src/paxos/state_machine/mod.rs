@@ -35,7 +35,7 @@ pub(super) use self::sessions::{Session, Touch};
 
 use super::codec::command::DecodeError;
 use super::codec::snapshot::{self, LogBytes, Snapshot, StoreBytes};
-use super::keys::{Answer, Limits, REVISIONS_SKIPPED, Refusal, Request, Store};
+use crate::kv::{Answer, Limits, REVISIONS_SKIPPED, Refusal, Request, Store};
 
 /// The outcome of one delivered command.
 #[derive(Debug, Clone, PartialEq, Eq)]

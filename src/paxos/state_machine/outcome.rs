@@ -1,6 +1,6 @@
 //! What became of a command: one type for the log, the gateways and their callers.
 
-use crate::paxos::keys::Refusal;
+use crate::kv::Refusal;
 use crate::types::{Index, Revision};
 
 /// What became of a command, as far as it is known.

@@ -3,9 +3,9 @@
 use proptest::prelude::*;
 
 use super::{Outcome, StateMachine, UnreadableSlot};
+use crate::kv::{Refusal, Request, Tick};
 use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::fixture::*;
-use crate::paxos::keys::{Refusal, Request, Tick};
 use crate::types::{
     Batch, Command, CommandId, FormatVersion, Index, LogLimits, Operation, Revision, Sequence,
     SessionId,

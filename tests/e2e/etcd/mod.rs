@@ -12,7 +12,7 @@ mod line;
 #[path = "../../etcd/server.rs"]
 pub(super) mod server;
 
-use paxosd::paxos::keys::Store;
+use paxosd::kv::Store;
 use serde_json::{Value, json};
 
 use self::chance::Chance;

@@ -36,7 +36,7 @@ use crate::etcd::messages::{
 };
 use crate::etcd::{Saved, SavedError};
 use crate::http::HttpClient;
-use crate::paxos::keys::RAISE_MAX;
+use crate::kv::RAISE_MAX;
 use crate::types::Role;
 
 const CALLS: [Call; 1] = [(Role::Client, "")];

@@ -10,7 +10,7 @@ use crate::etcd::messages::{
 };
 use crate::etcd::{Code, Error};
 use crate::http::{Address, Bearer, Guard, Needs, Right};
-use crate::paxos::keys::{FoundContent, Lookup};
+use crate::kv::{FoundContent, Lookup};
 use crate::types::{Revision, Role};
 
 /// Any right, to find out whether a token exists.

@@ -240,7 +240,7 @@ fn line(value: &impl Serialize) -> Bytes {
 mod tests {
     use super::*;
     use crate::etcd::messages::RequestOp;
-    use crate::paxos::keys::Refusal;
+    use crate::kv::Refusal;
 
     #[test]
     fn a_transaction_with_very_many_empty_operations_is_not_read_into_memory() {

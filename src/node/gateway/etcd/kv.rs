@@ -9,9 +9,7 @@ use crate::etcd::messages::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use crate::paxos::keys::{
-    Answer, FoundContent, Lookup, Op, OpAnswer, Request as Change, Txn, TxnAnswer,
-};
+use crate::kv::{Answer, FoundContent, Lookup, Op, OpAnswer, Request as Change, Txn, TxnAnswer};
 use crate::types::Revision;
 
 /// The longest write, in bytes. etcd has the same limit, and clients rely on it.

@@ -17,7 +17,7 @@ use crate::etcd::messages::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use crate::http::Body;
-use crate::paxos::keys::{
+use crate::kv::{
     Answer, FoundContent, Grant, LeaseId, Lookup, Refusal, Request as Change, told_ttl,
 };
 

@@ -31,7 +31,7 @@ use crate::etcd::messages::{
     ResignResponse, UnlockRequest, UnlockResponse,
 };
 use crate::etcd::{Code, Error};
-use crate::paxos::keys::{
+use crate::kv::{
     Answer, Attach, Compare, Content, Delete, Entry, Event, FoundContent, KeyRange, LeaseId,
     Lookup, Op, OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target,
     Txn, TxnAnswer, Watch, Window,

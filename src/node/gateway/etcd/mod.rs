@@ -31,8 +31,8 @@ use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::body::{check_json, json_bytes, read};
 use crate::http::{Body, BodyLimit, MayWait, Needs, Problem, Right, Seldom, grpc};
+use crate::kv::{Content, Found, KeyRange, Lookup, Range, Request as Change};
 use crate::node::serve::App;
-use crate::paxos::keys::{Content, Found, KeyRange, Lookup, Range, Request as Change};
 use crate::types::Revision;
 
 /// The version of etcd whose API this is. Clients compare it, so it has digits and dots only.

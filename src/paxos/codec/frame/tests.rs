@@ -7,7 +7,7 @@ use proptest::option;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use crate::paxos::keys;
+use crate::kv;
 use crate::paxos::message::{
     Accepted, Identity, JournalPressure, Notice, Page, Question, Reading, Refusal, RejectReason,
     SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
@@ -445,7 +445,7 @@ fn outcome() -> impl Strategy<Value = Outcome> {
         Just(Outcome::TargetNotApplied),
         Just(Outcome::TargetForgotten),
         revisions().prop_map(|(before, after)| Outcome::Keys { before, after }),
-        Just(Outcome::KeysRefused(keys::Refusal::NoSpace)),
+        Just(Outcome::KeysRefused(kv::Refusal::NoSpace)),
         revisions().prop_map(|(before, after)| Outcome::TargetKeys { before, after }),
     ]
 }

@@ -10,8 +10,8 @@ use super::{
     Member, NoQuorum, NotLeader, Notice, Outcome, Refusal, RejectReason, Returned, SnapshotPart,
     Span, Submission, Succession, Vote, Wide, message,
 };
+use crate::kv;
 use crate::paxos::codec::frame::WireError;
-use crate::paxos::keys;
 use crate::paxos::state_machine;
 use crate::types::{
     self, AcceptorId, BatchDigest, EpochDigest, Incarnation, Index, LearnerId, LogLimits, NodeId,
@@ -386,7 +386,7 @@ impl TryFrom<Outcome> for state_machine::Outcome {
                 Self::Keys { before: Revision::new(first), after: Revision::new(last) }
             }
             Outcome::KeysRefused(number) => {
-                let refusal = keys::Refusal::of_number(number);
+                let refusal = kv::Refusal::of_number(number);
                 Self::KeysRefused(refusal.ok_or(WireError::Number(u64::from(number)))?)
             }
             Outcome::TargetKeys(Span { first, last }) => {

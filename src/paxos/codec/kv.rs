@@ -6,7 +6,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::command::DecodeError;
-use crate::paxos::keys::{
+use crate::kv::{
     Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Found,
     FoundContent, Grant, Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, Op,
     OpAnswer, Piece, Put, Range, RangeAnswer, Refusal, Relation, Request, Restoring, Sort, SortBy,

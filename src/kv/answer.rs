@@ -115,13 +115,13 @@ impl Refusal {
     ];
 
     /// Its number.
-    pub(in crate::paxos) fn number(self) -> u32 {
+    pub(crate) fn number(self) -> u32 {
         let found = (1..).zip(Self::ALL).find(|(_, refusal)| *refusal == self);
         found.map_or(0, |(number, _)| number)
     }
 
     /// The refusal with this number.
-    pub(in crate::paxos) fn of_number(number: u32) -> Option<Self> {
+    pub(crate) fn of_number(number: u32) -> Option<Self> {
         Self::ALL.get(usize::try_from(number).ok()?.checked_sub(1)?).copied()
     }
 }

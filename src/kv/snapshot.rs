@@ -15,7 +15,7 @@ const PIECE_LEASES: usize = 4096;
 
 /// A part of a store. The first one is a beginning, and the order of the others does not change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::paxos) enum Piece {
+pub(crate) enum Piece {
     Beginning(Beginning),
     Leases(Vec<LeaseState>),
     /// First the versions from before the compacted revision, one for each key. Then the changes of
@@ -25,33 +25,33 @@ pub(in crate::paxos) enum Piece {
 
 /// What a store has once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::paxos) struct Beginning {
-    pub(in crate::paxos) revision: Revision,
-    pub(in crate::paxos) compacted: Revision,
-    pub(in crate::paxos) limits: Limits,
-    pub(in crate::paxos) time_us: u64,
-    pub(in crate::paxos) ticks: u64,
-    pub(in crate::paxos) last_tick: Option<Tick>,
+pub(crate) struct Beginning {
+    pub(crate) revision: Revision,
+    pub(crate) compacted: Revision,
+    pub(crate) limits: Limits,
+    pub(crate) time_us: u64,
+    pub(crate) ticks: u64,
+    pub(crate) last_tick: Option<Tick>,
 }
 
 /// A lease in a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::paxos) struct LeaseState {
-    pub(in crate::paxos) id: LeaseId,
-    pub(in crate::paxos) ttl: u64,
+pub(crate) struct LeaseState {
+    pub(crate) id: LeaseId,
+    pub(crate) ttl: u64,
     /// When the lease ends. Absent if its time has not begun yet.
-    pub(in crate::paxos) ends_us: Option<u64>,
+    pub(crate) ends_us: Option<u64>,
     /// The number of the tick with which its time begins. 0 if it has begun.
-    pub(in crate::paxos) begins: u64,
+    pub(crate) begins: u64,
 }
 
 /// The pieces of a store. It has its own copy of the store, which shares the memory of the first
 /// one. So that one can change meanwhile.
-pub(in crate::paxos) struct Pieces(Box<dyn Iterator<Item = Piece> + Send + Sync>);
+pub(crate) struct Pieces(Box<dyn Iterator<Item = Piece> + Send + Sync>);
 
 impl Store {
     /// All that the store contains.
-    pub(in crate::paxos) fn pieces(&self) -> Pieces {
+    pub(crate) fn pieces(&self) -> Pieces {
         let (leases, mut last) = (self.leases.clone(), None);
         let leases = iter::from_fn(move || {
             let states: Vec<_> = leases.after(last).take(PIECE_LEASES).map(state_of).collect();
@@ -64,7 +64,7 @@ impl Store {
         Pieces(Box::new(beginning.chain(leases).chain(entries)))
     }
 
-    pub(in crate::paxos) fn beginning(&self) -> Beginning {
+    pub(crate) fn beginning(&self) -> Beginning {
         let Self { versions, leases, limits } = self;
         Beginning {
             revision: versions.revision(),
@@ -113,7 +113,7 @@ fn state_of((id, lease): (LeaseId, &Lease)) -> LeaseState {
 
 /// A store that is read piece by piece.
 #[derive(Debug)]
-pub(in crate::paxos) struct Restoring {
+pub(crate) struct Restoring {
     limits: Limits,
     leases: Leases,
     versions: versions::Restoring,
@@ -121,7 +121,7 @@ pub(in crate::paxos) struct Restoring {
 
 impl Restoring {
     /// Returns `None` if no store begins like this.
-    pub(in crate::paxos) fn begin(first: &Piece) -> Option<Self> {
+    pub(crate) fn begin(first: &Piece) -> Option<Self> {
         let Piece::Beginning(first) = *first else { return None };
         let Beginning { revision, compacted, limits, time_us, ticks, last_tick } = first;
         // No store gets so far, and a number at its end could not rise any more.
@@ -133,7 +133,7 @@ impl Restoring {
     }
 
     /// Returns `None` if no store can have this.
-    pub(in crate::paxos) fn add(&mut self, piece: Piece) -> Option<()> {
+    pub(crate) fn add(&mut self, piece: Piece) -> Option<()> {
         match piece {
             Piece::Beginning(_) => None,
             Piece::Leases(leases) => leases.into_iter().try_for_each(|it| self.add_lease(it)),
@@ -155,7 +155,7 @@ impl Restoring {
     }
 
     /// The store, if all of it was there.
-    pub(in crate::paxos) fn finish(self) -> Option<Store> {
+    pub(crate) fn finish(self) -> Option<Store> {
         let Self { limits, mut leases, versions } = self;
         let versions = versions.finish()?;
         for entry in versions.newest().filter(|entry| entry.head().lease.is_some()) {
