@@ -28,16 +28,16 @@ WORKDIR /context
 COPY . .
 RUN set -eu; \
     mkdir -p /dependencies/src /dependencies/sim/src /dependencies/fuzz/src \
-        /dependencies/bench/compare/src /sources; \
+        /dependencies/crates/compare/src /sources; \
     if [ -e dist/paxosd ]; then \
         mv dist /sources/; \
     else \
         mv Cargo.toml Cargo.lock /dependencies/; \
-        mv sim/Cargo.toml /dependencies/sim/; \
-        mv fuzz/Cargo.toml /dependencies/fuzz/; \
-        mv bench/compare/Cargo.toml /dependencies/bench/compare/; \
+        mv crates/sim/Cargo.toml /dependencies/sim/; \
+        mv crates/fuzz/Cargo.toml /dependencies/fuzz/; \
+        mv crates/compare/Cargo.toml /dependencies/crates/compare/; \
         # Cargo wants a program in each package before it builds what they depend on.
-        for package in . sim fuzz bench/compare; do \
+        for package in . sim fuzz crates/compare; do \
             : >"/dependencies/$package/src/lib.rs"; \
             echo 'fn main() {}' >"/dependencies/$package/src/main.rs"; \
         done; \

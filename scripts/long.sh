@@ -28,11 +28,11 @@ seeds() {
 fuzz() {
     local target
     cargo fuzz --version 2>/dev/null || cargo install --locked --debug --version 0.13.2 cargo-fuzz
-    for target in fuzz/fuzz_targets/*.rs; do
+    for target in crates/fuzz/fuzz_targets/*.rs; do
         target=$(basename "$target" .rs)
         mkdir -p "target/fuzz/found/$target"
         cargo +nightly fuzz run --sanitizer none --features libfuzzer --target-dir target/fuzz \
-            "$target" "target/fuzz/found/$target" "fuzz/corpus/$target" -- \
+            "$target" "target/fuzz/found/$target" "crates/fuzz/corpus/$target" -- \
             -max_total_time="${FUZZ_SECONDS:-150}" -timeout=600
     done
 }

@@ -31,7 +31,7 @@ use serde::de::DeserializeOwned;
 use sim::chance::Chance;
 use uuid::Uuid;
 
-const CONFIG: &str = include_str!("../../config/cluster.yaml");
+const CONFIG: &str = include_str!("../../../config/cluster.yaml");
 /// Noise for each target that reads its bytes as acts.
 const NOISES: u64 = 16;
 
