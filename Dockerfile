@@ -27,17 +27,15 @@ FROM ${RUST_IMAGE} AS context
 WORKDIR /context
 COPY . .
 RUN set -eu; \
-    mkdir -p /dependencies/src /dependencies/sim/src /dependencies/fuzz/src \
-        /dependencies/crates/compare/src /sources; \
+    mkdir /dependencies /sources; \
     if [ -e dist/paxosd ]; then \
         mv dist /sources/; \
     else \
-        mv Cargo.toml Cargo.lock /dependencies/; \
-        mv crates/sim/Cargo.toml /dependencies/sim/; \
-        mv crates/fuzz/Cargo.toml /dependencies/fuzz/; \
-        mv crates/compare/Cargo.toml /dependencies/crates/compare/; \
+        mv Cargo.lock /dependencies/; \
         # Cargo wants a program in each package before it builds what they depend on.
-        for package in . sim fuzz crates/compare; do \
+        for package in . crates/*; do \
+            mkdir -p "/dependencies/$package/src"; \
+            mv "$package/Cargo.toml" "/dependencies/$package/"; \
             : >"/dependencies/$package/src/lib.rs"; \
             echo 'fn main() {}' >"/dependencies/$package/src/main.rs"; \
         done; \
@@ -48,7 +46,7 @@ RUN set -eu; \
                 crates-io 'replace-with = "vendor"' \
                 vendor 'directory = "vendor"' >/dependencies/.cargo/config.toml; \
         fi; \
-        mv src config scripts /sources/; \
+        mv src crates config scripts /sources/; \
     fi
 
 FROM ${RUST_IMAGE} AS build
@@ -65,7 +63,7 @@ COPY --from=context /sources/ ./
 # stays in the program, about 2 MB.
 RUN set -eu; \
     if [ ! -e dist/paxosd ]; then \
-        find src config -type f -exec touch {} +; \
+        find src crates/core/src config -type f -exec touch {} +; \
         mkdir dist; \
         if [ "$OPTIMIZE" = no ]; then \
             cargo build --release --locked --bin paxosd; \

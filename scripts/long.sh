@@ -31,7 +31,8 @@ fuzz() {
     for target in crates/fuzz/fuzz_targets/*.rs; do
         target=$(basename "$target" .rs)
         mkdir -p "target/fuzz/found/$target"
-        cargo +nightly fuzz run --sanitizer none --features libfuzzer --target-dir target/fuzz \
+        cargo +nightly fuzz run --fuzz-dir crates/fuzz --sanitizer none --features libfuzzer \
+            --target-dir target/fuzz \
             "$target" "target/fuzz/found/$target" "crates/fuzz/corpus/$target" -- \
             -max_total_time="${FUZZ_SECONDS:-150}" -timeout=600
     done

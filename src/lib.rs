@@ -14,22 +14,12 @@
 //! - [`node`]: runs one node: connects the protocol with links, disk and HTTP.
 //! - [`cli`]: the command line, and a whole cluster on one machine.
 
-// A build with planted bugs has only what the simulator runs, so it compiles much faster.
-#![cfg_attr(planted, allow(dead_code, unused_imports, reason = "the daemon uses the rest"))]
-
-#[cfg(not(planted))]
 pub mod cli;
 pub mod config;
-#[cfg(not(planted))]
 pub mod etcd;
-pub mod gossip;
-#[cfg(not(planted))]
 pub mod http;
-pub mod kv;
-#[cfg(not(planted))]
 pub mod node;
-pub mod paxos;
 pub mod storage;
-#[cfg(not(planted))]
 pub mod survey;
-pub mod types;
+
+pub use paxosd_core::{backup, gossip, kv, paxos, types};

@@ -99,7 +99,7 @@ fn every_linked_file_exists() {
 #[test]
 fn every_source_file_that_is_named_exists() {
     let mut sources = Vec::new();
-    for folder in ["src", "sim", "tests", "benches", "fuzz", "crates/compare/src"] {
+    for folder in ["src", "crates", "tests", "benches"] {
         sources_in(&path(folder), &mut sources);
     }
     let mut seen = 0;

@@ -13,20 +13,38 @@ use documents::{commands, path, read};
 /// Who may name whom, from the ground up. A module may always name its own folder.
 const FLOORS: &[(&str, &[&str])] = &[
     ("types", &[]),
-    ("paxos", &["types"]),
+    ("kv", &["types"]),
+    ("paxos", &["types", "kv"]),
+    ("backup", &["types", "kv", "paxos"]),
     ("gossip", &["types"]),
     ("config", &["types"]),
-    ("storage", &["types", "paxos"]),
-    ("etcd", &["types", "paxos"]),
+    ("storage", &["types", "kv", "paxos", "backup"]),
+    ("etcd", &["types", "kv", "paxos"]),
     ("http", &["types", "paxos"]),
     ("survey", &["types", "config", "http"]),
-    ("node", &["types", "paxos", "gossip", "config", "storage", "etcd", "http", "survey"]),
-    ("cli", &["types", "paxos", "gossip", "config", "storage", "etcd", "http", "survey", "node"]),
+    (
+        "node",
+        &[
+            "types", "kv", "paxos", "backup", "gossip", "config", "storage", "etcd", "http",
+            "survey",
+        ],
+    ),
+    (
+        "cli",
+        &[
+            "types", "kv", "paxos", "backup", "gossip", "config", "storage", "etcd", "http",
+            "survey", "node",
+        ],
+    ),
 ];
 
-/// The floors without a clock, chance, tokio, files, sockets or hash maps, and the lint that says
-/// so.
-const PURE: &[&str] = &["types", "paxos", "gossip", "etcd"];
+/// The sources of the program: those of the core, and those of the daemon.
+const CORE: &str = "crates/core/src/";
+const DAEMON: &str = "src/";
+
+/// The roots of the code without a clock, tokio, files, sockets or hash maps, and the lint that
+/// says so.
+const PURE: &[&str] = &["crates/core/src/lib.rs", "src/etcd/mod.rs"];
 const PURE_LINT: &str = "#![deny(clippy::disallowed_methods, clippy::disallowed_types)]";
 
 /// The one file that prints for people and scripts.
@@ -36,20 +54,8 @@ const LINE_CHARS_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 900;
 
 /// Where our own texts are.
-const ROOTS: &[&str] = &[
-    ".ci",
-    "bench",
-    "benches",
-    "config",
-    "docs",
-    "fuzz",
-    "k8s",
-    "packaging",
-    "scripts",
-    "sim",
-    "src",
-    "tests",
-];
+const ROOTS: &[&str] =
+    &[".ci", "benches", "config", "crates", "docs", "k8s", "packaging", "scripts", "src", "tests"];
 
 #[test]
 fn no_arrow_points_upward() {
@@ -75,10 +81,15 @@ fn no_arrow_points_upward() {
 
 #[test]
 fn every_pure_floor_denies_what_is_not_pure() {
-    let lacks = |floor: &&&str| !read(&format!("src/{floor}/mod.rs")).contains(PURE_LINT);
+    let lacks = |root: &&&str| !read(root).contains(PURE_LINT);
     let wrong: Vec<String> =
-        PURE.iter().filter(lacks).map(|floor| format!("src/{floor}/mod.rs: {PURE_LINT}")).collect();
+        PURE.iter().filter(lacks).map(|root| format!("{root}: {PURE_LINT}")).collect();
     none(&wrong);
+}
+
+#[test]
+fn the_core_has_no_runtime() {
+    assert!(!read("crates/core/Cargo.toml").contains("tokio"));
 }
 
 #[test]
@@ -171,27 +182,24 @@ fn texts_end_their_lines_plainly() {
 
 #[test]
 fn to_answer_before_the_disk_does_not_compile() {
-    let journal = read("src/paxos/journal/mod.rs");
+    let journal = read("crates/core/src/paxos/journal/mod.rs");
     for (sample, why) in
         [("compile_fail,E0616", "to look inside"), ("compile_fail,E0382", "to retry")]
     {
         assert!(
             journal.contains(sample),
-            "src/paxos/journal/mod.rs no longer shows that it fails {why}"
+            "crates/core/src/paxos/journal/mod.rs no longer shows that it fails {why}"
         );
     }
 }
 
 #[test]
 fn planted_bugs_have_one_door_and_no_daemon_has_it() {
-    let door = "src/types/planted.rs";
+    let door = "crates/core/src/types/planted.rs";
     let mut wrong = Vec::new();
     for file in rust().iter().filter(|file| file.name != door && file.name != "src/main.rs") {
         for (number, line) in numbered(&without_comments_and_texts(&file.text)) {
-            let leaves_the_daemon_out = file.name == "src/lib.rs"
-                && (line == "#[cfg(not(planted))]"
-                    || line.starts_with("#![cfg_attr(planted, allow("));
-            if line.contains("cfg") && line.contains("(planted") && !leaves_the_daemon_out {
+            if line.contains("cfg") && line.contains("(planted") {
                 wrong.push(format!("{}:{number}: ask planted() instead", file.name));
             }
         }
@@ -204,7 +212,7 @@ fn planted_bugs_have_one_door_and_no_daemon_has_it() {
 #[test]
 fn every_planted_bug_has_a_place_in_the_core() {
     let files = rust();
-    let door = read("src/types/planted.rs");
+    let door = read("crates/core/src/types/planted.rs");
     let list = door.split("bugs! {").last().unwrap_or_default();
     let list = list.split("\n}").next().unwrap_or_default();
     let named = list.lines().map(str::trim).filter(|line| !line.starts_with("//"));
@@ -212,7 +220,7 @@ fn every_planted_bug_has_a_place_in_the_core() {
     assert!(bugs.len() >= 20, "only {} bugs are named", bugs.len());
     let is_placed = |bug: &&&str| {
         let call = format!("planted(Bug::{bug})");
-        files.iter().any(|file| file.name.starts_with("src/") && file.text.contains(&call))
+        files.iter().any(|file| file.name.starts_with(CORE) && file.text.contains(&call))
     };
     let wrong: Vec<String> =
         bugs.iter().filter(|bug| !is_placed(bug)).map(|bug| format!("{bug}: nowhere")).collect();
@@ -236,9 +244,14 @@ struct File {
 }
 
 impl File {
+    /// Its path below `src/`, if it is a source of the program.
+    fn source(&self) -> Option<&str> {
+        self.name.strip_prefix(CORE).or_else(|| self.name.strip_prefix(DAEMON))
+    }
+
     /// The floor it stands on; none for what is above all floors, or no part of the house.
     fn floor(&self) -> Option<&str> {
-        let inside = self.name.strip_prefix("src/")?;
+        let inside = self.source()?;
         let floor = inside.split_once('/').map_or(inside, |(floor, _)| floor);
         match floor {
             "lib.rs" | "main.rs" => None,
@@ -257,7 +270,7 @@ impl File {
 
     /// The lines, counted from 1, where `super::` leads to the root of the crate, past every floor.
     fn climbs_out(&self) -> Vec<usize> {
-        let inside = self.name.trim_start_matches("src/").trim_end_matches(".rs");
+        let inside = self.source().unwrap_or_default().trim_end_matches(".rs");
         let depth = inside.trim_end_matches("/mod").split('/').count();
         let tests = self.test_lines();
         let mut found = Vec::new();
@@ -364,7 +377,7 @@ fn head(path: &str) -> String {
 fn in_shipped_code(words: &[&str], is_bound: impl Fn(&File) -> bool) -> Vec<String> {
     let mut wrong = Vec::new();
     let files = rust();
-    let shipped = files.iter().filter(|file| file.name.starts_with("src/") && !file.is_test);
+    let shipped = files.iter().filter(|file| file.source().is_some() && !file.is_test);
     for file in shipped.filter(|file| is_bound(file)) {
         let tests = file.test_lines();
         let code = without_comments_and_texts(&file.text);

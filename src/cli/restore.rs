@@ -11,8 +11,7 @@ use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::{Env, NodeConfig, Origin};
 use crate::storage::{
-    Backup, BackupError, Continuation, Identity, RestoreError, check_target,
-    restore as restore_into,
+    Backup, BackupError, Continuation, Identity, RestoreError, check_target, restore_directory,
 };
 use crate::types::{Index, Role};
 
@@ -92,7 +91,7 @@ impl Founder {
     ) -> Result<(), Failure> {
         let next = self.next(backup.contents().index);
         let keys =
-            restore_into(&self.path, &self.identity, backup, self.continuation, self.settings)
+            restore_directory(&self.path, &self.identity, backup, self.continuation, self.settings)
                 .map_err(|error| refused(error, broken))?;
         output::line(&format!(
             "{} has everything now. Start all nodes of the new cluster; the next value gets index \

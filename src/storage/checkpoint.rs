@@ -170,7 +170,7 @@ pub(super) mod tests {
     use super::*;
     use crate::paxos::log_file::{Cut, Files, LogFile, Retention};
     use crate::paxos::state_machine::StateMachine;
-    use crate::storage::backup::tests::{LIMITS, deliver, node};
+    use crate::storage::fixture::{LIMITS, deliver, node};
     use crate::storage::{Directory, Identity};
     use crate::types::{Epoch, Role};
 

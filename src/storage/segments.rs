@@ -34,10 +34,10 @@ use crate::paxos::journal::{
 /// The mark at the end of each file, after the segment.
 const END: [u8; 8] = *b"PXSEGEND";
 const END_BYTES: u64 = 8;
-const DIRECTORY: &str = "segments";
-const SPARE: &str = "spare-";
+pub(super) const DIRECTORY: &str = "segments";
+pub(super) const SPARE: &str = "spare-";
 /// Maximum number of spare files. Further old segments are deleted.
-const SPARES_MAX: usize = 2;
+pub(super) const SPARES_MAX: usize = 2;
 /// Maximum number of orders that wait for the recycler.
 const ORDERS_MAX: usize = 64;
 /// Maximum number of files that a reader keeps open.
@@ -558,25 +558,13 @@ mod tests {
     use crate::paxos::acceptor::{AcceptorConfig, Request};
     use crate::paxos::codec::record::{Record, Summary};
     use crate::paxos::durable::Durable;
-    use crate::paxos::journal::{Journal, torture};
+    use crate::paxos::journal::Journal;
     use crate::paxos::message::ToAcceptor;
     use crate::storage::{Directory, Identity};
     use crate::types::{
         AcceptorId, Ballot, Batch, Epoch, FormatVersion, Incarnation, LearnerId, LogLimits, NodeId,
         ProposerId, Role, Slot, StorageId,
     };
-
-    #[test]
-    fn the_journal_works_on_a_disk() {
-        let temp = tempfile::tempdir().unwrap();
-        torture::story(open(temp.path(), 4096), |segments| {
-            drop(segments);
-            open(temp.path(), 4096)
-        });
-        let spares = names(&temp.path().join(DIRECTORY)).unwrap();
-        let spares = spares.iter().filter(|name| name.starts_with(SPARE)).count();
-        assert!((1..=SPARES_MAX + 1).contains(&spares), "{spares} spares");
-    }
 
     #[test]
     fn a_new_segment_size_is_used_from_the_next_start_on() {

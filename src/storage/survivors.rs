@@ -366,9 +366,9 @@ impl Read for Parts {
 
 #[cfg(test)]
 mod tests {
-    use super::super::backup::tests::{LIMITS, ballot, deliver, node};
+    use super::super::fixture::{LIMITS, ballot, deliver, node};
     use super::super::old::open_votes;
-    use super::super::{Directory, Identity, restore};
+    use super::super::{Directory, Identity, restore_directory};
     use super::*;
     use crate::paxos::acceptor::Request;
     use crate::paxos::log_file::LogFile;
@@ -510,7 +510,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
         let identity = Identity { cluster: "new".to_owned(), node: node(7), role: Role::Learner };
-        restore(&path, &identity, survivors.into_backup().unwrap(), None, SETTINGS).unwrap();
+        restore_directory(&path, &identity, survivors.into_backup().unwrap(), None, SETTINGS)
+            .unwrap();
         let directory = Directory::open(&path, &identity).unwrap();
         let checkpoint = directory.read_checkpoint().unwrap();
         let segments = directory.segments(SETTINGS.0).unwrap();

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-use paxosd::types::NodeId;
+use paxosd_core::types::NodeId;
 use rand::{Rng, RngExt, TryRng};
 
 use crate::network::Route;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use paxosd::paxos::detours::{Detours, Hops};
-use paxosd::paxos::message::{Envelope, Message};
-use paxosd::types::{FormatVersion, Instant, NodeId, Role};
+use paxosd_core::paxos::detours::{Detours, Hops};
+use paxosd_core::paxos::message::{Envelope, Message};
+use paxosd_core::types::{FormatVersion, Instant, NodeId, Role};
 
 use crate::host::Arrival;
 use crate::report::role_of;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use paxosd::paxos::journal::{Extent, Generation, Storage, StorageError};
-use paxosd::paxos::log_file::{Checkpoint, Cut, Decoder, Files};
-use paxosd::types::StorageId;
+use paxosd_core::paxos::journal::{Extent, Generation, Storage, StorageError};
+use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files};
+use paxosd_core::types::StorageId;
 use rand::RngExt;
 
 use crate::chance::Chance;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use paxosd::paxos::journal::JournalError;
-use paxosd::paxos::proposer::Members;
-use paxosd::types::{AcceptorId, LearnerId, NodeId, Role, StorageId};
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::proposer::Members;
+use paxosd_core::types::{AcceptorId, LearnerId, NodeId, Role, StorageId};
 use rand::RngExt;
 
 use crate::chance::{Chance, Of};

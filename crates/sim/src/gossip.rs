@@ -4,11 +4,11 @@
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use paxosd::gossip::{
+use paxosd_core::gossip::{
     Address, Effect, Gossip, GossipConfig, GossipMessage, GossipReply, Input, LeaderHint, Member,
     Refusal, Seed, Ticket, incarnation_at,
 };
-use paxosd::types::{Ballot, Instant, NodeId};
+use paxosd_core::types::{Ballot, Instant, NodeId};
 use rand::{Rng, RngExt};
 
 use crate::chance::{Chance, Of};

@@ -7,23 +7,23 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd::kv::Store;
-use paxosd::paxos::acceptor::{AcceptorConfig, Answer, Request, Standing};
-use paxosd::paxos::codec::record::Record;
-use paxosd::paxos::codec::snapshot::Snapshot;
-use paxosd::paxos::durable::Durable;
-use paxosd::paxos::event::Event;
-use paxosd::paxos::gateway::{self, Gateway};
-use paxosd::paxos::journal::{JournalError, Position, read_batch};
-use paxosd::paxos::learner::{self, Learner, LearnerConfig, ReadToken};
-use paxosd::paxos::log_file::{Cut, Entry, LogFile, Mark, Retention};
-use paxosd::paxos::message::{
+use paxosd_core::kv::Store;
+use paxosd_core::paxos::acceptor::{AcceptorConfig, Answer, Request, Standing};
+use paxosd_core::paxos::codec::record::Record;
+use paxosd_core::paxos::codec::snapshot::Snapshot;
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::event::Event;
+use paxosd_core::paxos::gateway::{self, Gateway};
+use paxosd_core::paxos::journal::{JournalError, Position, read_batch};
+use paxosd_core::paxos::learner::{self, Learner, LearnerConfig, ReadToken};
+use paxosd_core::paxos::log_file::{Cut, Entry, LogFile, Mark, Retention};
+use paxosd_core::paxos::message::{
     Accepted, Envelope, Message, Outbound, SnapshotPart, ToAcceptor, ToWitness,
 };
-use paxosd::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
-use paxosd::paxos::state_machine::{Delivered, StateMachine, UnreadableSlot};
-use paxosd::paxos::witness::{Voter, Witness};
-use paxosd::types::{
+use paxosd_core::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
+use paxosd_core::paxos::state_machine::{Delivered, StateMachine, UnreadableSlot};
+use paxosd_core::paxos::witness::{Voter, Witness};
+use paxosd_core::types::{
     AcceptorId, Batch, CommandId, Epoch, EpochId, FormatVersion, IdempotencyKey, Index, Instant,
     LearnerId, Membership, NodeId, ProposerId, Revision, Role, Slot,
 };
@@ -690,7 +690,7 @@ fn now_ms(now: Instant) -> u64 {
 
 /// The batch at `position`, or the one that opens the next segment where this one ends there.
 fn read_frame(storage: &SimStorage, position: Position) -> Option<(Vec<Record>, Position)> {
-    use paxosd::paxos::journal::Storage as _;
+    use paxosd_core::paxos::journal::Storage as _;
     let frame =
         read_batch(position, |offset, length| storage.read(position.generation, offset, length))
             .or_else(|_| {
@@ -778,7 +778,7 @@ impl ClientHost {
 }
 
 /// What a proposal says, where a message is one.
-pub(crate) fn proposal(message: &ToAcceptor) -> Option<(paxosd::types::Ballot, Slot, &Batch)> {
+pub(crate) fn proposal(message: &ToAcceptor) -> Option<(paxosd_core::types::Ballot, Slot, &Batch)> {
     match message {
         ToAcceptor::Accept { ballot, slot, batch, .. } => Some((*ballot, *slot, batch)),
         ToAcceptor::Identify { .. }

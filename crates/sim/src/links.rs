@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use paxosd::paxos::message::{Envelope, Message, Outbound, ToLearner, ToProposer};
-use paxosd::types::{EpochId, FormatVersion, NodeId, Role};
+use paxosd_core::paxos::message::{Envelope, Message, Outbound, ToLearner, ToProposer};
+use paxosd_core::types::{EpochId, FormatVersion, NodeId, Role};
 use rand::RngExt;
 
 use crate::host::{Arrival, proposal};

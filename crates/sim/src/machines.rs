@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use paxosd::types::NodeId;
+use paxosd_core::types::NodeId;
 
 use crate::network::Route;
 use crate::options::Options;

@@ -247,8 +247,9 @@ mod tests {
 
     #[test]
     fn broken_assertions_are_told_apart_by_their_place() {
-        let broken =
-            |place: &str| Violation::assertion(format!("some words, at src/paxos/{place}"));
+        let broken = |place: &str| {
+            Violation::assertion(format!("some words, at crates/core/src/paxos/{place}"))
+        };
         assert!(is_same(&broken("log.rs:7:9"), &broken("log.rs:7:9")));
         assert!(!is_same(&broken("log.rs:7:9"), &broken("log.rs:8:9")));
     }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use paxosd::paxos::message::{Envelope, Message, ToAcceptor, ToProposer, ToRelay};
-use paxosd::types::{Instant, NodeId};
+use paxosd_core::paxos::message::{Envelope, Message, ToAcceptor, ToProposer, ToRelay};
+use paxosd_core::types::{Instant, NodeId};
 use rand::RngExt;
 
 use crate::chance::{Chance, Of, Source};

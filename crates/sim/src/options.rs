@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use paxosd::paxos::log_file::Retention;
-use paxosd::types::{LogLimits, Role};
+use paxosd_core::paxos::log_file::Retention;
+use paxosd_core::types::{LogLimits, Role};
 use rand::RngExt;
 
 use crate::chance::Chance;

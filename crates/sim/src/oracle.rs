@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use paxosd::paxos::acceptor;
-use paxosd::paxos::gateway::Answer;
-use paxosd::paxos::message::{Accepted, Vote};
-use paxosd::paxos::state_machine::{Delivered, Outcome};
-use paxosd::types::{
+use paxosd_core::paxos::acceptor;
+use paxosd_core::paxos::gateway::Answer;
+use paxosd_core::paxos::message::{Accepted, Vote};
+use paxosd_core::paxos::state_machine::{Delivered, Outcome};
+use paxosd_core::types::{
     AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, FormatVersion, IdempotencyKey, Index,
     LearnerId, LogLimits, NodeId, Operation, SessionId, Slot, StorageId,
 };

@@ -6,7 +6,7 @@ use std::fmt::{self, Display};
 use std::str::FromStr;
 use std::time::Duration;
 
-use paxosd::types::NodeId;
+use paxosd_core::types::NodeId;
 
 use crate::network::{MessageId, Route};
 use crate::options::Options;

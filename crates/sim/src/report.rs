@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxosd::types::{NodeId, Role};
+use paxosd_core::types::{NodeId, Role};
 
 use crate::host::ids;
 use crate::oracle::{Subject, Violation};

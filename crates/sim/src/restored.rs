@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use paxosd::paxos::log_file::{Entry, LogFile, StoredEntry};
-use paxosd::paxos::state_machine::StateMachine;
-use paxosd::storage::{Backup, Contents, Continuation, end_part, fill, slots_part};
-use paxosd::types::{
+use paxosd_core::backup::{Backup, Contents, Continuation, end_part, load, slots_part};
+use paxosd_core::paxos::log_file::{Entry, LogFile, StoredEntry};
+use paxosd_core::paxos::state_machine::StateMachine;
+use paxosd_core::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey,
     Incarnation, Index, LearnerId, LogLimits, NodeId, Operation, ProposerId, Sequence, SessionId,
     StorageId,
@@ -53,7 +53,7 @@ impl World {
         let id = node.disk.borrow().id;
         let (store, _) = LogFile::open(id, files.clone(), None).expect("the disk is empty");
         let backup = Backup::open(&backup[..]).expect("the backup is whole");
-        let filled = fill(store, &mut files, CLUSTER, backup, continuation, 0);
+        let filled = load(store, &mut files, CLUSTER, backup, continuation, 0);
         filled.expect("simulated files can be written");
         node.disk.borrow_mut().settle();
         let delivered: Vec<_> = entries.into_iter().map(|entry| entry.delivered).collect();

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use paxosd::paxos::acceptor::AcceptorConfig;
-use paxosd::paxos::gateway::{GatewayConfig, GatewaySettings};
-use paxosd::paxos::learner::{LearnerConfig, LearnerSettings};
-use paxosd::paxos::proposer::{Proposer, ProposerConfig, ProposerSettings};
-use paxosd::types::{AcceptorId, Incarnation, LearnerId, NodeId, ProposerId};
+use paxosd_core::paxos::acceptor::AcceptorConfig;
+use paxosd_core::paxos::gateway::{GatewayConfig, GatewaySettings};
+use paxosd_core::paxos::learner::{LearnerConfig, LearnerSettings};
+use paxosd_core::paxos::proposer::{Proposer, ProposerConfig, ProposerSettings};
+use paxosd_core::types::{AcceptorId, Incarnation, LearnerId, NodeId, ProposerId};
 use rand::{Rng, RngExt};
 
 use crate::gossip::CLOCK_MS;
@@ -64,7 +64,7 @@ impl World {
         &mut self,
         me: AcceptorId,
         disk: SharedDisk,
-    ) -> Result<Host, paxosd::paxos::journal::JournalError> {
+    ) -> Result<Host, paxosd_core::paxos::journal::JournalError> {
         let storage = disk.borrow().id;
         let config = AcceptorConfig {
             me,
@@ -89,7 +89,7 @@ impl World {
         &mut self,
         me: LearnerId,
         disk: SharedDisk,
-    ) -> Result<Host, paxosd::paxos::journal::JournalError> {
+    ) -> Result<Host, paxosd_core::paxos::journal::JournalError> {
         let storage = disk.borrow().id;
         let nonce = self.chances.node(me.node()).random_range(0..=u64::MAX / 2);
         let options = &self.options;

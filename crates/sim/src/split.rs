@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use paxosd::kv::{Grant, LeaseId, Request};
-use paxosd::paxos::gateway::{Answer, Gateway};
-use paxosd::paxos::state_machine::{Outcome, StateMachine};
-use paxosd::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
+use paxosd_core::kv::{Grant, LeaseId, Request};
+use paxosd_core::paxos::gateway::{Answer, Gateway};
+use paxosd_core::paxos::state_machine::{Outcome, StateMachine};
+use paxosd_core::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
 use rand::RngExt;
 
 use crate::chance::{Chance, Of};

@@ -3,9 +3,9 @@
 
 use std::fmt;
 
-use paxosd::paxos::event::Event;
-use paxosd::paxos::message::Message;
-use paxosd::types::{Instant, NodeId};
+use paxosd_core::paxos::event::Event;
+use paxosd_core::paxos::message::Message;
+use paxosd_core::types::{Instant, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::network::{Fate, MessageId};

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd::kv::Store;
-use paxosd::paxos::gateway::Answer;
-use paxosd::paxos::learner::ReadToken;
-use paxosd::paxos::state_machine::Outcome;
-use paxosd::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};
+use paxosd_core::kv::Store;
+use paxosd_core::paxos::gateway::Answer;
+use paxosd_core::paxos::learner::ReadToken;
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};
 use rand::RngExt;
 
 use crate::chance::{Chance, Of};

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::rc::Rc;
 use std::time::Duration;
 
-use paxosd::gossip::Gossip;
-use paxosd::kv::{Found, Store};
-use paxosd::paxos::acceptor::{Answer, Reply};
-use paxosd::paxos::detours::Detours;
-use paxosd::paxos::event::Event as CoreEvent;
-use paxosd::paxos::journal::JournalError;
-use paxosd::paxos::message::{Envelope, Message, ToWitness};
-use paxosd::types::{
+use paxosd_core::gossip::Gossip;
+use paxosd_core::kv::{Found, Store};
+use paxosd_core::paxos::acceptor::{Answer, Reply};
+use paxosd_core::paxos::detours::Detours;
+use paxosd_core::paxos::event::Event as CoreEvent;
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::message::{Envelope, Message, ToWitness};
+use paxosd_core::types::{
     AcceptorId, EpochId, FormatVersion, Index, Instant, LearnerId, NodeId, ProposerId, Role, Slot,
     StorageId,
 };

@@ -7,7 +7,7 @@
     reason = "in a test a panic is the answer, in its helpers too"
 )]
 
-use paxosd::types::Index;
+use paxosd_core::types::Index;
 use proptest::prelude::*;
 use rand::seq::{IndexedMutRandom, IndexedRandom};
 use rand::{RngExt, SeedableRng};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use paxosd::types::Slot;
+use paxosd_core::types::Slot;
 use sim::minimise::minimise;
 use sim::plan::{Kept, Plan};
 use sim::runner::run_plan;

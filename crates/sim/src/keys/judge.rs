@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxosd::kv::{
+use paxosd_core::kv::{
     Answer, Events, Found, FoundContent, KeyRange, LeaseId, Range, Refusal, Request, Store,
     TxnAnswer, Watch,
 };
-use paxosd::paxos::state_machine::{Delivered, Outcome, StateMachine};
-use paxosd::types::{CommandId, FormatVersion, Instant, LogLimits, Operation, Revision};
+use paxosd_core::paxos::state_machine::{Delivered, Outcome, StateMachine};
+use paxosd_core::types::{CommandId, FormatVersion, Instant, LogLimits, Operation, Revision};
 
 use super::model::{Model, read};
 

@@ -9,13 +9,13 @@ mod model;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxosd::kv::{
+use paxosd_core::kv::{
     Answer, Attach, Compare, Delete, Found, Grant, KeyRange, LeaseId, Op, OpAnswer, Put, Range,
     Relation, Request, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
 };
-use paxosd::paxos::gateway;
-use paxosd::paxos::state_machine::{Delivered, Outcome};
-use paxosd::types::{CommandId, Instant, LogLimits, NodeId, Revision};
+use paxosd_core::paxos::gateway;
+use paxosd_core::paxos::state_machine::{Delivered, Outcome};
+use paxosd_core::types::{CommandId, Instant, LogLimits, NodeId, Revision};
 use rand::RngExt;
 
 use self::judge::{Broken, Judge};

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use paxosd::kv::{
+use paxosd_core::kv::{
     Attach, Compare, Delete, DeleteAnswer, Entry, Head, Key, KeyRange, LeaseId, Op, OpAnswer, Put,
     Range, RangeAnswer, Refusal, Relation, Target, Txn, TxnAnswer,
 };
-use paxosd::types::Revision;
+use paxosd_core::types::Revision;
 
 /// All keys at one revision.
 pub(super) type State = BTreeMap<Vec<u8>, Entry>;

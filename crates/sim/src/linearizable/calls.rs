@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use paxosd::types::Index;
+use paxosd_core::types::Index;
 
 use super::history::{CallId, Event, History};
 use super::recorded::Fault;

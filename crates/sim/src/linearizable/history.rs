@@ -32,7 +32,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use paxosd::types::Index;
+use paxosd_core::types::Index;
 use serde::{Deserialize, Serialize};
 
 use super::recorded::Fault;
@@ -218,7 +218,7 @@ const fn is_false(flag: &bool) -> bool {
 
 /// Indices as numbers.
 mod index {
-    use paxosd::types::Index;
+    use paxosd_core::types::Index;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
@@ -233,7 +233,7 @@ mod index {
 
 /// Indices as numbers, where there is one.
 mod some_index {
-    use paxosd::types::Index;
+    use paxosd_core::types::Index;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     #[expect(clippy::ref_option, reason = "serde's signature")]

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::rc::Rc;
 
-use paxosd::types::Index;
+use paxosd_core::types::Index;
 
 use super::calls::{Answer, Asked, Calls, Query};
 use super::history::History;

@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use paxosd::paxos::acceptor::{self, Acceptor, Reply, Request};
-use paxosd::paxos::durable::Durable;
-use paxosd::paxos::message::{Accepted, ToAcceptor, Vote};
-use paxosd::types::{Ballot, EpochId, FormatVersion, NodeId, Slot};
+use paxosd_core::paxos::acceptor::{self, Acceptor, Reply, Request};
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::message::{Accepted, ToAcceptor, Vote};
+use paxosd_core::types::{Ballot, EpochId, FormatVersion, NodeId, Slot};
 
 use super::catalogue::Kind;
 use super::ground::{self, ACCEPTORS, Order};

@@ -19,8 +19,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use paxosd::paxos::message::{ToAcceptor, Vote};
-use paxosd::types::{Batch, Slot};
+use paxosd_core::paxos::message::{ToAcceptor, Vote};
+use paxosd_core::types::{Batch, Slot};
 use stateright::{Model, Property};
 
 use super::acceptor::{self, Acceptors};
@@ -241,7 +241,7 @@ impl Cluster {
         state: &State,
         place: usize,
         event: acceptor::Event,
-    ) -> (State, Option<acceptor::Answer>) {
+    ) -> (State, Option<acceptor::Response>) {
         let mut next = *state;
         let (local, reply) = self.acceptors.step(at(&state.acceptors, place), event);
         put(&mut next.acceptors, place, local);

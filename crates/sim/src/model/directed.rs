@@ -9,18 +9,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd::kv::told_ttl;
-use paxosd::paxos::acceptor::{Reply, Request};
-use paxosd::paxos::durable::Durable;
-use paxosd::paxos::event::Event;
-use paxosd::paxos::learner::{self, Learner, LearnerConfig, LearnerSettings, ReadToken};
-use paxosd::paxos::log_file::{Entry, LogFile, Retention};
-use paxosd::paxos::message::{
+use paxosd_core::kv::told_ttl;
+use paxosd_core::paxos::acceptor::{Reply, Request};
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::event::Event;
+use paxosd_core::paxos::learner::{self, Learner, LearnerConfig, LearnerSettings, ReadToken};
+use paxosd_core::paxos::log_file::{Entry, LogFile, Retention};
+use paxosd_core::paxos::message::{
     Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer, Vote,
 };
-use paxosd::paxos::proposer::{Effect, Input, Proposer, ProposerSettings};
-use paxosd::paxos::state_machine::StateMachine;
-use paxosd::types::{
+use paxosd_core::paxos::proposer::{Effect, Input, Proposer, ProposerSettings};
+use paxosd_core::paxos::state_machine::StateMachine;
+use paxosd_core::types::{
     AcceptorId, Ballot, Batch, Bug, Command, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
     Incarnation, LearnerId, NodeId, Operation, Sequence, SessionId, Slot, Succession,
 };

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd::paxos::acceptor::AcceptorConfig;
-use paxosd::paxos::message::{Identity, Submission};
-use paxosd::paxos::proposer::{ChangeMembers, Members, ProposerConfig, ProposerSettings};
-use paxosd::types::{
+use paxosd_core::paxos::acceptor::AcceptorConfig;
+use paxosd_core::paxos::message::{Identity, Submission};
+use paxosd_core::paxos::proposer::{ChangeMembers, Members, ProposerConfig, ProposerSettings};
+use paxosd_core::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, FormatVersion, Incarnation, Instant,
     LearnerId, LogLimits, NodeId, Operation, ProposerId, Sequence, SessionId, Slot, StorageId,
 };

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 
-use paxosd::paxos::acceptor::Answer;
-use paxosd::paxos::message::{ToAcceptor, Vote};
-use paxosd::types::{Batch, EpochId};
+use paxosd_core::paxos::acceptor::Answer;
+use paxosd_core::paxos::message::{ToAcceptor, Vote};
+use paxosd_core::types::{Batch, EpochId};
 
 use super::ground::{ACCEPTORS, PLACES};
 

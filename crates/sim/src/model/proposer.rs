@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use paxosd::paxos::event;
-use paxosd::paxos::message::{Identity, Outbound, ToAcceptor, ToLearner, ToProposer, Vote};
-use paxosd::paxos::proposer::{Effect, Input, Proposer};
-use paxosd::types::{Ballot, EpochId, FormatVersion, Incarnation, NodeId, Role, Slot};
+use paxosd_core::paxos::event;
+use paxosd_core::paxos::message::{Identity, Outbound, ToAcceptor, ToLearner, ToProposer, Vote};
+use paxosd_core::paxos::proposer::{Effect, Input, Proposer};
+use paxosd_core::types::{Ballot, EpochId, FormatVersion, Incarnation, NodeId, Role, Slot};
 
 use super::catalogue::Kind;
 use super::ground::{self, ACCEPTORS, LATER, NOW, Order, PLACES};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxosd::paxos::message::{Accepted, Message, ToAcceptor, ToLearner, ToProposer};
-use paxosd::types::{Ballot, Batch, BatchDigest, CommandId, NodeId, Operation, Role};
+use paxosd_core::paxos::message::{Accepted, Message, ToAcceptor, ToLearner, ToProposer};
+use paxosd_core::types::{Ballot, Batch, BatchDigest, CommandId, NodeId, Operation, Role};
 
 use crate::report::{Report, role_of};
 use crate::trace::{Kind, What};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxosd::types::{Instant, NodeId, Role};
+use paxosd_core::types::{Instant, NodeId, Role};
 
 use crate::network::Fate;
 use crate::report::{Report, nodes_of, role_of};

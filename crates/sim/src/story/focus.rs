@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxosd::paxos::event::Event;
-use paxosd::paxos::message::{
+use paxosd_core::paxos::event::Event;
+use paxosd_core::paxos::message::{
     Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness, Vote,
 };
-use paxosd::types::{Ballot, CommandId, Instant, NodeId, Role, Slot};
+use paxosd_core::types::{Ballot, CommandId, Instant, NodeId, Role, Slot};
 
 use crate::network::{Fate, MessageId, Route};
 use crate::report::{Report, role_of};

@@ -14,7 +14,7 @@ mod words;
 
 use std::collections::BTreeSet;
 
-use paxosd::types::{Instant, NodeId, Role};
+use paxosd_core::types::{Instant, NodeId, Role};
 
 use crate::minimise::{self, Minimised, minimise};
 use crate::plan::Plan;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use paxosd::paxos::event::Event;
-use paxosd::paxos::message::{
+use paxosd_core::paxos::event::Event;
+use paxosd_core::paxos::message::{
     Accepted, Message, Notice, Refusal, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
     ToWitness, Vote,
 };
-use paxosd::types::{Epoch, Instant, NodeId};
+use paxosd_core::types::{Epoch, Instant, NodeId};
 
 use crate::oracle::Violation;
 use crate::trace::{Kind, What};
@@ -172,7 +172,7 @@ fn in_focus<'a>(focus: &Focus, entries: &'a [Accepted]) -> impl Iterator<Item = 
     entries.iter().filter(move |it| slots.contains(&it.slot)).take(2)
 }
 
-fn operations(cast: &Cast, names: impl Iterator<Item = paxosd::types::CommandId>) -> String {
+fn operations(cast: &Cast, names: impl Iterator<Item = paxosd_core::types::CommandId>) -> String {
     let told: Vec<String> = names
         .map(|name| {
             let number = cast.operation(name).map(|it| it.to_string());

@@ -22,7 +22,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use paxosd::types::Index;
+use paxosd_core::types::Index;
 
 use super::calls::{Answer, Asked, Call, Calls, FinalLog, Page, Query, Write};
 use super::history::{CallId, Event, History};

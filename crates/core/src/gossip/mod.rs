@@ -14,7 +14,6 @@
 //! A node is alive as long as its version increases. Repeated messages and wall clocks do not
 //! count. A phi accrual failure detector judges how long a node has been silent. Gossip never
 //! decides who votes, because the epoch does.
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod config;
 mod member;

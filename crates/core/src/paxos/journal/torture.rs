@@ -437,43 +437,6 @@ proptest! {
     }
 }
 
-/// Runs the same test on any storage. `restart` returns it in the state that a new process finds.
-pub(crate) fn story<S: Storage>(storage: S, restart: impl Fn(S) -> S) {
-    let mut journal = fresh(storage);
-    let mut positions = Vec::new();
-    let value = usize::try_from(journal.storage.segment_bytes()).unwrap() / 10;
-    for slot in 1..=60 {
-        let at;
-        (journal, at) = journal.append(&[vote(slot, value)], || summary(slot)).unwrap();
-        positions.extend(at);
-    }
-    for (slot, position) in (1..).zip(&positions) {
-        assert!(journal.read(*position).unwrap().records.contains(&vote(slot, value)));
-    }
-
-    let (mut journal, found, recovery) = reopen(restart(journal.storage)).unwrap();
-    assert_eq!(found, (1..=60).map(|slot| vote(slot, value)).collect::<Vec<_>>());
-    assert_eq!((recovery.batches, recovery.torn), (60, None));
-
-    journal.release_votes(Slot::new(40));
-    let kept = journal.segments().iter().find(|(_, info)| info.highest_vote > Slot::new(40));
-    let kept = kept.unwrap().0;
-    assert!(kept > Generation::FIRST);
-    for slot in 61..=90 {
-        (journal, _) = journal.append(&[vote(slot, value)], || summary(slot)).unwrap();
-    }
-    let (journal, found, recovery) = reopen(restart(journal.storage)).unwrap();
-    assert_eq!(journal.segments().first().unwrap().0, kept);
-    assert_eq!(journal.storage.segments().first(), Some(&kept));
-    assert!(found.contains(&vote(41, value)) && !found.contains(&vote(1, value)));
-    assert_eq!((found.last(), recovery.torn), (Some(&vote(90, value)), None));
-}
-
-#[test]
-fn the_journal_works_in_memory() {
-    story(MemoryStorage::new(SEGMENT), |storage| storage.crashed());
-}
-
 fn fresh<S: Storage>(storage: S) -> Journal<S> {
     let (journal, recovery) =
         Journal::open(storage, None, |_, _| unreachable!("nothing is there")).unwrap();

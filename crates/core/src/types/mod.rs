@@ -1,6 +1,5 @@
 //! The basic types of the protocol: ids, ballots, slots, quorums and commands. They contain no
 //! protocol logic.
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod ballot;
 mod command;

@@ -10,7 +10,6 @@
 //!
 //! If only the last batch is damaged, or everything from some batch to the end, it looks like a
 //! torn tail. The journal cannot detect this kind of damage.
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod frame;
 #[cfg(test)]
@@ -230,7 +229,7 @@ impl JournalError {
 /// yet. Other code cannot read the reply early:
 ///
 /// ```compile_fail,E0616
-/// fn early<T>(pending: paxosd::paxos::journal::Pending<T>) -> T {
+/// fn early<T>(pending: paxosd_core::paxos::journal::Pending<T>) -> T {
 ///     pending.reply
 /// }
 /// ```
@@ -292,8 +291,8 @@ pub struct Frame {
 /// find out what is on the disk then.
 ///
 /// ```
-/// use paxosd::paxos::journal::{Journal, JournalError, Pending, Storage};
-/// use paxosd::paxos::codec::record::Summary;
+/// use paxosd_core::paxos::journal::{Journal, JournalError, Pending, Storage};
+/// use paxosd_core::paxos::codec::record::Summary;
 ///
 /// fn turn<S: Storage>(
 ///     journal: Journal<S>,
@@ -306,8 +305,8 @@ pub struct Frame {
 /// ```
 ///
 /// ```compile_fail,E0382
-/// use paxosd::paxos::journal::{Journal, Pending, Storage};
-/// use paxosd::paxos::codec::record::Summary;
+/// use paxosd_core::paxos::journal::{Journal, Pending, Storage};
+/// use paxosd_core::paxos::codec::record::Summary;
 ///
 /// fn again<S: Storage>(journal: Journal<S>, summary: fn() -> Summary) {
 ///     if journal.commit(vec![Pending::in_order(())], summary).is_err() {

@@ -4,7 +4,6 @@
 //! `versions` has the keys with their history, and `leases` the leases with the time of the log.
 //! `evaluation` finds out what a transaction does, `watch` reads events off the history, `lookup`
 //! answers gateways, and `check` says what is wrong with a request that no store would apply.
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod answer;
 mod check;

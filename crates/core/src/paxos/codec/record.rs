@@ -7,7 +7,6 @@
 //! Programs of the first release know only layout 1, so they refuse a directory with later ones.
 //! When a later format version than the first is in force, summaries contain it and have layout 2.
 //! Records that belong to a later epoch than the first one have layout 3.
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,11 +4,14 @@
 //! snapshot if old slots were deleted, the slots after it, and an end. The reader delivers the
 //! slots again, so it knows that the state at the end is the one that the learner had.
 
+mod restore;
+
 use std::io::{self, Read};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
+pub use self::restore::{Continuation, LoadError, load, skip};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
 use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
@@ -277,133 +280,4 @@ fn read(input: &mut impl Read, at: &mut u64, length: usize) -> Result<Bytes, Bac
 
 fn damaged(at: u64, reason: &str) -> BackupError {
     BackupError::Damaged { at, reason: reason.to_owned() }
-}
-
-#[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-    use crate::paxos::state_machine::{Delivered, Outcome};
-    use crate::types::{
-        AcceptorId, Ballot, Batch, Command, CommandId, IdempotencyKey, Incarnation, LogLimits,
-        NodeId, Operation, ProposerId, Sequence, SessionId,
-    };
-
-    pub(in crate::storage) const LIMITS: LogLimits =
-        LogLimits { idempotency_window: 100, session_window: 100, sessions_max: 10 };
-
-    pub(in crate::storage) fn node(id: u64) -> NodeId {
-        NodeId::new(id).unwrap()
-    }
-
-    pub(in crate::storage) fn ballot() -> Ballot {
-        Ballot { round: 5, proposer: ProposerId(node(1)), incarnation: Incarnation(3) }
-    }
-
-    /// Delivers the next slot. The first one opens a session, and the others each have two values,
-    /// written under a key.
-    pub(in crate::storage) fn deliver(log: &mut StateMachine) -> Entry {
-        let number = log.slot().next().get();
-        let delivered = deliver_as(log, number, number);
-        Entry { delivered, at_ms: 1_000 + number }
-    }
-
-    /// Sends the write of slot `first` again as a new command, and returns the outcome.
-    pub(in crate::storage) fn again(log: &mut StateMachine, first: u64) -> Outcome {
-        deliver_as(log, first, 1_000).deliveries[0].outcome
-    }
-
-    fn deliver_as(log: &mut StateMachine, number: u64, sequence: u64) -> Delivered {
-        let values = vec![Bytes::from(format!("[{number}]")), Bytes::from_static(b"\"again\"")];
-        let key = Some(IdempotencyKey(number.into()));
-        let command = Command {
-            id: CommandId { session: SessionId(Uuid::from_u128(7)), sequence: Sequence(sequence) },
-            lowest_open: Sequence(1),
-            origin: node(9),
-            operation: if number == 1 { Operation::Open } else { Operation::Write { key, values } },
-        };
-        log.deliver(log.slot().next(), ballot(), Batch::of(&[command])).unwrap()
-    }
-
-    /// A backup of so many slots, and the log that it contains.
-    pub(in crate::storage) fn backup_of(slots: u64) -> (Vec<u8>, StateMachine) {
-        let mut log = StateMachine::new(LIMITS);
-        let entries: Vec<Entry> = (0..slots).map(|_| deliver(&mut log)).collect();
-        let epoch = Epoch {
-            cluster: "old".to_owned(),
-            acceptors: [(AcceptorId(node(4)), StorageId(Uuid::from_u128(4)))].into(),
-            learners: [].into(),
-            limits: LIMITS,
-            succession: None,
-        };
-        let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
-        let mut bytes = Contents { epoch, slot, index, format, hash }.to_bytes();
-        for some in entries.chunks(3) {
-            bytes.extend(slots_part(some.iter().map(StoredEntry::from).collect()));
-        }
-        bytes.extend(end_part());
-        (bytes, log)
-    }
-
-    fn read_all(bytes: &[u8]) -> Result<StateMachine, BackupError> {
-        let mut backup = Backup::open(bytes)?;
-        while backup.slots()?.is_some() {}
-        Ok(backup.log().clone())
-    }
-
-    #[test]
-    fn a_backup_contains_the_whole_state() {
-        for slots in [0, 1, 8] {
-            let (bytes, log) = backup_of(slots);
-            assert_eq!(read_all(&bytes).unwrap(), log, "{slots} slots");
-        }
-    }
-
-    #[test]
-    fn a_backup_that_was_cut_is_refused_with_its_end() {
-        let (bytes, _) = backup_of(5);
-        for length in 1..bytes.len() {
-            let error = read_all(&bytes[..length]).unwrap_err();
-            let end = u64::try_from(length).unwrap();
-            assert!(matches!(error, BackupError::Cut { at } if at == end), "{length}: {error}");
-        }
-        assert!(matches!(read_all(&[]), Err(BackupError::Foreign)));
-    }
-
-    #[test]
-    fn a_changed_byte_is_found_with_its_part() {
-        let (bytes, _) = backup_of(5);
-        for changed in 0..bytes.len() {
-            let mut bytes = bytes.clone();
-            bytes[changed] ^= 0x10;
-            match read_all(&bytes).unwrap_err() {
-                BackupError::Foreign => assert!(changed < MAGIC.len()),
-                BackupError::Damaged { at, .. } => assert!(at <= u64::try_from(changed).unwrap()),
-                // The length of a part was changed.
-                BackupError::Cut { at } => assert_eq!(at, u64::try_from(bytes.len()).unwrap()),
-                other @ (BackupError::Io(_) | BackupError::Newer(_)) => {
-                    panic!("{changed}: {other}")
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn parts_that_are_missing_repeated_or_added_are_noticed() {
-        let (bytes, log) = backup_of(3);
-        let mut after = log;
-        let more = slots_part(vec![StoredEntry::from(&deliver(&mut after))]);
-        let (whole, end) = bytes.split_at(bytes.len() - end_part().len());
-        let packed = u32::from_le_bytes(*bytes[MAGIC.len() + 1..].first_chunk().unwrap());
-        let (head, _) = whole.split_at(MAGIC.len() + HEADER + usize::try_from(packed).unwrap());
-        let stories = [
-            ("no slots", [head, end].concat()),
-            ("one more slot", [whole, &more, end].concat()),
-            ("a slot again", [whole, &whole[head.len()..], end].concat()),
-            ("something after the end", [&bytes, &b"x"[..]].concat()),
-        ];
-        for (story, bytes) in stories {
-            let found = read_all(&bytes);
-            assert!(matches!(found, Err(BackupError::Damaged { .. })), "{story}: {found:?}");
-        }
-    }
 }

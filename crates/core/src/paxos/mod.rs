@@ -21,7 +21,6 @@
 //! ```
 //!
 //! If the link between the leader and another node is cut, their messages take [`detours`].
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod acceptor;
 pub mod codec;

@@ -1,0 +1,147 @@
+//! Fills the log of a learner from a backup. A new cluster begins with it.
+
+use std::io::Read;
+
+use uuid::Uuid;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{Backup, BackupError, Contents};
+use crate::kv::Store;
+use crate::paxos::journal::{JournalError, Storage, StorageError};
+use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
+use crate::paxos::state_machine::{Jump, StateMachine};
+use crate::types::{
+    Ballot, Batch, Command, CommandId, Epoch, EpochDigest, FormatVersion, Incarnation, Index,
+    NodeId, Operation, ProposerId, Sequence, SessionId, Slot,
+};
+
+/// Why a backup was not written into a log.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// The backup cannot be used.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// The log cannot be written.
+    #[error(transparent)]
+    Log(#[from] JournalError),
+    /// The checkpoint cannot be written.
+    #[error(transparent)]
+    Checkpoint(#[from] StorageError),
+}
+
+/// How the new cluster continues after what is restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Continuation {
+    /// The index of the next value, if it is not the next one.
+    pub skip_to: Option<Index>,
+    /// Whether the keys continue with the next revision. Otherwise they continue far above it, and
+    /// everything earlier is compacted.
+    pub keeps_revisions: bool,
+}
+
+impl From<Option<Index>> for Continuation {
+    fn from(skip_to: Option<Index>) -> Self {
+        Self { skip_to, keeps_revisions: false }
+    }
+}
+
+impl Continuation {
+    /// Delivers the slot that leaves out indices and revisions, if there are any.
+    ///
+    /// # Panics
+    /// When this program cannot read what it writes, which only a bug can cause.
+    pub fn deliver(self, log: &mut StateMachine, now_ms: u64) -> Option<Entry> {
+        // Older programs could not read what follows.
+        let needs =
+            if self.keeps_revisions { FormatVersion::SNAPSHOTS } else { FormatVersion::KEYS };
+        let mut operations = vec![Operation::RaiseFormat { version: log.format().max(needs) }];
+        operations.extend(self.skip_to.map(|to| Operation::Skip { to }));
+        if !self.keeps_revisions {
+            // Callers may know revisions that are not in the backup, even if it has no keys.
+            operations.push(Operation::Keys { request: log.skip_revisions().to_bytes() });
+        }
+        (operations.len() > 1).then(|| deliver_unproposed(log, operations, now_ms))
+    }
+}
+
+/// Writes everything that `backup` contains into the empty log `store`, and into the other `files`
+/// of the learner. `cluster` is the name of the new cluster. Returns the keys as they are in the
+/// backup.
+///
+/// # Errors
+/// When the backup cannot be used, or the disk fails.
+pub fn load<S: Storage, R: Read>(
+    store: LogFile<S>,
+    files: &mut impl Files,
+    cluster: &str,
+    mut backup: Backup<R>,
+    continuation: impl Into<Continuation>,
+    now_ms: u64,
+) -> Result<Store, LoadError> {
+    let continuation = continuation.into();
+    let mut epoch = beginning(cluster, backup.contents(), continuation);
+    let mut store = store.keep_epoch(epoch.clone())?;
+    if backup.log().slot() > Slot::ZERO {
+        store = store.restore(files, &backup.log().snapshot(), now_ms)?;
+    }
+    while let Some(entries) = backup.slots()? {
+        (store, _) = store.append(&entries)?;
+    }
+    let mut log = backup.log().clone();
+    if let Some(entry) = continuation.deliver(&mut log, now_ms) {
+        (store, _) = store.append(&[entry])?;
+    }
+    // Only now the last slot and revision are known.
+    complete(&mut epoch, log.slot(), (!continuation.keeps_revisions).then(|| log.jump()));
+    let mut store = store.keep_epoch(epoch)?;
+    store.save(files, &log.snapshot(), Retention::default(), now_ms)?;
+    Ok(backup.log().store().clone())
+}
+
+/// What the learner knows of the first epoch of the new cluster. Learners that were restored in the
+/// same way agree on it.
+fn beginning(cluster: &str, contents: &Contents, continuation: Continuation) -> Epoch {
+    let Contents { epoch, slot, index, hash, .. } = contents;
+    let mut digest = Xxh3::new();
+    digest.update(&hash.to_le_bytes());
+    digest.update(&slot.get().to_le_bytes());
+    // The hash does not contain the indices that are skipped at the end.
+    digest.update(&index.get().to_le_bytes());
+    digest.update(&continuation.skip_to.map_or(0, Index::get).to_le_bytes());
+    let digest = EpochDigest(digest.digest());
+    Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, no_ballot()))
+}
+
+/// Lets the restored `epoch` begin after the slot `last`, and with `jump`.
+fn complete(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
+    let succession = epoch.succession.as_mut().expect("a restored epoch follows something");
+    succession.seal = last;
+    succession.ballot = jump.map_or(no_ballot(), |jump| jump.in_ballot(no_ballot()));
+}
+
+/// Delivers a slot after which the next value gets the index `to`. It leaves out revisions too.
+///
+/// # Panics
+/// When this program cannot read what it writes, which only a bug can cause.
+pub fn skip(log: &mut StateMachine, to: Index, now_ms: u64) -> Entry {
+    Continuation::from(Some(to)).deliver(log, now_ms).expect("it leaves out something")
+}
+
+/// Delivers the next slot, with commands of no session.
+fn deliver_unproposed(log: &mut StateMachine, operations: Vec<Operation>, now_ms: u64) -> Entry {
+    let command = |(sequence, operation)| Command {
+        id: CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(sequence) },
+        lowest_open: Sequence(1),
+        origin: no_ballot().proposer.node(),
+        operation,
+    };
+    let commands: Vec<Command> = (1..).zip(operations).map(command).collect();
+    let delivered = log.deliver(log.slot().next(), no_ballot(), Batch::of(&commands));
+    Entry { delivered: delivered.expect("this program reads what it writes"), at_ms: now_ms }
+}
+
+/// The ballot of what nobody proposed.
+fn no_ballot() -> Ballot {
+    let node = NodeId::new(1).expect("it is a valid id");
+    Ballot { round: 0, proposer: ProposerId(node), incarnation: Incarnation(0) }
+}

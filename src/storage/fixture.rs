@@ -1,0 +1,68 @@
+//! What the tests of this folder share: slots that a learner has delivered, and a backup of them.
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::{Contents, end_part, slots_part};
+use crate::paxos::log_file::{Entry, StoredEntry};
+use crate::paxos::state_machine::{Delivered, Outcome, StateMachine};
+use crate::types::{
+    AcceptorId, Ballot, Batch, Command, CommandId, Epoch, IdempotencyKey, Incarnation, LogLimits,
+    NodeId, Operation, ProposerId, Sequence, SessionId, StorageId,
+};
+
+pub(super) const LIMITS: LogLimits =
+    LogLimits { idempotency_window: 100, session_window: 100, sessions_max: 10 };
+
+pub(super) fn node(id: u64) -> NodeId {
+    NodeId::new(id).unwrap()
+}
+
+pub(super) fn ballot() -> Ballot {
+    Ballot { round: 5, proposer: ProposerId(node(1)), incarnation: Incarnation(3) }
+}
+
+/// Delivers the next slot. The first one opens a session, and the others each have two values,
+/// written under a key.
+pub(super) fn deliver(log: &mut StateMachine) -> Entry {
+    let number = log.slot().next().get();
+    let delivered = deliver_as(log, number, number);
+    Entry { delivered, at_ms: 1_000 + number }
+}
+
+/// Sends the write of slot `first` again as a new command, and returns the outcome.
+pub(super) fn again(log: &mut StateMachine, first: u64) -> Outcome {
+    deliver_as(log, first, 1_000).deliveries[0].outcome
+}
+
+fn deliver_as(log: &mut StateMachine, number: u64, sequence: u64) -> Delivered {
+    let values = vec![Bytes::from(format!("[{number}]")), Bytes::from_static(b"\"again\"")];
+    let key = Some(IdempotencyKey(number.into()));
+    let command = Command {
+        id: CommandId { session: SessionId(Uuid::from_u128(7)), sequence: Sequence(sequence) },
+        lowest_open: Sequence(1),
+        origin: node(9),
+        operation: if number == 1 { Operation::Open } else { Operation::Write { key, values } },
+    };
+    log.deliver(log.slot().next(), ballot(), Batch::of(&[command])).unwrap()
+}
+
+/// A backup of so many slots, and the log that it contains.
+pub(super) fn backup_of(slots: u64) -> (Vec<u8>, StateMachine) {
+    let mut log = StateMachine::new(LIMITS);
+    let entries: Vec<Entry> = (0..slots).map(|_| deliver(&mut log)).collect();
+    let epoch = Epoch {
+        cluster: "old".to_owned(),
+        acceptors: [(AcceptorId(node(4)), StorageId(Uuid::from_u128(4)))].into(),
+        learners: [].into(),
+        limits: LIMITS,
+        succession: None,
+    };
+    let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
+    let mut bytes = Contents { epoch, slot, index, format, hash }.to_bytes();
+    for some in entries.chunks(3) {
+        bytes.extend(slots_part(some.iter().map(StoredEntry::from).collect()));
+    }
+    bytes.extend(end_part());
+    (bytes, log)
+}

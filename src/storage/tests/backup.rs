@@ -1,0 +1,73 @@
+//! Tests of whole, cut and damaged backups.
+
+use crate::backup::{Backup, BackupError, end_part, slots_part};
+use crate::paxos::log_file::StoredEntry;
+use crate::paxos::state_machine::StateMachine;
+use crate::storage::fixture::{backup_of, deliver};
+
+/// A backup begins with these bytes, and each part with a header.
+const MAGIC_BYTES: usize = 8;
+const HEADER_BYTES: usize = 9;
+
+fn read_all(bytes: &[u8]) -> Result<StateMachine, BackupError> {
+    let mut backup = Backup::open(bytes)?;
+    while backup.slots()?.is_some() {}
+    Ok(backup.log().clone())
+}
+
+#[test]
+fn a_backup_contains_the_whole_state() {
+    for slots in [0, 1, 8] {
+        let (bytes, log) = backup_of(slots);
+        assert_eq!(read_all(&bytes).unwrap(), log, "{slots} slots");
+    }
+}
+
+#[test]
+fn a_backup_that_was_cut_is_refused_with_its_end() {
+    let (bytes, _) = backup_of(5);
+    for length in 1..bytes.len() {
+        let error = read_all(&bytes[..length]).unwrap_err();
+        let end = u64::try_from(length).unwrap();
+        assert!(matches!(error, BackupError::Cut { at } if at == end), "{length}: {error}");
+    }
+    assert!(matches!(read_all(&[]), Err(BackupError::Foreign)));
+}
+
+#[test]
+fn a_changed_byte_is_found_with_its_part() {
+    let (bytes, _) = backup_of(5);
+    for changed in 0..bytes.len() {
+        let mut bytes = bytes.clone();
+        bytes[changed] ^= 0x10;
+        match read_all(&bytes).unwrap_err() {
+            BackupError::Foreign => assert!(changed < MAGIC_BYTES),
+            BackupError::Damaged { at, .. } => assert!(at <= u64::try_from(changed).unwrap()),
+            // The length of a part was changed.
+            BackupError::Cut { at } => assert_eq!(at, u64::try_from(bytes.len()).unwrap()),
+            other @ (BackupError::Io(_) | BackupError::Newer(_)) => {
+                panic!("{changed}: {other}")
+            }
+        }
+    }
+}
+
+#[test]
+fn parts_that_are_missing_repeated_or_added_are_noticed() {
+    let (bytes, log) = backup_of(3);
+    let mut after = log;
+    let more = slots_part(vec![StoredEntry::from(&deliver(&mut after))]);
+    let (whole, end) = bytes.split_at(bytes.len() - end_part().len());
+    let packed = u32::from_le_bytes(*bytes[MAGIC_BYTES + 1..].first_chunk().unwrap());
+    let (head, _) = whole.split_at(MAGIC_BYTES + HEADER_BYTES + usize::try_from(packed).unwrap());
+    let stories = [
+        ("no slots", [head, end].concat()),
+        ("one more slot", [whole, &more, end].concat()),
+        ("a slot again", [whole, &whole[head.len()..], end].concat()),
+        ("something after the end", [&bytes, &b"x"[..]].concat()),
+    ];
+    for (story, bytes) in stories {
+        let found = read_all(&bytes);
+        assert!(matches!(found, Err(BackupError::Damaged { .. })), "{story}: {found:?}");
+    }
+}
