@@ -42,7 +42,7 @@ pub use identity::{ClusterId, OfCluster, OtherCluster, epoch_of};
 pub use listen::{BindError, bind, bind_all};
 pub use problem::{Problem, QuorumState};
 pub use query::Query;
-pub use routes::{Found, Missed, Router};
+pub use routes::{Missed, RouteMatch, Router};
 pub use seldom::Seldom;
 pub use server::{REFUSALS_MAX, ServerLimits, Service, serve};
 pub use stream::Stream;

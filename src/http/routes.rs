@@ -24,7 +24,7 @@ struct Methods<T> {
 
 /// An endpoint, and the parameters that its pattern found in the path.
 #[derive(Debug)]
-pub struct Found<'router, 'path, T> {
+pub struct RouteMatch<'router, 'path, T> {
     /// The endpoint.
     pub endpoint: &'router T,
     params: Params<'router, 'path>,
@@ -94,7 +94,7 @@ impl<T> Router<T> {
         &self,
         method: &Method,
         path: &'path str,
-    ) -> Result<Found<'_, 'path, T>, Missed> {
+    ) -> Result<RouteMatch<'_, 'path, T>, Missed> {
         let trimmed = match path.strip_suffix('/') {
             Some("") | None => path,
             Some(trimmed) => trimmed,
@@ -103,7 +103,7 @@ impl<T> Router<T> {
         let wanted = if *method == Method::HEAD { &Method::GET } else { method };
         let endpoint = matched.value.endpoints.iter().find(|(other, _)| other == wanted);
         match endpoint {
-            Some((_, endpoint)) => Ok(Found { endpoint, params: matched.params }),
+            Some((_, endpoint)) => Ok(RouteMatch { endpoint, params: matched.params }),
             None => Err(Missed::Method(matched.value.allow.clone())),
         }
     }
@@ -118,7 +118,7 @@ fn allow<T>(endpoints: &[(Method, T)]) -> HeaderValue {
     HeaderValue::try_from(names.join(", ")).expect("a method's name is a token")
 }
 
-impl<T> Found<'_, '_, T> {
+impl<T> RouteMatch<'_, '_, T> {
     /// The text in the path at `{name}`, exactly as it was sent.
     #[must_use]
     pub fn param(&self, name: &str) -> Option<&str> {

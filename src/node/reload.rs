@@ -34,13 +34,13 @@ const LOOK: Duration = Duration::from_secs(1);
 const SETTLE: Duration = Duration::from_millis(200);
 
 /// The text of the file, or why it cannot be read.
-type Found = Result<String, ConfigErrors>;
+type FileText = Result<String, ConfigErrors>;
 
 struct Watcher {
     shared: Arc<Shared>,
     reloads: Reloads,
     /// The file as it was when it was last applied or refused.
-    judged: Found,
+    judged: FileText,
     /// The file is good, but one that it names cannot be used, for this reason. Then it is tried
     /// again at each look.
     waits_for: Option<String>,
@@ -89,17 +89,17 @@ impl Watcher {
     }
 
     /// The file as it is now; `None` when the runtime is shutting down.
-    async fn read(&self) -> Option<Found> {
+    async fn read(&self) -> Option<FileText> {
         let origin = self.reloads.origin.clone();
         tokio::task::spawn_blocking(move || origin.read()).await.ok()
     }
 
-    async fn judge(&mut self, found: Found) {
+    async fn judge(&mut self, found: FileText) {
         self.judge_again(found, None).await;
     }
 
     /// A refusal for the `known` reason is not reported again.
-    async fn judge_again(&mut self, found: Found, known: Option<String>) {
+    async fn judge_again(&mut self, found: FileText, known: Option<String>) {
         self.judged.clone_from(&found);
         self.waits_for = None;
         match found.and_then(|text| self.reloads.origin.parse(text)) {

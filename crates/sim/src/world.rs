@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use paxosd_core::gossip::Gossip;
-use paxosd_core::kv::{Found, Store};
+use paxosd_core::kv::{LookupResult, Store};
 use paxosd_core::paxos::acceptor::{Answer, Reply};
 use paxosd_core::paxos::detours::Detours;
 use paxosd_core::paxos::event::Event as CoreEvent;
@@ -92,7 +92,7 @@ pub(crate) enum Happening {
     /// The watcher of a gateway looks for changes of keys.
     Look(NodeId),
     /// It gets events.
-    Watched { gateway: NodeId, found: Box<Found> },
+    Watched { gateway: NodeId, found: Box<LookupResult> },
     /// Faults end.
     Heal,
     /// The cluster has had time to recover.

@@ -35,7 +35,7 @@ const PAGE_KEYS_MAX: u64 = 10_000;
 
 /// The fields of a key that are used.
 #[derive(Debug, Deserialize)]
-pub(in crate::cli) struct Found {
+pub(in crate::cli) struct KeyFields {
     key: Option<String>,
     key_base64: Option<String>,
     pub(in crate::cli) value: Option<String>,
@@ -45,7 +45,7 @@ pub(in crate::cli) struct Found {
     pub(in crate::cli) lease: Option<i64>,
 }
 
-impl Found {
+impl KeyFields {
     /// The key itself.
     pub(in crate::cli) fn bytes_of_key(&self) -> Result<Vec<u8>, Failure> {
         bytes_of(self.key.as_deref(), self.key_base64.as_deref())
@@ -58,7 +58,7 @@ impl Found {
 
 #[derive(Deserialize)]
 struct Keys {
-    keys: Vec<Found>,
+    keys: Vec<KeyFields>,
     has_more: bool,
 }
 
@@ -82,7 +82,7 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             if gateways.output == Format::Json {
                 return output::raw(reply);
             }
-            let found: Found = read(&reply?)?;
+            let found: KeyFields = read(&reply?)?;
             let mut value = found.bytes_of_value()?;
             if found.value.is_some() && !value.ends_with(b"\n") {
                 value.push(b'\n');

@@ -7,7 +7,7 @@ use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::{Found, SPECIAL, nodes, page, read};
+use super::{KeyFields, SPECIAL, nodes, page, read};
 use crate::cli::args::{Format, GatewayArgs};
 use crate::cli::ask::Events;
 use crate::cli::exit::{Exit, Failure};
@@ -42,7 +42,7 @@ pub(in crate::cli) enum ChangeKind {
 struct Change {
     r#type: String,
     #[serde(flatten)]
-    found: Found,
+    found: KeyFields,
 }
 
 #[derive(Deserialize)]

@@ -14,7 +14,7 @@ use super::call;
 use crate::cli::ask::Failover;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::keys::watch::{ChangeKind, first_change};
-use crate::cli::keys::{Found, SPECIAL};
+use crate::cli::keys::{KeyFields, SPECIAL};
 use crate::cli::output;
 
 /// How long to wait before the nodes are asked again.
@@ -36,7 +36,7 @@ struct Listed {
     #[serde(default)]
     has_more: bool,
     #[serde(default)]
-    keys: Vec<Found>,
+    keys: Vec<KeyFields>,
 }
 
 /// A place in the queue.
@@ -132,7 +132,7 @@ impl Place {
     }
 
     /// Whether `found` is this place. The others pass a key that was written without its lease.
-    fn is(&self, found: &Found) -> bool {
+    fn is(&self, found: &KeyFields) -> bool {
         found.created_revision == self.created && found.lease == Some(self.lease)
     }
 
@@ -141,10 +141,10 @@ impl Place {
     }
 
     /// The newest of the older keys, if there are any, and the revision at which it was there.
-    async fn before(&self, nodes: &mut Failover) -> Result<(Option<Found>, u64), Failure> {
+    async fn before(&self, nodes: &mut Failover) -> Result<(Option<KeyFields>, u64), Failure> {
         let prefix = self.key.rsplit_once('/').map_or("", |(name, _)| name);
         let prefix = percent_encode(prefix.as_bytes(), SPECIAL).to_string();
-        let (mut after, mut before, mut is_there) = (Vec::new(), None::<Found>, false);
+        let (mut after, mut before, mut is_there) = (Vec::new(), None::<KeyFields>, false);
         // Of the first page, or a key that is deleted before the last page is read is missed.
         let mut revision = None;
         loop {

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::sync::Arc;
 
-use super::Found;
+use super::Credentials;
 use crate::config::{self, Config, Encoding, NodeConfig};
 use crate::http::access::{NodeKeys, SecretsError, Tokens};
 use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
@@ -161,7 +161,7 @@ impl TlsFiles {
 ///
 /// # Errors
 /// When one cannot be read, or has a mistake. The text names the setting and the file.
-pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Found, String> {
+pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Credentials, String> {
     read_again(config, node, None)
 }
 
@@ -170,7 +170,7 @@ pub(super) fn read_again(
     config: &Config,
     node: Option<&NodeConfig>,
     known: Option<Arc<Certificates>>,
-) -> Result<Found, String> {
+) -> Result<Credentials, String> {
     let certificates = certificates_of(config, node, known)?;
     let must_encrypt = |it: &Arc<Certificates>| it.mode() == TlsMode::Required && node.is_some();
     let guard = Guard {
@@ -178,7 +178,7 @@ pub(super) fn read_again(
         keys: NamedFile::node_keys(config).map(|it| it.parsed(NodeKeys::parse)).transpose()?,
         needs_tls: certificates.as_ref().is_some_and(must_encrypt),
     };
-    Ok(Found { guard, certificates })
+    Ok(Credentials { guard, certificates })
 }
 
 /// What a program that only calls nodes needs for TLS, if `config` has TLS.

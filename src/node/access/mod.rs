@@ -46,7 +46,7 @@ struct Refusals {
 
 /// What the files say.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct Credentials {
     /// Who may call this node.
     pub guard: Guard,
     /// Its certificates, if there is TLS.
@@ -56,7 +56,7 @@ pub struct Found {
 impl Access {
     /// Starts with what was `found`.
     #[must_use]
-    pub fn new(found: Found) -> Self {
+    pub fn new(found: Credentials) -> Self {
         let access = Self::default();
         access.replace(found);
         access
@@ -112,8 +112,8 @@ impl Access {
     }
 
     /// Uses what was `found` from now on. Returns whether it differs from before.
-    fn replace(&self, found: Found) -> bool {
-        let Found { guard, certificates } = found;
+    fn replace(&self, found: Credentials) -> bool {
+        let Credentials { guard, certificates } = found;
         let is_certified_anew = self.tls.now() != certificates;
         if is_certified_anew {
             self.tls.set(certificates);
@@ -212,7 +212,7 @@ mod tests {
         let (tokens, keys) = (dir.path().join("tokens.yaml"), dir.path().join("node.key"));
         let text = include_str!("../../../config/cluster.yaml").to_owned();
         let mut config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
-        assert_eq!(read(&config, None), Ok(Found::default()));
+        assert_eq!(read(&config, None), Ok(Credentials::default()));
         config.api.tokens_file = tokens.display().to_string();
         config.api.node_key_file = keys.display().to_string();
         let error = read(&config, None).unwrap_err();

@@ -12,7 +12,7 @@ use super::store::KeysError;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
 use crate::kv::{
-    self, FoundContent, Grant, LeaseId, LeaseStatus, Lookup, Refusal, Request as Change, told_ttl,
+    self, Grant, LeaseId, LeaseStatus, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
 };
 use crate::node::learner::http::is_linearizable;
 use crate::node::serve::keys::name;
@@ -59,14 +59,14 @@ impl App {
     pub(in crate::node) async fn lease(&self, id: &str, request: &Request<Incoming>) -> Answer {
         let lease = lease_in(id)?;
         let found = self.look_at(&Lookup::Lease(lease), request).await?;
-        let FoundContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
+        let LookupContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
         Ok(json_answer(StatusCode::OK, &described(lease, &status)))
     }
 
     /// Lists the ids of all leases.
     pub(in crate::node) async fn leases(&self, request: &Request<Incoming>) -> Answer {
         let found = self.look_at(&Lookup::Leases, request).await?;
-        let ids = if let FoundContent::Leases(ids) = found { ids } else { Vec::new() };
+        let ids = if let LookupContent::Leases(ids) = found { ids } else { Vec::new() };
         let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
         Ok(json_answer(StatusCode::OK, &json!({ "leases": ids })))
     }
@@ -119,7 +119,7 @@ impl App {
         &self,
         lookup: &Lookup,
         request: &Request<Incoming>,
-    ) -> Result<FoundContent, Problem> {
+    ) -> Result<LookupContent, Problem> {
         let query = Query::of(request.uri());
         let timeout = timeout_of(query, self.shared.config().client.timeout_ms)?;
         Ok(self.look_up(lookup, is_linearizable(query)?, timeout).await?.content)

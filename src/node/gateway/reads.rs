@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::http::RETRY;
 use crate::http::body::json_bytes;
 use crate::http::{Address, Body, ClientError, HttpClient, Problem, Query, Reply};
-use crate::kv::{Found, FoundContent, Lookup};
+use crate::kv::{Lookup, LookupContent, LookupResult};
 use crate::node::Shared;
 use crate::node::gateway::Call;
 use crate::node::learner::http::{is_linearizable, no_learners};
@@ -209,7 +209,9 @@ impl App {
         };
         let lookup = Lookup::Range(range).to_bytes();
         let (learner, found) = self.look_up_over_link(lookup, linearizable, timeout).await?;
-        let Ok(Found { content: FoundContent::Range(found), .. }) = Found::decode(found) else {
+        let Ok(LookupResult { content: LookupContent::Range(found), .. }) =
+            LookupResult::decode(found)
+        else {
             return Err(None);
         };
         let response = one(&key, &found).unwrap_or_else(Problem::into_response);

@@ -14,7 +14,7 @@ use super::http::RETRY;
 use super::reads::Unanswered;
 use super::watching::STREAM;
 use crate::http::{Body, Problem, Reply};
-use crate::kv::{Answer, Found, FoundContent, Lookup, Refusal, Request as Change};
+use crate::kv::{Answer, Lookup, LookupContent, LookupResult, Refusal, Request as Change};
 use crate::node::gateway::WriteReply;
 use crate::node::serve::keys::refused;
 use crate::node::serve::sizes::{check_change, check_lookup};
@@ -112,7 +112,7 @@ impl App {
         lookup: &Lookup,
         is_linearizable: bool,
         timeout: Duration,
-    ) -> Result<Found, KeysError> {
+    ) -> Result<LookupResult, KeysError> {
         let body = lookup.to_bytes();
         check_lookup(&self.shared.config(), &body).map_err(KeysError::Failed)?;
         let mut slow = None;
@@ -132,7 +132,7 @@ impl App {
         slow: Option<LearnerId>,
         is_linearizable: bool,
         timeout: Duration,
-    ) -> Result<Found, KeysError> {
+    ) -> Result<LookupResult, KeysError> {
         let consistency = if is_linearizable { "linearizable" } else { "stale" };
         let path = format!("/keys?consistency={consistency}&timeout_ms={}", timeout.as_millis());
         let asked = self.post_to_learners(slow, &path, body, timeout);
@@ -198,9 +198,9 @@ fn encoded(request: Change) -> Result<Bytes, KeysError> {
 }
 
 /// What a learner has found.
-fn readable(answer: Bytes) -> Result<Found, KeysError> {
-    let found = Found::decode(answer).map_err(|_| KeysError::Failed(unclear()))?;
-    if let FoundContent::Refused(refusal) = found.content {
+fn readable(answer: Bytes) -> Result<LookupResult, KeysError> {
+    let found = LookupResult::decode(answer).map_err(|_| KeysError::Failed(unclear()))?;
+    if let LookupContent::Refused(refusal) = found.content {
         return Err(KeysError::Refused(refusal));
     }
     Ok(found)

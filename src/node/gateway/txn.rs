@@ -17,7 +17,7 @@ use super::store::Changed;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
 use crate::kv::{
-    self, Attach, Compare, Delete, DeleteAnswer, FoundContent, KeyRange, LeaseId, Lookup, Op,
+    self, Attach, Compare, Delete, DeleteAnswer, KeyRange, LeaseId, Lookup, LookupContent, Op,
     OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
 };
 use crate::node::serve::keys::list;
@@ -88,7 +88,9 @@ impl App {
         let timeout = timeout_of(Query::of(request.uri()), self.shared.config().client.timeout_ms)?;
         let (answer, revision) = if txn.is_read_only() {
             let found = self.look_up(&Lookup::Txn(txn), true, timeout).await?;
-            let FoundContent::Txn(answer) = found.content else { return Err(lost(found.revision)) };
+            let LookupContent::Txn(answer) = found.content else {
+                return Err(lost(found.revision));
+            };
             (answer, found.revision)
         } else {
             let changed = self.change_keys(kv::Request::Txn(txn), timeout).await?;

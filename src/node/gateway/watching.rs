@@ -13,7 +13,7 @@ use super::feed::Subscriber;
 use super::store::{MESSAGE_BYTES_MAX, post};
 use crate::http::room::{Place, Room};
 use crate::http::{Body, ClientError};
-use crate::kv::{Events, Found, FoundContent, Watch};
+use crate::kv::{Events, LookupContent, LookupResult, Watch};
 use crate::node::serve::App;
 use crate::types::{LearnerId, Revision};
 
@@ -120,14 +120,20 @@ impl Watching {
                 None => None,
             };
             match found {
-                Some((Found { revision, content: FoundContent::Events(events), .. }, place)) => {
+                Some((
+                    LookupResult { revision, content: LookupContent::Events(events), .. },
+                    place,
+                )) => {
                     self.next = Some(events.next);
                     if let Some(subscriber) = &mut self.subscriber {
                         subscriber.ask(&self.app, &self.watch);
                     }
                     return Ok(Watched { revision, events, place: place.map(Arc::new) });
                 }
-                Some((Found { revision, compacted, content: FoundContent::Refused(_) }, _)) => {
+                Some((
+                    LookupResult { revision, compacted, content: LookupContent::Refused(_) },
+                    _,
+                )) => {
                     return Err(Forgotten { revision, oldest: compacted });
                 }
                 Some(_) | None => {
@@ -180,7 +186,7 @@ impl Watching {
 
 impl Stream {
     /// The next message, with its memory. `None` if the learner is silent, or says something else.
-    async fn next(&mut self) -> Option<(Found, Option<Place>)> {
+    async fn next(&mut self) -> Option<(LookupResult, Option<Place>)> {
         loop {
             if let Some(length) = length(&self.unread) {
                 if length > MESSAGE_BYTES_MAX {
@@ -197,7 +203,7 @@ impl Stream {
                         // It would keep the memory of its longest message.
                         self.unread = BytesMut::new();
                     }
-                    return Some((Found::decode(message).ok()?, self.place.take()));
+                    return Some((LookupResult::decode(message).ok()?, self.place.take()));
                 }
             }
             let frame = timeout(SILENCE, self.response.body_mut().frame()).await.ok()??.ok()?;
@@ -222,10 +228,10 @@ mod tests {
 
     #[tokio::test]
     async fn events_are_read_wherever_their_bytes_are_cut() {
-        let found = |revision| Found {
+        let found = |revision| LookupResult {
             revision: Revision::new(revision),
             compacted: Revision::ZERO,
-            content: FoundContent::Events(Events::none(Revision::new(revision + 1))),
+            content: LookupContent::Events(Events::none(Revision::new(revision + 1))),
         };
         let mut bytes = Vec::new();
         for revision in [7, 8] {

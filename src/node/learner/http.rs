@@ -9,7 +9,9 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
-use super::{Asker, Call, Found, LearnerHandle, Origin, Place, Plan, Text, TooManyReads, Wanted};
+use super::{
+    Asker, Call, FoundCommand, LearnerHandle, Origin, Place, Plan, Text, TooManyReads, Wanted,
+};
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Problem, Query, QuorumState};
 use crate::node::serve::common::{Fields, missing_information, parse_object, parse_request_id};
@@ -154,7 +156,7 @@ impl App {
                 // unless it was deleted.
                 let is_whole = *learner.deleted.borrow() == Slot::ZERO;
                 let absent = if is_whole { Outcome::NotApplied } else { Outcome::Unknown };
-                found.map_or_else(|| describe(absent, None), Found::describe)
+                found.map_or_else(|| describe(absent, None), FoundCommand::describe)
             }
             (Outcome::Pending, Some(target)) => {
                 // A session of its gateway that is evicted by now may have delivered it; only where
@@ -182,7 +184,7 @@ impl App {
         &self,
         learner: &LearnerHandle,
         name: CommandId,
-    ) -> Result<Option<Found>, Problem> {
+    ) -> Result<Option<FoundCommand>, Problem> {
         let found = self.within(self.default_timeout(), learner.search(name)).await?;
         found.map_err(|error| unreadable(&error))
     }

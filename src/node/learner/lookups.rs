@@ -14,7 +14,7 @@ use super::read::cut_unless;
 use crate::http::body::BodySender;
 use crate::http::room::{Room, hold};
 use crate::http::{Body, Problem, Query};
-use crate::kv::{Found, FoundContent, Lookup, Request as Change, Store, Watch};
+use crate::kv::{Lookup, LookupContent, LookupResult, Request as Change, Store, Watch};
 use crate::node::serve::keys::refused;
 use crate::node::serve::{Answer, App, timeout_of};
 use crate::types::Revision;
@@ -140,19 +140,19 @@ impl App {
             // The caller may take long, and a copy keeps old values in memory.
             drop(now);
             let (bytes, has_more) = match &found.content {
-                FoundContent::Events(events) => {
+                LookupContent::Events(events) => {
                     from = events.next;
                     (events.bytes(), events.next <= newest)
                 }
-                FoundContent::Range(_)
-                | FoundContent::Txn(_)
-                | FoundContent::Lease(_)
-                | FoundContent::Leases(_)
-                | FoundContent::Size(..)
-                | FoundContent::Hash(_)
-                | FoundContent::Refused(_) => (0, false),
+                LookupContent::Range(_)
+                | LookupContent::Txn(_)
+                | LookupContent::Lease(_)
+                | LookupContent::Leases(_)
+                | LookupContent::Size(..)
+                | LookupContent::Hash(_)
+                | LookupContent::Refused(_) => (0, false),
             };
-            let is_refused = matches!(found.content, FoundContent::Refused(_));
+            let is_refused = matches!(found.content, LookupContent::Refused(_));
             let pause = if newest > sent_through { NEWS } else { PROGRESS };
             let is_due = sent_at.is_none_or(|at: Instant| at.elapsed() >= pause);
             if bytes > 0 || is_due || is_refused {
@@ -187,7 +187,7 @@ impl App {
 }
 
 /// Sends a message, after its length. Returns `None` if the gateway has gone.
-async fn send(found: Found, bytes: usize, to: &mut BodySender) -> Option<()> {
+async fn send(found: LookupResult, bytes: usize, to: &mut BodySender) -> Option<()> {
     // Short ones never wait for others.
     let place = if bytes > SHORT_BYTES { Some(EVENTS.take(bytes).await) } else { None };
     let message = found.to_bytes();
@@ -201,7 +201,7 @@ async fn send(found: Found, bytes: usize, to: &mut BodySender) -> Option<()> {
     to.send_data(hold(message, place)).await.ok()
 }
 
-fn found(found: &Found) -> Response<Body> {
+fn found(found: &LookupResult) -> Response<Body> {
     Response::new(Body::full(found.to_bytes()))
 }
 

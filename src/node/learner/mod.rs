@@ -26,7 +26,9 @@ use self::catching_up::Marker;
 use self::checkpoints::Checkpoints;
 pub use self::handle::{Asker, Call, Known, LearnerHandle, TooManyReads};
 use self::log_writer::LogWriter;
-pub use self::read::{Caller, Found, Missing, Origin, Place, Plan, Room, Search, Text, Wanted};
+pub use self::read::{
+    Caller, FoundCommand, Missing, Origin, Place, Plan, Room, Search, Text, Wanted,
+};
 use self::read::{Marks, Pages, SHORT_BYTES_MAX, Tail, short};
 use super::Shared;
 use super::inbox::{Input, Received};

@@ -28,18 +28,18 @@ pub enum Lookup {
 
 /// An answer, with the revisions that the keys had then.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct LookupResult {
     /// The newest revision.
     pub revision: Revision,
     /// The first revision that can be read and watched.
     pub compacted: Revision,
     /// The answer itself.
-    pub content: FoundContent,
+    pub content: LookupContent,
 }
 
 /// The answer to a [`Lookup`], or the next events of a [`Watch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FoundContent {
+pub enum LookupContent {
     /// Keys.
     Range(RangeAnswer),
     /// The answer to a transaction.
@@ -72,31 +72,31 @@ impl Lookup {
 impl Store {
     /// Answers a question.
     #[must_use]
-    pub fn look_up(&self, lookup: &Lookup) -> Found {
+    pub fn look_up(&self, lookup: &Lookup) -> LookupResult {
         self.found(match lookup {
             Lookup::Range(range) => self.range(range).and_then(|answer| {
                 let fits =
                     answer.entries.iter().map(Entry::bytes).sum::<usize>() <= FOUND_BYTES_MAX;
-                fits.then_some(FoundContent::Range(answer)).ok_or(Refusal::AnswerTooLarge)
+                fits.then_some(LookupContent::Range(answer)).ok_or(Refusal::AnswerTooLarge)
             }),
             Lookup::Txn(txn) if !txn.is_read_only() => Err(Refusal::Malformed),
-            Lookup::Txn(txn) => self.read(txn).map(FoundContent::Txn),
-            Lookup::Lease(id) => Ok(FoundContent::Lease(self.lease(*id))),
-            Lookup::Leases => Ok(FoundContent::Leases(self.leases().collect())),
-            Lookup::Hash(at) => self.hash(*at).map(|hash| FoundContent::Hash(hash.into())),
-            Lookup::Size => Ok(FoundContent::Size(self.bytes(), self.history_bytes())),
+            Lookup::Txn(txn) => self.read(txn).map(LookupContent::Txn),
+            Lookup::Lease(id) => Ok(LookupContent::Lease(self.lease(*id))),
+            Lookup::Leases => Ok(LookupContent::Leases(self.leases().collect())),
+            Lookup::Hash(at) => self.hash(*at).map(|hash| LookupContent::Hash(hash.into())),
+            Lookup::Size => Ok(LookupContent::Size(self.bytes(), self.history_bytes())),
         })
     }
 
     /// The next events of a watch, as [`Store::events`] returns them. A revision that is too large
     /// for one message counts as compacted, so that the caller reads the keys again.
     #[must_use]
-    pub fn look_on(&self, watch: &Watch, from: Revision, bytes_max: usize) -> Found {
+    pub fn look_on(&self, watch: &Watch, from: Revision, bytes_max: usize) -> LookupResult {
         match self.events(watch, from, bytes_max) {
             Ok(events) if events.bytes() > FOUND_BYTES_MAX => {
-                Found { compacted: events.next, ..self.found(Err(Refusal::Compacted)) }
+                LookupResult { compacted: events.next, ..self.found(Err(Refusal::Compacted)) }
             }
-            events => self.found(events.map(FoundContent::Events)),
+            events => self.found(events.map(LookupContent::Events)),
         }
     }
 
@@ -111,11 +111,11 @@ impl Store {
         }))
     }
 
-    fn found(&self, content: Result<FoundContent, Refusal>) -> Found {
-        Found {
+    fn found(&self, content: Result<LookupContent, Refusal>) -> LookupResult {
+        LookupResult {
             revision: self.revision(),
             compacted: self.compacted(),
-            content: content.unwrap_or_else(FoundContent::Refused),
+            content: content.unwrap_or_else(LookupContent::Refused),
         }
     }
 }
@@ -139,15 +139,15 @@ mod tests {
         let read = |limit| {
             store.look_up(&Lookup::Range(Range { limit, ..Range::of(keys.clone()) })).content
         };
-        assert!(matches!(read(Some(63)), FoundContent::Range(_)));
-        assert!(matches!(read(None), FoundContent::Refused(Refusal::AnswerTooLarge)));
-        assert!(matches!(store.look_up(&Lookup::Hash(None)).content, FoundContent::Hash(1..)));
+        assert!(matches!(read(Some(63)), LookupContent::Range(_)));
+        assert!(matches!(read(None), LookupContent::Refused(Refusal::AnswerTooLarge)));
+        assert!(matches!(store.look_up(&Lookup::Hash(None)).content, LookupContent::Hash(1..)));
 
         let delete = Op::Delete(Delete { keys: keys.clone(), returns_previous: false });
         store.apply(&Request::Txn(Txn::of(vec![delete]))).unwrap();
         let watch = Watch { with_previous: true, ..Watch::of(keys) };
         let found = store.look_on(&watch, store.revision(), 1);
-        assert!(matches!(found.content, FoundContent::Refused(Refusal::Compacted)));
+        assert!(matches!(found.content, LookupContent::Refused(Refusal::Compacted)));
         assert_eq!(found.compacted, store.revision().next());
     }
 }

@@ -25,7 +25,7 @@ pub use self::entry::{Entry, Head, Key, LeaseId};
 use self::evaluation::Evaluation;
 use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
-pub use self::lookup::{Found, FoundContent, Lookup};
+pub use self::lookup::{Lookup, LookupContent, LookupResult};
 pub use self::request::{
     Attach, Compare, Content, Delete, Grant, KeyRange, Op, Put, Range, Relation, Request, Sort,
     SortBy, Target, Txn, Window,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxosd_core::kv::{
-    Answer, Events, Found, FoundContent, KeyRange, LeaseId, Range, Refusal, Request, Store,
+    Answer, Events, KeyRange, LeaseId, LookupContent, LookupResult, Range, Refusal, Request, Store,
     TxnAnswer, Watch,
 };
 use paxosd_core::paxos::state_machine::{Delivered, Outcome, StateMachine};
@@ -283,24 +283,24 @@ impl Judge {
         &self,
         watch: &Watch,
         from: Revision,
-        found: &Found,
+        found: &LookupResult,
     ) -> Result<Revision, Broken> {
         let events = match &found.content {
-            FoundContent::Events(events) => events,
-            FoundContent::Refused(Refusal::Compacted) => {
+            LookupContent::Events(events) => events,
+            LookupContent::Refused(Refusal::Compacted) => {
                 let compacted = self.model.compacted;
                 check(from < compacted, "a watch sees every change once", || {
                     format!("revision {from} is refused, but only those before {compacted} may be")
                 })?;
                 return Ok(found.compacted);
             }
-            FoundContent::Range(_)
-            | FoundContent::Txn(_)
-            | FoundContent::Lease(_)
-            | FoundContent::Leases(_)
-            | FoundContent::Size(..)
-            | FoundContent::Hash(_)
-            | FoundContent::Refused(_) => {
+            LookupContent::Range(_)
+            | LookupContent::Txn(_)
+            | LookupContent::Lease(_)
+            | LookupContent::Leases(_)
+            | LookupContent::Size(..)
+            | LookupContent::Hash(_)
+            | LookupContent::Refused(_) => {
                 return Err(("a watch sees every change once", format!("{found:?}")));
             }
         };

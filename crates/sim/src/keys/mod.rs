@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxosd_core::kv::{
-    Answer, Attach, Compare, Delete, Found, Grant, KeyRange, LeaseId, Op, OpAnswer, Put, Range,
-    Relation, Request, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
+    Answer, Attach, Compare, Delete, Grant, KeyRange, LeaseId, LookupResult, Op, OpAnswer, Put,
+    Range, Relation, Request, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
 };
 use paxosd_core::paxos::gateway;
 use paxosd_core::paxos::state_machine::{Delivered, Outcome};
@@ -277,7 +277,7 @@ impl World {
     }
 
     /// A watcher gets events.
-    pub(crate) fn on_watched(&mut self, gateway: NodeId, found: &Found) {
+    pub(crate) fn on_watched(&mut self, gateway: NodeId, found: &LookupResult) {
         let Some(keys) = &mut self.keys else { return };
         let Some(watcher) = keys.watchers.get_mut(&gateway) else { return };
         watcher.waits = false;

@@ -10,7 +10,7 @@ use crate::etcd::messages::{
 };
 use crate::etcd::{Code, Error};
 use crate::http::{Address, Bearer, Guard, Needs, Right};
-use crate::kv::{FoundContent, Lookup};
+use crate::kv::{Lookup, LookupContent};
 use crate::types::{Revision, Role};
 
 /// Any right, to find out whether a token exists.
@@ -44,7 +44,7 @@ impl Etcd {
 
     pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
         let found = self.look_up(Lookup::Size, false).await?;
-        let FoundContent::Size(keys, history) = found.content else { return Err(unexpected()) };
+        let LookupContent::Size(keys, history) = found.content else { return Err(unexpected()) };
         let long = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let header = self.member().header(found.revision);
         let leader = self.app.shared.leader();
@@ -73,7 +73,7 @@ impl Etcd {
     pub(super) async fn hash(&self, request: &HashKVRequest) -> Result<HashKVResponse, Error> {
         let at = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
         let found = self.look_up(Lookup::Hash(at.map(Revision::new)), false).await?;
-        let FoundContent::Hash(hash) = found.content else { return Err(unexpected()) };
+        let LookupContent::Hash(hash) = found.content else { return Err(unexpected()) };
         let hash = u32::try_from(hash).map_err(|_| unexpected())?;
         let long = |revision: Revision| i64::try_from(revision.get()).unwrap_or(i64::MAX);
         Ok(HashKVResponse {

@@ -9,7 +9,7 @@ use crate::etcd::messages::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use crate::kv::{Answer, FoundContent, Lookup, Op, OpAnswer, Request as Change, Txn, TxnAnswer};
+use crate::kv::{Answer, Lookup, LookupContent, Op, OpAnswer, Request as Change, Txn, TxnAnswer};
 use crate::types::Revision;
 
 /// The longest write, in bytes. etcd has the same limit, and clients rely on it.
@@ -20,7 +20,7 @@ impl Etcd {
         let is_linearizable = !request.serializable;
         let lookup = Lookup::Range(request.try_into()?);
         let found = self.look_up(lookup, is_linearizable).await?;
-        let FoundContent::Range(answer) = found.content else { return Err(unexpected()) };
+        let LookupContent::Range(answer) = found.content else { return Err(unexpected()) };
         Ok(RangeResponse { header: self.member().header(found.revision), ..answer.into() })
     }
 
@@ -65,7 +65,7 @@ impl Etcd {
         self.check_rights(txn.reads(), !txn.is_read_only())?;
         let (answer, before, after) = if txn.is_read_only() {
             let found = self.look_up(Lookup::Txn(txn), is_linearizable).await?;
-            let FoundContent::Txn(answer) = found.content else { return Err(unexpected()) };
+            let LookupContent::Txn(answer) = found.content else { return Err(unexpected()) };
             (answer, found.revision, found.revision)
         } else {
             match self.change(Change::Txn(txn)).await? {

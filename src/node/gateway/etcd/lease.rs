@@ -18,7 +18,7 @@ use crate::etcd::messages::{
 };
 use crate::http::Body;
 use crate::kv::{
-    Answer, FoundContent, Grant, LeaseId, Lookup, Refusal, Request as Change, told_ttl,
+    Answer, Grant, LeaseId, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
 };
 
 /// The shortest time that a lease can last, in seconds. Its holder must have time to renew it.
@@ -136,7 +136,7 @@ impl Etcd {
             None => (self.revision().await?, None),
             Some(lease) => {
                 let found = self.look_up(Lookup::Lease(lease), true).await?;
-                let FoundContent::Lease(status) = found.content else { return Err(unexpected()) };
+                let LookupContent::Lease(status) = found.content else { return Err(unexpected()) };
                 (found.revision, status)
             }
         };
@@ -160,7 +160,7 @@ impl Etcd {
 
     pub(super) async fn leases(&self) -> Result<LeaseLeasesResponse, Error> {
         let found = self.look_up(Lookup::Leases, true).await?;
-        let FoundContent::Leases(leases) = found.content else { return Err(unexpected()) };
+        let LookupContent::Leases(leases) = found.content else { return Err(unexpected()) };
         let leases = leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
         Ok(LeaseLeasesResponse { header: self.member().header(found.revision), leases })
     }

@@ -32,9 +32,9 @@ use crate::etcd::messages::{
 };
 use crate::etcd::{Code, Error};
 use crate::kv::{
-    Answer, Attach, Compare, Content, Delete, Entry, Event, FoundContent, KeyRange, LeaseId,
-    Lookup, Op, OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target,
-    Txn, TxnAnswer, Watch, Window,
+    Answer, Attach, Compare, Content, Delete, Entry, Event, KeyRange, LeaseId, Lookup,
+    LookupContent, Op, OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy,
+    Target, Txn, TxnAnswer, Watch, Window,
 };
 use crate::types::Revision;
 
@@ -323,7 +323,7 @@ impl Etcd {
     /// The key that `range` finds, and the newest revision.
     async fn first_of(&self, range: Range) -> Result<(Option<Entry>, Revision), Error> {
         let found = self.look_up(Lookup::Range(range), true).await?;
-        let FoundContent::Range(mut answer) = found.content else { return Err(unexpected()) };
+        let LookupContent::Range(mut answer) = found.content else { return Err(unexpected()) };
         Ok((answer.entries.pop(), found.revision))
     }
 

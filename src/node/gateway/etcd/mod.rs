@@ -31,7 +31,7 @@ use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::body::{check_json, json_bytes, read};
 use crate::http::{Body, BodyLimit, MayWait, Needs, Problem, Right, Seldom, grpc};
-use crate::kv::{Content, Found, KeyRange, Lookup, Range, Request as Change};
+use crate::kv::{Content, KeyRange, Lookup, LookupResult, Range, Request as Change};
 use crate::node::serve::App;
 use crate::types::Revision;
 
@@ -326,7 +326,7 @@ impl Etcd {
         Ok(self.app.change_keys(change, timeout).await?)
     }
 
-    async fn look_up(&self, lookup: Lookup, is_linearizable: bool) -> Result<Found, Error> {
+    async fn look_up(&self, lookup: Lookup, is_linearizable: bool) -> Result<LookupResult, Error> {
         Ok(self.app.look_up(&lookup, is_linearizable, self.patience()).await?)
     }
 

@@ -23,7 +23,7 @@ use self::newest::Newest;
 pub use self::newest::Wanted;
 pub(super) use self::pages::{Pages, short};
 pub use self::room::{Caller, Room};
-pub use self::search::{Found, Search};
+pub use self::search::{FoundCommand, Search};
 pub(super) use self::tail::Tail;
 #[cfg(test)]
 pub(super) use self::tail::tests::entry_of;

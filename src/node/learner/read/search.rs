@@ -32,7 +32,7 @@ impl Search {
 
 /// A command that was found in the delivered slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Found {
+pub struct FoundCommand {
     /// `Applied`, or `Unknown` if it added no value: it repeated another request, was cancelled or
     /// was refused.
     pub outcome: Outcome,
@@ -42,14 +42,14 @@ pub struct Found {
     pub ballot: Ballot,
 }
 
-impl Found {
+impl FoundCommand {
     /// The answer to the caller.
     pub(in crate::node::learner) fn describe(self) -> Fields {
         describe(self.outcome, Some((self.slot, self.ballot)))
     }
 }
 
-fn is_applied(found: Option<Found>) -> bool {
+fn is_applied(found: Option<FoundCommand>) -> bool {
     found.is_some_and(|found| found.outcome.indices().is_some())
 }
 
@@ -60,7 +60,10 @@ impl LearnerHandle {
     ///
     /// # Errors
     /// When the log cannot be read back as it was written.
-    pub async fn search(&self, id: CommandId) -> Option<Result<Option<Found>, JournalError>> {
+    pub async fn search(
+        &self,
+        id: CommandId,
+    ) -> Option<Result<Option<FoundCommand>, JournalError>> {
         let turn = self.searching.clone().acquire_owned().await.ok()?;
         let search = self.ask(|reply| Call::Search(Index::ZERO, reply)).await?;
         let learner = self.clone();
@@ -72,7 +75,7 @@ impl LearnerHandle {
         found.await.ok()
     }
 
-    fn find(&self, search: Search, id: CommandId) -> Result<Option<Found>, JournalError> {
+    fn find(&self, search: Search, id: CommandId) -> Result<Option<FoundCommand>, JournalError> {
         let mut end = search.disk_end();
         let Search { marks, tail, .. } = search;
         // A retry may have been chosen a second time, and then applied nothing. So go on until the
@@ -106,8 +109,8 @@ impl LearnerHandle {
 }
 
 /// What one slot tells of the command whose caller was told `id`.
-fn find_in(entry: &StoredEntry, id: CommandId) -> Option<Found> {
-    let found = |outcome| Found { outcome, slot: entry.slot, ballot: entry.ballot };
+fn find_in(entry: &StoredEntry, id: CommandId) -> Option<FoundCommand> {
+    let found = |outcome| FoundCommand { outcome, slot: entry.slot, ballot: entry.ballot };
     let values = entry.values();
     let mut of_name =
         values.iter().filter(|value| value.id.request_id() == id).map(|value| value.index);

@@ -7,10 +7,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::command::DecodeError;
 use crate::kv::{
-    Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Found,
-    FoundContent, Grant, Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, Op,
-    OpAnswer, Piece, Put, Range, RangeAnswer, Refusal, Relation, Request, Restoring, Sort, SortBy,
-    Store, Target, Tick, Txn, TxnAnswer, Watch, Window,
+    Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Grant,
+    Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, LookupContent,
+    LookupResult, Op, OpAnswer, Piece, Put, Range, RangeAnswer, Refusal, Relation, Request,
+    Restoring, Sort, SortBy, Store, Target, Tick, Txn, TxnAnswer, Watch, Window,
 };
 use crate::types::Revision;
 
@@ -100,7 +100,7 @@ macro_rules! messages {
     )*};
 }
 
-messages! { Request Answer Lookup Found Watch }
+messages! { Request Answer Lookup LookupResult Watch }
 
 impl Store {
     /// The complete store as bytes.
@@ -215,7 +215,7 @@ structures! {
     DeleteAnswer { count, previous }
     Head { created, modified, version, lease }
     LeaseStatus { ttl, left, keys }
-    Found { revision, compacted, content }
+    LookupResult { revision, compacted, content }
     Watch { keys, puts, deletions, with_previous }
     Event { entry, previous }
     Events { events, next, through }
@@ -240,7 +240,7 @@ alternatives! {
     Answer { 1 = Done, 2 = Txn(answer), 3 = Lease(ttl) }
     OpAnswer { 1 = Range(answer), 2 = Put(previous), 3 = Delete(answer), 4 = Txn(answer) }
     Lookup { 1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size, 6 = Hash(at) }
-    FoundContent {
+    LookupContent {
         1 = Range(answer), 2 = Txn(answer), 3 = Lease(status), 4 = Leases(ids), 5 = Events(events),
         6 = Refused(refusal), 7 = Size(keys, history), 8 = Hash(hash)
     }

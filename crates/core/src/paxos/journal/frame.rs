@@ -51,7 +51,7 @@ pub(super) struct Sealed {
 
 /// What is at an offset of a segment.
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum Scanned {
     /// A frame.
     Sealed(Sealed),
     /// Zeros, or too few bytes for a header.
@@ -171,13 +171,13 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
     }
 
     /// Checks what is at `offset`.
-    pub(super) fn examine(&mut self, offset: u64) -> Result<Found, StorageError> {
+    pub(super) fn examine(&mut self, offset: u64) -> Result<Scanned, StorageError> {
         let mut header = self.get(offset, HEADER)?;
         if header.len() < HEADER || header.iter().all(|byte| *byte == 0) {
-            return Ok(Found::Blank);
+            return Ok(Scanned::Blank);
         }
         if !header.starts_with(&MAGIC) {
-            return Ok(Found::Bad { reason: "no batch header", stamp: None });
+            return Ok(Scanned::Bad { reason: "no batch header", stamp: None });
         }
         header.advance(MAGIC.len());
         let crc = header.get_u32_le();
@@ -189,17 +189,17 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
             floor: Generation::new(header.get_u64_le()),
         };
         let Ok(length) = usize::try_from(length) else {
-            return Ok(Found::Bad { reason: "an impossible length", stamp: None });
+            return Ok(Scanned::Bad { reason: "an impossible length", stamp: None });
         };
         let frame = self.get(offset, HEADER + length)?;
         let is_whole = frame.len() == HEADER + length
             && (crc32c::crc32c(&frame.slice(CHECKED..)) == crc || planted(Bug::IgnoreChecksum));
         if !is_whole {
             let stamp = (version == VERSION).then_some(stamp);
-            return Ok(Found::Bad { reason: "a wrong checksum", stamp });
+            return Ok(Scanned::Bad { reason: "a wrong checksum", stamp });
         }
         let end = offset + u64::try_from(frame_bytes(length)).unwrap_or(u64::MAX);
-        Ok(Found::Sealed(Sealed { stamp, version, payload: frame.slice(HEADER..), end }))
+        Ok(Scanned::Sealed(Sealed { stamp, version, payload: frame.slice(HEADER..), end }))
     }
 
     /// Searches from `offset` on for a frame that proves that a synced batch was at `offset`.
@@ -221,15 +221,15 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
                     continue;
                 }
                 let behind = match self.examine(offset)? {
-                    Found::Sealed(found) if found.stamp.generation >= generation => {
+                    Scanned::Sealed(found) if found.stamp.generation >= generation => {
                         Behind::Whole { offset }
                     }
-                    Found::Bad { stamp: Some(Stamp { generation: its, sequence, .. }), .. }
-                        if its == generation && expected.is_some_and(|due| sequence > due) =>
-                    {
+                    Scanned::Bad {
+                        stamp: Some(Stamp { generation: its, sequence, .. }), ..
+                    } if its == generation && expected.is_some_and(|due| sequence > due) => {
                         Behind::Torn { offset, sequence }
                     }
-                    Found::Sealed(_) | Found::Blank | Found::Bad { .. } => continue,
+                    Scanned::Sealed(_) | Scanned::Blank | Scanned::Bad { .. } => continue,
                 };
                 return Ok((Some(behind), offset));
             }
@@ -260,16 +260,16 @@ mod tests {
         let payload = frame.len() - HEADER;
         seal(&mut frame, stamp);
         assert_eq!(frame.len(), frame_bytes(payload));
-        let Found::Sealed(sealed) = examine(&frame) else { panic!("a frame") };
+        let Scanned::Sealed(sealed) = examine(&frame) else { panic!("a frame") };
         assert_eq!((sealed.stamp, sealed.records()), (stamp, Ok(records)));
         for byte in 0..HEADER + payload {
             let mut flipped = frame.clone();
             flipped[byte] ^= 0x10;
-            assert!(!matches!(examine(&flipped), Found::Sealed(_)), "byte {byte}");
+            assert!(!matches!(examine(&flipped), Scanned::Sealed(_)), "byte {byte}");
         }
     }
 
-    fn examine(bytes: &[u8]) -> Found {
+    fn examine(bytes: &[u8]) -> Scanned {
         let bytes = Bytes::copy_from_slice(bytes);
         let read = move |offset, length| {
             let from = bytes.len().min(usize::try_from(offset).unwrap());

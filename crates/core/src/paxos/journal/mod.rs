@@ -22,7 +22,7 @@ use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use self::frame::{ALIGNMENT, Found, HEADER, Stamp, Window};
+use self::frame::{ALIGNMENT, HEADER, Scanned, Stamp, Window};
 pub use self::recovery::{Recovery, Torn};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Ballot, Bug, Index, Slot, planted};
@@ -702,9 +702,9 @@ pub fn find_batch(
         .examine(position.offset)
         .map_err(JournalError::storage("read a batch", position))?;
     let sealed = match found {
-        Found::Sealed(sealed) => sealed,
-        Found::Blank => return Ok(None),
-        Found::Bad { reason, .. } => return Err(JournalError::damaged(position, reason)),
+        Scanned::Sealed(sealed) => sealed,
+        Scanned::Blank => return Ok(None),
+        Scanned::Bad { reason, .. } => return Err(JournalError::damaged(position, reason)),
     };
     if sealed.stamp.generation != position.generation {
         let reason = format!("this batch belongs to segment {}", sealed.stamp.generation);

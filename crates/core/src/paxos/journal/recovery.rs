@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::frame::{Behind, Found, Sealed, WINDOW, Window};
+use super::frame::{Behind, Scanned, Sealed, WINDOW, Window};
 use super::{
     Extent, FIRST_READ, Generation, Journal, JournalError, Position, SegmentInfo, Staged, Storage,
     StorageError,
@@ -245,9 +245,9 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
             .examine(0)
             .map_err(JournalError::storage("read a segment", position))?;
         match found {
-            Found::Sealed(sealed) => self.take(position, &sealed, true),
-            Found::Blank => Err(JournalError::damaged(position, "the segment is empty")),
-            Found::Bad { reason, .. } => Err(JournalError::damaged(position, reason)),
+            Scanned::Sealed(sealed) => self.take(position, &sealed, true),
+            Scanned::Blank => Err(JournalError::damaged(position, "the segment is empty")),
+            Scanned::Bad { reason, .. } => Err(JournalError::damaged(position, reason)),
         }
     }
 
@@ -309,13 +309,13 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
                 .examine(position.offset)
                 .map_err(JournalError::storage("read a segment", position))?;
             match found {
-                Found::Sealed(sealed) if sealed.stamp.generation < generation => break None,
-                Found::Sealed(sealed) => {
+                Scanned::Sealed(sealed) if sealed.stamp.generation < generation => break None,
+                Scanned::Sealed(sealed) => {
                     self.take(position, &sealed, false)?;
                     position.offset = sealed.end;
                 }
-                Found::Blank => break None,
-                Found::Bad { reason, .. } => break Some(reason),
+                Scanned::Blank => break None,
+                Scanned::Bad { reason, .. } => break Some(reason),
             }
         };
         let expected = self.past.expected(position).filter(|_| !self.past.skipped);
