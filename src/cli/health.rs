@@ -15,7 +15,7 @@ use super::output;
 use super::token::trusted;
 use crate::config::{Config, Env, NodeConfig, variable};
 use crate::http::{Address, Tls};
-use crate::survey::ailment;
+use crate::survey::health_problem;
 
 /// How long the node may take to answer. Docker and Kubernetes wait longer for a health check.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -32,8 +32,8 @@ pub(super) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
             Some(name) => format!("{name} is unhealthy"),
             None => format!("{endpoint} is unhealthy"),
         };
-        if let Some(ailment) = ailment_of(endpoint, env).await? {
-            return Err(Failure::new(Exit::Error, format!("{unhealthy}: {ailment}")));
+        if let Some(health_problem) = health_problem_of(endpoint, env).await? {
+            return Err(Failure::new(Exit::Error, format!("{unhealthy}: {health_problem}")));
         }
     }
     output::line("healthy")
@@ -71,7 +71,7 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
 }
 
 /// What is wrong with the node at `endpoint`, if anything is.
-async fn ailment_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Failure> {
+async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Failure> {
     // Probes need no TLS, and a certificate is rarely valid for the address that they use.
     let tls = if endpoint.is_https { trusted(None, env)? } else { Tls::default() };
     let client = anonymous_client(tls);
@@ -80,7 +80,7 @@ async fn ailment_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Fa
         .get(&endpoint.address, &endpoint.path("/health"), PATIENCE)
         .await
         .map_err(|error| Failure::new(Exit::Error, why(endpoint.name.as_deref(), &error)))?;
-    Ok(ailment(&reply))
+    Ok(health_problem(&reply))
 }
 
 /// The monitor ports of the nodes to check. `args` or the environment name them. If no

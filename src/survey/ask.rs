@@ -143,7 +143,7 @@ impl Check {
 
 /// Why a node is unhealthy, from its answer to `/health`. `None` if it is healthy.
 #[must_use]
-pub fn ailment(reply: &Reply) -> Option<String> {
+pub fn health_problem(reply: &Reply) -> Option<String> {
     reason(&failed_checks(reply))
 }
 
@@ -381,13 +381,13 @@ mod tests {
             headers: hyper::HeaderMap::new(),
             body: Bytes::from_static(body.as_bytes()),
         };
-        assert_eq!(ailment(&reply(200, "")), None);
+        assert_eq!(health_problem(&reply(200, "")), None);
         let body = concat!(
             r#"{"checks":[{"name":"disk","ok":false,"detail":"no room"},"#,
             r#"{"name":"links","ok":true},{"name":"lag","ok":false}]}"#
         );
-        assert_eq!(ailment(&reply(503, body)).unwrap(), "disk: no room, lag: failed");
-        assert_eq!(ailment(&reply(503, "<html>")).unwrap(), "/health answers 503");
+        assert_eq!(health_problem(&reply(503, body)).unwrap(), "disk: no room, lag: failed");
+        assert_eq!(health_problem(&reply(503, "<html>")).unwrap(), "/health answers 503");
     }
 
     #[test]

@@ -34,7 +34,7 @@ use crate::config::{Config, NodeConfig};
 use crate::http::Address;
 use crate::types::{NodeId, Role};
 
-pub use ask::ailment;
+pub use ask::health_problem;
 pub use cluster::Cluster;
 pub use findings::Kind;
 pub use live::{Live, Source};

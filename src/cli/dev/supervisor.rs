@@ -24,7 +24,7 @@ use crate::cli::output;
 use crate::cli::survey::{headline, survey, table};
 use crate::config::{Config, Env};
 use crate::http::{Address, HttpClient};
-use crate::survey::{Cluster, ailment};
+use crate::survey::{Cluster, health_problem};
 use crate::types::Role;
 
 /// How often a starting cluster is checked.
@@ -502,7 +502,7 @@ async fn first_health(
             let monitor = Address::new(&node.host, node.monitor_port);
             let is_well = async || {
                 let reply = client.get(&monitor, "/health", NODE_PATIENCE).await;
-                reply.is_ok_and(|reply| ailment(&reply).is_none())
+                reply.is_ok_and(|reply| health_problem(&reply).is_none())
             };
             while !is_well().await {
                 sleep(LOOK_INTERVAL).await;

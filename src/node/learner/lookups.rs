@@ -135,7 +135,7 @@ impl App {
         let (mut sent_at, mut sent_through) = (None, Revision::ZERO);
         while let Some(now) = store.take() {
             let looked_at = Instant::now();
-            let found = now.look_on(&watch, from, EVENTS_BYTES);
+            let found = now.events_from(&watch, from, EVENTS_BYTES);
             let newest = now.revision();
             // The caller may take long, and a copy keeps old values in memory.
             drop(now);

@@ -91,7 +91,7 @@ impl Store {
     /// The next events of a watch, as [`Store::events`] returns them. A revision that is too large
     /// for one message counts as compacted, so that the caller reads the keys again.
     #[must_use]
-    pub fn look_on(&self, watch: &Watch, from: Revision, bytes_max: usize) -> LookupResult {
+    pub fn events_from(&self, watch: &Watch, from: Revision, bytes_max: usize) -> LookupResult {
         match self.events(watch, from, bytes_max) {
             Ok(events) if events.bytes() > FOUND_BYTES_MAX => {
                 LookupResult { compacted: events.next, ..self.found(Err(Refusal::Compacted)) }
@@ -146,7 +146,7 @@ mod tests {
         let delete = Op::Delete(Delete { keys: keys.clone(), returns_previous: false });
         store.apply(&Request::Txn(Txn::of(vec![delete]))).unwrap();
         let watch = Watch { with_previous: true, ..Watch::of(keys) };
-        let found = store.look_on(&watch, store.revision(), 1);
+        let found = store.events_from(&watch, store.revision(), 1);
         assert!(matches!(found.content, LookupContent::Refused(Refusal::Compacted)));
         assert_eq!(found.compacted, store.revision().next());
     }

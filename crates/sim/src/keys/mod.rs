@@ -269,7 +269,7 @@ impl World {
         let store = learner.and_then(|id| learners.get(&id)).filter(|_| chance.random_bool(0.9));
         if let Some(store) = store.filter(|_| !watcher.waits) {
             watcher.waits = true;
-            let found = Box::new(store.look_on(&watcher.watch, watcher.next, EVENTS_BYTES));
+            let found = Box::new(store.events_from(&watcher.watch, watcher.next, EVENTS_BYTES));
             let after = chance.random_range(self.options.latency.clone()) * 2;
             self.schedule(after, Happening::Watched { gateway, found });
         }
