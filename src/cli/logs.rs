@@ -64,7 +64,7 @@ struct Event {
 /// One page of `/view-logs`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Page {
+struct LogsPage {
     events: Vec<Event>,
 }
 
@@ -292,7 +292,7 @@ impl Source {
             let other = || failed(format!("{} answers {}", self.name, reply.status.as_u16()));
             return Err(refusal(&self.name, &reply).unwrap_or_else(other));
         }
-        let page: Page = serde_json::from_slice(&reply.body).map_err(|error| {
+        let page: LogsPage = serde_json::from_slice(&reply.body).map_err(|error| {
             failed(format!("{} gave an answer that is not understood: {error}", self.name))
         })?;
         Ok(page.events)

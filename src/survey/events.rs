@@ -72,7 +72,7 @@ struct Told<'e> {
 /// The field of `/view-logs` that is needed here.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Page {
+struct EventsPage {
     events: Vec<Line>,
 }
 
@@ -160,7 +160,8 @@ impl Collector {
             let (client, from) = (self.client.clone(), target.clone());
             self.asking.spawn(async move {
                 let reply = client.get(&from.ask_at, &path, WAIT + PATIENCE).await;
-                let page = reply.ok().and_then(|it| serde_json::from_slice::<Page>(&it.body).ok());
+                let page =
+                    reply.ok().and_then(|it| serde_json::from_slice::<EventsPage>(&it.body).ok());
                 Answer { from, events: page.map(|page| page.events) }
             });
         }

@@ -15,7 +15,7 @@ use paxosd::kv::{
 use paxosd::paxos::codec::frame;
 use paxosd::paxos::codec::record::{Record, Summary};
 use paxosd::paxos::message::{
-    Accepted, Envelope, Identity, JournalPressure, Message, Notice, Page, Question, Reading,
+    Accepted, Envelope, Identity, JournalPressure, Message, Notice, Question, ReadPage, Reading,
     Refusal, RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner,
     ToProposer, ToWitness, Vote,
 };
@@ -400,7 +400,7 @@ fn to_others() -> Vec<Message> {
         ToLearner::Questions { gateway: node(9), questions },
     ];
     let body = Some(Bytes::from_static(b"{}"));
-    let pages = vec![Page { number: 6, body }, Page { number: 7, body: None }];
+    let pages = vec![ReadPage { number: 6, body }, ReadPage { number: 7, body: None }];
     let clients = [
         ToGateway::Notices { learner, notices },
         ToGateway::Refused {

@@ -92,7 +92,7 @@ const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
 ];
 
 /// The server of the page.
-struct Page {
+struct PageServer {
     live: Arc<Live<Nodes>>,
     router: Router<(Needs, Endpoint)>,
     orders: mpsc::Sender<Asked>,
@@ -114,7 +114,7 @@ pub(super) async fn start(
     let listener = listen(config).await?;
     let address = Address::from(listener.local_addr().ok()?);
     let nodes = Nodes { config: config.clone(), paused: paused.clone() };
-    let page = Page {
+    let page = PageServer {
         live: Live::new(nodes, client.clone(), closing.clone(), tasks.clone()),
         router: Router::new(ROUTES).ok()?,
         orders,
@@ -140,7 +140,7 @@ async fn listen(config: &Config) -> Option<TcpListener> {
     None
 }
 
-impl Service for Page {
+impl Service for PageServer {
     async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let answer = match self.router.find(&method, &path) {
@@ -170,7 +170,7 @@ impl Service for Page {
     }
 }
 
-impl Page {
+impl PageServer {
     /// Checks the token of a caller if the nodes ask for tokens. The files are read each time, so
     /// that changes count here as soon as in the nodes.
     fn admit(&self, needs: Needs, request: &Request<Incoming>) -> Result<(), Problem> {

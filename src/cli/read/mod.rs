@@ -31,7 +31,7 @@ const VALUES_DEFAULT: u64 = 1000;
 
 /// The fields of an answer that are used. A value keeps its text, to the last digit.
 #[derive(Deserialize)]
-struct Page<'b> {
+struct ValuesPage<'b> {
     #[serde(borrow)]
     values: Vec<&'b RawValue>,
     first_index: Option<u64>,
@@ -67,7 +67,7 @@ pub(super) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
         return output::raw(reply);
     }
     let body = reply?.body;
-    let page = Page::parse(&body)?;
+    let page = ValuesPage::parse(&body)?;
     if args.limit.is_some_and(|limit| page.is_cut_short(args.from, limit)) {
         // A node limits the bytes of one answer.
         return Pages::new(&client, endpoints, call, &args, printer).print_wanted().await;
@@ -100,7 +100,7 @@ fn older_left_out(count: u64) -> Option<String> {
     (count > 0).then(|| format!("{count} older {values} not shown; use --all to print all values"))
 }
 
-impl<'b> Page<'b> {
+impl<'b> ValuesPage<'b> {
     fn parse(body: &'b [u8]) -> Result<Self, Failure> {
         serde_json::from_slice(body).map_err(|error| {
             Failure::new(Exit::Error, format!("the answer is not a page of values: {error}"))
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_value_stands_on_one_line_as_it_was_sent() {
-        let lines = |body: &[u8], numbered| Page::parse(body)?.lines(numbered);
+        let lines = |body: &[u8], numbered| ValuesPage::parse(body)?.lines(numbered);
         let body = b"{\"values\":[\"a\\nb\",1.10,{\"k\":\n[]}],\"first_index\":9}";
         assert_eq!(lines(body, false).unwrap(), "\"a\\nb\"\n1.10\n{\"k\": []}\n");
         assert_eq!(lines(body, true).unwrap(), "9\t\"a\\nb\"\n10\t1.10\n11\t{\"k\": []}\n");
@@ -184,7 +184,7 @@ mod tests {
             format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#)
         };
         let left_out = |from, first, newest| {
-            Page::parse(page(first, newest).as_bytes()).unwrap().left_out(from)
+            ValuesPage::parse(page(first, newest).as_bytes()).unwrap().left_out(from)
         };
         assert_eq!(left_out(None, 1, 2), None);
         assert!(left_out(None, 2, 3).unwrap().starts_with("1 older value is not shown"));
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_page_without_values_says_why() {
-        let why = |body: &str| Page::parse(body.as_bytes()).unwrap().why_empty();
+        let why = |body: &str| ValuesPage::parse(body.as_bytes()).unwrap().why_empty();
         let empty = r#"{"values":[],"first_index":1,"delivered_index":0}"#;
         assert!(why(empty).starts_with("the list is empty"));
         let past_the_end = r#"{"values":[],"first_index":9,"delivered_index":7}"#;
@@ -207,7 +207,7 @@ mod tests {
         let is_cut_short = |first: u64, newest: u64, from, limit| {
             let body =
                 format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#);
-            Page::parse(body.as_bytes()).unwrap().is_cut_short(from, limit)
+            ValuesPage::parse(body.as_bytes()).unwrap().is_cut_short(from, limit)
         };
         assert!(!is_cut_short(8, 9, None, 2), "all that was asked for");
         assert!(!is_cut_short(1, 2, None, 5), "all there is");

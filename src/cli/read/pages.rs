@@ -10,7 +10,7 @@ use hyper::Request;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::{OPTIONS, Page, Printer, VALUES_DEFAULT, older_left_out};
+use super::{OPTIONS, Printer, VALUES_DEFAULT, ValuesPage, older_left_out};
 use crate::cli::args::{Format, ReadArgs};
 use crate::cli::ask::{ANSWER_BYTES_MAX, Effect, Setbacks, ask_with};
 use crate::cli::endpoint::Endpoint;
@@ -125,7 +125,7 @@ impl<'a> Pages<'a> {
                 }
                 continue;
             };
-            let page = Page::parse(&body)?;
+            let page = ValuesPage::parse(&body)?;
             let Some(next) = page.next_index().filter(|_| page.first_index == Some(self.next))
             else {
                 let message = format!("the answer does not begin at index {}", self.next);
@@ -283,7 +283,7 @@ impl<'a> Pages<'a> {
     async fn newest_now(&mut self) -> Result<u64, Failure> {
         let reply = self.ask(1, self.consistency()).await;
         let reply = reply.map_err(|setbacks| setbacks.sum_up().offering(OPTIONS))?;
-        let page = Page::parse(&reply.body)?;
+        let page = ValuesPage::parse(&reply.body)?;
         let newest = page.delivered_index;
         newest.ok_or_else(|| Failure::new(Exit::Error, "the answer does not name the newest index"))
     }

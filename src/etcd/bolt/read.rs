@@ -94,11 +94,11 @@ impl<R: Read + Seek> Reader<R> {
         let damaged = |_| BoltError::Damaged { at: 0 };
         let root = bucket.try_get_u64_le().map_err(damaged)?;
         bucket.try_get_u64_le().map_err(damaged)?;
-        let page = if root == 0 { Page { at: 0, bytes: bucket } } else { self.page(root)? };
+        let page = if root == 0 { BoltPage { at: 0, bytes: bucket } } else { self.page(root)? };
         Ok(Pairs { database: self, seen: BTreeSet::new(), open: vec![(page, 0)] })
     }
 
-    fn page(&mut self, id: u64) -> Result<Page, BoltError> {
+    fn page(&mut self, id: u64) -> Result<BoltPage, BoltError> {
         let length = u64::try_from(self.page_bytes).unwrap_or(u64::MAX);
         let at = id.checked_mul(length).ok_or(BoltError::Damaged { at: 0 })?;
         let damaged = || BoltError::Damaged { at };
@@ -114,7 +114,7 @@ impl<R: Read + Seek> Reader<R> {
         if page.len() < bytes {
             return Err(damaged());
         }
-        Ok(Page { at, bytes: page.into() })
+        Ok(BoltPage { at, bytes: page.into() })
     }
 }
 
@@ -152,7 +152,7 @@ fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>>
 
 /// A page in memory, and where it is in the file.
 #[derive(Debug)]
-struct Page {
+struct BoltPage {
     at: u64,
     bytes: Bytes,
 }
@@ -160,7 +160,7 @@ struct Page {
 /// The flags, key and value of an element. In a branch, the value is the id of a page.
 type Element = (u32, Bytes, Bytes);
 
-impl Page {
+impl BoltPage {
     /// An element, if there are so many, and whether the page is a branch.
     fn element(&self, number: usize) -> Result<Option<(bool, Element)>, BoltError> {
         let damaged = || BoltError::Damaged { at: self.at };
@@ -198,7 +198,7 @@ impl Page {
 pub struct Pairs<'a, R> {
     database: &'a mut Reader<R>,
     /// The page of each level that is being read, and its next element.
-    open: Vec<(Page, usize)>,
+    open: Vec<(BoltPage, usize)>,
     /// The pages that were opened. In a tree, none comes twice.
     seen: BTreeSet<u64>,
 }

@@ -65,7 +65,7 @@ pub enum Call {
         /// The answer.
         reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
     },
-    /// Ask this learner. The reply is the body of a [`Page`](crate::paxos::message::Page), or
+    /// Ask this learner. The reply is the body of a [`ReadPage`](crate::paxos::message::ReadPage), or
     /// `None` if the read must use HTTP.
     Read(LearnerId, Subject, oneshot::Sender<Option<Bytes>>),
     /// What became of this request?

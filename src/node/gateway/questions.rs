@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::paxos::message::{Page, Question, Subject};
+use crate::paxos::message::{Question, ReadPage, Subject};
 use crate::types::LearnerId;
 
 /// Reads that may wait for answers. Further ones use HTTP.
@@ -73,7 +73,7 @@ impl Questions {
     }
 
     /// Passes an answer to the caller that asked.
-    pub(super) fn on_page(&mut self, Page { number, body }: Page) {
+    pub(super) fn on_page(&mut self, ReadPage { number, body }: ReadPage) {
         let Some((_, reply)) = self.waiting.remove(&number) else { return };
         crate::node::answer(reply, body);
     }
@@ -125,12 +125,12 @@ mod tests {
         assert_eq!(numbers, [1, 2]);
         assert!(questions.take().is_empty());
         let body = Bytes::from_static(b"{}");
-        questions.on_page(Page { number: 2, body: Some(body.clone()) });
-        questions.on_page(Page { number: 2, body: None });
-        questions.on_page(Page { number: 9, body: None });
+        questions.on_page(ReadPage { number: 2, body: Some(body.clone()) });
+        questions.on_page(ReadPage { number: 2, body: None });
+        questions.on_page(ReadPage { number: 9, body: None });
         assert!(told[0].try_recv().is_err());
         assert_eq!(told[1].try_recv().unwrap(), Some(body));
-        questions.on_page(Page { number: 1, body: None });
+        questions.on_page(ReadPage { number: 1, body: None });
         assert_eq!(told[0].try_recv().unwrap(), None);
     }
 
@@ -142,7 +142,7 @@ mod tests {
         let mut questions = Questions::new(1 << 40);
         let mut told = ask(&mut questions, learner(7));
         for Question { number, .. } in asked {
-            questions.on_page(Page { number, body: Some(Bytes::from_static(b"{}")) });
+            questions.on_page(ReadPage { number, body: Some(Bytes::from_static(b"{}")) });
         }
         assert!(told.try_recv().is_err());
     }

@@ -40,7 +40,7 @@ use crate::paxos::journal::JournalError;
 use crate::paxos::learner::{self, Effect, Learner, LearnerConfig, LearnerSettings, ReadToken};
 use crate::paxos::log_file::{Cut, Entry, LogFile, Mark, StoredEntry};
 use crate::paxos::message::{
-    Accepted, Outbound, Page, Question, Reading, SnapshotPart, Subject, ToGateway, ToLearner,
+    Accepted, Outbound, Question, ReadPage, Reading, SnapshotPart, Subject, ToGateway, ToLearner,
 };
 use crate::paxos::state_machine::{Outcome, StateMachine};
 use crate::storage::{Contents, Directory, Identity, Reader, Snapshots, scan};
@@ -452,7 +452,7 @@ impl Task {
         match asker {
             Asker::Handler(reply) => super::answer(reply, Err(TooManyReads)),
             Asker::Gateway { gateway, number } => {
-                self.pages.push(gateway, Page { number, body: None });
+                self.pages.push(gateway, ReadPage { number, body: None });
             }
         }
     }
@@ -650,7 +650,7 @@ impl Task {
                 let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
                 // A long one is counted as memory, which only HTTP does.
                 let body = found.filter(|found| found.len() <= SHORT_BYTES_MAX);
-                self.pages.push(gateway, Page { number, body });
+                self.pages.push(gateway, ReadPage { number, body });
             }
             Call::LookUp(name, reply) => {
                 super::answer(reply, Ok(look_up(self.learner.log(), name)));

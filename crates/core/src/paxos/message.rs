@@ -667,7 +667,7 @@ pub enum Subject {
 
 /// A learner's answer to a [`Question`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page {
+pub struct ReadPage {
     /// The number of the question.
     pub number: u64,
     /// The values as JSON, or what was found of the keys. Absent if the answer is long, if it is
@@ -765,6 +765,6 @@ pub enum ToGateway {
         /// The learner that answers.
         learner: LearnerId,
         /// The answers.
-        pages: Vec<Page>,
+        pages: Vec<ReadPage>,
     },
 }

@@ -48,12 +48,12 @@ pub struct Query {
 pub(super) enum Answer<'a> {
     Applied { first: Index, last: Index },
     NotApplied,
-    Served(Page<'a>),
+    Served(ValuesRead<'a>),
 }
 
 /// What a read was answered.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Page<'a> {
+pub(super) struct ValuesRead<'a> {
     pub(super) first: Index,
     pub(super) values: &'a [String],
     pub(super) delivered: Index,
@@ -124,7 +124,7 @@ impl<'a> Calls<'a> {
             Event::NotApplied { id } => self.end(place, *id, Answer::NotApplied),
             Event::Served { id, first_index, values, delivered_index } => {
                 let (first, delivered) = (*first_index, *delivered_index);
-                self.end(place, *id, Answer::Served(Page { first, values, delivered }))
+                self.end(place, *id, Answer::Served(ValuesRead { first, values, delivered }))
             }
             Event::Unknown { id } => match self.by_id.get(id) {
                 Some(Call { answer: None, .. }) => Ok(()),

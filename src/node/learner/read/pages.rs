@@ -6,30 +6,33 @@ use bytes::Bytes;
 
 use super::Plan;
 use super::text::Text;
-use crate::paxos::message::Page;
+use crate::paxos::message::ReadPage;
 use crate::types::NodeId;
 
 /// Bytes that a page takes in a message beside its values.
 const PAGE_BYTES: usize = 32;
 
 /// The answer to a question; one without values where they are on disk, or long.
-pub(in crate::node::learner) fn short(number: u64, plan: &Plan) -> Page {
+pub(in crate::node::learner) fn short(number: u64, plan: &Plan) -> ReadPage {
     let text = Text::page(plan);
-    Page { number, body: plan.short(&text).map(|values| text.whole(values)) }
+    ReadPage { number, body: plan.short(&text).map(|values| text.whole(values)) }
 }
 
 /// Pages that leave at the end of the turn.
 #[derive(Debug, Default)]
-pub(in crate::node::learner) struct Pages(BTreeMap<NodeId, Vec<Page>>);
+pub(in crate::node::learner) struct Pages(BTreeMap<NodeId, Vec<ReadPage>>);
 
 impl Pages {
     /// Adds a page for `gateway`.
-    pub(in crate::node::learner) fn push(&mut self, gateway: NodeId, page: Page) {
+    pub(in crate::node::learner) fn push(&mut self, gateway: NodeId, page: ReadPage) {
         self.0.entry(gateway).or_default().push(page);
     }
 
     /// Takes them all, in messages of about `bytes_max` bytes at most.
-    pub(in crate::node::learner) fn take(&mut self, bytes_max: usize) -> Vec<(NodeId, Vec<Page>)> {
+    pub(in crate::node::learner) fn take(
+        &mut self,
+        bytes_max: usize,
+    ) -> Vec<(NodeId, Vec<ReadPage>)> {
         let mut messages = Vec::new();
         for (gateway, pages) in std::mem::take(&mut self.0) {
             let (mut message, mut bytes) = (Vec::new(), 0);
@@ -58,7 +61,7 @@ mod tests {
         let mut pages = Pages::default();
         for number in 0..10 {
             let body = (number != 3).then(|| Bytes::from(vec![b'x'; 100]));
-            pages.push(gateway, Page { number, body });
+            pages.push(gateway, ReadPage { number, body });
         }
         let messages = pages.take(300);
         let lengths: Vec<usize> = messages.iter().map(|(_, pages)| pages.len()).collect();
@@ -73,7 +76,7 @@ mod tests {
         let mut pages = Pages::default();
         for number in 0..2 {
             let body = Some(Bytes::from(vec![b'x'; 100]));
-            pages.push(NodeId::new(9).unwrap(), Page { number, body });
+            pages.push(NodeId::new(9).unwrap(), ReadPage { number, body });
         }
         assert_eq!(pages.take(10).len(), 2);
     }

@@ -88,8 +88,13 @@ impl Pace {
     /// reached [`PAUSED_MAX`]. In a pause, clients may write at most half as much as this page
     /// contained, so the learner gets closer with each page. It must also catch up before the
     /// acceptors' journals are full.
-    fn pause_after(&mut self, page: Page, now: Instant, settings: &LearnerSettings) -> Duration {
-        let Page { bytes, part, left, held_slots } = page;
+    fn pause_after(
+        &mut self,
+        page: EntriesPage,
+        now: Instant,
+        settings: &LearnerSettings,
+    ) -> Duration {
+        let EntriesPage { bytes, part, left, held_slots } = page;
         let live_bytes = std::mem::take(&mut self.live_bytes);
         let live_for = now.since(std::mem::replace(&mut self.page_at, now));
         self.fetched_bytes = self.fetched_bytes.saturating_add(bytes);
@@ -117,7 +122,7 @@ impl Pace {
 
 /// A page of entries from another learner.
 #[derive(Debug, Clone, Copy)]
-struct Page {
+struct EntriesPage {
     bytes: usize,
     /// How much of the missing part this page contained, and how much is left. Both count values if
     /// known, otherwise slots.
@@ -385,7 +390,7 @@ impl Learner {
             // This is unknown until an acceptor has said what it has trimmed.
             let trimmed = Some(self.catch_up.trimmed).filter(|slot| *slot > Slot::ZERO);
             let held_slots = trimmed.map_or(0, |slot| target.beyond(slot.max(self.durable)));
-            let page = Page { bytes, part, left, held_slots };
+            let page = EntriesPage { bytes, part, left, held_slots };
             let pause = self.catch_up.pace.pause_after(page, now, &self.config.settings);
             if pause.is_zero() {
                 self.fetch_entries(now, learner, out);

@@ -490,7 +490,8 @@ impl Proposer {
             } => {
                 self.hear(acceptor, now);
                 self.memory.note(acceptor, ballot, Slot::ZERO);
-                let page = prepare::Page { from_slot, accepted, next_slot, trimmed_slot, led };
+                let page =
+                    prepare::PromisePage { from_slot, accepted, next_slot, trimmed_slot, led };
                 self.on_promise(now, acceptor, ballot, page, out);
             }
             ToProposer::Vote(vote) => {

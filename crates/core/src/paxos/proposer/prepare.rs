@@ -15,7 +15,7 @@ use crate::paxos::state_machine::Jump;
 
 /// One page of a promise.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct PromisePage {
     pub(super) from_slot: Slot,
     pub(super) accepted: Vec<Accepted>,
     pub(super) next_slot: Option<Slot>,
@@ -79,7 +79,7 @@ impl Preparing {
         }
     }
 
-    fn take(&mut self, acceptor: AcceptorId, page: Page) {
+    fn take(&mut self, acceptor: AcceptorId, page: PromisePage) {
         if !planted(Bug::ProposeBelowTrimmed) {
             self.trimmed = self.trimmed.max(page.trimmed_slot);
         }
@@ -223,7 +223,7 @@ impl Proposer {
         now: Instant,
         acceptor: AcceptorId,
         ballot: Ballot,
-        page: Page,
+        page: PromisePage,
         out: &mut Vec<Effect>,
     ) {
         // Ignore late promises for an earlier ballot, and repeated pages.

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 use paxosd_core::types::Index;
 
-use super::calls::{Answer, Asked, Call, Calls, FinalLog, Page, Query, Write};
+use super::calls::{Answer, Asked, Call, Calls, FinalLog, Query, ValuesRead, Write};
 use super::history::{CallId, Event, History};
 use super::recorded::Fault;
 
@@ -213,7 +213,7 @@ impl<'a> Judge<'a> {
         called_at: usize,
         floor: Option<Floor>,
         query: Query,
-        page: &Page<'_>,
+        page: &ValuesRead<'_>,
     ) -> Result<(), Broken> {
         let delivered = page.delivered;
         let end = Index::new(u64::try_from(self.log.len()).unwrap_or(u64::MAX));

@@ -5,7 +5,7 @@ use std::mem;
 use bytes::Bytes;
 
 use crate::paxos::message::{
-    Accepted, Notice, Page, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
+    Accepted, Notice, ReadPage, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
     ToWitness,
 };
 use crate::types::{
@@ -72,11 +72,11 @@ impl Reader {
     }
 
     /// The pages in a list, each with its part of the payload.
-    fn pages(&mut self, list: Vec<body::Page>) -> Result<Vec<Page>, WireError> {
+    fn pages(&mut self, list: Vec<body::PageBody>) -> Result<Vec<ReadPage>, WireError> {
         let mut pages = Vec::with_capacity(list.len());
-        for body::Page { number, length } in list {
+        for body::PageBody { number, length } in list {
             let body = length.map(|length| take(&mut self.payload, length)).transpose()?;
-            pages.push(Page { number, body });
+            pages.push(ReadPage { number, body });
         }
         Ok(pages)
     }

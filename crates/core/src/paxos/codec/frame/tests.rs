@@ -9,9 +9,9 @@ use uuid::Uuid;
 
 use crate::kv;
 use crate::paxos::message::{
-    Accepted, Identity, JournalPressure, Notice, Page, Question, Reading, Refusal, RejectReason,
-    SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
-    ToWitness, Vote,
+    Accepted, Identity, JournalPressure, Notice, Question, ReadPage, Reading, Refusal,
+    RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer,
+    ToRelay, ToWitness, Vote,
 };
 use crate::paxos::state_machine::Outcome;
 use crate::types::{
@@ -368,8 +368,8 @@ fn question() -> impl Strategy<Value = Question> {
         .prop_map(|(number, subject)| Question { number, subject })
 }
 
-fn page() -> impl Strategy<Value = Page> {
-    (any::<u64>(), option::of(value())).prop_map(|(number, body)| Page { number, body })
+fn page() -> impl Strategy<Value = ReadPage> {
+    (any::<u64>(), option::of(value())).prop_map(|(number, body)| ReadPage { number, body })
 }
 
 fn accepted() -> impl Strategy<Value = Accepted> {

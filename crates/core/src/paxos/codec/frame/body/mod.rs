@@ -476,20 +476,20 @@ pub(super) struct Pages {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
     #[prost(message, repeated, tag = "2")]
-    pub(super) pages: Vec<Page>,
+    pub(super) pages: Vec<PageBody>,
 }
 
 /// The answer to a question. Its values are in the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Page {
+pub(super) struct PageBody {
     #[prost(uint64, tag = "1")]
     pub(super) number: u64,
     #[prost(uint32, optional, tag = "2")]
     pub(super) length: Option<u32>,
 }
 
-impl From<&message::Page> for Page {
-    fn from(page: &message::Page) -> Self {
+impl From<&message::ReadPage> for PageBody {
+    fn from(page: &message::ReadPage) -> Self {
         Self { number: page.number, length: page.body.as_ref().map(|body| length(body.len())) }
     }
 }
