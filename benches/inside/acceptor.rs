@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 
 use criterion::{BatchSize, Criterion};
-use paxosd::paxos::acceptor::{AcceptorConfig, Answer, Reply, Request};
+use paxosd::paxos::acceptor::{AcceptorConfig, EpochReply, Reply, Request};
 use paxosd::paxos::durable::Durable;
 use paxosd::paxos::journal::Storage;
 use paxosd::paxos::message::ToAcceptor;
@@ -82,7 +82,7 @@ impl<S: Storage> Acceptor<S> {
         (0..count).map(accept).collect()
     }
 
-    pub(crate) fn turn(&mut self, requests: Vec<((), Request)>) -> Vec<((), Answer)> {
+    pub(crate) fn turn(&mut self, requests: Vec<((), Request)>) -> Vec<((), EpochReply)> {
         let durable = self.durable.take().expect("a turn that failed was the last one");
         let (durable, answers) = durable.turn(requests).expect("the storage works");
         self.durable = Some(durable);
@@ -93,7 +93,7 @@ impl<S: Storage> Acceptor<S> {
         let accepts = self.accepts(count, batch);
         let answers = self.turn(accepts);
         assert_eq!(Ok(count), u64::try_from(answers.len()), "each accept is answered");
-        let is_vote = |answer: &((), Answer)| matches!(answer.1.reply, Reply::Vote { .. });
+        let is_vote = |answer: &((), EpochReply)| matches!(answer.1.reply, Reply::Vote { .. });
         assert!(answers.iter().all(is_vote), "each answer is a vote");
         assert_eq!(self.highest_voted(), self.asked, "no slot was left out");
     }

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use tokio::time::timeout;
 
 use super::args::GetArgs;
-use super::ask::{self, Answer, SILENCE_MAX};
+use super::ask::{self, Received, SILENCE_MAX};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output;
@@ -27,8 +27,8 @@ pub(super) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
     let endpoint = &nodes.named(&args.name)?.api;
     let patience = Duration::from_millis(args.timeout_ms);
     let reply = match ask::get(&nodes.client, endpoint, &args.path, patience).await {
-        Ok(Answer::Events(stream)) => return follow(stream, &args).await,
-        Ok(Answer::Whole(reply)) => Ok(reply),
+        Ok(Received::Events(stream)) => return follow(stream, &args).await,
+        Ok(Received::Whole(reply)) => Ok(reply),
         Err(failure) => Err(failure),
     };
     match args.pick {

@@ -630,7 +630,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::fixture::{Answer, Raw, Server, in_time};
+    use crate::http::fixture::{Raw, Responder, Server, in_time};
     use hyper::Method;
     use serde_json::{Value, json, value::RawValue};
 
@@ -641,7 +641,7 @@ mod tests {
     };
 
     async fn echo(limit: BodyLimit) -> Server {
-        Server::start(Answer(move |mut request: Request<Incoming>| async move {
+        Server::start(Responder(move |mut request: Request<Incoming>| async move {
             match read_json(&mut request, &limit).await {
                 Ok(bytes) => json_bytes(StatusCode::OK, bytes),
                 Err(problem) => problem.into_response(),

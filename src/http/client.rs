@@ -524,7 +524,7 @@ fn with_causes(error: &impl std::error::Error) -> String {
 mod tests {
     use super::*;
     use crate::http::TlsMode;
-    use crate::http::fixture::{Answer, Authority, PATIENCE, Server, in_time};
+    use crate::http::fixture::{Authority, PATIENCE, Responder, Server, in_time};
     use http_body_util::BodyExt;
 
     const LIMITS: ClientLimits = ClientLimits {
@@ -536,7 +536,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_is_read_whole_whatever_its_status() {
-        let server = Server::start(Answer(async |request: Request<Incoming>| {
+        let server = Server::start(Responder(async |request: Request<Incoming>| {
             let path = request.uri().to_string();
             let read = request.into_body().collect().await.unwrap().to_bytes();
             let text = format!("{path} {}", String::from_utf8_lossy(&read));
@@ -554,7 +554,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_that_is_announced_is_sent_only_to_a_server_that_reads_it() {
-        let server = Server::start(Answer(async |request: Request<Incoming>| {
+        let server = Server::start(Responder(async |request: Request<Incoming>| {
             if request.uri().path() == "/refuse" {
                 return body::json_bytes(StatusCode::PAYLOAD_TOO_LARGE, "no".into());
             }
@@ -575,7 +575,7 @@ mod tests {
 
     #[tokio::test]
     async fn without_tls_a_name_may_take_long_to_look_up() {
-        let server = Server::start(Answer(async |_| Response::new(Body::full("")))).await;
+        let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
         let mut connector = Connector {
             tcp: HttpConnector::new(),
             tls: Tls::default(),
@@ -589,7 +589,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_without_tls_is_not_used_once_tls_is_required() {
-        let server = Server::start(Answer(async |_| Response::new(Body::full("")))).await;
+        let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
         let (authority, tls) = (Authority::new(), Tls::default());
         let client = HttpClient::with_tls(&LIMITS, tls.clone());
         tls.set(Some(authority.certify(TlsMode::Optional, None)));
@@ -629,7 +629,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_late_or_endless_answer_is_an_error() {
-        let server = Server::start(Answer(async |request: Request<Incoming>| {
+        let server = Server::start(Responder(async |request: Request<Incoming>| {
             if request.uri().path() == "/late" {
                 std::future::pending::<()>().await;
             }
@@ -650,7 +650,7 @@ mod tests {
     async fn an_answer_is_passed_on_as_it_arrives() {
         let (mut sender, _, body) = Body::channel(1);
         let body = Mutex::new(Some(body));
-        let server = Server::start(Answer(move |_| {
+        let server = Server::start(Responder(move |_| {
             let body = body.lock().unwrap().take().unwrap();
             async { Response::new(body) }
         }))

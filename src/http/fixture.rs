@@ -29,9 +29,9 @@ pub(super) const LIMITS: ServerLimits = ServerLimits {
 };
 
 /// A service that is a function.
-pub(super) struct Answer<F>(pub(super) F);
+pub(super) struct Responder<F>(pub(super) F);
 
-impl<F, R> Service for Answer<F>
+impl<F, R> Service for Responder<F>
 where
     F: Fn(Request<Incoming>) -> R + Send + Sync + 'static,
     R: Future<Output = Response<Body>> + Send,

@@ -276,7 +276,7 @@ fn misdirected(other: &OtherCluster) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::fixture::{Answer, LIMITS, PATIENCE, Raw, Server};
+    use crate::http::fixture::{LIMITS, PATIENCE, Raw, Responder, Server};
     use crate::http::{Address, ClientError, ClientLimits, HttpClient, bind};
     use crate::types::{FormatVersion, Incarnation, NodeId, Role};
     use std::collections::BTreeMap;
@@ -301,7 +301,7 @@ mod tests {
     async fn node(cluster: ClusterId) -> (Server, Arc<AtomicUsize>) {
         let done = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&done);
-        let answer = Answer(move |_| {
+        let answer = Responder(move |_| {
             count.fetch_add(1, Ordering::Relaxed);
             async { Response::new(Body::full("done")) }
         });
@@ -349,7 +349,7 @@ mod tests {
     #[tokio::test]
     async fn an_answer_of_another_cluster_is_not_believed() {
         // One that does not look at whom it is asked for, as a cache between them might be.
-        let careless = Server::start(Answer(async |_| {
+        let careless = Server::start(Responder(async |_| {
             let mut answer = Response::new(Body::full("done"));
             cluster("paxos", None).write(answer.headers_mut());
             answer
@@ -381,7 +381,7 @@ mod tests {
     ) -> (Server, Arc<AtomicUsize>) {
         let asked = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&asked);
-        let answer = Answer(move |request: Request<Incoming>| {
+        let answer = Responder(move |request: Request<Incoming>| {
             let is_gossip = request.uri().path() == "/gossip";
             count.fetch_add(usize::from(is_gossip), Ordering::Relaxed);
             let gossip = format!(r#"{{"status":"ok","cluster":"{cluster}"}}"#);

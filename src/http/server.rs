@@ -434,7 +434,7 @@ mod tests {
     use super::*;
     use crate::http::address::Address;
     use crate::http::bind;
-    use crate::http::fixture::{Answer, Authority, LIMITS, PATIENCE, Raw, Server, in_time};
+    use crate::http::fixture::{Authority, LIMITS, PATIENCE, Raw, Responder, Server, in_time};
     use crate::http::tls::Pem;
     use hyper::StatusCode;
     use std::sync::atomic::AtomicUsize;
@@ -449,7 +449,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_serves_one_request_after_the_other() {
-        let server = Server::start(Answer(async |_| ok())).await;
+        let server = Server::start(Responder(async |_| ok())).await;
         let mut raw = Raw::open(&server.address).await;
         for _ in 0..3 {
             raw.write(GET).await;
@@ -465,7 +465,7 @@ mod tests {
     async fn a_caller_that_does_not_read_its_answer_is_disconnected() {
         let stall_timeout = Duration::from_millis(500);
         let limits = ServerLimits { connections_max: 1, stall_timeout, ..LIMITS };
-        let answer = Answer(async |request: Request<Incoming>| match request.uri().path() {
+        let answer = Responder(async |request: Request<Incoming>| match request.uri().path() {
             // More than the buffers of both sockets hold.
             "/long" => crate::http::body::json_bytes(StatusCode::OK, vec![b' '; 64 << 20].into()),
             _ => ok(),
@@ -491,7 +491,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_above_the_limit_gets_503_and_the_others_continue() {
         let limits = ServerLimits { connections_max: 1, ..LIMITS };
-        let server = Server::start_with(limits, Answer(async |_| ok())).await;
+        let server = Server::start_with(limits, Responder(async |_| ok())).await;
         let mut first = Raw::open(&server.address).await;
         first.write(GET).await;
         first.read_answer().await;
@@ -512,7 +512,7 @@ mod tests {
         let limits =
             move || ServerLimits { connections_max: now.load(Ordering::Relaxed), ..LIMITS };
         let listener = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
-        let server = Server::start_on(listener, limits, Answer(async |_| ok()));
+        let server = Server::start_on(listener, limits, Responder(async |_| ok()));
         let status = async || {
             let mut raw = Raw::open(&server.address).await;
             raw.write(GET).await;
@@ -533,7 +533,7 @@ mod tests {
     #[tokio::test]
     async fn callers_who_say_nothing_make_room_for_others() {
         let limits = ServerLimits { connections_max: 4, ..LIMITS };
-        let server = Server::start_with(limits, Answer(async |_| ok())).await;
+        let server = Server::start_with(limits, Responder(async |_| ok())).await;
         let answered = async || {
             let mut raw = Raw::open(&server.address).await;
             raw.write(GET).await;
@@ -577,7 +577,7 @@ mod tests {
             move || ServerLimits { connections_max: now.load(Ordering::Relaxed), ..LIMITS };
         let (entered, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let (enter, wait) = (Arc::clone(&entered), Arc::clone(&go_on));
-        let answer = Answer(move |request: Request<Incoming>| {
+        let answer = Responder(move |request: Request<Incoming>| {
             let (enter, wait) = (Arc::clone(&enter), Arc::clone(&wait));
             async move {
                 if request.uri().path() == "/late" {
@@ -616,7 +616,7 @@ mod tests {
     #[tokio::test]
     async fn a_peer_may_open_a_link_above_the_limit() {
         let limits = ServerLimits { connections_max: 0, ..LIMITS };
-        let server = Server::start_with(limits, Answer(async |_| ok())).await;
+        let server = Server::start_with(limits, Responder(async |_| ok())).await;
         let mut raw = Raw::open(&server.address).await;
         raw.write("GET /peer HTTP/1.1\r\nhost: a\r\nupgrade: paxosd/1\r\n\r\n").await;
         assert!(raw.read_answer().await.0.starts_with("HTTP/1.1 200 "));
@@ -627,7 +627,7 @@ mod tests {
     async fn a_request_in_flight_is_answered_after_the_shutdown_began() {
         let (entered, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let (enter, wait) = (Arc::clone(&entered), Arc::clone(&go_on));
-        let server = Server::start(Answer(move |_| {
+        let server = Server::start(Responder(move |_| {
             let (enter, wait) = (Arc::clone(&enter), Arc::clone(&wait));
             async move {
                 enter.notify_one();
@@ -655,7 +655,7 @@ mod tests {
         let enter = Arc::clone(&entered);
         let server = Server::start_with(
             limits,
-            Answer(move |_| {
+            Responder(move |_| {
                 enter.notify_one();
                 pending()
             }),
@@ -671,7 +671,7 @@ mod tests {
     #[tokio::test]
     async fn idle_connections_above_the_limit_keep_no_peer_out() {
         let limits = ServerLimits { connections_max: 0, ..LIMITS };
-        let server = Server::start_with(limits, Answer(async |_| ok())).await;
+        let server = Server::start_with(limits, Responder(async |_| ok())).await;
         let mut idle = Vec::new();
         for _ in 0..2 * REFUSALS_MAX {
             idle.push(Raw::open(&server.address).await);
@@ -719,7 +719,7 @@ mod tests {
         let own = authority.issue("node", |_| {});
         let certificates = authority.certify(TlsMode::Optional, Some(own));
         let limits = ServerLimits { connections_max: 2, ..LIMITS };
-        let service = Encrypted(using(&certificates), Arc::new(Answer(async |_| ok())));
+        let service = Encrypted(using(&certificates), Arc::new(Responder(async |_| ok())));
         let server = Server::start_with(limits, service).await;
         let mut half = Raw::open(&server.address).await;
         half.write([TLS_HANDSHAKE]).await;
@@ -769,7 +769,7 @@ mod tests {
         let certificates = authority.certify(TlsMode::Required, Some(own));
         let (entered, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let (enter, wait) = (Arc::clone(&entered), Arc::clone(&go_on));
-        let answer = Answer(move |request: Request<Incoming>| {
+        let answer = Responder(move |request: Request<Incoming>| {
             let (enter, wait) = (Arc::clone(&enter), Arc::clone(&wait));
             async move {
                 if request.uri().path() == "/late" {
@@ -809,7 +809,7 @@ mod tests {
         };
         let tls = Tls::default();
         tls.set(certified(format!("{}{}", old.pem, new.pem)));
-        let answer = Arc::new(Answer(async |_| ok()));
+        let answer = Arc::new(Responder(async |_| ok()));
         let server = Server::start(Encrypted(tls.clone(), answer)).await;
         let open = async |authority: &Authority| {
             let own = Some(authority.issue("other", |_| {}));
@@ -839,7 +839,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_must_have_one_host_header() {
-        let server = Server::start(Answer(async |_| ok())).await;
+        let server = Server::start(Responder(async |_| ok())).await;
         let mut raw = Raw::open(&server.address).await;
         for (request, status) in [
             ("GET / HTTP/1.1\r\n\r\n", "400"),
@@ -859,7 +859,7 @@ mod tests {
         let idle_timeout = Duration::from_millis(300);
         let server = Server::start_with(
             ServerLimits { header_read_timeout: idle_timeout, ..LIMITS },
-            Answer(async |_| ok()),
+            Responder(async |_| ok()),
         )
         .await;
         let mut raw = Raw::open(&server.address).await;
@@ -874,7 +874,7 @@ mod tests {
     #[tokio::test]
     async fn a_header_that_does_not_arrive_ends_the_connection() {
         let limits = ServerLimits { header_read_timeout: Duration::from_millis(20), ..LIMITS };
-        let server = Server::start_with(limits, Answer(async |_| ok())).await;
+        let server = Server::start_with(limits, Responder(async |_| ok())).await;
         let mut raw = Raw::open(&server.address).await;
         raw.write("GET / HTTP/1.1\r\nhost:").await;
         raw.read_to_end().await;

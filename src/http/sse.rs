@@ -204,7 +204,7 @@ impl EventStream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::fixture::{Answer, Raw, Server, in_time};
+    use crate::http::fixture::{Raw, Responder, Server, in_time};
     use http_body_util::BodyExt;
     use std::sync::Mutex;
 
@@ -246,7 +246,7 @@ mod tests {
     async fn a_reader_that_leaves_is_noticed_at_once() {
         let (sender, receiver) = mpsc::channel(4);
         let receiver = Mutex::new(Some(receiver));
-        let server = Server::start(Answer(move |_| {
+        let server = Server::start(Responder(move |_| {
             let receiver = receiver.lock().unwrap().take().unwrap();
             async { respond(receiver, &CancellationToken::new()) }
         }))

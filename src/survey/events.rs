@@ -78,7 +78,7 @@ struct EventsPage {
 
 /// The events of a node. `None` if it did not answer.
 #[derive(Debug)]
-struct Answer {
+struct NodeEvents {
     from: Target,
     events: Option<Vec<Line>>,
 }
@@ -101,7 +101,7 @@ impl Line {
 pub(super) struct Collector {
     client: HttpClient,
     /// Requests without an answer yet, and the nodes that they were sent to.
-    asking: JoinSet<Answer>,
+    asking: JoinSet<NodeEvents>,
     asked: BTreeSet<NodeId>,
     /// The number of the last event of each node.
     seen: BTreeMap<NodeId, u64>,
@@ -162,13 +162,13 @@ impl Collector {
                 let reply = client.get(&from.ask_at, &path, WAIT + PATIENCE).await;
                 let page =
                     reply.ok().and_then(|it| serde_json::from_slice::<EventsPage>(&it.body).ok());
-                Answer { from, events: page.map(|page| page.events) }
+                NodeEvents { from, events: page.map(|page| page.events) }
             });
         }
     }
 
     /// The next answers. The first time, this waits for all nodes.
-    async fn answers(&mut self) -> Vec<Answer> {
+    async fn answers(&mut self) -> Vec<NodeEvents> {
         let mut answers = Vec::new();
         let mut deadline = Instant::now() + PATIENCE;
         while let Ok(Some(Ok(answer))) = timeout_at(deadline, self.asking.join_next()).await {
@@ -218,8 +218,8 @@ impl Merger {
     }
 
     /// Merges the answers of several nodes.
-    fn merge(&mut self, answers: &[Answer]) -> Vec<Written> {
-        let ways = |answer: &Answer| {
+    fn merge(&mut self, answers: &[NodeEvents]) -> Vec<Written> {
+        let ways = |answer: &NodeEvents| {
             let events = answer.events.as_deref().unwrap_or_default().iter();
             events.filter_map(Line::way).collect::<Vec<_>>()
         };
@@ -231,7 +231,7 @@ impl Merger {
         let (first_slot, sampler) = (&mut self.first_slot, &mut self.sampler);
         let sampler = sampler.get_or_insert_with(|| {
             // If a node had more events than it may send, its lowest slot may be incomplete.
-            let is_cut = |answer: &&Answer| {
+            let is_cut = |answer: &&NodeEvents| {
                 answer.events.as_ref().is_some_and(|events| events.len() >= EVENTS_MAX)
             };
             let cut =
@@ -295,7 +295,7 @@ mod tests {
     use crate::survey::fixture::plan;
 
     /// The way of `slots` as the node `name` sees it, an event of each of `kinds` for each.
-    fn answer(name: &str, slots: std::ops::RangeInclusive<u64>, kinds: &[&str]) -> Answer {
+    fn answer(name: &str, slots: std::ops::RangeInclusive<u64>, kinds: &[&str]) -> NodeEvents {
         let from = plan().nodes.into_iter().find(|target| target.name == name).unwrap();
         let line = |slot: u64, kind: &str| Line {
             seq: slot,
@@ -308,7 +308,7 @@ mod tests {
             text: String::new(),
         };
         let events = slots.flat_map(|slot| kinds.iter().map(move |kind| line(slot, kind)));
-        Answer { from, events: Some(events.collect()) }
+        NodeEvents { from, events: Some(events.collect()) }
     }
 
     fn shown(events: &[Written]) -> Vec<(u64, String)> {

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::http::{Answer, Caller};
+use super::http::{Caller, HttpResponse};
 use super::keys::Keys;
 use super::lock::Lock;
 use super::record::Record;
@@ -203,8 +203,10 @@ impl Client {
         let gateway = &self.shared.gateways[gateway];
         let id = record.read(from, values, is_stale);
         match timeout(GIVE_UP, gateway.get_async(&path)).await {
-            Ok(Ok(Answer { status: 200, json, .. })) => record.served(id, is_stale, &json),
-            Ok(Ok(Answer { status: 429 | 503 | 504, .. }) | Err(_)) | Err(_) => record.refused(id),
+            Ok(Ok(HttpResponse { status: 200, json, .. })) => record.served(id, is_stale, &json),
+            Ok(Ok(HttpResponse { status: 429 | 503 | 504, .. }) | Err(_)) | Err(_) => {
+                record.refused(id)
+            }
             Ok(Ok(answer)) => panic!("a read was answered {} {}", answer.status, answer.json),
         }
     }
@@ -253,7 +255,7 @@ impl Client {
     async fn asked_later(&self, gateway: usize, id: CallId, name: &str) -> bool {
         let path = format!("/requests/{name}");
         let asked = self.shared.gateways[gateway].get_async(&path);
-        let Ok(Ok(Answer { status: 200, json, .. })) = timeout(GIVE_UP, asked).await else {
+        let Ok(Ok(HttpResponse { status: 200, json, .. })) = timeout(GIVE_UP, asked).await else {
             return false;
         };
         let record = &self.shared.record;
@@ -280,7 +282,7 @@ pub(crate) async fn ask(gateway: &Caller, path: &str, body: &Value) -> Option<Va
 }
 
 /// What an answer to `/send` says.
-fn said(answer: &Answer) -> Said {
+fn said(answer: &HttpResponse) -> Said {
     let json = &answer.json;
     match (answer.status, json["outcome"].as_str()) {
         (200, _) => Said::Applied,

@@ -36,7 +36,7 @@ pub(crate) struct Caller {
 
 /// What a node answered.
 #[derive(Debug, Clone)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     /// Null where the body is no JSON.
@@ -92,7 +92,7 @@ impl std::fmt::Display for Caller {
 }
 
 impl Caller {
-    pub(crate) fn get(&self, path: &str) -> Result<Answer, ClientError> {
+    pub(crate) fn get(&self, path: &str) -> Result<HttpResponse, ClientError> {
         self.wait(self.ask(Method::GET, path, &[], None))
     }
 
@@ -103,11 +103,11 @@ impl Caller {
         Ok(String::from_utf8_lossy(&reply.body).into_owned())
     }
 
-    pub(crate) async fn get_async(&self, path: &str) -> Result<Answer, ClientError> {
+    pub(crate) async fn get_async(&self, path: &str) -> Result<HttpResponse, ClientError> {
         self.ask(Method::GET, path, &[], None).await
     }
 
-    pub(crate) fn post(&self, path: &str, json: &Value) -> Result<Answer, ClientError> {
+    pub(crate) fn post(&self, path: &str, json: &Value) -> Result<HttpResponse, ClientError> {
         self.wait(self.ask(Method::POST, path, &[], Some(json)))
     }
 
@@ -118,26 +118,26 @@ impl Caller {
         path: &str,
         headers: &[(&'static str, &str)],
         text: &str,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<HttpResponse, ClientError> {
         let mut request = request(method, headers, None);
         *request.body_mut() = Full::new(Bytes::copy_from_slice(text.as_bytes()));
         let reply = self.wait(self.client.call(&self.to, path, request, PATIENCE))?;
         let json = serde_json::from_slice(&reply.body).unwrap_or(Value::Null);
-        Ok(Answer { status: reply.status.as_u16(), headers: reply.headers, json })
+        Ok(HttpResponse { status: reply.status.as_u16(), headers: reply.headers, json })
     }
 
     /// POSTs one value to `/send`.
-    pub(crate) fn send(&self, value: &str) -> Result<Answer, ClientError> {
+    pub(crate) fn send(&self, value: &str) -> Result<HttpResponse, ClientError> {
         self.post("/send", &serde_json::json!({ "value": value }))
     }
 
     /// POSTs one value to `/send` under an `Idempotency-Key`.
-    pub(crate) fn send_as(&self, key: &str, value: &str) -> Result<Answer, ClientError> {
+    pub(crate) fn send_as(&self, key: &str, value: &str) -> Result<HttpResponse, ClientError> {
         self.wait(self.send_async("/send", Some(key), value))
     }
 
     /// POSTs any JSON to `/send` under an `Idempotency-Key`.
-    pub(crate) fn post_keyed(&self, key: &str, json: &Value) -> Result<Answer, ClientError> {
+    pub(crate) fn post_keyed(&self, key: &str, json: &Value) -> Result<HttpResponse, ClientError> {
         self.wait(self.post_async("/send", &[("idempotency-key", key)], json))
     }
 
@@ -146,7 +146,7 @@ impl Caller {
         path: &str,
         key: Option<&str>,
         value: &str,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<HttpResponse, ClientError> {
         let json = serde_json::json!({ "value": value });
         let headers: Vec<_> = key.map(|key| ("idempotency-key", key)).into_iter().collect();
         self.post_async(path, &headers, &json).await
@@ -157,7 +157,7 @@ impl Caller {
         path: &str,
         headers: &[(&'static str, &str)],
         json: &Value,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<HttpResponse, ClientError> {
         self.ask(Method::POST, path, headers, Some(json)).await
     }
 
@@ -180,11 +180,11 @@ impl Caller {
         path: &str,
         headers: &[(&'static str, &str)],
         json: Option<&Value>,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<HttpResponse, ClientError> {
         let request = request(method, headers, json);
         let reply = self.client.call(&self.to, path, request, PATIENCE).await?;
         let json = serde_json::from_slice(&reply.body).unwrap_or(Value::Null);
-        Ok(Answer { status: reply.status.as_u16(), headers: reply.headers, json })
+        Ok(HttpResponse { status: reply.status.as_u16(), headers: reply.headers, json })
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 
 use super::cluster::Cluster;
-use super::http::{Answer, Caller};
+use super::http::{Caller, HttpResponse};
 
 /// A writer's pause between two values: enough load to catch a node at work, and room on a small
 /// machine.
@@ -128,7 +128,7 @@ async fn write(
 }
 
 /// What an answer to `/send` says.
-pub(crate) fn fate(answer: Result<Answer, ClientError>) -> Fate {
+pub(crate) fn fate(answer: Result<HttpResponse, ClientError>) -> Fate {
     let answer = match answer {
         Ok(answer) => answer,
         Err(error) if error.is_certainly_not_sent() => return Fate::NotApplied(error.to_string()),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::kv::Store;
-use paxosd_core::paxos::acceptor::{AcceptorConfig, Answer, Request, Standing};
+use paxosd_core::paxos::acceptor::{AcceptorConfig, EpochReply, Request, Standing};
 use paxosd_core::paxos::codec::record::Record;
 use paxosd_core::paxos::codec::snapshot::Snapshot;
 use paxosd_core::paxos::durable::Durable;
@@ -120,7 +120,7 @@ pub(crate) enum Output {
     /// The disk failed: the process ends.
     Failed(JournalError),
     /// An acceptor's reply has left it.
-    Replied(Answer),
+    Replied(EpochReply),
     /// A reply would leave before its sync.
     Early,
     /// An acceptor has forgotten what it answered.
@@ -146,7 +146,7 @@ pub(crate) enum Output {
     /// The gateway took no operation.
     Turned(OperationId),
     /// The gateway answers.
-    Done(CommandId, gateway::Answer),
+    Done(CommandId, gateway::WriteResult),
 }
 
 /// A role with its surroundings.
@@ -283,7 +283,7 @@ pub(crate) struct AcceptorHost {
     journal_bytes_max: u64,
     is_writing: bool,
     /// Replies of the turn whose sync is under way.
-    held: Vec<(NodeId, Answer)>,
+    held: Vec<(NodeId, EpochReply)>,
 }
 
 impl AcceptorHost {
@@ -387,7 +387,7 @@ impl AcceptorHost {
         }
         for (to, answer) in std::mem::take(&mut self.held) {
             out.push(Output::Replied(answer.clone()));
-            let Answer { epoch, reply } = answer;
+            let EpochReply { epoch, reply } = answer;
             let mut sends = Vec::new();
             reply.tell_learners(|| self.learners.clone(), &mut sends);
             sends.extend(reply.to_sender(self.me, to, role_of(to)));

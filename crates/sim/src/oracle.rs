@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use paxosd_core::paxos::acceptor;
-use paxosd_core::paxos::gateway::Answer;
+use paxosd_core::paxos::gateway::WriteResult;
 use paxosd_core::paxos::message::{Accepted, Vote};
 use paxosd_core::paxos::state_machine::{Delivered, Outcome};
 use paxosd_core::types::{
@@ -727,7 +727,7 @@ impl Oracle {
     }
 
     /// A caller is answered.
-    pub(crate) fn on_answer(&mut self, id: OperationId, answer: &Answer) {
+    pub(crate) fn on_answer(&mut self, id: OperationId, answer: &WriteResult) {
         self.turn_to(Subject { operation: Some(id.0), ..Subject::default() });
         let Some(write) = self.writes.get_mut(&id) else { return };
         let (applied, floor, is_keyed) = (write.applied.clone(), write.floor, write.key.is_some());

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use paxosd_core::kv::{Grant, LeaseId, Request};
-use paxosd_core::paxos::gateway::{Answer, Gateway};
+use paxosd_core::paxos::gateway::{Gateway, WriteResult};
 use paxosd_core::paxos::state_machine::{Outcome, StateMachine};
 use paxosd_core::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
 use rand::RngExt;
@@ -131,7 +131,7 @@ impl World {
     }
 
     /// A gateway answers. Returns whether the operation asked for the lease of the partition.
-    pub(crate) fn on_grant_done(&mut self, id: OperationId, answer: &Answer) -> bool {
+    pub(crate) fn on_grant_done(&mut self, id: OperationId, answer: &WriteResult) -> bool {
         let Some(split) = self.split.as_mut().filter(|it| it.grants.contains(&id)) else {
             return false;
         };

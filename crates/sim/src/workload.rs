@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::kv::Store;
-use paxosd_core::paxos::gateway::Answer;
+use paxosd_core::paxos::gateway::WriteResult;
 use paxosd_core::paxos::learner::ReadToken;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};
@@ -273,7 +273,7 @@ impl World {
     }
 
     /// A gateway answers.
-    pub(crate) fn on_done(&mut self, gateway: NodeId, name: CommandId, answer: &Answer) {
+    pub(crate) fn on_done(&mut self, gateway: NodeId, name: CommandId, answer: &WriteResult) {
         let Some(&id) = self.workload.names.get(&name) else {
             self.oracle.accuse("every answer has a request", format!("{name} at {gateway}"));
             return;

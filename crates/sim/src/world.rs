@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use paxosd_core::gossip::Gossip;
 use paxosd_core::kv::{LookupResult, Store};
-use paxosd_core::paxos::acceptor::{Answer, Reply};
+use paxosd_core::paxos::acceptor::{EpochReply, Reply};
 use paxosd_core::paxos::detours::Detours;
 use paxosd_core::paxos::event::Event as CoreEvent;
 use paxosd_core::paxos::journal::JournalError;
@@ -707,7 +707,7 @@ impl World {
         self.nodes.get(&id).map_or(0, |node| node.life)
     }
 
-    fn on_replied(&mut self, acceptor: AcceptorId, Answer { epoch, reply }: &Answer) {
+    fn on_replied(&mut self, acceptor: AcceptorId, EpochReply { epoch, reply }: &EpochReply) {
         let Some(node) = self.nodes.get(&acceptor.node()) else { return };
         let storage = node.disk.borrow().id;
         let who = (acceptor, storage);

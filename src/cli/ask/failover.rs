@@ -8,7 +8,7 @@ use hyper::{Method, Request};
 
 use super::events::{Events, PROGRESS_MS};
 use super::turns::hedged;
-use super::{Answer, Effect, MARGIN, Setbacks, ask_with, http_client, open, with_timeout};
+use super::{Effect, MARGIN, Received, Setbacks, ask_with, http_client, open, with_timeout};
 use crate::cli::args::GatewayArgs;
 use crate::cli::endpoint::{Call, Endpoint, Gateways, find_gateways};
 use crate::cli::exit::{Exit, Failure};
@@ -82,8 +82,8 @@ impl Failover {
         let (position, (endpoint, is_frequent, answer)) = opened.map_err(Setbacks::sum_up)?;
         self.endpoints.rotate_left(position);
         match answer {
-            Answer::Events(body) => Ok(Events::new(body, is_frequent, &self.client, endpoint)),
-            Answer::Whole(_) => {
+            Received::Events(body) => Ok(Events::new(body, is_frequent, &self.client, endpoint)),
+            Received::Whole(_) => {
                 Err(Failure::new(Exit::Error, "the answer is not a stream of events"))
             }
         }

@@ -170,7 +170,7 @@ fn client_for(client: &HttpClient, endpoint: &Endpoint) -> HttpClient {
 
 /// The answer to a GET request.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum Received {
     /// All of it.
     Whole(Reply),
     /// A stream of events or a backup, which goes on.
@@ -184,7 +184,7 @@ pub(super) async fn get(
     endpoint: &Endpoint,
     path: &str,
     patience: Duration,
-) -> Result<Answer, Failure> {
+) -> Result<Received, Failure> {
     let (_, answer) = get_any(client, std::slice::from_ref(endpoint), path, patience).await?;
     Ok(answer)
 }
@@ -195,7 +195,7 @@ pub(super) async fn get_any(
     endpoints: &[Endpoint],
     path: &str,
     patience: Duration,
-) -> Result<(usize, Answer), Failure> {
+) -> Result<(usize, Received), Failure> {
     let attempt = async |endpoint: &Endpoint, left| {
         Ok(open(client, endpoint, path, left + MARGIN).await?.map(|(_, answer)| answer))
     };
@@ -209,7 +209,7 @@ async fn open(
     endpoint: &Endpoint,
     path: &str,
     after: Duration,
-) -> Attempt<(bool, Answer)> {
+) -> Attempt<(bool, Received)> {
     let (to, deadline) = (&endpoint.address, Instant::now() + after);
     let late = |_| ClientError::Timeout { to: to.clone(), after };
     let client = client_for(client, endpoint);
@@ -220,7 +220,7 @@ async fn open(
     let is_stream = content_type.starts_with(b"text/event-stream")
         || content_type == b"application/octet-stream";
     if head.status.is_success() && is_stream {
-        return Ok(Ok((head.headers.contains_key(sse::PROGRESS_MS), Answer::Events(body))));
+        return Ok(Ok((head.headers.contains_key(sse::PROGRESS_MS), Received::Events(body))));
     }
     let body = Limited::new(body, ANSWER_BYTES_MAX).collect();
     let body = timeout_at(deadline, body).await.map_err(late)?.map_err(|error| {
@@ -230,5 +230,5 @@ async fn open(
         ClientError::Broken { to: to.clone(), cause: error.to_string() }
     })?;
     let reply = Reply { status: head.status, headers: head.headers, body: body.to_bytes() };
-    Ok(if reply.status.is_success() { Ok((false, Answer::Whole(reply))) } else { Err(reply) })
+    Ok(if reply.status.is_success() { Ok((false, Received::Whole(reply))) } else { Err(reply) })
 }

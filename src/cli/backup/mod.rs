@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 pub(super) use self::replacement::Replacement;
 use super::args::BackupArgs;
-use super::ask::{self, Answer};
+use super::ask::{self, Received};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output;
@@ -124,8 +124,8 @@ impl Stream {
         let (position, answer) = asked.map_err(|failure| failure.offering(&[ask::hints::STALE]))?;
         let learner = learners.get(position).map(|node| node.name.clone()).unwrap_or_default();
         match answer {
-            Answer::Events(body) => Ok(Self { learner, body }),
-            Answer::Whole(_) => {
+            Received::Events(body) => Ok(Self { learner, body }),
+            Received::Whole(_) => {
                 Err(Failure::new(Exit::Error, format!("{learner} did not send a backup")))
             }
         }

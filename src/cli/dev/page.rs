@@ -275,7 +275,7 @@ mod tests {
     use super::*;
     use crate::cli::ask::anonymous_client;
     use crate::cli::endpoint::shipped_dev;
-    use crate::http::{Reply as Answer, Tls};
+    use crate::http::{Reply as HttpReply, Tls};
 
     /// A client node that repeats the key of a write.
     struct Echo;
@@ -288,7 +288,7 @@ mod tests {
     }
 
     /// Sends a request as the page does, or another one at the address `origin`.
-    async fn post(page: &Address, path: &str, origin: &str) -> Answer {
+    async fn post(page: &Address, path: &str, origin: &str) -> HttpReply {
         let mut request = Request::new(Full::new("{}".into()));
         *request.method_mut() = Method::POST;
         let headers = request.headers_mut();

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::http::body::{Body, json_bytes};
-use crate::http::fixture::{Answer, Authority, LIMITS, Raw, Server, in_time};
+use crate::http::fixture::{Authority, LIMITS, Raw, Responder, Server, in_time};
 use crate::http::room::{Room, hold};
 use crate::http::{Address, TlsMode};
 
@@ -46,7 +46,7 @@ async fn text(response: Response<Incoming>) -> Vec<u8> {
 
 #[tokio::test]
 async fn requests_do_not_wait_for_each_other_and_other_callers_get_their_protocol() {
-    let server = Server::start(Answer(answer)).await;
+    let server = Server::start(Responder(answer)).await;
     let mut caller = open(&server.address).await;
     let never = tokio::spawn(caller.send_request(get("/never")));
     let response = in_time(caller.send_request(get("/"))).await.unwrap();
@@ -70,7 +70,7 @@ async fn requests_do_not_wait_for_each_other_and_other_callers_get_their_protoco
 async fn a_connection_ends_when_it_is_idle_and_stays_while_it_has_a_request() {
     let header_read_timeout = Duration::from_millis(300);
     let limits = ServerLimits { header_read_timeout, ..LIMITS };
-    let server = Server::start_with(limits, Answer(answer)).await;
+    let server = Server::start_with(limits, Responder(answer)).await;
     let (mut idle, mut busy) = (open(&server.address).await, open(&server.address).await);
     in_time(idle.send_request(get("/"))).await.unwrap();
     let never = tokio::spawn(busy.send_request(get("/never")));
@@ -106,7 +106,7 @@ async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
         response
     };
     let limits = ServerLimits { stall_timeout: Duration::from_millis(100), ..LIMITS };
-    let server = Server::start_with(limits, Answer(answer)).await;
+    let server = Server::start_with(limits, Responder(answer)).await;
     let mut caller = open(&server.address).await;
     let mut unread = Vec::new();
     for path in ["/always", "/free", "/needed", "/plain"] {
@@ -128,7 +128,7 @@ async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
 
 #[tokio::test]
 async fn bodies_that_nobody_reads_yet_do_not_block_the_connection() {
-    let server = Server::start(Answer(async |request: Request<Incoming>| {
+    let server = Server::start(Responder(async |request: Request<Incoming>| {
         if request.uri().path() == "/never" {
             return pending().await;
         }
@@ -186,7 +186,7 @@ async fn a_malformed_authority_is_replaced_in_the_table_of_headers_too() {
 #[tokio::test]
 async fn idle_connections_make_room_for_others() {
     let limits = ServerLimits { connections_max: 4, ..LIMITS };
-    let server = Server::start_with(limits, Answer(answer)).await;
+    let server = Server::start_with(limits, Responder(answer)).await;
     let mut callers = Vec::new();
     for _ in 0..8 {
         let mut caller = open(&server.address).await;
@@ -238,7 +238,7 @@ async fn answer_after(
     stream: u32,
     headers: &[u8],
 ) -> Vec<u8> {
-    let server = Server::start(Answer(answer)).await;
+    let server = Server::start(Responder(answer)).await;
     let mut raw = Raw::open(&server.address).await;
     let mut bytes = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat();
     bytes.extend(frames.into_iter().flatten().chain(frame(1, 5, stream, headers)));

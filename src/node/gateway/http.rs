@@ -23,7 +23,7 @@ use crate::node::serve::sizes::{
     check_values, too_large_for_leader, too_many_values, value_too_large,
 };
 use crate::node::serve::{Answer, App, stopping};
-use crate::paxos::gateway::Answer as Answered;
+use crate::paxos::gateway::WriteResult;
 use crate::paxos::message::RejectReason;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{Batch, CommandId, IdempotencyKey, Index, Operation, Role};
@@ -303,11 +303,11 @@ impl App {
     async fn written(
         &self,
         id: CommandId,
-        answered: Answered,
+        answered: WriteResult,
         status: &'static str,
         is_list: bool,
     ) -> Result<WrittenBody, Problem> {
-        let Answered { outcome, chosen, reason, .. } = answered;
+        let WriteResult { outcome, chosen, reason, .. } = answered;
         let Some((first, last)) = outcome.indices() else {
             return Err(self.not_written(id, outcome, reason));
         };

@@ -34,7 +34,7 @@ use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
 use crate::paxos::gateway::{
-    self, Answer, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus,
+    self, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, WriteResult,
 };
 use crate::paxos::message::{Outbound, Subject, ToGateway, ToLearner};
 use crate::paxos::state_machine::Outcome;
@@ -69,7 +69,7 @@ pub enum Call {
     /// `None` if the read must use HTTP.
     Read(LearnerId, Subject, oneshot::Sender<Option<Bytes>>),
     /// What became of this request?
-    Request(CommandId, oneshot::Sender<Result<Option<Answer>, NeverSent>>),
+    Request(CommandId, oneshot::Sender<Result<Option<WriteResult>, NeverSent>>),
     /// Cancel a command of another session, so that its outcome is final.
     Cancel {
         /// The command.
@@ -77,7 +77,7 @@ pub enum Call {
         /// How long the caller waits.
         timeout: Duration,
         /// The answer.
-        done: oneshot::Sender<Answer>,
+        done: oneshot::Sender<WriteResult>,
     },
     /// The newest delivered values of this gateway.
     Responses(oneshot::Sender<Vec<Response>>),
@@ -93,7 +93,7 @@ pub struct WriteReply {
     /// The id of the request.
     pub id: CommandId,
     /// Its outcome; `None` if the caller does not wait.
-    pub answer: Option<Answer>,
+    pub answer: Option<WriteResult>,
 }
 
 /// Why the gateway did not take a command. The command was certainly not applied.
@@ -172,11 +172,11 @@ struct Open {
 #[derive(Debug)]
 enum Waiter {
     Write(oneshot::Sender<Result<WriteReply, TooManyInFlight>>),
-    Cancel(oneshot::Sender<Answer>),
+    Cancel(oneshot::Sender<WriteResult>),
 }
 
 impl Waiter {
-    fn answer(self, id: CommandId, answer: Answer) {
+    fn answer(self, id: CommandId, answer: WriteResult) {
         match self {
             Self::Write(reply) => {
                 super::answer(reply, Ok(WriteReply { id, answer: Some(answer) }));
@@ -195,7 +195,7 @@ struct Task {
     /// Bytes that the values in `open` take.
     open_bytes: usize,
     /// The newest outcomes, oldest first. Each write adds one, and few callers ask for one.
-    settled: VecDeque<(CommandId, Answer)>,
+    settled: VecDeque<(CommandId, WriteResult)>,
     responses: Responses,
     /// The id that was given out last.
     newest: Option<CommandId>,
@@ -388,13 +388,13 @@ impl Task {
                         let waiter = Some(Waiter::Cancel(done));
                         self.open.insert(id, Open { waiter, values: Vec::new(), since: now });
                     }
-                    Err(_) => super::answer(done, Answer::of(Outcome::Unknown)),
+                    Err(_) => super::answer(done, WriteResult::of(Outcome::Unknown)),
                 }
             }
             Call::Read(learner, subject, reply) => self.questions.ask(learner, subject, reply),
             Call::Request(id, reply) => {
                 let settled = self.settled.iter().rfind(|(it, _)| *it == id).map(|it| it.1.clone());
-                let pending = self.open.get(&id).map(|_| Answer::of(Outcome::Pending));
+                let pending = self.open.get(&id).map(|_| WriteResult::of(Outcome::Pending));
                 let is_ahead = self
                     .newest
                     .is_some_and(|it| it.session == id.session && it.sequence < id.sequence);
@@ -459,7 +459,7 @@ impl Task {
         }
     }
 
-    fn done(&mut self, id: CommandId, answer: Answer) {
+    fn done(&mut self, id: CommandId, answer: WriteResult) {
         let now = self.shared.clock.now();
         if let Some(open) = self.open.get_mut(&id) {
             if let Some(waiter) = open.waiter.take() {
@@ -476,7 +476,7 @@ impl Task {
             }
         }
         // The caller has the answer of the keys by now, and it may be long.
-        let answer = Answer { keys: Bytes::new(), ..answer };
+        let answer = WriteResult { keys: Bytes::new(), ..answer };
         self.settled.push_back((id, answer));
         while self.settled.len() > self.config.client.requests_kept {
             self.settled.pop_front();
@@ -484,7 +484,7 @@ impl Task {
     }
 
     /// Remembers the values of a delivered command, once, even if several learners report it.
-    fn respond(&mut self, request: CommandId, answer: &Answer, values: Vec<Bytes>) {
+    fn respond(&mut self, request: CommandId, answer: &WriteResult, values: Vec<Bytes>) {
         let Outcome::Applied { first, .. } = answer.outcome else { return };
         let Some((_, ballot)) = answer.chosen else { return };
         let Some(learner) = self.reporter.or_else(|| self.any_learner()) else { return };
@@ -516,7 +516,7 @@ impl Drop for Task {
     fn drop(&mut self) {
         for (id, open) in std::mem::take(&mut self.open) {
             if let Some(waiter) = open.waiter {
-                waiter.answer(id, Answer::of(Outcome::Unknown));
+                waiter.answer(id, WriteResult::of(Outcome::Unknown));
             }
         }
     }

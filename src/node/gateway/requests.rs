@@ -13,7 +13,7 @@ use crate::node::gateway::{Call, NeverSent};
 use crate::node::serve::common::parse_request_id;
 use crate::node::serve::outcome::{Described, describe};
 use crate::node::serve::{Answer, App, stopping};
-use crate::paxos::gateway::Answer as CommandOutcome;
+use crate::paxos::gateway::WriteResult;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{Ballot, CommandId, Slot};
 
@@ -26,7 +26,7 @@ impl App {
         match known {
             Err(NeverSent) => Err(Problem::not_found(&format!("request {id}"))
                 .detail("this gateway never gave this id to a request")),
-            Ok(Some(CommandOutcome { outcome, chosen, .. })) => Ok(answer(id, outcome, chosen)),
+            Ok(Some(WriteResult { outcome, chosen, .. })) => Ok(answer(id, outcome, chosen)),
             Ok(None) => self.foreign_request(id).await,
         }
     }

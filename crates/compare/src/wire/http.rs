@@ -123,7 +123,7 @@ impl Line {
             if self.stream.read_buf(&mut self.incoming).await.map_err(|_| BROKEN)? == 0 {
                 return Err(BROKEN);
             }
-            if let Some(Answer { status, body }) = answer(&self.incoming)? {
+            if let Some(HttpResponse { status, body }) = answer(&self.incoming)? {
                 if !(200..300).contains(&status) {
                     return Err(Setback::Refused(format!("status {status}")));
                 }
@@ -135,13 +135,13 @@ impl Line {
 
 /// What a node answered.
 #[derive(Debug, PartialEq, Eq)]
-struct Answer<'a> {
+struct HttpResponse<'a> {
     status: u16,
     body: Cow<'a, [u8]>,
 }
 
 /// Reads an answer; nothing while some of it is missing.
-fn answer(bytes: &[u8]) -> Result<Option<Answer<'_>>, Setback> {
+fn answer(bytes: &[u8]) -> Result<Option<HttpResponse<'_>>, Setback> {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut response = Response::new(&mut headers);
     let Status::Complete(head) = response.parse(bytes).map_err(|_| GARBLED)? else {
@@ -158,11 +158,11 @@ fn answer(bytes: &[u8]) -> Result<Option<Answer<'_>>, Setback> {
         return match rest.len() {
             len if len < length => Ok(None),
             len if len > length => Err(GARBLED),
-            _ => Ok(Some(Answer { status, body: rest.into() })),
+            _ => Ok(Some(HttpResponse { status, body: rest.into() })),
         };
     }
     if header("transfer-encoding").is_some_and(|it| it.eq_ignore_ascii_case("chunked")) {
-        return Ok(chunks(rest)?.map(|body| Answer { status, body: body.into() }));
+        return Ok(chunks(rest)?.map(|body| HttpResponse { status, body: body.into() }));
     }
     Err(GARBLED)
 }
@@ -206,7 +206,7 @@ mod tests {
             for len in 0..bytes.len() {
                 assert_eq!(answer(&bytes[..len]), Ok(None), "{len}");
             }
-            assert_eq!(answer(bytes), Ok(Some(Answer { status, body: body.into() })));
+            assert_eq!(answer(bytes), Ok(Some(HttpResponse { status, body: body.into() })));
         }
     }
 

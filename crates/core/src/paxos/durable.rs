@@ -1,7 +1,7 @@
 //! An acceptor together with its journal. There is no other way to run an acceptor, so no reply can
 //! leave before its record is on disk. The daemon and the simulator both use it.
 
-use super::acceptor::{Acceptor, AcceptorConfig, Answer, Request};
+use super::acceptor::{Acceptor, AcceptorConfig, EpochReply, Request};
 use super::journal::{Journal, JournalError, Recovery, Storage};
 use super::witness::Voter;
 
@@ -33,7 +33,7 @@ impl<S: Storage> Durable<S> {
     pub fn turn<C>(
         mut self,
         requests: impl IntoIterator<Item = (C, Request)>,
-    ) -> Result<(Self, Vec<(C, Answer)>), JournalError> {
+    ) -> Result<(Self, Vec<(C, EpochReply)>), JournalError> {
         self.acceptor.on_journal(self.journal.segments().len());
         let pending = requests
             .into_iter()
@@ -49,7 +49,7 @@ impl<S: Storage> Durable<S> {
         let (journal, replies) = self.journal.commit(pending, || acceptor.summary())?;
         let answers = replies
             .into_iter()
-            .map(|((companion, epoch), reply)| (companion, Answer { epoch, reply }))
+            .map(|((companion, epoch), reply)| (companion, EpochReply { epoch, reply }))
             .collect();
         Ok((Self { acceptor: self.acceptor, journal }, answers))
     }

@@ -181,7 +181,7 @@ impl World {
     }
 
     /// A gateway answers. Returns whether this is about keys.
-    pub(crate) fn on_keys_done(&mut self, id: OperationId, answer: &gateway::Answer) -> bool {
+    pub(crate) fn on_keys_done(&mut self, id: OperationId, answer: &gateway::WriteResult) -> bool {
         let now = self.now;
         let Some(keys) = &mut self.keys else { return false };
         let Some(Call { gateway, asked, sent, floor, name }) = keys.calls.get(&id) else {

@@ -15,7 +15,7 @@ pub(super) struct Call<'a> {
     pub(super) place: usize,
     pub(super) asked: Asked<'a>,
     /// The event that ended it for certain, and what that said.
-    pub(super) answer: Option<(usize, Answer<'a>)>,
+    pub(super) answer: Option<(usize, CallResult<'a>)>,
 }
 
 /// What a call asks.
@@ -45,7 +45,7 @@ pub struct Query {
 
 /// A certain answer.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Answer<'a> {
+pub(super) enum CallResult<'a> {
     Applied { first: Index, last: Index },
     NotApplied,
     Served(ValuesRead<'a>),
@@ -118,13 +118,13 @@ impl<'a> Calls<'a> {
                 self.begin(place, *id, Asked::Read { query, stale: *stale })
             }
             Event::Applied { id, first_index, last_index } => {
-                let answer = Answer::Applied { first: *first_index, last: *last_index };
+                let answer = CallResult::Applied { first: *first_index, last: *last_index };
                 self.end(place, *id, answer)
             }
-            Event::NotApplied { id } => self.end(place, *id, Answer::NotApplied),
+            Event::NotApplied { id } => self.end(place, *id, CallResult::NotApplied),
             Event::Served { id, first_index, values, delivered_index } => {
                 let (first, delivered) = (*first_index, *delivered_index);
-                self.end(place, *id, Answer::Served(ValuesRead { first, values, delivered }))
+                self.end(place, *id, CallResult::Served(ValuesRead { first, values, delivered }))
             }
             Event::Unknown { id } => match self.by_id.get(id) {
                 Some(Call { answer: None, .. }) => Ok(()),
@@ -171,11 +171,16 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    fn end(&mut self, place: usize, id: CallId, answer: Answer<'a>) -> Result<(), &'static str> {
+    fn end(
+        &mut self,
+        place: usize,
+        id: CallId,
+        answer: CallResult<'a>,
+    ) -> Result<(), &'static str> {
         let call = self.by_id.get_mut(&id).ok_or("an answer to a call")?;
         match (&call.asked, answer) {
-            (Asked::Write(_), Answer::Applied { .. } | Answer::NotApplied)
-            | (Asked::Read { .. }, Answer::Served(_)) => {}
+            (Asked::Write(_), CallResult::Applied { .. } | CallResult::NotApplied)
+            | (Asked::Read { .. }, CallResult::Served(_)) => {}
             _ => return Err("an answer to what was asked"),
         }
         match call.answer.replace((place, answer)) {

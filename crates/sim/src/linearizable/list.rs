@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use paxosd_core::types::Index;
 
-use super::calls::{Answer, Asked, Calls, Query};
+use super::calls::{Asked, CallResult, Calls, Query};
 use super::history::History;
 use super::model::{End, Model, Operation};
 use super::recorded::Fault;
@@ -118,11 +118,11 @@ pub fn operations(history: &History) -> Result<Vec<Operation<Input, Output>>, Fa
             Asked::Read { query, stale: true } => (Input::Read(query), 0),
         };
         let end = call.answer.map_or(End::Unknown, |(place, answer)| match answer {
-            Answer::NotApplied => End::Denied { at: place + 1 },
-            Answer::Applied { first, last } => {
+            CallResult::NotApplied => End::Denied { at: place + 1 },
+            CallResult::Applied { first, last } => {
                 End::Returned { at: place + 1, output: Output::Applied { first, last } }
             }
-            Answer::Served(page) => End::Returned {
+            CallResult::Served(page) => End::Returned {
                 at: place + 1,
                 output: Output::Served {
                     first: page.first,

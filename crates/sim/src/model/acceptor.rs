@@ -52,7 +52,7 @@ pub(super) struct Machine {
 
 /// A promise, a refusal, or the news of a later epoch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) id: ReplyId,
     pub(super) is_refusal: bool,
 }
@@ -71,7 +71,7 @@ pub(super) struct View {
 impl Kind for Acceptors {
     type Machine = Machine;
     type Event = Event;
-    type Answer = Option<Answer>;
+    type Output = Option<Response>;
     type View = View;
 
     fn birth(&self, place: usize) -> Machine {
@@ -89,7 +89,7 @@ impl Kind for Acceptors {
         machine
     }
 
-    fn step(&self, machine: &mut Machine, event: Event) -> Option<Answer> {
+    fn step(&self, machine: &mut Machine, event: Event) -> Option<Response> {
         match event {
             Event::Request(request) => {
                 let (epoch, message) = self.lexicon.spell_request(request);
@@ -146,11 +146,11 @@ impl Kind for Acceptors {
 
 impl Acceptors {
     /// Notes what leaves the acceptor. A vote stays here until a leader hears of a quorum at once.
-    fn hear(&self, machine: &mut Machine, answer: acceptor::Answer) -> Option<Answer> {
+    fn hear(&self, machine: &mut Machine, answer: acceptor::Output) -> Option<Response> {
         match answer.reply {
             Reply::Promise { ballot, .. } => {
                 machine.said = machine.said.max(Some(ballot));
-                Some(Answer { id: self.lexicon.reply(answer), is_refusal: false })
+                Some(Response { id: self.lexicon.reply(answer), is_refusal: false })
             }
             Reply::Vote { vote, .. } => {
                 assert!(vote.acceptor == ground::acceptor(machine.place), "it votes for itself");
@@ -159,7 +159,7 @@ impl Acceptors {
                 None
             }
             Reply::Nack { .. } | Reply::Begun(_) => {
-                Some(Answer { id: self.lexicon.reply(answer), is_refusal: true })
+                Some(Response { id: self.lexicon.reply(answer), is_refusal: true })
             }
             // Answers to the news of an epoch, and to requests of an epoch that it does not know
             // yet. The proposer could only repeat the news, which never leaves the network.
@@ -202,7 +202,7 @@ impl Machine {
         from: NodeId,
         epoch: Option<EpochId>,
         message: ToAcceptor,
-    ) -> Option<acceptor::Answer> {
+    ) -> Option<acceptor::Output> {
         let durable = self.durable.take()?;
         let request = Request { from, epoch, message };
         let (durable, replies) = durable.turn([((), request)]).ok()?;

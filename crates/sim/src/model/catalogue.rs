@@ -18,7 +18,7 @@ pub(super) trait Kind {
     /// What can happen to it.
     type Event: Copy + Eq + Hash + Debug;
     /// What it answers.
-    type Answer: Copy;
+    type Output: Copy;
     /// What the model needs to see of it.
     type View: Clone;
 
@@ -26,7 +26,7 @@ pub(super) trait Kind {
     fn birth(&self, place: usize) -> Self::Machine;
 
     /// Lets `event` happen.
-    fn step(&self, machine: &mut Self::Machine, event: Self::Event) -> Self::Answer;
+    fn step(&self, machine: &mut Self::Machine, event: Self::Event) -> Self::Output;
 
     /// The place that the role at `place` has once the acceptors have changed theirs.
     fn moved(&self, place: usize, order: Order) -> usize;
@@ -60,7 +60,7 @@ struct Known<K: Kind> {
 struct Shelves<K: Kind> {
     known: Vec<Known<K>>,
     by_face: HashMap<String, Local>,
-    steps: HashMap<(Local, K::Event), (Local, K::Answer)>,
+    steps: HashMap<(Local, K::Event), (Local, K::Output)>,
 }
 
 /// All local states of a kind that were found, and the steps between them.
@@ -82,7 +82,7 @@ impl<K: Kind> Catalogue<K> {
     }
 
     /// What `event` makes of `from`, and what the role answers.
-    pub(super) fn step(&self, from: Local, event: K::Event) -> (Local, K::Answer) {
+    pub(super) fn step(&self, from: Local, event: K::Event) -> (Local, K::Output) {
         if let Some(&taken) = self.read().steps.get(&(from, event)) {
             return taken;
         }

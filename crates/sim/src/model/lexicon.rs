@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 
-use paxosd_core::paxos::acceptor::Answer;
+use paxosd_core::paxos::acceptor::EpochReply;
 use paxosd_core::paxos::message::{ToAcceptor, Vote};
 use paxosd_core::types::{Batch, EpochId};
 
@@ -48,7 +48,7 @@ pub(super) struct Set(u128);
 #[derive(Debug, Default)]
 struct Words {
     requests: Vec<(EpochId, ToAcceptor)>,
-    replies: Vec<Answer>,
+    replies: Vec<EpochReply>,
     /// Votes, without their voter.
     votes: Vec<Vote>,
     values: Vec<Batch>,
@@ -79,12 +79,12 @@ impl Lexicon {
     }
 
     /// The number of `reply`.
-    pub(super) fn reply(&self, reply: Answer) -> ReplyId {
+    pub(super) fn reply(&self, reply: EpochReply) -> ReplyId {
         ReplyId(number_of(&mut self.words().replies, reply))
     }
 
     /// What a reply says.
-    pub(super) fn spell_reply(&self, reply: ReplyId) -> Answer {
+    pub(super) fn spell_reply(&self, reply: ReplyId) -> EpochReply {
         spell(&self.words().replies, reply.0)
     }
 

@@ -93,7 +93,7 @@ pub(super) struct View {
 impl Kind for Proposers {
     type Machine = Machine;
     type Event = Event;
-    type Answer = ();
+    type Output = ();
     type View = View;
 
     fn birth(&self, place: usize) -> Machine {

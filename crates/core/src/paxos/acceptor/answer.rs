@@ -10,7 +10,7 @@ use crate::types::{AcceptorId, EpochId, LearnerId, NodeId, ProposerId, Role};
 
 /// A reply with the epoch that the acceptor was in when it made it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct EpochReply {
     /// The epoch. Absent if the cluster is not formed yet.
     pub epoch: Option<EpochId>,
     /// The reply.

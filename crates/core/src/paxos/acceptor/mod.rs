@@ -20,7 +20,7 @@ use super::message::{Accepted, Identity, JournalPressure, Refusal, ToAcceptor, V
 use super::witness::Voter;
 use crate::paxos::codec::record::{Record, Summary};
 
-pub use self::answer::Answer;
+pub use self::answer::EpochReply;
 pub use self::member::Standing;
 
 /// Settings of an acceptor.

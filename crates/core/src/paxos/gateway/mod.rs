@@ -82,13 +82,13 @@ pub enum Effect {
         /// The command's id, as the caller knows it.
         id: CommandId,
         /// The answer.
-        answer: Answer,
+        answer: WriteResult,
     },
 }
 
 /// The gateway's answer to a caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct WriteResult {
     /// What became of the command. If it is [`Outcome::Unknown`], the command may have been
     /// proposed. The gateway then cancels it, and answers again when it knows the outcome.
     pub outcome: Outcome,
@@ -101,7 +101,7 @@ pub struct Answer {
     pub keys: Bytes,
 }
 
-impl Answer {
+impl WriteResult {
     /// An answer without details.
     #[must_use]
     pub const fn of(outcome: Outcome) -> Self {
@@ -572,7 +572,11 @@ impl Gateway {
         let Some(request) = self.open.get(&sequence) else { return };
         if request.outstanding.is_empty() && matches!(request.purpose, Purpose::Caller { .. }) {
             let reason = Some(reason);
-            self.finish(sequence, Answer { reason, ..Answer::of(Outcome::NotApplied) }, out);
+            self.finish(
+                sequence,
+                WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) },
+                out,
+            );
         }
     }
 
@@ -633,10 +637,10 @@ impl Gateway {
         {
             // The gateway has cancelled this command of a caller, so its outcome is final now.
             self.close(sequence);
-            self.finish(unknown, Answer::to(notice.outcome.of_target(), notice), out);
+            self.finish(unknown, WriteResult::to(notice.outcome.of_target(), notice), out);
             return false;
         }
-        self.finish(sequence, Answer::to(notice.outcome, notice), out);
+        self.finish(sequence, WriteResult::to(notice.outcome, notice), out);
         true
     }
 
@@ -654,13 +658,13 @@ impl Gateway {
         let repeats_harmlessly = matches!(request.operation, Operation::Cancel { .. });
         let is_certain = request.outstanding.len() <= 1 || planted(Bug::RenameInDoubt);
         if !is_certain && !repeats_harmlessly {
-            self.finish(sequence, Answer::of(Outcome::Forgotten), out);
+            self.finish(sequence, WriteResult::of(Outcome::Forgotten), out);
             return;
         }
         if request.purpose == Purpose::Unknown {
             // Its only attempt was refused, and the gateway no longer sends it. So it was certainly
             // not applied.
-            self.finish(sequence, Answer::of(Outcome::NotApplied), out);
+            self.finish(sequence, WriteResult::of(Outcome::NotApplied), out);
             return;
         }
         request.session = session;
@@ -675,12 +679,12 @@ impl Gateway {
         let reason = if is_held { Some(RejectReason::Busy) } else { self.last_reason.clone() };
         let Some(request) = self.open.get_mut(&sequence) else { return };
         if request.outstanding.is_empty() || planted(Bug::DenyInDoubt) {
-            let answer = Answer { reason, ..Answer::of(Outcome::NotApplied) };
+            let answer = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };
             self.finish(sequence, answer, out);
             return;
         }
         let target = CommandId { session: request.session, sequence };
-        let answer = Answer { reason, ..Answer::of(Outcome::Unknown) };
+        let answer = WriteResult { reason, ..WriteResult::of(Outcome::Unknown) };
         out.push(Effect::Done { id: target.request_id(), answer });
         if matches!(request.operation, Operation::Cancel { .. }) {
             self.close(sequence);
@@ -757,7 +761,7 @@ impl Gateway {
         CommandId { session: self.session, sequence }.request_id()
     }
 
-    fn finish(&mut self, sequence: Sequence, answer: Answer, out: &mut Vec<Effect>) {
+    fn finish(&mut self, sequence: Sequence, answer: WriteResult, out: &mut Vec<Effect>) {
         if let Some(request) = self.close(sequence) {
             let id = CommandId { session: request.session, sequence };
             out.push(Effect::Done { id: id.request_id(), answer });

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{Answer, Effect, Gateway, Outcome};
+use super::{Effect, Gateway, Outcome, WriteResult};
 use crate::paxos::message::{Outbound, RejectReason, ToProposer};
 use crate::types::{Bug, CommandId, Instant, NodeId, Sequence, planted};
 
@@ -128,7 +128,7 @@ impl Gateway {
     pub(super) fn answer_refused(&mut self, out: &mut Vec<Effect>) {
         for id in self.silence.refused.drain(..) {
             let reason = self.silence.reason.clone();
-            let answer = Answer { reason, ..Answer::of(Outcome::NotApplied) };
+            let answer = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };
             out.push(Effect::Done { id, answer });
         }
     }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::{
-    ATTEMPTS_MAX, Answer, Effect, Gateway, GatewayConfig, GatewaySettings, InFlightError, Input,
-    LARGE_BYTES, SENT_BYTES_MAX,
+    ATTEMPTS_MAX, Effect, Gateway, GatewayConfig, GatewaySettings, InFlightError, Input,
+    LARGE_BYTES, SENT_BYTES_MAX, WriteResult,
 };
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
@@ -162,7 +162,7 @@ fn a_request_to_the_keys_gets_their_answer() {
     let notice = Notice { id, outcome, slot, ballot, keys: keys.clone() };
     let told = lab.hear(7, ToGateway::Notices { learner: learner(7), notices: vec![notice] });
     let chosen = Some((slot, ballot));
-    assert_eq!(done(&told), [(id, Answer { chosen, keys, ..Answer::of(outcome) })]);
+    assert_eq!(done(&told), [(id, WriteResult { chosen, keys, ..WriteResult::of(outcome) })]);
 }
 
 #[test]
@@ -246,8 +246,8 @@ fn a_key_travels_in_the_command_and_its_outcome_comes_back() {
     let key = Some(IdempotencyKey::of(b"order-7"));
     let (first, last) = (Index::new(3), Index::new(4));
     for (outcome, answer) in [
-        (Outcome::Repeated { first, last }, Answer::of(Outcome::Repeated { first, last })),
-        (Outcome::KeyReused, Answer::of(Outcome::KeyReused)),
+        (Outcome::Repeated { first, last }, WriteResult::of(Outcome::Repeated { first, last })),
+        (Outcome::KeyReused, WriteResult::of(Outcome::KeyReused)),
     ] {
         let id = lab.gateway.submit(at(lab.now), values(&["a"]), key, lab.deadline()).unwrap();
         let told = lab.flush();
@@ -338,7 +338,7 @@ fn a_command_with_an_unknown_outcome_is_cancelled_to_settle_it() {
     for (outcome, answer) in [
         (Outcome::TargetApplied { first, last }, applied_answer(7)),
         (Outcome::TargetNotApplied, not_applied(None)),
-        (Outcome::TargetForgotten, Answer::of(Outcome::Forgotten)),
+        (Outcome::TargetForgotten, WriteResult::of(Outcome::Forgotten)),
     ] {
         let mut lab = Lab::open();
         let id = lab.write("a");
@@ -401,7 +401,7 @@ fn a_caller_can_settle_any_command_or_gets_a_timeout() {
     let id = lab.gateway.cancel(at(lab.now), target, lab.deadline()).unwrap();
     assert_eq!(operations(&lab.flush()), [Operation::Cancel { target }]);
     let told = lab.notify(id, Outcome::TargetNotApplied);
-    assert_eq!(done(&told), [(id, Answer::of(Outcome::TargetNotApplied))]);
+    assert_eq!(done(&told), [(id, WriteResult::of(Outcome::TargetNotApplied))]);
     let id = lab.gateway.cancel(at(lab.now), target, lab.deadline()).unwrap();
     lab.flush();
     assert_eq!(done(&lab.pass(PATIENCE)), [(id, unknown(None))]);
@@ -518,7 +518,10 @@ fn a_command_sent_more_than_once_may_have_been_applied_before_the_eviction() {
     let mut lab = Lab::open();
     let id = lab.write("a");
     lab.pass(RETRY);
-    assert_eq!(done(&lab.notify(id, Outcome::Refused)), [(id, Answer::of(Outcome::Forgotten))]);
+    assert_eq!(
+        done(&lab.notify(id, Outcome::Refused)),
+        [(id, WriteResult::of(Outcome::Forgotten))]
+    );
 }
 
 #[test]
@@ -549,7 +552,7 @@ fn a_cancellation_continues_in_the_next_session() {
     let again = sent(&told).pop().unwrap().commands.pop().unwrap();
     assert_eq!(again.operation, Operation::Cancel { target: id });
     let told = lab.notify(again.id, Outcome::TargetForgotten);
-    assert_eq!(done(&told), [(id, Answer::of(Outcome::Forgotten))]);
+    assert_eq!(done(&told), [(id, WriteResult::of(Outcome::Forgotten))]);
 }
 
 #[test]
@@ -628,7 +631,7 @@ struct World {
     under_way: Vec<Sent>,
     written: BTreeMap<CommandId, String>,
     applied: Vec<String>,
-    told: BTreeMap<CommandId, Vec<Answer>>,
+    told: BTreeMap<CommandId, Vec<WriteResult>>,
 }
 
 impl World {
@@ -1089,18 +1092,18 @@ fn applied(index: u64) -> Outcome {
     Outcome::Applied { first: Index::new(index), last: Index::new(index) }
 }
 
-fn applied_answer(index: u64) -> Answer {
+fn applied_answer(index: u64) -> WriteResult {
     let index = Index::new(index);
     let outcome = Outcome::Applied { first: index, last: index };
-    Answer { chosen: Some((slot(50), leader_ballot())), ..Answer::of(outcome) }
+    WriteResult { chosen: Some((slot(50), leader_ballot())), ..WriteResult::of(outcome) }
 }
 
-fn not_applied(reason: Option<RejectReason>) -> Answer {
-    Answer { reason, ..Answer::of(Outcome::NotApplied) }
+fn not_applied(reason: Option<RejectReason>) -> WriteResult {
+    WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) }
 }
 
-fn unknown(reason: Option<RejectReason>) -> Answer {
-    Answer { reason, ..Answer::of(Outcome::Unknown) }
+fn unknown(reason: Option<RejectReason>) -> WriteResult {
+    WriteResult { reason, ..WriteResult::of(Outcome::Unknown) }
 }
 
 fn sent(effects: &[Effect]) -> Vec<Sent> {
@@ -1133,7 +1136,7 @@ fn events(effects: &[Effect]) -> Vec<Event> {
     effects.iter().filter_map(event).collect()
 }
 
-fn done(effects: &[Effect]) -> Vec<(CommandId, Answer)> {
+fn done(effects: &[Effect]) -> Vec<(CommandId, WriteResult)> {
     let answer = |effect: &Effect| {
         if let Effect::Done { id, answer } = effect { Some((*id, answer.clone())) } else { None }
     };

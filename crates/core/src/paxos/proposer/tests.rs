@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::accept::IN_FLIGHT_BYTES_MAX;
 use super::{Effect, Input, Peers, Proposer, ProposerConfig, ProposerSettings};
 use crate::kv::{Request as KeysRequest, Tick};
-use crate::paxos::acceptor::{AcceptorConfig, Answer, Request};
+use crate::paxos::acceptor::{AcceptorConfig, EpochReply, Request};
 use crate::paxos::durable::Durable;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::fixture::*;
@@ -1606,7 +1606,7 @@ impl Duel {
                 let request = Request { from, epoch: digest, message };
                 let (next, answers) = durable.take().unwrap().turn([((), request)]).unwrap();
                 *durable = Some(next);
-                for ((), Answer { epoch, reply }) in answers {
+                for ((), EpochReply { epoch, reply }) in answers {
                     let answer = reply.to_sender(to, from, Role::Proposer);
                     self.under_way.extend(answer.map(|answer| (to.node(), epoch, answer)));
                 }

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 use paxosd_core::types::Index;
 
-use super::calls::{Answer, Asked, Call, Calls, FinalLog, Query, ValuesRead, Write};
+use super::calls::{Asked, Call, CallResult, Calls, FinalLog, Query, ValuesRead, Write};
 use super::history::{CallId, Event, History};
 use super::recorded::Fault;
 
@@ -103,7 +103,7 @@ impl<'a> Judge<'a> {
             if let Asked::Write(write) = call.asked {
                 let attempts = writes.entry(write.name).or_default();
                 match call.answer {
-                    Some((place, Answer::NotApplied)) => {
+                    Some((place, CallResult::NotApplied)) => {
                         attempts.refused = attempts.refused.max(Some(place));
                     }
                     _ => attempts.open = attempts.open.or(Some(call.place)),
@@ -129,16 +129,16 @@ impl<'a> Judge<'a> {
         }
         let Some((_, answer)) = call.answer.filter(|(at, _)| *at == place) else { return Ok(()) };
         match (call.asked, answer) {
-            (Asked::Write(write), Answer::Applied { first, last }) => {
+            (Asked::Write(write), CallResult::Applied { first, last }) => {
                 self.on_applied(place, call.place, &write, (first, last))
             }
-            (Asked::Write(write), Answer::NotApplied) => self.on_not_applied(place, &write),
-            (Asked::Read { query, stale }, Answer::Served(page)) => {
+            (Asked::Write(write), CallResult::NotApplied) => self.on_not_applied(place, &write),
+            (Asked::Read { query, stale }, CallResult::Served(page)) => {
                 let floor = self.floors.get(&id).copied().filter(|_| !stale);
                 self.on_served(place, call.place, floor, query, &page)
             }
-            (Asked::Write(_), Answer::Served(_))
-            | (Asked::Read { .. }, Answer::Applied { .. } | Answer::NotApplied) => Ok(()),
+            (Asked::Write(_), CallResult::Served(_))
+            | (Asked::Read { .. }, CallResult::Applied { .. } | CallResult::NotApplied) => Ok(()),
         }
     }
 
