@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::error::{ConfigError, Place, did_you_mean};
+use super::error::{ConfigError, Location, did_you_mean};
 use super::locate::KeyPath;
 use super::schema::{Config, Kind, SECTIONS, TOP, kind_of, section};
 use super::shape::{check_text, unknown, words};
@@ -63,7 +63,7 @@ pub(super) fn lay_over(mut config: Config, env: &Env, errors: &mut Vec<ConfigErr
 }
 
 fn refusal(name: &str, message: String) -> ConfigError {
-    ConfigError { place: Place::Variable(name.to_owned()), key: String::new(), message }
+    ConfigError { place: Location::Variable(name.to_owned()), key: String::new(), message }
 }
 
 fn layered(

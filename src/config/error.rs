@@ -5,7 +5,7 @@ use std::fmt;
 
 /// Where a value comes from, which is also where to correct it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// The whole file.
     File {
         /// The file's path, as the user wrote it.
@@ -26,7 +26,7 @@ pub enum Place {
     CommandLine,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File { file } => f.write_str(file),
@@ -43,7 +43,7 @@ impl fmt::Display for Place {
 #[error("{place}: {}{message}", if key.is_empty() { String::new() } else { format!("{key}: ") })]
 pub struct ConfigError {
     /// Where to correct it.
-    pub place: Place,
+    pub place: Location,
     /// The setting, such as `nodes[3].id`. Empty if the mistake is not in a single setting.
     pub key: String,
     /// What is wrong, and what to write instead.
@@ -62,9 +62,9 @@ impl ConfigErrors {
             return Ok(());
         }
         errors.sort_by_key(|error| match error.place {
-            Place::File { .. } => (0, 0),
-            Place::Line { line, column, .. } => (line, column),
-            Place::Variable(_) | Place::CommandLine => (usize::MAX, 0),
+            Location::File { .. } => (0, 0),
+            Location::Line { line, column, .. } => (line, column),
+            Location::Variable(_) | Location::CommandLine => (usize::MAX, 0),
         });
         Err(Self(errors))
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::environment::{Env, variable};
-use super::error::{ConfigError, ConfigErrors, Place, did_you_mean};
+use super::error::{ConfigError, ConfigErrors, Location, did_you_mean};
 use super::locate::KeyPath;
 use super::rules::{not_a_host, not_a_label, socket};
 use super::schema::{Config, NodeConfig};
@@ -33,7 +33,7 @@ pub(super) fn seeds(env: &Env, errors: &mut Vec<ConfigError>) -> Vec<Seed> {
         match seed(entry) {
             Ok(seed) => seeds.push(seed),
             Err(wrong) => errors.push(refusal(
-                Place::Variable(SEED_NODES.to_owned()),
+                Location::Variable(SEED_NODES.to_owned()),
                 format!(
                     "`{entry}`: {wrong}; write id:role:host:port, such as 1:proposer:proposer1:3001"
                 ),
@@ -84,7 +84,7 @@ fn parse_role(text: &str) -> Result<Role, String> {
     text.to_ascii_lowercase().parse().map_err(|error: RoleError| error.to_string())
 }
 
-fn refusal(place: Place, message: String) -> ConfigError {
+fn refusal(place: Location, message: String) -> ConfigError {
     ConfigError { place, key: String::new(), message }
 }
 
@@ -97,10 +97,10 @@ enum Says {
 }
 
 impl Says {
-    fn place(self, config: &Config) -> Place {
+    fn place(self, config: &Config) -> Location {
         match self {
-            Self::Flag => Place::CommandLine,
-            Self::Variable(name) => Place::Variable(name.to_owned()),
+            Self::Flag => Location::CommandLine,
+            Self::Variable(name) => Location::Variable(name.to_owned()),
             Self::File => config.source.place(&KeyPath::top("name")),
         }
     }
@@ -151,7 +151,7 @@ fn read<T>(
     match parse(variable(env, name)?) {
         Ok(value) => Some(value),
         Err(wrong) => {
-            errors.push(refusal(Place::Variable(name.to_owned()), wrong));
+            errors.push(refusal(Location::Variable(name.to_owned()), wrong));
             None
         }
     }
@@ -221,7 +221,7 @@ impl Config {
         env: &Env,
     ) -> Result<NodeConfig, ConfigErrors> {
         let refuse = |variable: &str, message: String| {
-            Err(refusal(Place::Variable(variable.to_owned()), message).into())
+            Err(refusal(Location::Variable(variable.to_owned()), message).into())
         };
         if let Some((says, name)) = name
             && let Some(node) = self.named(name)
@@ -254,7 +254,7 @@ impl Config {
     /// The reasons why `node`, which is not in the file, cannot join.
     fn cannot_join(&self, node: &NodeConfig) -> Vec<ConfigError> {
         let refuse =
-            |variable: &str, message| refusal(Place::Variable(variable.to_owned()), message);
+            |variable: &str, message| refusal(Location::Variable(variable.to_owned()), message);
         let mut errors = Vec::new();
         errors.extend(not_a_label(&node.name).map(|wrong| refuse(PAXOSD_NAME, wrong)));
         errors.extend(not_a_host(&node.host).map(|wrong| refuse(PAXOSD_HOST, wrong)));
@@ -302,7 +302,7 @@ impl Config {
             "paxosd must know which node this is; add --name with one of {}, or set {PAXOSD_NAME}",
             listed.join(", ")
         );
-        refusal(Place::CommandLine, message)
+        refusal(Location::CommandLine, message)
     }
 }
 
@@ -316,7 +316,7 @@ fn confirmed_name<'a>(
 ) -> Result<&'a NodeConfig, ConfigError> {
     match name {
         Some((says, name)) if name != node.name => Err(refusal(
-            Place::Variable(NODE_ID.to_owned()),
+            Location::Variable(NODE_ID.to_owned()),
             format!(
                 "{says} says `{name}`, but {NODE_ID} says {}, which is `{}`; make them equal, \
                  or set only one",
@@ -331,7 +331,7 @@ fn confirmed_name<'a>(
 fn confirm(node: &NodeConfig, variables: &NodeVariables) -> Result<(), ConfigErrors> {
     let mut errors = Vec::new();
     let mut refuse = |variable: &str, message: String| {
-        errors.push(refusal(Place::Variable(variable.to_owned()), message));
+        errors.push(refusal(Location::Variable(variable.to_owned()), message));
     };
     if let Some(role) = variables.role.filter(|role| *role != node.role) {
         let message = format!(

@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 
 pub use change::Followed;
 pub use environment::{Env, environment, variable};
-pub use error::{ConfigError, ConfigErrors, Place};
+pub use error::{ConfigError, ConfigErrors, Location};
 pub use identity::Seed;
 pub use origin::Origin;
 pub use schema::{
@@ -190,7 +190,7 @@ fn read(path: &Path) -> Result<String, ConfigErrors> {
     let refusal = |place, message| ConfigError { place, key: String::new(), message };
     let bytes = fs::read(path).map_err(|error| {
         let message = format!("cannot be read: {error}; write the path of a YAML file");
-        refusal(Place::File { file: file.clone() }, message)
+        refusal(Location::File { file: file.clone() }, message)
     })?;
     // The YAML reader skips a byte order mark, so it can stay in the text.
     let encoding = match Encoding::marked(&bytes) {
@@ -200,14 +200,14 @@ fn read(path: &Path) -> Result<String, ConfigErrors> {
     let text = encoding.decode(&bytes).map_err(|NotText { at, .. }| {
         if encoding != Encoding::Utf8 {
             let message = format!("the file is not valid UTF-16 at byte {at}; save it as UTF-8");
-            return refusal(Place::File { file }, message);
+            return refusal(Location::File { file }, message);
         }
         let before = String::from_utf8_lossy(bytes.get(..at).unwrap_or_default());
         let (line, column) = (before.split('\n').count(), before.chars().rev());
         let column = column.take_while(|letter| *letter != '\n').count() + 1;
         let message = "this character is not UTF-8, perhaps because the file was saved in an older \
                        encoding of Windows (ANSI); save it as UTF-8";
-        refusal(Place::Line { file, line, column }, message.to_owned())
+        refusal(Location::Line { file, line, column }, message.to_owned())
     })?;
     Ok(text)
 }
@@ -222,8 +222,8 @@ fn unreadable(source: &Source, error: &serde_yaml::Error) -> ConfigErrors {
     let at = error.location().map(|at| (at.line(), at.column()));
     let slip = unseen(&source.text, at.map(|(line, _)| line));
     let place = match at.or(slip.map(|(line, _)| (line, 1))) {
-        Some((line, column)) => Place::Line { file, line, column },
-        None => Place::File { file },
+        Some((line, column)) => Location::Line { file, line, column },
+        None => Location::File { file },
     };
     let slip = slip.map(|(line, slip)| format!("; line {line} {slip}")).unwrap_or_default();
     let message = format!("this is not valid YAML: {error}{slip}");

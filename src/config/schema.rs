@@ -36,7 +36,7 @@ pub(super) enum When {
 }
 
 /// The settings of a section, with the values that each can have.
-pub(super) type Keys = &'static [(&'static str, Kind)];
+pub(super) type Settings = &'static [(&'static str, Kind)];
 
 macro_rules! kind {
     ($least:literal..=$most:literal) => {
@@ -97,7 +97,7 @@ macro_rules! section {
         }
 
         impl $name {
-            const KEYS: Keys = &[$((stringify!($key), kind!($($kind)+))),+];
+            const KEYS: Settings = &[$((stringify!($key), kind!($($kind)+))),+];
 
             /// Returns the section that a running node with `self` uses after the file has changed
             /// to `new`. Adds the changed settings to `changes`.
@@ -412,7 +412,7 @@ pub struct NodeConfig {
 
 impl NodeConfig {
     /// The values that each field of a node can have. All fields are required.
-    pub(super) const KEYS: Keys = &[
+    pub(super) const KEYS: Settings = &[
         ("name", kind!(text)),
         ("id", kind!(1..=99)),
         ("role", kind!("proposer" | "acceptor" | "learner" | "client")),
@@ -490,11 +490,11 @@ fn data_dir() -> PathBuf {
 }
 
 /// The settings at the top of the file, outside any section.
-pub(super) const TOP: Keys =
+pub(super) const TOP: Settings =
     &[("name", kind!(text)), ("data_dir", kind!(text)), ("listen_address", kind!(text))];
 
 /// The sections of the file, with their settings.
-pub(super) const SECTIONS: &[(&str, Keys)] = &[
+pub(super) const SECTIONS: &[(&str, Settings)] = &[
     ("cluster", Cluster::KEYS),
     ("election", Election::KEYS),
     ("proposer", Proposer::KEYS),
@@ -511,12 +511,12 @@ pub(super) const SECTIONS: &[(&str, Keys)] = &[
 ];
 
 /// The values that the setting `key` can have, if `keys` contains it.
-pub(super) fn kind_of(keys: Keys, key: &str) -> Option<Kind> {
+pub(super) fn kind_of(keys: Settings, key: &str) -> Option<Kind> {
     keys.iter().find(|(known, _)| *known == key).map(|(_, kind)| *kind)
 }
 
 /// The settings of the section `name`.
-pub(super) fn section(name: &str) -> Option<Keys> {
+pub(super) fn section(name: &str) -> Option<Settings> {
     SECTIONS.iter().find(|(known, _)| *known == name).map(|(_, keys)| *keys)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::error::{ConfigError, Place};
+use super::error::{ConfigError, Location};
 use super::locate::{KeyPath, locate};
 
 /// The file, and the environment variables that changed its values.
@@ -18,12 +18,12 @@ pub(super) struct Source {
 
 impl Source {
     /// Where to correct the value of `path`.
-    pub(super) fn place(&self, path: &KeyPath) -> Place {
+    pub(super) fn place(&self, path: &KeyPath) -> Location {
         if let Some(variable) = self.variables.get(path) {
-            return Place::Variable(variable.clone());
+            return Location::Variable(variable.clone());
         }
         let (line, column) = locate(&self.text, path);
-        Place::Line { file: self.file.clone(), line, column }
+        Location::Line { file: self.file.clone(), line, column }
     }
 
     /// An error for the setting `path`.

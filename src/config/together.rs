@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::environment::{Env, variable};
-use super::error::{ConfigError, ConfigErrors, Place};
+use super::error::{ConfigError, ConfigErrors, Location};
 use super::identity::IDENTITY;
 use super::locate::KeyPath;
 use super::schema::{Config, NodeConfig};
@@ -69,7 +69,7 @@ impl Config {
             .into_iter()
             .filter(|name| variable(env, name).is_some())
             .map(|name| ConfigError {
-                place: Place::Variable(name.to_owned()),
+                place: Location::Variable(name.to_owned()),
                 key: String::new(),
                 message: message("it") + "; unset it",
             })
@@ -83,7 +83,7 @@ impl Config {
 }
 
 fn refusal(message: String) -> ConfigError {
-    ConfigError { place: Place::CommandLine, key: String::new(), message }
+    ConfigError { place: Location::CommandLine, key: String::new(), message }
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ const WAY: [&str; 6] = ["propose", "accept", "chosen", "learn", "deliver", "answ
 
 /// An event, as `/view-logs` sends it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub(super) struct Line {
+pub(super) struct EventLine {
     seq: u64,
     at: String,
     kind: String,
@@ -73,17 +73,17 @@ struct Told<'e> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct EventsPage {
-    events: Vec<Line>,
+    events: Vec<EventLine>,
 }
 
 /// The events of a node. `None` if it did not answer.
 #[derive(Debug)]
 struct NodeEvents {
     from: Target,
-    events: Option<Vec<Line>>,
+    events: Option<Vec<EventLine>>,
 }
 
-impl Line {
+impl EventLine {
     /// The slot, if this event is one of its steps.
     fn way(&self) -> Option<u64> {
         self.slot.filter(|_| WAY.contains(&self.kind.as_str()))
@@ -221,7 +221,7 @@ impl Merger {
     fn merge(&mut self, answers: &[NodeEvents]) -> Vec<Written> {
         let ways = |answer: &NodeEvents| {
             let events = answer.events.as_deref().unwrap_or_default().iter();
-            events.filter_map(Line::way).collect::<Vec<_>>()
+            events.filter_map(EventLine::way).collect::<Vec<_>>()
         };
         if answers.iter().all(|answer| answer.events.is_none()) {
             return Vec::new();
@@ -241,10 +241,10 @@ impl Merger {
             Sampler::new(newest.max(reached))
         });
         sampler.reach(newest);
-        let mut told: Vec<(&Target, &Line)> = Vec::new();
+        let mut told: Vec<(&Target, &EventLine)> = Vec::new();
         for answer in answers {
             let events = answer.events.as_deref().unwrap_or_default().iter();
-            let is_shown = |event: &&Line| {
+            let is_shown = |event: &&EventLine| {
                 event.way().is_none_or(|slot| slot >= *first_slot && sampler.shows(slot))
             };
             told.extend(events.filter(is_shown).map(|event| (&answer.from, event)));
@@ -254,7 +254,7 @@ impl Merger {
     }
 
     /// The id of an event is its time in microseconds. So a reader can continue on another node.
-    fn write(&mut self, from: &Target, event: &Line) -> Written {
+    fn write(&mut self, from: &Target, event: &EventLine) -> Written {
         self.last_id = unix_us(&event.at).unwrap_or(0).max(self.last_id + 1);
         let told = Told {
             node: &from.name,
@@ -297,7 +297,7 @@ mod tests {
     /// The way of `slots` as the node `name` sees it, an event of each of `kinds` for each.
     fn answer(name: &str, slots: std::ops::RangeInclusive<u64>, kinds: &[&str]) -> NodeEvents {
         let from = plan().nodes.into_iter().find(|target| target.name == name).unwrap();
-        let line = |slot: u64, kind: &str| Line {
+        let line = |slot: u64, kind: &str| EventLine {
             seq: slot,
             at: format!("2026-12-18T16:47:51.{:03}Z", slot % 1000),
             kind: kind.to_owned(),

@@ -28,7 +28,7 @@ struct Batch {
 }
 
 #[derive(Debug, Default)]
-struct Log {
+struct NodeLog {
     batches: VecDeque<Batch>,
     events: usize,
     /// The highest id among the events that are gone.
@@ -40,7 +40,7 @@ struct Log {
 /// The newest events.
 #[derive(Debug)]
 pub(super) struct Feed {
-    log: Mutex<Log>,
+    log: Mutex<NodeLog>,
     /// The id of the newest event.
     newest: watch::Sender<u64>,
 }

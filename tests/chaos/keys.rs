@@ -23,13 +23,13 @@ const VALUES: i64 = 5;
 
 /// What was done with each key.
 #[derive(Debug, Default)]
-pub(crate) struct Keys {
+pub(crate) struct KvHistory {
     /// Counts calls and answers, in the order of time.
     events: AtomicUsize,
     histories: Mutex<BTreeMap<String, Vec<OperationOf<Register>>>>,
 }
 
-impl Keys {
+impl KvHistory {
     /// Makes one call, and records it.
     pub(crate) async fn call(&self, gateway: &Caller, chance: &mut ChaCha8Rng) {
         let (old, new) = (chance.random_range(0..VALUES), chance.random_range(0..VALUES));
@@ -99,5 +99,6 @@ fn a_read_that_misses_an_answered_write_is_noticed() {
         done(0, Input::Write(1), Output::Written),
         done(2, Input::Read, Output::Read(Content(None))),
     ];
-    Keys { histories: Mutex::new([("a".to_owned(), history)].into()), ..Keys::default() }.judge();
+    KvHistory { histories: Mutex::new([("a".to_owned(), history)].into()), ..KvHistory::default() }
+        .judge();
 }

@@ -13,7 +13,7 @@ use rustix::process::{Resource, Rlimit, prlimit};
 
 use super::cluster::Cluster;
 use super::layout::has;
-use super::proxy::{Harm, Line, Network, Passage, Trouble};
+use super::proxy::{Direction, Harm, Network, Passage, Trouble};
 use super::record::Record;
 
 /// Faults at work at once, at most.
@@ -114,7 +114,7 @@ enum Remedy {
     /// A node that stands still goes on.
     Continue(String),
     /// Lines are mended. Each group of them must have been hurt.
-    Mend { trouble: Trouble, groups: Vec<(Harm, Vec<Line>)> },
+    Mend { trouble: Trouble, groups: Vec<(Harm, Vec<Direction>)> },
 }
 
 /// What was done.
@@ -292,14 +292,14 @@ impl<'a> Nemesis<'a> {
         self.begin(fault, Remedy::Continue(name));
     }
 
-    fn trouble(&mut self, fault: Fault, groups: Vec<Vec<Line>>, passage: Passage) {
+    fn trouble(&mut self, fault: Fault, groups: Vec<Vec<Direction>>, passage: Passage) {
         if groups.is_empty() {
             return self.deeds.miss(fault);
         }
         let lines = groups.concat();
         self.say(&format!("{fault:?} {passage:?} {}", told(&lines)));
-        let harmed = |lines: Vec<Line>| (self.network.harm(&lines), lines);
-        let groups: Vec<(Harm, Vec<Line>)> = groups.into_iter().map(harmed).collect();
+        let harmed = |lines: Vec<Direction>| (self.network.harm(&lines), lines);
+        let groups: Vec<(Harm, Vec<Direction>)> = groups.into_iter().map(harmed).collect();
         let trouble = self.network.begin(&lines, passage);
         self.begin(fault, Remedy::Mend { trouble, groups });
     }
@@ -378,7 +378,7 @@ impl<'a> Nemesis<'a> {
             Remedy::Mend { trouble, groups } => {
                 self.network.end(trouble);
                 let has_bitten =
-                    |(before, lines): &(Harm, Vec<Line>)| self.network.harm(lines) != *before;
+                    |(before, lines): &(Harm, Vec<Direction>)| self.network.harm(lines) != *before;
                 if groups.iter().all(has_bitten) {
                     self.deeds.hit(fault);
                 } else {
@@ -427,7 +427,7 @@ impl<'a> Nemesis<'a> {
     }
 
     /// All lines from and to `node`.
-    fn lines_of(&self, node: &str) -> Vec<Line> {
+    fn lines_of(&self, node: &str) -> Vec<Direction> {
         let mut lines = self.network.lines();
         lines.retain(|line| line.from == node || line.to == node);
         lines
@@ -476,28 +476,28 @@ struct Apart {
 }
 
 impl Apart {
-    fn outward(&self) -> Vec<Line> {
+    fn outward(&self) -> Vec<Direction> {
         across(&self.few, &self.others)
     }
 
-    fn inward(&self) -> Vec<Line> {
+    fn inward(&self) -> Vec<Direction> {
         across(&self.others, &self.few)
     }
 
     /// Either direction, each to be hurt.
-    fn both(&self) -> Vec<Vec<Line>> {
+    fn both(&self) -> Vec<Vec<Direction>> {
         vec![self.outward(), self.inward()]
     }
 }
 
 /// The lines from each of `from` to each of `to`.
-fn across(from: &[String], to: &[String]) -> Vec<Line> {
-    let line = |(from, to): (&String, &String)| Line { from: from.clone(), to: to.clone() };
+fn across(from: &[String], to: &[String]) -> Vec<Direction> {
+    let line = |(from, to): (&String, &String)| Direction { from: from.clone(), to: to.clone() };
     from.iter().flat_map(|from| to.iter().map(move |to| (from, to))).map(line).collect()
 }
 
 /// Lines for people: all of a few, the number of many.
-fn told(lines: &[Line]) -> String {
+fn told(lines: &[Direction]) -> String {
     if lines.len() > 2 {
         return format!("{} lines", lines.len());
     }

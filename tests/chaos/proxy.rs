@@ -40,7 +40,7 @@ const NEVER: Duration = Duration::from_secs(24 * 3600);
 
 /// A direction between two processes, by their names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Line {
+pub(crate) struct Direction {
     pub(crate) from: String,
     pub(crate) to: String,
 }
@@ -72,8 +72,8 @@ pub(crate) struct Harm {
 /// All lines of a cluster.
 #[derive(Debug)]
 pub(crate) struct Network {
-    ways: BTreeMap<Line, Arc<Way>>,
-    troubles: BTreeMap<u64, (Vec<Line>, Passage)>,
+    ways: BTreeMap<Direction, Arc<Way>>,
+    troubles: BTreeMap<u64, (Vec<Direction>, Passage)>,
     next_trouble: u64,
     listeners: Vec<JoinHandle<()>>,
 }
@@ -102,7 +102,7 @@ impl Network {
         let names: Vec<&String> = processes.iter().collect();
         let mut ways = BTreeMap::new();
         for (from, to) in pairs(&names) {
-            ways.insert(Line { from: from.clone(), to: to.clone() }, Arc::new(Way::open()));
+            ways.insert(Direction { from: from.clone(), to: to.clone() }, Arc::new(Way::open()));
         }
         let mut files = BTreeMap::new();
         let mut listeners = Vec::new();
@@ -110,8 +110,8 @@ impl Network {
             let mut own = config.clone();
             for node in own.nodes.iter_mut().filter(|node| !has(from, &node.name)) {
                 let to = processes.iter().find(|to| has(to, &node.name)).unwrap();
-                let there = Line { from: (*from).clone(), to: to.clone() };
-                let back = Line { from: to.clone(), to: (*from).clone() };
+                let there = Direction { from: (*from).clone(), to: to.clone() };
+                let back = Direction { from: to.clone(), to: (*from).clone() };
                 let crossing = Crossing { there: ways[&there].clone(), back: ways[&back].clone() };
                 let target = node.api_port;
                 let listener = runtime.block_on(TcpListener::bind(("127.0.0.1", 0))).unwrap();
@@ -124,12 +124,12 @@ impl Network {
     }
 
     /// All of them.
-    pub(crate) fn lines(&self) -> Vec<Line> {
+    pub(crate) fn lines(&self) -> Vec<Direction> {
         self.ways.keys().cloned().collect()
     }
 
     /// Makes `passage` of all `lines` until it is ended.
-    pub(crate) fn begin(&mut self, lines: &[Line], passage: Passage) -> Trouble {
+    pub(crate) fn begin(&mut self, lines: &[Direction], passage: Passage) -> Trouble {
         let number = self.next_trouble;
         self.next_trouble += 1;
         self.troubles.insert(number, (lines.to_vec(), passage));
@@ -144,7 +144,7 @@ impl Network {
     }
 
     /// What faults did so far to all `lines` together.
-    pub(crate) fn harm(&self, lines: &[Line]) -> Harm {
+    pub(crate) fn harm(&self, lines: &[Direction]) -> Harm {
         let mut sum = Harm::default();
         for way in lines.iter().map(|line| &self.ways[line]) {
             sum.bytes_delayed += way.bytes_delayed.load(Ordering::Relaxed);
@@ -154,7 +154,7 @@ impl Network {
         sum
     }
 
-    fn apply(&self, lines: &[Line]) {
+    fn apply(&self, lines: &[Direction]) {
         for line in lines {
             let of_line = self.troubles.values().filter(|(lines, _)| lines.contains(line));
             let worst = of_line.map(|(_, passage)| *passage).max().unwrap_or(Passage::Open);
@@ -171,7 +171,7 @@ impl Drop for Network {
     }
 }
 
-impl fmt::Display for Line {
+impl fmt::Display for Direction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} → {}", self.from, self.to)
     }

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::http::{Caller, HttpResponse};
-use super::keys::Keys;
+use super::keys::KvHistory;
 use super::lock::Lock;
 use super::record::Record;
 
@@ -64,7 +64,7 @@ pub(crate) struct Workload {
 struct Shared {
     gateways: Vec<Caller>,
     record: Arc<Record>,
-    keys: Keys,
+    keys: KvHistory,
     lock: Lock,
     stop: AtomicBool,
 }
@@ -80,7 +80,7 @@ impl Workload {
         let shared = Arc::new(Shared {
             gateways,
             record,
-            keys: Keys::default(),
+            keys: KvHistory::default(),
             lock: Lock::default(),
             stop: AtomicBool::new(false),
         });

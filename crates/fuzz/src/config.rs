@@ -2,7 +2,7 @@
 //! of errors, each with a place that exists. A configuration that is written out must read back the
 //! same.
 
-use paxosd::config::{Config, ConfigErrors, Env, Place};
+use paxosd::config::{Config, ConfigErrors, Env, Location};
 use serde_yaml::Value;
 
 const FILE: &str = "fuzzed.yaml";
@@ -63,16 +63,16 @@ fn check_errors(errors: &ConfigErrors, file: &str) {
     for error in errors.iter() {
         assert!(!error.message.is_empty(), "an error says what to write");
         match &error.place {
-            Place::File { file } => assert_eq!(file, FILE),
-            Place::Line { line, column, .. } => {
+            Location::File { file } => assert_eq!(file, FILE),
+            Location::Line { line, column, .. } => {
                 // The reader may notice only behind the last line that something is missing.
                 let last = file.chars().filter(|letter| BREAKS.contains(letter)).count() + 2;
                 let is_there = file.is_empty() || (1..=last).contains(line);
                 assert!(is_there && *column >= 1, "{error}: there are {last} lines");
             }
-            Place::Variable(name) => assert!(!name.is_empty(), "{error}: no variable is named"),
+            Location::Variable(name) => assert!(!name.is_empty(), "{error}: no variable is named"),
             // Where nothing says which node this is, that is the place to say it.
-            Place::CommandLine => assert!(file.is_empty(), "{error}: nothing was written there"),
+            Location::CommandLine => assert!(file.is_empty(), "{error}: nothing was written there"),
         }
     }
 }

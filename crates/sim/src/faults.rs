@@ -13,7 +13,7 @@ use rand::RngExt;
 use crate::chance::{Chance, Of};
 use crate::disk::Disk;
 use crate::host::{Arrival, Host};
-use crate::keys::Keys;
+use crate::kv::KvCallers;
 use crate::network::Route;
 use crate::options::{FaultKind, Options};
 use crate::trace::Kind;
@@ -474,7 +474,7 @@ impl World {
             return;
         }
         let mut missing = self.workload.missing();
-        missing.extend(self.keys.iter().flat_map(Keys::missing));
+        missing.extend(self.keys.iter().flat_map(KvCallers::missing));
         for (id, node) in &self.nodes {
             if let Some(lack) = self.lack(node.host.as_ref()) {
                 missing.push(format!("node {id} {lack}"));

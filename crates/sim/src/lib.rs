@@ -14,7 +14,7 @@
 //! - `machines`: nodes that share a process.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
 //! - `split`: partitions that last, and what must work meanwhile.
-//! - `keys`: the callers that use keys, leases and locks, and the rules for these.
+//! - `kv`: the callers that use keys, leases and locks, and the rules for these.
 //! - `restored`: what a cluster begins with, if it was restored from a backup.
 //! - `oracle`: the rules.
 //! - [`linearizable`]: checks histories, of the simulated cluster or of any other.
@@ -30,7 +30,7 @@ pub mod disk;
 mod faults;
 mod gossip;
 mod host;
-mod keys;
+mod kv;
 pub mod linearizable;
 mod links;
 mod machines;

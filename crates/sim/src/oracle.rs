@@ -72,7 +72,7 @@ struct Write {
 
 /// What learners delivered in a slot, the same for all of them.
 #[derive(Debug)]
-struct Place {
+struct DeliveredSlot {
     digest: BatchDigest,
     first_index: Index,
     last_index: Index,
@@ -136,7 +136,7 @@ pub(crate) struct Oracle {
     acceptors: BTreeMap<(AcceptorId, StorageId), Acceptor>,
     proposals: BTreeMap<(Slot, Ballot), Proposal>,
     chosen: BTreeMap<Slot, (Ballot, BatchDigest)>,
-    log: Vec<Place>,
+    log: Vec<DeliveredSlot>,
     hashes: BTreeMap<Slot, u128>,
     writes: BTreeMap<OperationId, Write>,
     by_values: BTreeMap<Vec<Bytes>, Vec<OperationId>>,
@@ -591,7 +591,7 @@ impl Oracle {
         self.check(place == self.log.len(), "no gap is delivered", || {
             format!("learner {learner} delivers slot {slot}, but nobody delivered the one before")
         });
-        self.log.push(Place {
+        self.log.push(DeliveredSlot {
             digest,
             first_index: delivered.first_index,
             last_index: delivered.last_index,

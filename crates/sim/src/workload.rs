@@ -14,7 +14,7 @@ use rand::RngExt;
 
 use crate::chance::{Chance, Of};
 use crate::host::{Arrival, Names};
-use crate::keys::Keys;
+use crate::kv::KvCallers;
 use crate::oracle::OperationId;
 use crate::trace::Kind;
 use crate::world::{Happening, World};
@@ -213,7 +213,7 @@ impl World {
 
     fn read(&mut self, learner: NodeId, token: u64, is_probe: bool, chance: &mut Chance) {
         let floor = self.oracle.answered();
-        let keys_floor = self.keys.as_ref().map_or(Revision::FIRST, Keys::answered);
+        let keys_floor = self.keys.as_ref().map_or(Revision::FIRST, KvCallers::answered);
         self.workload.reads.insert(token, Read { floor, keys_floor, learner, is_probe });
         self.trace.note(self.now, Some(learner), (Kind::Reads, &[token]), || {
             format!("will read {token}")

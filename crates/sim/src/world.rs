@@ -25,7 +25,7 @@ use crate::disk::Disk;
 use crate::faults::Budget;
 use crate::gossip::Word;
 use crate::host::{Arrival, Host, Output, SharedDisk, ids};
-use crate::keys::Keys;
+use crate::kv::KvCallers;
 use crate::links::speaks_to;
 use crate::machines::shares_processes;
 use crate::network::{Flight, Network, Route};
@@ -194,7 +194,7 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     pub(crate) workload: Workload,
     /// The callers of the keys, if there are any in this run.
-    pub(crate) keys: Option<Keys>,
+    pub(crate) keys: Option<KvCallers>,
     pub(crate) budget: Budget,
     pub(crate) counters: Counters,
     pub(crate) is_healed: bool,
@@ -229,7 +229,7 @@ impl World {
             oracle,
             trace: Trace::new(keeps),
             workload: Workload::default(),
-            keys: Keys::of(plan.seed, options.limits),
+            keys: KvCallers::of(plan.seed, options.limits),
             budget: Budget::new(&options),
             counters: Counters::default(),
             is_healed: false,
@@ -277,7 +277,7 @@ impl World {
     pub(crate) fn into_report(self) -> Report {
         let mut counters = self.counters;
         counters.leader_changes = self.elections.saturating_sub(1);
-        counters.leases_ended = self.keys.as_ref().map_or(0, Keys::ended);
+        counters.leases_ended = self.keys.as_ref().map_or(0, KvCallers::ended);
         let Kept { hash, lines, moments, schedule } = self.trace.finish();
         let violation = self.oracle.violation().cloned();
         let subject = Subject { actor: self.actor, ..self.oracle.subject() };

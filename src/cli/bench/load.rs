@@ -141,7 +141,7 @@ enum Setback {
 }
 
 /// A connection to a node.
-struct Line {
+struct Connection {
     sender: Sender,
     host: HeaderValue,
     driver: AbortHandle,
@@ -152,13 +152,13 @@ enum Sender {
     Http2(http2::SendRequest<Full<Bytes>>),
 }
 
-impl Drop for Line {
+impl Drop for Connection {
     fn drop(&mut self) {
         self.driver.abort();
     }
 }
 
-impl Line {
+impl Connection {
     async fn open(endpoint: &Endpoint, tls: &Tls, api: Api) -> Result<Self, Setback> {
         const UNREACHABLE: Setback = Setback::Lost("cannot connect");
         let address = &endpoint.address;
@@ -222,11 +222,13 @@ async fn exchange(
     load: &Load,
     number: u64,
     endpoint: &Endpoint,
-    line: &mut Option<Line>,
+    line: &mut Option<Connection>,
 ) -> Result<(), Setback> {
     let line = match line {
         Some(line) if !line.is_closed() => line,
-        Some(_) | None => line.insert(Line::open(endpoint, &load.tls, load.requests.api).await?),
+        Some(_) | None => {
+            line.insert(Connection::open(endpoint, &load.tls, load.requests.api).await?)
+        }
     };
     line.ask(load.requests.request(number, endpoint, &line.host)).await
 }

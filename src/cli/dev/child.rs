@@ -11,7 +11,7 @@ use tokio::process::Command;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
-use super::place::Place;
+use super::folder::Folder;
 use super::process::Process;
 
 /// How many signals may wait to be sent.
@@ -45,7 +45,7 @@ impl Child {
     /// When its log cannot be opened, or the process cannot be started.
     pub(super) fn start(
         process: &Process,
-        place: &Place,
+        place: &Folder,
         ended: mpsc::Sender<Ended>,
         tasks: &TaskTracker,
     ) -> io::Result<Self> {

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use super::place::Place;
+use super::folder::Folder;
 use crate::cli::exit::{Exit, Failure};
 
 /// How many commands may wait for the supervisor.
@@ -81,7 +81,7 @@ fn socket(run_dir: &File) -> PathBuf {
 }
 
 /// Opens the socket of the cluster at `place`, which must be claimed.
-pub(super) fn listen(place: &Place) -> Result<UnixListener, Failure> {
+pub(super) fn listen(place: &Folder) -> Result<UnixListener, Failure> {
     let open = || {
         let run_dir = File::open(place.run_dir())?;
         let path = socket(&run_dir);
@@ -98,7 +98,7 @@ pub(super) fn listen(place: &Place) -> Result<UnixListener, Failure> {
 }
 
 /// Removes the socket.
-pub(super) fn close(place: &Place) {
+pub(super) fn close(place: &Folder) {
     // A socket that stays is removed at the next start.
     drop(fs::remove_file(place.run_dir().join("dev.sock")));
 }
@@ -140,7 +140,7 @@ async fn take(stream: UnixStream, orders: mpsc::Sender<Asked>) -> io::Result<()>
 }
 
 /// Sends a request to the `paxosd dev` that runs at `place`; `None` if none does.
-pub(super) fn tell(place: &Place, request: &Request) -> Result<Option<Reply>, Failure> {
+pub(super) fn tell(place: &Folder, request: &Request) -> Result<Option<Reply>, Failure> {
     let exchange = || -> io::Result<Reply> {
         let run_dir = File::open(place.run_dir())?;
         let mut stream = blocking::UnixStream::connect(socket(&run_dir))?;
@@ -173,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn an_order_is_answered_however_long_the_path_is() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::at(&dir.path().join("deep".repeat(40))).unwrap();
+        let place = Folder::at(&dir.path().join("deep".repeat(40))).unwrap();
         assert_eq!(tell(&place, &Request::Status).unwrap(), None);
         let claim = place.claim().unwrap();
         assert_eq!(tell(&place, &Request::Status).unwrap(), None);

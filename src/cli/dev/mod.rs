@@ -18,8 +18,8 @@
 
 mod child;
 mod control;
+mod folder;
 mod page;
-mod place;
 mod ports;
 mod process;
 mod supervisor;
@@ -39,7 +39,7 @@ use crate::http::HttpClient;
 use crate::node::access::{self, Access};
 pub(super) use child::program;
 use control::{Reply, Request};
-use place::Place;
+use place::Folder;
 use process::Process;
 
 /// How long it may take until the ports of a killed cluster are free.
@@ -47,7 +47,7 @@ const PORTS_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Starts a cluster and runs until it stops, or sends a command to a running one.
 pub(super) fn dev(args: &DevArgs, env: &Env) -> Result<(), Failure> {
-    let place = Place::at(&args.data)?;
+    let place = Folder::at(&args.data)?;
     let Some(order) = &args.order else { return stay(args, place, env) };
     if args.config.is_some() || !args.nodes.is_empty() {
         return Err(Failure::new(
@@ -60,13 +60,13 @@ pub(super) fn dev(args: &DevArgs, env: &Env) -> Result<(), Failure> {
 
 /// The configuration file of the cluster that runs in the default directory, if one does.
 pub(super) fn running_config() -> Option<PathBuf> {
-    let place = Place::at(Path::new(DATA_DEFAULT)).ok()?;
+    let place = Folder::at(Path::new(DATA_DEFAULT)).ok()?;
     control::tell(&place, &Request::Status).ok()??;
     Some(place.config_file())
 }
 
 /// Sends `order` to the cluster that runs at `place`.
-fn tell(order: &Order, place: &Place) -> Result<(), Failure> {
+fn tell(order: &Order, place: &Folder) -> Result<(), Failure> {
     let (request, stops_all) = match order {
         Order::Start { name } => (Request::Start { node: name.clone() }, false),
         Order::Kill { name } => (Request::Kill { node: name.clone() }, false),
@@ -93,7 +93,7 @@ fn tell(order: &Order, place: &Place) -> Result<(), Failure> {
 }
 
 /// Starts the cluster and runs until it is told to stop.
-fn stay(args: &DevArgs, place: Place, env: &Env) -> Result<(), Failure> {
+fn stay(args: &DevArgs, place: Folder, env: &Env) -> Result<(), Failure> {
     let (base, file) = dev_base(args.config.as_deref(), env)?;
     let mut config = for_place(&base, &place)?;
     let processes = process::processes(&base, &config);
@@ -146,7 +146,7 @@ fn client_of(config: &Config) -> Result<HttpClient, Failure> {
 ///
 /// If no two nodes of `base` share a port, the monitor ports stay as they are. So a second cluster
 /// can have its own ports.
-fn for_place(base: &Config, place: &Place) -> Result<Config, Failure> {
+fn for_place(base: &Config, place: &Folder) -> Result<Config, Failure> {
     let mut config = base.for_dev()?;
     let ports: BTreeSet<u16> =
         base.nodes.iter().flat_map(|node| [node.api_port, node.monitor_port]).collect();
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn the_derived_file_reads_back_as_what_it_was_derived_from() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::at(&dir.path().join("data")).unwrap();
+        let place = Folder::at(&dir.path().join("data")).unwrap();
         let mut base = shipped_dev().unwrap();
         base.name = Some("acceptor1".to_owned());
         base.journal.max_bytes = 1 << 30;
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn monitor_ports_that_nobody_shares_stay() {
-        let place = Place::at(Path::new("data")).unwrap();
+        let place = Folder::at(Path::new("data")).unwrap();
         let mut base = shipped_dev().unwrap();
         let ports = |config: &Config| -> Vec<u16> {
             config.nodes.iter().map(|node| node.monitor_port).collect()
@@ -235,7 +235,7 @@ mod tests {
     fn a_node_named_like_a_directory_of_ours_is_refused() {
         let mut base = shipped_dev().unwrap();
         "logs".clone_into(&mut base.nodes[3].name);
-        let failure = for_place(&base, &Place::at(Path::new("data")).unwrap()).unwrap_err();
+        let failure = for_place(&base, &Folder::at(Path::new("data")).unwrap()).unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
     }
 

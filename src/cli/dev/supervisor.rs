@@ -14,8 +14,8 @@ use tokio_util::task::TaskTracker;
 
 use super::child::{Child, Ended};
 use super::control::{self, Asked, Reply, Request};
+use super::folder::Folder;
 use super::page::{self, Paused};
-use super::place::Place;
 use super::ports;
 use super::process::{self, Process};
 use crate::cli::endpoint::{no_such_node, shipped_dev};
@@ -60,7 +60,7 @@ const ENDS_MAX: usize = 99;
 
 /// What there is before anything runs.
 pub(super) struct Parts {
-    pub(super) place: Place,
+    pub(super) place: Folder,
     pub(super) config: Config,
     pub(super) processes: Vec<Process>,
     pub(super) client: HttpClient,
@@ -68,7 +68,7 @@ pub(super) struct Parts {
 
 /// A cluster of child processes.
 struct Supervisor {
-    place: Place,
+    place: Folder,
     config: Config,
     processes: Vec<Process>,
     colour: bool,
@@ -495,7 +495,7 @@ async fn first_health(
     client: &HttpClient,
     process: &Process,
     child: &Child,
-    place: &Place,
+    place: &Folder,
 ) -> Reply {
     let well = async {
         for node in &process.nodes {

@@ -57,7 +57,7 @@ impl KeyFields {
 }
 
 #[derive(Deserialize)]
-struct Keys {
+struct KeysPage {
     keys: Vec<KeyFields>,
     has_more: bool,
 }
@@ -111,7 +111,7 @@ async fn list(
     let (mut left, mut after) = (limit, Vec::new());
     loop {
         let path = page(prefix, &after, left.min(PAGE_KEYS_MAX));
-        let found: Keys = read(&look_up(nodes, &path, is_stale).await?)?;
+        let found: KeysPage = read(&look_up(nodes, &path, is_stale).await?)?;
         let mut lines = String::new();
         for found in &found.keys {
             after = found.bytes_of_key()?;

@@ -26,7 +26,7 @@ pub use self::args::{LockArgs, UnderArgs};
 use self::command::Command;
 pub(super) use self::guard::under;
 use self::lease::{Lease, Loss};
-use self::queue::Place;
+use self::queue::QueueEntry;
 use self::signals::{PASSED_ON, Signals};
 use super::ask::{Effect, Failover};
 use super::endpoint::Call;
@@ -72,8 +72,8 @@ async fn turn(
     name: &str,
     lease: i64,
     until: Option<Instant>,
-) -> Result<Place, Failure> {
-    let place = Place::take(nodes, name, lease).await?;
+) -> Result<QueueEntry, Failure> {
+    let place = QueueEntry::take(nodes, name, lease).await?;
     if place.comes_first(nodes, until).await? {
         return Ok(place);
     }
@@ -84,7 +84,7 @@ async fn turn(
 /// Runs the command, and ends it if the lock may be lost.
 async fn run(
     args: &LockArgs,
-    place: &Place,
+    place: &QueueEntry,
     nodes: Failover,
     lease: &mut Lease,
     signals: &mut Signals,

@@ -41,14 +41,14 @@ struct Listed {
 
 /// A place in the queue.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct QueueEntry {
     pub(super) key: String,
     /// The revision that created the key. The lowest one has the lock.
     pub(super) created: u64,
     lease: i64,
 }
 
-impl Place {
+impl QueueEntry {
     /// Takes the last place in the queue for the lock `name`.
     pub(super) async fn take(
         nodes: &mut Failover,

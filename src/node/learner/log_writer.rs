@@ -36,7 +36,7 @@ const GATHER: Duration = Duration::from_millis(20);
 
 /// What the thread is asked to write.
 #[derive(Debug)]
-enum Keep {
+enum LogWrite {
     Epoch(Epoch),
     /// With the queue room that they take.
     Entries(Vec<Entry>, OwnedSemaphorePermit),
@@ -104,7 +104,7 @@ impl Progress {
 /// no more input meanwhile.
 #[derive(Debug)]
 pub(super) struct LogWriter {
-    keeps: mpsc::Sender<Keep>,
+    keeps: mpsc::Sender<LogWrite>,
     /// Limits the bytes that wait in `keeps`.
     room: Arc<Semaphore>,
     progress: Arc<Progress>,
@@ -140,30 +140,30 @@ impl LogWriter {
     }
 
     pub(super) async fn epoch(&self, epoch: Epoch) {
-        self.keep(Keep::Epoch(epoch)).await;
+        self.keep(LogWrite::Epoch(epoch)).await;
     }
 
     pub(super) async fn checkpoint(&self, snapshot: Snapshot) {
-        self.keep(Keep::Checkpoint(snapshot)).await;
+        self.keep(LogWrite::Checkpoint(snapshot)).await;
     }
 
     pub(super) async fn restore(&self, snapshot: Snapshot) {
-        self.keep(Keep::Restore(snapshot)).await;
+        self.keep(LogWrite::Restore(snapshot)).await;
     }
 
     /// Looks for something to delete, unless the disk is behind.
     pub(super) fn look(&self) {
-        if self.keeps.try_send(Keep::Look).is_err() {
+        if self.keeps.try_send(LogWrite::Look).is_err() {
             tracing::debug!("the log's thread is busy");
         }
     }
 
     pub(super) async fn entries(&self, entries: Vec<Entry>) {
         let room = self.room.clone().acquire_many_owned(room_of(&entries)).await;
-        self.keep(Keep::Entries(entries, room.expect("it is never closed"))).await;
+        self.keep(LogWrite::Entries(entries, room.expect("it is never closed"))).await;
     }
 
-    async fn keep(&self, keep: Keep) {
+    async fn keep(&self, keep: LogWrite) {
         if self.keeps.send(keep).await.is_err() {
             tracing::debug!("the log's thread has stopped");
         }
@@ -182,14 +182,14 @@ fn room_of(entries: &[Entry]) -> u32 {
 /// The writes that wait for the disk.
 #[derive(Debug)]
 struct Backlog {
-    keeps: mpsc::Receiver<Keep>,
+    keeps: mpsc::Receiver<LogWrite>,
     room: Arc<Semaphore>,
 }
 
 impl Backlog {
     /// The first write of a turn. It waits a moment for more: no answer depends on these writes,
     /// but the acceptors' syncs, on which answers do depend, may use the same disk.
-    fn first(&mut self) -> Option<Keep> {
+    fn first(&mut self) -> Option<LogWrite> {
         let first = self.keeps.blocking_recv()?;
         if !self.has_enough() {
             std::thread::sleep(GATHER);
@@ -198,10 +198,10 @@ impl Backlog {
     }
 
     /// The same without waiting. There may be nothing to write.
-    fn first_now(&mut self) -> Option<Keep> {
+    fn first_now(&mut self) -> Option<LogWrite> {
         match self.keeps.try_recv() {
             Ok(first) => Some(first),
-            Err(TryRecvError::Empty) => Some(Keep::Look),
+            Err(TryRecvError::Empty) => Some(LogWrite::Look),
             Err(TryRecvError::Disconnected) => None,
         }
     }
@@ -212,7 +212,7 @@ impl Backlog {
     }
 
     /// The next write of a turn that has `bytes` so far.
-    fn next(&mut self, bytes: usize) -> Option<Keep> {
+    fn next(&mut self, bytes: usize) -> Option<LogWrite> {
         if bytes < TURN_BYTES { self.keeps.try_recv().ok() } else { None }
     }
 }
@@ -246,17 +246,17 @@ fn keep_all(
         let (mut next, mut bytes) = (Some(first), 0);
         while let Some(keep) = next.take() {
             match keep {
-                Keep::Entries(more, room) => {
+                LogWrite::Entries(more, room) => {
                     entries.extend(more);
                     bytes += room.num_permits();
                     rooms.push(room);
                     next = backlog.next(bytes);
                 }
-                Keep::Epoch(epoch) => {
+                LogWrite::Epoch(epoch) => {
                     store = store.keep_epoch(epoch)?;
                     next = backlog.next(bytes);
                 }
-                Keep::Checkpoint(snapshot) => {
+                LogWrite::Checkpoint(snapshot) => {
                     store = append(shared, store, &mut entries, progress)?;
                     rooms.clear();
                     let (retention, now_ms) = retention_now(shared, &mut jumps);
@@ -264,7 +264,7 @@ fn keep_all(
                     saving = store.begin_save(directory, &snapshot, retention, now_ms)?;
                     checkpoints += 1;
                 }
-                Keep::Restore(snapshot) => {
+                LogWrite::Restore(snapshot) => {
                     // It covers all entries before it.
                     entries.clear();
                     rooms.clear();
@@ -276,7 +276,7 @@ fn keep_all(
                         kept.deleted = store.deleted();
                     });
                 }
-                Keep::Look => next = backlog.next(bytes),
+                LogWrite::Look => next = backlog.next(bytes),
             }
         }
         store = append(shared, store, &mut entries, progress)?;
@@ -341,21 +341,24 @@ mod tests {
     use crate::node::learner::read::entry_of;
     use crate::storage::Identity;
 
-    fn backlog() -> (mpsc::Sender<Keep>, Backlog) {
+    fn backlog() -> (mpsc::Sender<LogWrite>, Backlog) {
         let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
         (sender, Backlog { keeps, room: Arc::new(Semaphore::new(KEEP_BYTES_MAX)) })
     }
 
     /// Queues entries that take `bytes`.
-    fn put(sender: &mpsc::Sender<Keep>, backlog: &Backlog, bytes: usize) {
+    fn put(sender: &mpsc::Sender<LogWrite>, backlog: &Backlog, bytes: usize) {
         let room = backlog.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap());
-        sender.try_send(Keep::Entries(Vec::new(), room.unwrap())).unwrap();
+        sender.try_send(LogWrite::Entries(Vec::new(), room.unwrap())).unwrap();
     }
 
-    fn room(keep: Keep) -> OwnedSemaphorePermit {
+    fn room(keep: LogWrite) -> OwnedSemaphorePermit {
         match keep {
-            Keep::Entries(_, room) => room,
-            Keep::Epoch(_) | Keep::Checkpoint(_) | Keep::Restore(_) | Keep::Look => {
+            LogWrite::Entries(_, room) => room,
+            LogWrite::Epoch(_)
+            | LogWrite::Checkpoint(_)
+            | LogWrite::Restore(_)
+            | LogWrite::Look => {
                 panic!("entries were sent")
             }
         }

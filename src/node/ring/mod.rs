@@ -36,7 +36,7 @@ enum What {
 
 /// An event as `/view-logs` shows it.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-pub struct Line {
+pub struct EventLine {
     seq: u64,
     at: String,
     kind: &'static str,
@@ -52,10 +52,10 @@ pub struct Line {
 impl Entry {
     /// As `/view-logs` shows it.
     #[must_use]
-    pub fn line(&self) -> Line {
+    pub fn line(&self) -> EventLine {
         let (seq, at) = (self.seq, rfc3339(self.at_ms));
         match &self.what {
-            What::Protocol(event) => Line {
+            What::Protocol(event) => EventLine {
                 seq,
                 at,
                 kind: event.kind(),
@@ -69,7 +69,7 @@ impl Entry {
                 },
                 text: event.describe(&self.names).to_string(),
             },
-            What::Note { kind, peer, text } => Line {
+            What::Note { kind, peer, text } => EventLine {
                 seq,
                 at,
                 kind,

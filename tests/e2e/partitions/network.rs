@@ -3,7 +3,7 @@
 use hyper::Method;
 use paxosd::types::Role;
 
-use super::proxy::{self, Line, Passage, Trouble};
+use super::proxy::{self, Direction, Passage, Trouble};
 use crate::cluster::{Cluster, write_config};
 use crate::layout::{has, machines};
 
@@ -65,15 +65,15 @@ impl Network {
         self.0.end(cut);
     }
 
-    fn begin(&mut self, passage: Passage, is_cut: impl Fn(&Line) -> bool) -> Trouble {
-        let lines: Vec<Line> = self.0.lines().into_iter().filter(is_cut).collect();
+    fn begin(&mut self, passage: Passage, is_cut: impl Fn(&Direction) -> bool) -> Trouble {
+        let lines: Vec<Direction> = self.0.lines().into_iter().filter(is_cut).collect();
         assert!(!lines.is_empty(), "there is no such link");
         self.0.begin(&lines, passage)
     }
 }
 
 /// Whether `line` leads from one of `left` to one of `right`, or back.
-fn joins(line: &Line, left: &[&str], right: &[&str]) -> bool {
+fn joins(line: &Direction, left: &[&str], right: &[&str]) -> bool {
     let runs = |process: &str, nodes: &[&str]| nodes.iter().any(|node| has(process, node));
     runs(&line.from, left) && runs(&line.to, right)
         || runs(&line.from, right) && runs(&line.to, left)

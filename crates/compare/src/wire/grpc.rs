@@ -60,16 +60,16 @@ fn unframed(body: &[u8]) -> Option<&[u8]> {
 #[derive(Debug)]
 pub(crate) struct Channel {
     address: SocketAddr,
-    line: Mutex<Option<Line>>,
+    line: Mutex<Option<Connection>>,
 }
 
 #[derive(Debug)]
-struct Line {
+struct Connection {
     sender: SendRequest<Bytes>,
     driver: AbortHandle,
 }
 
-impl Drop for Line {
+impl Drop for Connection {
     fn drop(&mut self) {
         self.driver.abort();
     }
@@ -93,7 +93,7 @@ impl Channel {
         let (sender, connection) = handshake(stream).await.map_err(|_| UNREACHABLE)?;
         // Its end shows in the next request.
         let driver = spawn_local(async move { drop(connection.await) }).abort_handle();
-        Ok(line.insert(Line { sender, driver }).sender.clone())
+        Ok(line.insert(Connection { sender, driver }).sender.clone())
     }
 
     /// Opens a stream, and sends the first message.

@@ -37,7 +37,7 @@ impl fmt::Debug for Work {
 pub(crate) struct Caller {
     doors: Doors,
     work: Rc<Work>,
-    line: Option<Line>,
+    line: Option<Connection>,
 }
 
 impl Caller {
@@ -48,7 +48,7 @@ impl Caller {
     pub(super) async fn ask(&mut self, number: u64) -> Result<(), Setback> {
         let line = match &mut self.line {
             Some(line) => line,
-            None => self.line.insert(Line::open(self.doors.current()).await?),
+            None => self.line.insert(Connection::open(self.doors.current()).await?),
         };
         let Work { method, path, body, check } = &*self.work;
         let check = |body: &[u8]| check(body).map_err(|wrong| Setback::Refused(wrong.to_owned()));
@@ -68,7 +68,7 @@ pub(crate) async fn ask(
     body: &[u8],
 ) -> Result<Vec<u8>, Setback> {
     let asked = async {
-        Line::open(address).await?.ask((method, path), body, |body| Ok(body.to_vec())).await
+        Connection::open(address).await?.ask((method, path), body, |body| Ok(body.to_vec())).await
     };
     timeout(PATIENCE, asked).await.unwrap_or(Err(Setback::Lost("no answer in time")))
 }
@@ -83,14 +83,14 @@ const GARBLED: Setback = Setback::Lost("an answer that is no HTTP");
 
 /// A connection to a node.
 #[derive(Debug)]
-struct Line {
+struct Connection {
     stream: TcpStream,
     address: SocketAddr,
     outgoing: Vec<u8>,
     incoming: BytesMut,
 }
 
-impl Line {
+impl Connection {
     async fn open(address: SocketAddr) -> Result<Self, Setback> {
         const UNREACHABLE: Setback = Setback::Lost("cannot connect");
         let stream = TcpStream::connect(address).await.map_err(|_| UNREACHABLE)?;

@@ -89,7 +89,7 @@ pub(crate) struct Chart {
 }
 
 /// A thing that takes a place downwards.
-enum Place<'a> {
+enum Row<'a> {
     Item(usize, &'a Item),
     Arrival(usize, &'a Target, usize),
 }
@@ -143,7 +143,7 @@ impl Chart {
             self.pass_time(last, at);
             last = Some(at);
             match place {
-                Place::Item(nth, item) => {
+                Row::Item(nth, item) => {
                     self.height += ROW;
                     starts.insert(nth, self.height);
                     self.time(at, numbers.get(&nth).copied());
@@ -155,7 +155,7 @@ impl Chart {
                         self.said(item, x, y);
                     }
                 }
-                Place::Arrival(nth, target, twice) => {
+                Row::Arrival(nth, target, twice) => {
                     self.height += STEP;
                     let Some(item) = items.get(nth) else { continue };
                     let from_y = starts.get(&nth).copied().unwrap_or(self.height);
@@ -423,13 +423,13 @@ struct Down {
 }
 
 /// Items and arrivals in the order of time.
-fn places(items: &[Item]) -> Vec<(Instant, Place<'_>)> {
+fn places(items: &[Item]) -> Vec<(Instant, Row<'_>)> {
     let mut places = Vec::new();
     for (nth, item) in items.iter().enumerate() {
-        places.push((item.at, Place::Item(nth, item)));
+        places.push((item.at, Row::Item(nth, item)));
         for target in &item.targets {
             for (twice, at) in target.arrivals.iter().enumerate() {
-                places.push((*at, Place::Arrival(nth, target, twice)));
+                places.push((*at, Row::Arrival(nth, target, twice)));
             }
         }
     }

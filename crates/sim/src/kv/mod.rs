@@ -70,7 +70,7 @@ struct Watcher {
 
 /// Everything about keys in one run.
 #[derive(Debug)]
-pub(crate) struct Keys {
+pub(crate) struct KvCallers {
     judge: Judge,
     calls: BTreeMap<OperationId, Call>,
     /// The lease that the callers of each gateway hold, as far as they know.
@@ -79,7 +79,7 @@ pub(crate) struct Keys {
     looks: u64,
 }
 
-impl Keys {
+impl KvCallers {
     /// The callers of this seed, if it has any.
     pub(crate) fn of(seed: u64, limits: LogLimits) -> Option<Self> {
         (seed % 3 == 1).then(|| Self {

@@ -48,7 +48,7 @@ fn config_head(file: Option<&Path>) -> String {
 /// DIR/run/dev.sock         the socket for commands from other terminals
 /// ```
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct Folder {
     dir: PathBuf,
     /// As the user wrote it.
     given: PathBuf,
@@ -65,7 +65,7 @@ impl Drop for Claim {
     }
 }
 
-impl Place {
+impl Folder {
     /// The place at the path `given`. It does not have to exist yet.
     pub(super) fn at(given: &Path) -> Result<Self, Failure> {
         let dir = std::path::absolute(given)
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn a_place_has_one_holder_and_names_it() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::at(dir.path()).unwrap();
+        let place = Folder::at(dir.path()).unwrap();
         let claim = place.claim().unwrap();
         let failure = place.claim().unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn the_last_words_are_the_last_lines_of_the_log() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::at(dir.path()).unwrap();
+        let place = Folder::at(dir.path()).unwrap();
         assert!(place.last_words("a", 2).is_empty());
         drop(place.claim().unwrap());
         let long = format!("{}\ntwo\nthree\n", "x".repeat(10_000));
