@@ -7,7 +7,6 @@ use std::time::Duration;
 use http_body_util::BodyExt;
 use hyper::http::uri::PathAndQuery;
 use serde_json::value::RawValue;
-use tokio::time::timeout;
 
 use super::args::GetArgs;
 use super::ask::{self, Received, SILENCE_MAX};
@@ -25,8 +24,8 @@ pub(super) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
     }
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let endpoint = &nodes.named(&args.name)?.api;
-    let patience = Duration::from_millis(args.timeout_ms);
-    let reply = match ask::get(&nodes.client, endpoint, &args.path, patience).await {
+    let timeout = Duration::from_millis(args.timeout_ms);
+    let reply = match ask::get(&nodes.client, endpoint, &args.path, timeout).await {
         Ok(Received::Events(stream)) => return follow(stream, &args).await,
         Ok(Received::Whole(reply)) => Ok(reply),
         Err(failure) => Err(failure),
@@ -45,7 +44,7 @@ async fn follow(mut stream: Body, args: &GetArgs) -> Result<(), Failure> {
     };
     let mut reader = sse::Reader::default();
     loop {
-        let frame = match timeout(SILENCE_MAX, stream.frame()).await {
+        let frame = match tokio::time::timeout(SILENCE_MAX, stream.frame()).await {
             Ok(Some(frame)) => frame.map_err(|error| broken(&error.to_string()))?,
             Ok(None) => return Ok(()),
             Err(_) => return Err(broken("the node does not answer any more")),

@@ -18,7 +18,7 @@ use crate::http::{Address, Tls};
 use crate::survey::health_problem;
 
 /// How long the node may take to answer. Docker and Kubernetes wait longer for a health check.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints `healthy`, or fails. Every failure is an [`Exit::Error`], because Docker knows no other
 /// code.
@@ -77,7 +77,7 @@ async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<Stri
     let client = anonymous_client(tls);
     let client = endpoint.cluster.clone().map_or(client.clone(), |it| client.within(it));
     let reply = client
-        .get(&endpoint.address, &endpoint.path("/health"), PATIENCE)
+        .get(&endpoint.address, &endpoint.path("/health"), TIMEOUT)
         .await
         .map_err(|error| Failure::new(Exit::Error, why(endpoint.name.as_deref(), &error)))?;
     Ok(health_problem(&reply))

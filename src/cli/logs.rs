@@ -18,7 +18,7 @@ use crate::config::Env;
 use crate::http::{Body, HttpClient, sse};
 
 /// How long a node may take until its answer begins.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait before a node that does not answer is asked again.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -286,7 +286,7 @@ impl Source {
     async fn page(&self, query: &str) -> Paged {
         let failed = |why: String| Failure::new(Exit::Unavailable, why);
         let path = self.monitor.path(&format!("/view-logs?{query}"));
-        let reply = self.http.get(&self.monitor.address, &path, PATIENCE).await;
+        let reply = self.http.get(&self.monitor.address, &path, TIMEOUT).await;
         let reply = reply.map_err(|error| failed(why(Some(&self.name), &error)))?;
         if !reply.status.is_success() {
             let other = || failed(format!("{} answers {}", self.name, reply.status.as_u16()));
@@ -354,7 +354,7 @@ impl Source {
         let request = Request::new(Full::default());
         let path = self.monitor.path(&path);
         let answer = self.http.proxy(&self.monitor.address, &path, request, STREAM_MAX);
-        let answer = timeout(PATIENCE, answer).await;
+        let answer = timeout(TIMEOUT, answer).await;
         let answer = answer.map_err(|_| format!("{} does not answer", self.name))?;
         let answer = answer.map_err(|error| why(Some(&self.name), &error))?;
         if answer.status() != StatusCode::OK {

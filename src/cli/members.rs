@@ -95,8 +95,8 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
             request.headers_mut().insert(CONTENT_TYPE, JSON);
             (format!("{PATH}?timeout_ms={}", left.as_millis().max(1)), request)
         };
-        let patience = Duration::from_millis(args.timeout_ms);
-        reply = ask(client, &proposers, patience, Effect::Write, post).await?;
+        let timeout = Duration::from_millis(args.timeout_ms);
+        reply = ask(client, &proposers, timeout, Effect::Write, post).await?;
     }
     match args.output {
         Format::Json => output::raw(Ok(reply)),

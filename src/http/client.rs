@@ -23,7 +23,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, HttpInfo};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use serde::Deserialize;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tower_service::Service;
 
@@ -49,7 +49,7 @@ const CONTINUE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ClientLimits {
     /// How long a connection may take to open.
     pub connect_timeout: Duration,
-    /// How long an idle connection is kept; shorter than any server's patience.
+    /// How long an idle connection is kept; shorter than any server's timeout.
     pub idle_timeout: Duration,
     /// Idle connections kept for each node.
     pub idle_per_node_max: usize,
@@ -85,7 +85,7 @@ struct Connector {
     tcp: HttpConnector,
     tls: Tls,
     /// How long it may take in all with TLS. Without, only the TCP connection has a limit.
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Service<Uri> for Connector {
@@ -98,7 +98,7 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Self { tcp, tls, patience } = self.clone();
+        let Self { tcp, tls, timeout } = self.clone();
         Box::pin(async move {
             let host = uri.host().unwrap_or_default();
             let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -108,7 +108,7 @@ impl Service<Uri> for Connector {
             };
             let opening = tls.connect(host, dial);
             let opened = if tls.now().is_some() {
-                timeout(patience, opening).await.map_err(|_| io::ErrorKind::TimedOut)?
+                tokio::time::timeout(timeout, opening).await.map_err(|_| io::ErrorKind::TimedOut)?
             } else {
                 opening.await
             };
@@ -137,7 +137,8 @@ impl Outgoing {
                 agreed.cancel();
             }
         });
-        let gate = Box::pin(async { timeout(CONTINUE_TIMEOUT, waiting).await.unwrap_or(()) });
+        let gate =
+            Box::pin(async { tokio::time::timeout(CONTINUE_TIMEOUT, waiting).await.unwrap_or(()) });
         request.map(|bytes| Self { bytes, gate: Some(gate) })
     }
 }
@@ -286,7 +287,7 @@ impl HttpClient {
             .build(Connector {
                 tcp: connector,
                 tls: tls.clone(),
-                patience: 2 * limits.connect_timeout,
+                timeout: 2 * limits.connect_timeout,
             });
         Self {
             pool,
@@ -524,7 +525,7 @@ fn with_causes(error: &impl std::error::Error) -> String {
 mod tests {
     use super::*;
     use crate::http::TlsMode;
-    use crate::http::fixture::{Authority, PATIENCE, Responder, Server, in_time};
+    use crate::http::fixture::{Authority, Responder, Server, TIMEOUT, in_time};
     use http_body_util::BodyExt;
 
     const LIMITS: ClientLimits = ClientLimits {
@@ -545,10 +546,10 @@ mod tests {
         .await;
         let client = HttpClient::new(&LIMITS);
         let json = Bytes::from_static(b"[1]");
-        let reply = client.post_json(&server.address, "/a?b=c", json, PATIENCE).await.unwrap();
+        let reply = client.post_json(&server.address, "/a?b=c", json, TIMEOUT).await.unwrap();
         assert_eq!((reply.status, &*reply.body), (StatusCode::CONFLICT, &b"/a?b=c [1]\n"[..]));
         assert_eq!(reply.headers[CONTENT_TYPE], "application/json");
-        assert_eq!(client.get(&server.address, "/", PATIENCE).await.unwrap().body, "/ \n");
+        assert_eq!(client.get(&server.address, "/", TIMEOUT).await.unwrap().body, "/ \n");
         server.stop().await;
     }
 
@@ -566,7 +567,7 @@ mod tests {
         for (path, answer) in [("/refuse", "no\n"), ("/read", "20000000\n")] {
             let request = Request::put("/").header(EXPECT, CONTINUE);
             let request = request.body(Full::new(bytes.clone())).unwrap();
-            let reply = client.call(&server.address, path, request, PATIENCE).await.unwrap();
+            let reply = client.call(&server.address, path, request, TIMEOUT).await.unwrap();
             assert_eq!(reply.body, answer);
         }
         drop(client);
@@ -580,7 +581,7 @@ mod tests {
             tcp: HttpConnector::new(),
             tls: Tls::default(),
             // Any look-up takes longer.
-            patience: Duration::ZERO,
+            timeout: Duration::ZERO,
         };
         let to = Address::new("localhost", server.address.port);
         drop(in_time(connector.call(uri(Scheme::HTTP, &to, "/").unwrap())).await.unwrap());
@@ -593,11 +594,11 @@ mod tests {
         let (authority, tls) = (Authority::new(), Tls::default());
         let client = HttpClient::with_tls(&LIMITS, tls.clone());
         tls.set(Some(authority.certify(TlsMode::Optional, None)));
-        client.get(&server.address, "/", PATIENCE).await.unwrap();
+        client.get(&server.address, "/", TIMEOUT).await.unwrap();
         // The connection goes back to the others that are idle.
         tokio::time::sleep(Duration::from_millis(20)).await;
         tls.set(Some(authority.certify(TlsMode::Required, None)));
-        let error = client.get(&server.address, "/", PATIENCE).await.unwrap_err();
+        let error = client.get(&server.address, "/", TIMEOUT).await.unwrap_err();
         assert!(error.to_string().ends_with("it does not speak TLS"), "{error}");
         drop(client);
         server.stop().await;
@@ -608,7 +609,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let nobody = Address::from(listener.local_addr().unwrap());
         drop(listener);
-        let error = HttpClient::new(&LIMITS).get(&nobody, "/", PATIENCE).await.unwrap_err();
+        let error = HttpClient::new(&LIMITS).get(&nobody, "/", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::NotSent { .. }), "{error}");
         assert!(error.is_certainly_not_sent());
         assert!(error.to_string().contains("refused"), "{error}");
@@ -622,7 +623,7 @@ mod tests {
             let (stream, _) = listener.accept().await.unwrap();
             stream.readable().await.unwrap();
         });
-        let error = HttpClient::new(&LIMITS).get(&address, "/", PATIENCE).await.unwrap_err();
+        let error = HttpClient::new(&LIMITS).get(&address, "/", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::Broken { .. }), "{error}");
         assert!(!error.is_certainly_not_sent());
     }
@@ -640,7 +641,7 @@ mod tests {
         let soon = Duration::from_millis(20);
         let error = client.get(&server.address, "/late", soon).await.unwrap_err();
         assert!(matches!(error, ClientError::Timeout { .. }), "{error}");
-        let error = client.get(&server.address, "/", PATIENCE).await.unwrap_err();
+        let error = client.get(&server.address, "/", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::TooLarge { bytes_max: 64, .. }), "{error}");
         drop(client);
         server.stop().await;
@@ -657,7 +658,7 @@ mod tests {
         .await;
         let client = HttpClient::new(&LIMITS);
         let request = Request::new(Full::default());
-        let mut answer = client.proxy(&server.address, "/", request, PATIENCE).await.unwrap();
+        let mut answer = client.proxy(&server.address, "/", request, TIMEOUT).await.unwrap();
         assert!(!answer.headers().contains_key(TRANSFER_ENCODING));
         for text in ["one", "two"] {
             sender.send_data(text.into()).await.unwrap();

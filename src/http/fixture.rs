@@ -19,7 +19,7 @@ use super::tls::Pem;
 use super::{Address, Body, Certificates, ServerLimits, Service, TlsMode, bind, serve};
 
 /// Only a failing test waits this long.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) const LIMITS: ServerLimits = ServerLimits {
     connections_max: 100,
@@ -165,5 +165,5 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
 
 /// The result of `future`, which must come soon.
 pub(super) async fn in_time<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("this takes too long")
+    tokio::time::timeout(TIMEOUT, future).await.expect("this takes too long")
 }

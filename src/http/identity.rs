@@ -276,15 +276,15 @@ fn misdirected(other: &OtherCluster) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::fixture::{LIMITS, PATIENCE, Raw, Responder, Server};
+    use crate::http::fixture::{LIMITS, Raw, Responder, Server, TIMEOUT};
     use crate::http::{Address, ClientError, ClientLimits, HttpClient, bind};
     use crate::types::{FormatVersion, Incarnation, NodeId, Role};
     use std::collections::BTreeMap;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     const CLIENT_LIMITS: ClientLimits = ClientLimits {
-        connect_timeout: PATIENCE,
-        idle_timeout: PATIENCE,
+        connect_timeout: TIMEOUT,
+        idle_timeout: TIMEOUT,
         idle_per_node_max: 1,
         answer_bytes_max: 1024,
     };
@@ -321,7 +321,7 @@ mod tests {
                  (epoch 0000000000000001, not 000000000000001f)",
             ),
         ] {
-            let error = client.within(caller).get(&server.address, "/", PATIENCE).await;
+            let error = client.within(caller).get(&server.address, "/", TIMEOUT).await;
             let error = error.unwrap_err();
             assert_eq!(error.to_string(), format!("{} {difference}", server.address));
             assert!(error.is_certainly_not_sent());
@@ -338,7 +338,7 @@ mod tests {
         for caller in [cluster("paxos", None), cluster("paxos", Some(1))] {
             let client = client.within(caller);
             for server in [&formed, &unformed] {
-                let reply = client.get(&server.address, "/", PATIENCE).await.unwrap();
+                let reply = client.get(&server.address, "/", TIMEOUT).await.unwrap();
                 assert_eq!(reply.body, "done");
             }
         }
@@ -356,7 +356,7 @@ mod tests {
         }))
         .await;
         let client = HttpClient::new(&CLIENT_LIMITS).within(cluster("orders", None));
-        let error = client.get(&careless.address, "/", PATIENCE).await.unwrap_err();
+        let error = client.get(&careless.address, "/", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::OtherCluster { is_refused: false, .. }), "{error}");
         assert!(!error.is_certainly_not_sent());
         careless.stop().await;
@@ -398,9 +398,9 @@ mod tests {
         let (old, _) = old_node("paxos", None).await;
         let client = HttpClient::new(&CLIENT_LIMITS);
         let ours = client.strictly_within(cluster("paxos", Some(1)));
-        assert_eq!(ours.get(&old.address, "/", PATIENCE).await.unwrap().body, "done");
+        assert_eq!(ours.get(&old.address, "/", TIMEOUT).await.unwrap().body, "done");
         let other = client.strictly_within(cluster("orders", None));
-        let error = other.get(&old.address, "/", PATIENCE).await.unwrap_err().to_string();
+        let error = other.get(&old.address, "/", TIMEOUT).await.unwrap_err().to_string();
         assert!(error.ends_with("belongs to cluster `paxos`, not `orders`"), "{error}");
         old.stop().await;
     }
@@ -410,14 +410,14 @@ mod tests {
         let (old, asked) = old_node("paxos", None).await;
         let client = HttpClient::new(&CLIENT_LIMITS).strictly_within(cluster("paxos", Some(1)));
         for _ in 0..10 {
-            assert_eq!(client.get(&old.address, "/", PATIENCE).await.unwrap().body, "done");
+            assert_eq!(client.get(&old.address, "/", TIMEOUT).await.unwrap().body, "done");
         }
         // The question may need a connection of its own, which is used for answers later.
         assert!((1..=2).contains(&asked.load(Ordering::Relaxed)), "{asked:?}");
         let address = old.address.clone();
         old.stop().await;
         let (other, _) = old_node("orders", Some(&address)).await;
-        let error = client.get(&address, "/", PATIENCE).await.unwrap_err();
+        let error = client.get(&address, "/", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::OtherCluster { .. }), "{error}");
         other.stop().await;
     }
@@ -441,7 +441,7 @@ mod tests {
         let (server, _) = node(real.clone()).await;
         let status = async |caller: &ClusterId, path| {
             let client = HttpClient::new(&CLIENT_LIMITS).within(caller.clone());
-            client.get(&server.address, path, PATIENCE).await.unwrap().status.as_u16()
+            client.get(&server.address, path, TIMEOUT).await.unwrap().status.as_u16()
         };
         // A call alone proves nothing, so it marks nobody as a twin.
         assert_eq!((status(&twin, "/keys").await, twins.all()), (200, Vec::new()));

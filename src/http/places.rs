@@ -171,14 +171,14 @@ impl Seat {
 
     /// Completes when the connection has had no request for so long, or when another caller needs
     /// the place.
-    pub(super) async fn unused(&self, patience: Duration) {
+    pub(super) async fn unused(&self, timeout: Duration) {
         loop {
             let State { busy, since, must_leave, .. } = *lock(&self.state);
-            let left = patience.saturating_sub(since.elapsed());
+            let left = timeout.saturating_sub(since.elapsed());
             if must_leave || busy == 0 && left.is_zero() {
                 return;
             }
-            let left = if busy > 0 { patience } else { left };
+            let left = if busy > 0 { timeout } else { left };
             tokio::select! {
                 () = self.asked() => {}
                 () = sleep(left) => {}
@@ -357,14 +357,13 @@ impl HttpBody for Answering {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::fixture::{Authority, PATIENCE, in_time};
+    use crate::http::fixture::{Authority, TIMEOUT, in_time};
     use crate::http::{Tls, TlsMode};
     use hyper::rt::ReadBuf;
     use std::future::poll_fn;
     use std::io::Write as _;
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::{TcpListener, TcpStream};
-    use tokio::time::timeout;
     use tokio_rustls::TlsStream;
 
     #[test]
@@ -470,7 +469,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let accepted = async {
             let (stream, _) = listener.accept().await.unwrap();
-            node.accept(stream, PATIENCE).await.unwrap()
+            node.accept(stream, TIMEOUT).await.unwrap()
         };
         let theirs = caller.connect("node", || TcpStream::connect(address));
         let (theirs, stream) = tokio::join!(theirs, accepted);
@@ -492,7 +491,7 @@ mod tests {
         let mut bytes = [0; 8];
         let mut buffer = ReadBuf::new(&mut bytes);
         let mut read = poll_fn(|cx| Pin::new(&mut wire).poll_read(cx, buffer.unfilled()));
-        assert!(timeout(Duration::from_millis(100), &mut read).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_millis(100), &mut read).await.is_err());
         assert!(!lock(&seat.state).must_leave);
         tcp.write_all(rest).await.unwrap();
         in_time(read).await.unwrap();

@@ -19,7 +19,7 @@ use hyper_util::rt::TokioTimer;
 use rustix::io::ioctl_fionread;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, yield_now};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, debug, warn};
@@ -227,12 +227,12 @@ impl<S: Service> Connection<S> {
         let must_encrypt = || tls.now().is_some_and(|it| it.mode() == TlsMode::Required);
         let is_plain_allowed = !must_encrypt();
         let from = stream.peer_addr().ok().map(|from| link::CalledFrom(from.ip()));
-        let patience = if is_served { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
+        let timeout = if is_served { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
         let certificates = tls.now();
         let opened = tokio::select! {
             biased;
             () = shutdown.cancelled() => None,
-            opened = open(stream, certificates.as_deref(), &seat, patience) => opened,
+            opened = open(stream, certificates.as_deref(), &seat, timeout) => opened,
         };
         let Some((stream, is_http2)) = opened else { return };
         let secured = stream.secured();
@@ -240,7 +240,7 @@ impl<S: Service> Connection<S> {
             let connection = Http2 {
                 seat,
                 limits,
-                idle_timeout: patience,
+                idle_timeout: timeout,
                 shutdown,
                 tracker,
                 tls,
@@ -284,7 +284,7 @@ impl<S: Service> Connection<S> {
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(patience)
+            .header_read_timeout(timeout)
             .max_buf_size(BUFFER_BYTES_MAX)
             .serve_connection(wire, answer)
             .with_upgrades();
@@ -359,21 +359,21 @@ async fn open(
     stream: TcpStream,
     certificates: Option<&Certificates>,
     seat: &Seat,
-    patience: Duration,
+    timeout: Duration,
 ) -> Option<(Stream, bool)> {
     let mut first = [0; PREFACE.len()];
     let begin = Instant::now();
     let first = loop {
         tokio::select! {
             biased;
-            peeked = timeout(patience, stream.peek(&mut first)) => match peeked {
+            peeked = tokio::time::timeout(timeout, stream.peek(&mut first)) => match peeked {
                 Ok(Ok(count @ 1..)) => {
                     let first = first.get(..count).unwrap_or_default();
                     if first == PREFACE || !PREFACE.starts_with(first) {
                         break first;
                     }
                     // So far it could be `POST`, too.
-                    if begin.elapsed() > patience {
+                    if begin.elapsed() > timeout {
                         return None;
                     }
                     sleep(LOOK).await;
@@ -434,7 +434,7 @@ mod tests {
     use super::*;
     use crate::http::address::Address;
     use crate::http::bind;
-    use crate::http::fixture::{Authority, LIMITS, PATIENCE, Raw, Responder, Server, in_time};
+    use crate::http::fixture::{Authority, LIMITS, Raw, Responder, Server, TIMEOUT, in_time};
     use crate::http::tls::Pem;
     use hyper::StatusCode;
     use std::sync::atomic::AtomicUsize;
@@ -751,13 +751,16 @@ mod tests {
                 }
             };
             tokio::select! {
-                opened = open(stream, Some(&certificates), &seat, PATIENCE) => opened,
+                opened = open(stream, Some(&certificates), &seat, TIMEOUT) => opened,
                 () = others => None,
             }
         };
         let (_caller, opened) = tokio::join!(encrypted(&authority, &address), accepted);
         assert!(opened.is_some());
-        assert!(timeout(Duration::ZERO, seat.needed()).await.is_err(), "it must leave");
+        assert!(
+            tokio::time::timeout(Duration::ZERO, seat.needed()).await.is_err(),
+            "it must leave"
+        );
     }
 
     #[tokio::test]

@@ -27,7 +27,7 @@ use crate::paxos::message::{Outbound, ToGateway, ToProposer};
 use crate::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
 
 /// A leader is no longer shown after this many election timeouts without a sign of it.
-const LEADER_PATIENCE: u32 = 4;
+const LEADER_TIMEOUT: u32 = 4;
 
 /// How long a read may still take on a node that is cut off. Reads need no leader, so they work if
 /// only the proposers are gone.
@@ -187,12 +187,12 @@ impl Shared {
     #[must_use]
     pub fn leader(&self) -> Option<Ballot> {
         let Seen { ballot, at } = (*self.leader.borrow())?;
-        let patience = Duration::from_millis(self.config().election.timeout_ms) * LEADER_PATIENCE;
+        let timeout = Duration::from_millis(self.config().election.timeout_ms) * LEADER_TIMEOUT;
         let leader = ballot.proposer.node();
         let can_be_reached = leader == self.me.id
             || self.peers.is_up(leader)
             || self.peers.leader_by_detour() == Some(leader);
-        (can_be_reached && self.clock.now().since(at) < patience).then_some(ballot)
+        (can_be_reached && self.clock.now().since(at) < timeout).then_some(ballot)
     }
 
     /// Signals when a higher ballot than the last one is seen leading.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::cluster::{Node, Value};
 use super::findings::Credentials;
 use super::measured::Measured;
-use super::{PATIENCE, Target};
+use super::{TIMEOUT, Target};
 use crate::http::link::Twin;
 use crate::http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
 use crate::types::Role;
@@ -172,7 +172,7 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 /// Asks `target` for its state, its health and its metrics.
 pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
     let at = &target.ask_at;
-    let answer = match client.get(at, "/view-logs?limit=0&brief=true", PATIENCE).await {
+    let answer = match client.get(at, "/view-logs?limit=0&brief=true", TIMEOUT).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
             Ok(Report::new(vec![Check::failed(ACCESS, detail)], None, State::default(), ""))
@@ -208,7 +208,7 @@ async fn ask_learners(client: &HttpClient, api: &Address) -> Option<Vec<String>>
         learners: Vec<String>,
     }
 
-    let reply = client.get(api, "/members", PATIENCE).await.ok()?;
+    let reply = client.get(api, "/members", TIMEOUT).await.ok()?;
     serde_json::from_slice(&reply.body).ok().map(|members: Members| members.learners)
 }
 
@@ -216,7 +216,7 @@ async fn ask_learners(client: &HttpClient, api: &Address) -> Option<Vec<String>>
 /// role does not answer.
 async fn ask_older(client: &HttpClient, at: &Address, mut state: State) -> Result<Report, Silence> {
     let (health, metrics) =
-        tokio::join!(client.get(at, "/health", PATIENCE), client.get(at, "/metrics", PATIENCE));
+        tokio::join!(client.get(at, "/health", TIMEOUT), client.get(at, "/metrics", TIMEOUT));
     let health = health.map_err(Silence::of)?;
     state.format_version_max = Health::of(&health).format_version_max;
     let metrics = metrics.map(|metrics| metrics.body).unwrap_or_default();

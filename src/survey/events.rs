@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::feed::{Feed, Written};
 use super::live::Snapshot;
 use super::sample::{Rule, Sampler};
-use super::{PATIENCE, Target};
+use super::{TIMEOUT, Target};
 use crate::http::HttpClient;
 use crate::types::NodeId;
 
@@ -159,7 +159,7 @@ impl Collector {
             let path = format!("/view-logs?state=false&{sample}{newest}");
             let (client, from) = (self.client.clone(), target.clone());
             self.asking.spawn(async move {
-                let reply = client.get(&from.ask_at, &path, WAIT + PATIENCE).await;
+                let reply = client.get(&from.ask_at, &path, WAIT + TIMEOUT).await;
                 let page =
                     reply.ok().and_then(|it| serde_json::from_slice::<EventsPage>(&it.body).ok());
                 NodeEvents { from, events: page.map(|page| page.events) }
@@ -170,7 +170,7 @@ impl Collector {
     /// The next answers. The first time, this waits for all nodes.
     async fn answers(&mut self) -> Vec<NodeEvents> {
         let mut answers = Vec::new();
-        let mut deadline = Instant::now() + PATIENCE;
+        let mut deadline = Instant::now() + TIMEOUT;
         while let Ok(Some(Ok(answer))) = timeout_at(deadline, self.asking.join_next()).await {
             self.asked.remove(&answer.from.id);
             if let Some(events) = &answer.events {

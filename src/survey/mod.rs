@@ -42,7 +42,7 @@ pub use members::id_in;
 pub use surveyor::Surveyor;
 
 /// How long a node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a survey needs to know in advance.
 #[derive(Debug, Clone, Default)]

@@ -456,9 +456,9 @@ impl Deeds {
     }
 }
 
-/// How `process` ended by itself, if it did within `patience`.
-fn ended_within(process: &mut Child, patience: Duration) -> Option<ExitStatus> {
-    let deadline = Instant::now() + patience;
+/// How `process` ended by itself, if it did within `timeout`.
+fn ended_within(process: &mut Child, timeout: Duration) -> Option<ExitStatus> {
+    let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
         let ended = process.try_wait().expect("it is a child of ours");
         if ended.is_some() {

@@ -28,7 +28,7 @@ const LOCK_CALLERS: u64 = 3;
 const PACE: Duration = Duration::from_millis(40);
 
 /// What a caller lets its gateway try.
-const PATIENCE_MS: u64 = 1500;
+const TIMEOUT_MS: u64 = 1500;
 
 /// How long a caller waits for an answer: no gateway that runs takes so long.
 const GIVE_UP: Duration = Duration::from_secs(4);
@@ -197,7 +197,7 @@ impl Client {
         let values = if self.chance.random_ratio(1, 4) { READ_MANY } else { READ_VALUES };
         let path = format!(
             "/read?limit={values}{from_text}&consistency={consistency}\
-             &timeout_ms={PATIENCE_MS}"
+             &timeout_ms={TIMEOUT_MS}"
         );
         let gateway = self.chance.random_range(0..self.shared.gateways.len());
         let gateway = &self.shared.gateways[gateway];
@@ -235,7 +235,7 @@ impl Client {
             values => json!({ "values": values }),
         };
         let headers: Vec<_> = key.map(|key| ("idempotency-key", key)).into_iter().collect();
-        let path = format!("/send?timeout_ms={PATIENCE_MS}");
+        let path = format!("/send?timeout_ms={TIMEOUT_MS}");
         let sent = self.shared.gateways[gateway].post_async(&path, &headers, &body);
         let record = &self.shared.record;
         let (said, json) = match timeout(GIVE_UP, sent).await {
@@ -272,7 +272,7 @@ impl Client {
 
 /// The answer to a call about keys or leases, if it succeeds. A lease that has ended gets 404.
 pub(crate) async fn ask(gateway: &Caller, path: &str, body: &Value) -> Option<Value> {
-    let path = format!("{path}?timeout_ms={PATIENCE_MS}");
+    let path = format!("{path}?timeout_ms={TIMEOUT_MS}");
     let answer = timeout(GIVE_UP, gateway.post_async(&path, &[], body)).await.ok()?.ok()?;
     match answer.status {
         200 | 201 => Some(answer.json),

@@ -17,7 +17,7 @@ use super::documents;
 use super::turns::Turn;
 
 /// How long ten containers may take to serve.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn every_node_has_a_service_with_its_name_its_ports_and_its_volume() {
@@ -225,7 +225,7 @@ impl Project {
 
     /// Waits until `paxosd status` prints `text` in the container of `service`.
     fn wait_for(&self, service: &str, text: &str) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         let status = ["exec", "-T", service, "/usr/local/bin/paxosd", "status"];
         loop {
             let status = self.command(&self.path(), &status);

@@ -564,7 +564,7 @@ fn a_read_through_a_client_names_its_learner_and_ends_without_one() {
     assert_eq!((read.status, &read.json()["values"]), (200, &json!(["a"])));
     let second = read.header("paxos-served-by").unwrap().to_owned();
     assert_ne!(first, second);
-    // One that hangs is not waited for as long as the caller has patience, while another answers.
+    // One that hangs is not waited for as long as the caller has timeout, while another answers.
     cluster.start_node(&first);
     cluster.wait_healthy(&first);
     cluster.pause(&first);

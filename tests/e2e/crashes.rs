@@ -146,7 +146,7 @@ fn reads_and_writes_go_round_a_learner_that_froze() {
         cluster.pause(learner);
         load.wait_for(&cluster, 50);
         for client in [1, 2] {
-            // Its patience ends long after the other learner could have answered.
+            // Its timeout ends long after the other learner could have answered.
             let asked_at = Instant::now();
             let read = cluster.client(client).get("/read?limit=10&timeout_ms=50000").unwrap();
             assert_eq!(read.status, 200, "{}", read.json);

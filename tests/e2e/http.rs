@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::runtime::{Handle, Runtime};
 
 /// How long a node may take to answer; more than any node waits itself.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The token of all callers. Nodes that ask for none ignore it.
 pub(crate) const TOKEN: &str = "tests-0123456789abcdef";
@@ -99,7 +99,7 @@ impl Caller {
     /// The body of an answer that is no JSON.
     pub(crate) fn text(&self, path: &str) -> Result<String, ClientError> {
         let request = request(Method::GET, &[], None);
-        let reply = self.wait(self.client.call(&self.to, path, request, PATIENCE))?;
+        let reply = self.wait(self.client.call(&self.to, path, request, TIMEOUT))?;
         Ok(String::from_utf8_lossy(&reply.body).into_owned())
     }
 
@@ -121,7 +121,7 @@ impl Caller {
     ) -> Result<HttpResponse, ClientError> {
         let mut request = request(method, headers, None);
         *request.body_mut() = Full::new(Bytes::copy_from_slice(text.as_bytes()));
-        let reply = self.wait(self.client.call(&self.to, path, request, PATIENCE))?;
+        let reply = self.wait(self.client.call(&self.to, path, request, TIMEOUT))?;
         let json = serde_json::from_slice(&reply.body).unwrap_or(Value::Null);
         Ok(HttpResponse { status: reply.status.as_u16(), headers: reply.headers, json })
     }
@@ -166,7 +166,7 @@ impl Caller {
         let last = last_event_id.map(|id| id.to_string());
         let headers: Vec<_> = last.iter().map(|id| ("last-event-id", id.as_str())).collect();
         let request = request(Method::GET, &headers, None);
-        let reply = self.wait(self.client.proxy(&self.to, path, request, PATIENCE)).unwrap();
+        let reply = self.wait(self.client.proxy(&self.to, path, request, TIMEOUT)).unwrap();
         Stream { runtime: self.runtime.clone(), body: reply.into_body(), text: String::new() }
     }
 
@@ -182,7 +182,7 @@ impl Caller {
         json: Option<&Value>,
     ) -> Result<HttpResponse, ClientError> {
         let request = request(method, headers, json);
-        let reply = self.client.call(&self.to, path, request, PATIENCE).await?;
+        let reply = self.client.call(&self.to, path, request, TIMEOUT).await?;
         let json = serde_json::from_slice(&reply.body).unwrap_or(Value::Null);
         Ok(HttpResponse { status: reply.status.as_u16(), headers: reply.headers, json })
     }

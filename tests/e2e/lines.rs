@@ -16,7 +16,7 @@ use super::{raw, secured};
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
 /// How long a node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lines of one request that the node takes before their answers are written.
 const IN_FLIGHT_MAX: u64 = 256;
@@ -39,8 +39,8 @@ struct Answers {
 fn open(cluster: &Cluster, query: &str, headers: &str, receive_bytes: usize) -> (Sender, Answers) {
     let port = cluster.node("client1").api_port;
     let mut stream = secured::connect_with(port, Some(receive_bytes));
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_write_timeout(Some(TIMEOUT)).unwrap();
     let token = secured::token_line(port);
     let head = format!(
         "POST /send{query} HTTP/1.1\r\nhost: test\r\ncontent-type: application/x-ndjson\r\n\
@@ -72,7 +72,7 @@ impl Sender {
                 match self.0.write(&bytes[sent..]) {
                     Ok(count) => sent += count,
                     Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                        self.0.set_write_timeout(Some(PATIENCE)).unwrap();
+                        self.0.set_write_timeout(Some(TIMEOUT)).unwrap();
                         return (number, bytes[sent..].to_vec());
                     }
                     Err(error) => panic!("after {number}: {error}"),

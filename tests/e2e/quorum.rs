@@ -110,7 +110,7 @@ fn expect_refusals(cluster: &Cluster) -> Vec<Value> {
         assert_eq!(quorum["need"], 2, "{}", answer.json);
         assert_eq!(quorum["missing"], json!(["acceptor2", "acceptor3"]), "{}", answer.json);
     }
-    // Many at once, with all kinds of patience.
+    // Many at once, with all kinds of timeout.
     let refusals: Vec<_> = (4..104_u8)
         .map(|number| {
             let client = cluster.client(number % 2 + 1);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::secured;
 
 /// How long a node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An answer as it came.
 #[derive(Debug)]
@@ -78,8 +78,8 @@ pub(crate) fn call(port: u16, method: &str, path: &str, headers: &[&str], body: 
 /// everything.
 pub(crate) fn exchange(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = secured::connect(port);
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_write_timeout(Some(TIMEOUT)).unwrap();
     let sent = stream.write_all(bytes);
     let mut answer = Vec::new();
     match stream.read_to_end(&mut answer) {

@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 use super::json::without_details;
 
 /// How long etcd may take to start.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server on a port of the loopback.
 #[derive(Debug)]
@@ -132,7 +132,7 @@ impl Etcd {
         let etcd = Self { process, _directory: directory, server: Server::at(port) };
         let since = Instant::now();
         while etcd.post("/v3/kv/range", r#"{"key": "AA=="}"#.to_owned()).is_none() {
-            assert!(since.elapsed() < PATIENCE, "etcd does not start");
+            assert!(since.elapsed() < TIMEOUT, "etcd does not start");
             std::thread::sleep(Duration::from_millis(50));
         }
         etcd

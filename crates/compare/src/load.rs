@@ -17,7 +17,7 @@ use crate::wire::{Caller, Setback};
 pub(crate) const WARM_UP: Duration = Duration::from_secs(1);
 
 /// How long a caller waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This program gets its turn sooner whatever the load is. If it does not, then the machine did not
 /// run, as a virtual one does not while its host copies it, and nothing on it was measured.
@@ -118,11 +118,11 @@ async fn call(load: Rc<Load>, mut caller: Caller) {
         let since = Instant::now();
         if since >= load.window.end {
             // All that counted is counted.
-            drop(timeout(PATIENCE, caller.leave()).await);
+            drop(timeout(TIMEOUT, caller.leave()).await);
             return;
         }
         let number = load.next.replace(load.next.get() + 1);
-        let outcome = match timeout(PATIENCE, caller.ask(number)).await {
+        let outcome = match timeout(TIMEOUT, caller.ask(number)).await {
             Ok(outcome) => outcome,
             Err(_) => Err(Setback::Lost("no answer in time")),
         };

@@ -15,10 +15,10 @@ use tokio::time::{sleep, timeout};
 use crate::procfs;
 
 /// How long a server may take to end in good order.
-const STOP_PATIENCE: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the children of one that was killed may take to end.
-const CHILDREN_PATIENCE: Duration = Duration::from_secs(5);
+const CHILDREN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Between two looks at them.
 const LOOK: Duration = Duration::from_millis(20);
@@ -95,7 +95,7 @@ impl Server {
             // One that has ended just now need not be told.
             kill_process(pid, Signal::TERM).ok();
         }
-        if timeout(STOP_PATIENCE, self.child.wait()).await.is_err() {
+        if timeout(STOP_TIMEOUT, self.child.wait()).await.is_err() {
             self.child.kill().await.with_context(|| format!("kill {}", self.name))?;
         }
         let all_ended = async {
@@ -103,7 +103,7 @@ impl Server {
                 sleep(LOOK).await;
             }
         };
-        timeout(CHILDREN_PATIENCE, all_ended)
+        timeout(CHILDREN_TIMEOUT, all_ended)
             .await
             .with_context(|| format!("wait for the nodes of {}", self.name))
     }

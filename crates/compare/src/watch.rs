@@ -26,7 +26,7 @@ const CHANGES: u32 = 10;
 const CHANNELS: usize = 10;
 
 /// How long all watches together may take to begin.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Lets `watchers` watch at `doors` while `writer` makes changes, and counts what they hear within
 /// `counted`. `next` is the number of the next change.
@@ -50,7 +50,7 @@ pub(crate) async fn run(
         }
         Ok::<_, anyhow::Error>(watching)
     };
-    let watching = timeout(PATIENCE, all).await.context("not all watches have begun")??;
+    let watching = timeout(TIMEOUT, all).await.context("not all watches have begun")??;
     let from = Instant::now() + WARM_UP;
     let window = Window { from, end: from + counted };
     // When each change was asked for.
@@ -79,7 +79,7 @@ pub(crate) async fn run(
     sleep_until(window.end).await;
     let after = (system_cpu()?, own_cpu()?);
     let mut tally = Tally::new(window);
-    while let Some(heard) = timeout(PATIENCE, listening.join_next()).await? {
+    while let Some(heard) = timeout(TIMEOUT, listening.join_next()).await? {
         for (number, at) in heard?? {
             if let Some(since) = asked.get(&number) {
                 tally.grant(*since, at);

@@ -22,7 +22,7 @@ use crate::world::{Doom, Happening, Liveness, Node, World};
 /// How long the cluster may take to recover before it is probed.
 const RECOVERY: Duration = Duration::from_secs(3);
 /// How long after the probe all must be well.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a proposer that was asked to leave may take.
 const LEAVE_MAX: Duration = Duration::from_secs(2);
 
@@ -463,7 +463,7 @@ impl World {
                 self.probe_read(learner.node());
             }
         }
-        self.schedule(PATIENCE, Happening::Judge);
+        self.schedule(TIMEOUT, Happening::Judge);
     }
 
     /// Time is up.

@@ -145,7 +145,7 @@ pub(crate) struct Options {
     /// The time between two operations of one gateway, on average.
     pub(crate) think: Duration,
     /// How long a caller waits.
-    pub(crate) patience: RangeInclusive<Duration>,
+    pub(crate) timeout: RangeInclusive<Duration>,
     /// Bytes that a value is padded with at most.
     pub(crate) padding_max: usize,
     /// One in so many operations is a read.
@@ -244,7 +244,7 @@ impl Options {
                 sessions_max: if is_forgetful { clients + rng.random_range(1..=4) } else { 100 },
             },
             think: millis(rng, 10..=120),
-            patience: millis(rng, 100..=600)..=millis(rng, 700..=3_000),
+            timeout: millis(rng, 100..=600)..=millis(rng, 700..=3_000),
             padding_max: if rng.random_ratio(1, 3) { 450 } else { 120 },
             reads_one_in: rng.random_range(2..=8),
             cancels_one_in: rng.random_range(8..=40),

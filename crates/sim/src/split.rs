@@ -192,7 +192,7 @@ impl World {
             (OperationId(number), Request::Grant(Grant { lease, ttl: 1 }).to_bytes());
         split.grants.push(id);
         split.is_granting = true;
-        let deadline = self.now + *self.options.patience.end();
+        let deadline = self.now + *self.options.timeout.end();
         self.give(split.group.client, Arrival::Request { id, request, deadline });
     }
 

@@ -166,7 +166,7 @@ impl World {
         };
         self.oracle.on_submit(id, key, values.clone());
         self.workload.calls.insert(id, Call { gateway, progress: Progress::Waiting, is_probe });
-        let deadline = self.now + chance.random_range(self.options.patience.clone());
+        let deadline = self.now + chance.random_range(self.options.timeout.clone());
         self.on_begun(number);
         self.trace.note(self.now, Some(gateway), (Kind::Writes, &[number]), || {
             format!("is asked to write operation {number}, key {key:?}, {} values", values.len())
@@ -183,7 +183,7 @@ impl World {
         let id = OperationId(number);
         let call = Call { gateway, progress: Progress::Waiting, is_probe: false };
         self.workload.calls.insert(id, call);
-        let deadline = self.now + chance.random_range(self.options.patience.clone());
+        let deadline = self.now + chance.random_range(self.options.timeout.clone());
         self.on_begun(number);
         self.trace.note(self.now, Some(gateway), (Kind::Cancels, &[number]), || {
             format!("is asked to cancel {target} as operation {number}")
@@ -221,7 +221,7 @@ impl World {
         let after = chance.random_range(self.options.latency.clone());
         self.schedule(after, Happening::Read { learner, token });
         if !is_probe {
-            let after = chance.random_range(self.options.patience.clone());
+            let after = chance.random_range(self.options.timeout.clone());
             self.schedule(after, Happening::ReadForgotten { learner, token });
         }
     }

@@ -90,7 +90,7 @@ pub(super) enum Effect {
     Write,
 }
 
-/// Asks the `endpoints` in turn until one does what is asked, for at most `patience` in all.
+/// Asks the `endpoints` in turn until one does what is asked, for at most `timeout` in all.
 /// `request` makes the path and the request; it gets the time that is left.
 ///
 /// If a node is unreachable, hangs or cannot serve now, the next one is asked, as far as `effect`
@@ -98,12 +98,12 @@ pub(super) enum Effect {
 pub(super) async fn ask(
     client: &HttpClient,
     endpoints: &[Endpoint],
-    patience: Duration,
+    timeout: Duration,
     effect: Effect,
     request: impl Fn(Duration) -> (String, Request<Full<Bytes>>),
 ) -> Result<Reply, Failure> {
     let (_, reply) =
-        ask_with(client, endpoints, patience, effect, request).await.map_err(Setbacks::sum_up)?;
+        ask_with(client, endpoints, timeout, effect, request).await.map_err(Setbacks::sum_up)?;
     Ok(reply)
 }
 
@@ -112,7 +112,7 @@ pub(super) async fn ask(
 pub(super) async fn ask_with(
     client: &HttpClient,
     endpoints: &[Endpoint],
-    patience: Duration,
+    timeout: Duration,
     effect: Effect,
     request: impl Fn(Duration) -> (String, Request<Full<Bytes>>),
 ) -> Result<(usize, Reply), Setbacks> {
@@ -122,10 +122,10 @@ pub(super) async fn ask_with(
     };
     let turns: Vec<_> = endpoints.iter().enumerate().collect();
     match effect {
-        Effect::None | Effect::Idempotent => hedged(&turns, patience, effect, attempt).await,
+        Effect::None | Effect::Idempotent => hedged(&turns, timeout, effect, attempt).await,
         Effect::Write => {
             let probe = async |endpoint: &Endpoint, left| probe(client, endpoint, left).await;
-            at_most_once(turns, patience, probe, attempt).await
+            at_most_once(turns, timeout, probe, attempt).await
         }
     }
 }
@@ -177,15 +177,15 @@ pub(super) enum Received {
     Events(Body),
 }
 
-/// Sends a GET request for `path` to `endpoint`. An answer must be here within `patience`; a stream
+/// Sends a GET request for `path` to `endpoint`. An answer must be here within `timeout`; a stream
 /// of events only has to begin by then.
 pub(super) async fn get(
     client: &HttpClient,
     endpoint: &Endpoint,
     path: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Received, Failure> {
-    let (_, answer) = get_any(client, std::slice::from_ref(endpoint), path, patience).await?;
+    let (_, answer) = get_any(client, std::slice::from_ref(endpoint), path, timeout).await?;
     Ok(answer)
 }
 
@@ -194,13 +194,13 @@ pub(super) async fn get_any(
     client: &HttpClient,
     endpoints: &[Endpoint],
     path: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(usize, Received), Failure> {
     let attempt = async |endpoint: &Endpoint, left| {
         Ok(open(client, endpoint, path, left + MARGIN).await?.map(|(_, answer)| answer))
     };
     let turns: Vec<_> = endpoints.iter().enumerate().collect();
-    hedged(&turns, patience, Effect::None, attempt).await.map_err(Setbacks::sum_up)
+    hedged(&turns, timeout, Effect::None, attempt).await.map_err(Setbacks::sum_up)
 }
 
 /// Sends a GET request to one node. Also returns whether the node promises frequent events.

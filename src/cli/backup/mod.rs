@@ -24,7 +24,7 @@ use crate::storage::{Backup, Contents};
 use crate::types::Role;
 
 /// How long a learner may take to begin.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a learner may be silent. While clients write, it pauses between the parts.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
@@ -120,7 +120,7 @@ impl Stream {
         if endpoints.is_empty() {
             return Err(Failure::new(Exit::Error, "the cluster has no learner"));
         }
-        let asked = ask::get_any(&nodes.client, &endpoints, path, PATIENCE).await;
+        let asked = ask::get_any(&nodes.client, &endpoints, path, TIMEOUT).await;
         let (position, answer) = asked.map_err(|failure| failure.offering(&[ask::hints::STALE]))?;
         let learner = learners.get(position).map(|node| node.name.clone()).unwrap_or_default();
         match answer {

@@ -10,7 +10,7 @@ use crate::config::{Config, Env};
 use crate::http::{Address, HttpClient};
 use crate::types::Role;
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The metric for one turn of a journal: a write and a sync.
 const TURN: &str = "paxosd_fsync_duration_seconds";
@@ -77,7 +77,7 @@ fn between(before: Turns, after: Turns) -> Option<Synced> {
 async fn ask(client: &HttpClient, acceptors: &[Address]) -> Vec<Option<Turns>> {
     let mut all = Vec::with_capacity(acceptors.len());
     for acceptor in acceptors {
-        let reply = client.get(acceptor, "/metrics", PATIENCE).await.ok();
+        let reply = client.get(acceptor, "/metrics", TIMEOUT).await.ok();
         all.push(reply.and_then(|reply| turns_of(&String::from_utf8_lossy(&reply.body))));
     }
     all

@@ -14,7 +14,7 @@ use hyper::header::HeaderValue;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::tally::{Outcome, Tally};
 use super::work::Requests;
@@ -83,7 +83,7 @@ pub(super) struct Load {
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) tls: Tls,
     pub(super) requests: Requests,
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     pub(super) schedule: Schedule,
     pub(super) tally: RefCell<Tally>,
 }
@@ -104,7 +104,7 @@ async fn call(load: Rc<Load>, first: usize) {
     while let Some((number, since)) = load.schedule.next().await {
         let Some(endpoint) = load.endpoints.get(nth % load.endpoints.len()) else { return };
         let asking = exchange(&load, number, endpoint, &mut line);
-        let outcome = match timeout(load.patience + MARGIN, asking).await {
+        let outcome = match tokio::time::timeout(load.timeout + MARGIN, asking).await {
             Ok(outcome) => outcome,
             Err(_) => Err(Setback::Lost("no answer in time")),
         };

@@ -69,7 +69,7 @@ pub(super) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
         tls,
         tally: RefCell::new(Tally::new(counted_from, requests.kinds())),
         requests,
-        patience: Duration::from_millis(args.gateways.timeout_ms),
+        timeout: Duration::from_millis(args.gateways.timeout_ms),
         schedule: Schedule {
             start,
             end: args.requests.is_none().then(|| counted_from + Duration::from_secs(args.seconds)),

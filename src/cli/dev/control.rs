@@ -25,10 +25,10 @@ pub(super) const ORDERS_MAX: usize = 16;
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// How long a caller may take to send its command.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a command may take. It is longer than stopping all nodes takes.
-const REPLY_PATIENCE: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait after the process ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -121,7 +121,7 @@ async fn take(stream: UnixStream, orders: mpsc::Sender<Asked>) -> io::Result<()>
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(LINE_BYTES_MAX));
-    timeout(REQUEST_PATIENCE, read.read_line(&mut line)).await??;
+    timeout(REQUEST_TIMEOUT, read.read_line(&mut line)).await??;
     let reply = match serde_json::from_str(&line) {
         Ok(request) => {
             let (reply, replied) = oneshot::channel();
@@ -144,7 +144,7 @@ pub(super) fn tell(place: &Folder, request: &Request) -> Result<Option<Reply>, F
     let exchange = || -> io::Result<Reply> {
         let run_dir = File::open(place.run_dir())?;
         let mut stream = blocking::UnixStream::connect(socket(&run_dir))?;
-        stream.set_read_timeout(Some(REPLY_PATIENCE))?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         stream.write_all(&line)?;

@@ -20,7 +20,7 @@ const RUN: &str = "run";
 pub(super) const TLS: &str = "tls";
 
 /// How long a process may take to end after its last answer.
-const END_PATIENCE: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How much of the end of a log is searched for its last lines, in bytes.
 const TAIL_BYTES: u64 = 8 << 10;
@@ -161,7 +161,7 @@ impl Folder {
     pub(super) fn wait_until_free(&self) -> Result<(), Failure> {
         let path = self.lock_file();
         let started = Instant::now();
-        while started.elapsed() < END_PATIENCE {
+        while started.elapsed() < END_TIMEOUT {
             let Ok(file) = File::open(&path) else { return Ok(()) };
             if file.try_lock_shared().is_ok() {
                 return Ok(());

@@ -39,11 +39,11 @@ use crate::http::HttpClient;
 use crate::node::access::{self, Access};
 pub(super) use child::program;
 use control::{Reply, Request};
-use place::Folder;
+use folder::Folder;
 use process::Process;
 
 /// How long it may take until the ports of a killed cluster are free.
-const PORTS_PATIENCE: Duration = Duration::from_millis(500);
+const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts a cluster and runs until it stops, or sends a command to a running one.
 pub(super) fn dev(args: &DevArgs, env: &Env) -> Result<(), Failure> {
@@ -100,7 +100,7 @@ fn stay(args: &DevArgs, place: Folder, env: &Env) -> Result<(), Failure> {
     let names = chosen(&config, &processes, &args.nodes)?;
     let claim = place.claim()?;
     if args.tls {
-        config.tls = certs::for_dev(&place.dir().join(place::TLS), &config)?;
+        config.tls = certs::for_dev(&place.dir().join(folder::TLS), &config)?;
     }
     let client = client_of(&config)?;
     let started = Instant::now();
@@ -110,7 +110,7 @@ fn stay(args: &DevArgs, place: Folder, env: &Env) -> Result<(), Failure> {
         if taken.is_empty() {
             break;
         }
-        if started.elapsed() >= PORTS_PATIENCE {
+        if started.elapsed() >= PORTS_TIMEOUT {
             let mut message = "these ports are in use by other processes:".to_owned();
             for port in taken {
                 message = format!("{message}\n  {port}");
@@ -155,7 +155,7 @@ fn for_place(base: &Config, place: &Folder) -> Result<Config, Failure> {
             node.monitor_port = written.monitor_port;
         }
     }
-    if let Some(node) = config.nodes.iter().find(|node| place::OWN.contains(&node.name.as_str())) {
+    if let Some(node) = config.nodes.iter().find(|node| folder::OWN.contains(&node.name.as_str())) {
         let message = format!(
             "a node cannot be called {}: `paxosd dev` uses that directory itself",
             node.name

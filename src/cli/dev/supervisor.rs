@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -31,22 +31,22 @@ use crate::types::Role;
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long to wait for the last nodes once the cluster serves.
-const STRAGGLERS_PATIENCE: Duration = Duration::from_secs(1);
+const STRAGGLERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a cluster may take to serve. After that its state is shown as it is.
-const START_PATIENCE: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long one node may take to become healthy after its start.
-const NODE_PATIENCE: Duration = Duration::from_secs(5);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long all nodes may take to stop cleanly.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the nodes of one role may take to stop before the next role is stopped.
-const STAGE_PATIENCE: Duration = Duration::from_millis(2_500);
+const STAGE_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// How long the kernel may take to end a killed process.
-const KILL_PATIENCE: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Nodes that accept requests stop first and those that store values last, so that requests in
 /// progress can finish.
@@ -150,7 +150,7 @@ pub(super) async fn run(
     closing.cancel();
     supervisor.tasks.close();
     // The last replies are being sent. A caller that does not read its reply is not waited for.
-    drop(timeout(Duration::from_secs(1), supervisor.tasks.wait()).await);
+    drop(tokio::time::timeout(Duration::from_secs(1), supervisor.tasks.wait()).await);
     ended
 }
 
@@ -295,7 +295,7 @@ impl Supervisor {
         ask_to_stop(&child);
         self.tasks.spawn(async move {
             let said = format!("{} (pid {})", child.name, child.pid);
-            let in_time = timeout(STOP_PATIENCE, child.end()).await.is_ok();
+            let in_time = tokio::time::timeout(STOP_TIMEOUT, child.end()).await.is_ok();
             if !in_time {
                 child.signal(Signal::KILL);
                 child.end().await;
@@ -390,7 +390,7 @@ impl Supervisor {
         for child in &survivors {
             child.signal(Signal::KILL);
         }
-        let deadline = Instant::now() + KILL_PATIENCE;
+        let deadline = Instant::now() + KILL_TIMEOUT;
         for child in &survivors {
             drop(timeout_at(deadline, child.end()).await);
         }
@@ -450,7 +450,7 @@ fn ask_to_stop(child: &Child) {
 
 /// Stops the nodes, one role after the other, and waits for them.
 async fn stop_in_order(running: &[Child], processes: &[Process]) {
-    let deadline = Instant::now() + STOP_PATIENCE;
+    let deadline = Instant::now() + STOP_TIMEOUT;
     for role in STOP_ORDER {
         let is_of_role = |child: &&Child| {
             let process = process::find(processes, &child.name);
@@ -460,10 +460,10 @@ async fn stop_in_order(running: &[Child], processes: &[Process]) {
         for child in &stage {
             ask_to_stop(child);
         }
-        let patience = (Instant::now() + STAGE_PATIENCE).min(deadline);
+        let timeout = (Instant::now() + STAGE_TIMEOUT).min(deadline);
         for child in stage {
             // A slow node does not delay the next role any longer. It is waited for at the end.
-            drop(timeout_at(patience, child.end()).await);
+            drop(timeout_at(timeout, child.end()).await);
         }
     }
     for child in running {
@@ -474,14 +474,14 @@ async fn stop_in_order(running: &[Child], processes: &[Process]) {
 /// Waits until the cluster serves and the `started` nodes are healthy, or until the time is up, and
 /// returns the state.
 async fn first_service(client: &HttpClient, config: &Config, started: usize) -> Cluster {
-    let deadline = Instant::now() + START_PATIENCE;
+    let deadline = Instant::now() + START_TIMEOUT;
     let mut last_call = deadline;
     loop {
         // All nodes of a local cluster are at 127.0.0.1, whatever the environment says.
         let survey = survey(client, config, &Env::new()).await;
         let now = Instant::now();
         if survey.serves() {
-            last_call = last_call.min(now + STRAGGLERS_PATIENCE);
+            last_call = last_call.min(now + STRAGGLERS_TIMEOUT);
         }
         if now >= last_call || (survey.serves() && survey.healthy() >= started) {
             return survey;
@@ -501,7 +501,7 @@ async fn first_health(
         for node in &process.nodes {
             let monitor = Address::new(&node.host, node.monitor_port);
             let is_well = async || {
-                let reply = client.get(&monitor, "/health", NODE_PATIENCE).await;
+                let reply = client.get(&monitor, "/health", NODE_TIMEOUT).await;
                 reply.is_ok_and(|reply| health_problem(&reply).is_none())
             };
             while !is_well().await {
@@ -519,7 +519,7 @@ async fn first_health(
             }
             Reply::refused(text)
         }
-        () = sleep(NODE_PATIENCE) => Reply::done(format!("{said} is running, but not ready yet")),
+        () = sleep(NODE_TIMEOUT) => Reply::done(format!("{said} is running, but not ready yet")),
     }
 }
 

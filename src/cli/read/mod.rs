@@ -59,9 +59,9 @@ pub(super) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     if args.all || args.follow || (is_long && printer.format == Format::Text) {
         return Pages::new(&client, endpoints, call, &args, printer).print_wanted().await;
     }
-    let patience = Duration::from_millis(args.gateways.timeout_ms);
+    let timeout = Duration::from_millis(args.gateways.timeout_ms);
     let request = |left| (path(call, &args, left), Request::new(Full::default()));
-    let reply = ask(&client, &endpoints, patience, Effect::None, request).await;
+    let reply = ask(&client, &endpoints, timeout, Effect::None, request).await;
     let reply = reply.map_err(|failure| failure.offering(OPTIONS));
     if printer.format == Format::Json {
         return output::raw(reply);

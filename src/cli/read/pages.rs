@@ -290,15 +290,15 @@ impl<'a> Pages<'a> {
 
     /// Asks the nodes in turn for `count` values. The one that answered last comes first.
     async fn ask(&mut self, count: u64, query: &str) -> Result<Reply, Setbacks> {
-        let patience = Duration::from_millis(self.args.gateways.timeout_ms);
-        let patience = if self.args.follow { patience.clamp(POLL_MIN, POLL_MAX) } else { patience };
+        let timeout = Duration::from_millis(self.args.gateways.timeout_ms);
+        let timeout = if self.args.follow { timeout.clamp(POLL_MIN, POLL_MAX) } else { timeout };
         let client = if count == 1 { &self.one } else { &self.many };
         let request = |left: Duration| {
             let timeout_ms = left.as_millis().max(1);
             let path = format!("{}?{query}limit={count}&timeout_ms={timeout_ms}", self.call);
             (path, Request::new(Full::default()))
         };
-        let asked = ask_with(client, &self.endpoints, patience, Effect::None, request);
+        let asked = ask_with(client, &self.endpoints, timeout, Effect::None, request);
         let (place, reply) = asked.await?;
         self.endpoints.rotate_left(place);
         Ok(reply)

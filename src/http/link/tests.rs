@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use super::outbound::dial;
 use super::*;
-use crate::http::fixture::{Authority, LIMITS, PATIENCE, Raw, Server, Shown, in_time};
+use crate::http::fixture::{Authority, LIMITS, Raw, Server, Shown, TIMEOUT, in_time};
 use crate::http::tls::Pem;
 use crate::http::{Address, Bearer, Body, Certificates, Service, Tls, TlsMode, bind};
 
@@ -96,7 +96,7 @@ fn config(me: Identity) -> LinksConfig {
         names: names(),
         queue_frames_max: 16,
         frame_bytes_max: FRAME_BYTES_MAX,
-        connect_timeout: PATIENCE,
+        connect_timeout: TIMEOUT,
         retry_min: Duration::from_millis(1),
         retry_max: Duration::from_millis(10),
         seed: 1,
@@ -621,7 +621,7 @@ async fn a_peer_that_comes_back_is_linked_again() {
 #[tokio::test]
 async fn a_new_address_is_dialled_without_waiting_out_the_pause() {
     let slow =
-        LinksConfig { retry_min: PATIENCE * 2, retry_max: PATIENCE * 2, ..config(identity(1)) };
+        LinksConfig { retry_min: TIMEOUT * 2, retry_max: TIMEOUT * 2, ..config(identity(1)) };
     let mut one = Node::start_with(slow, Address::new("127.0.0.1", 0)).await;
     let mut two = Node::start(2).await;
     one.links.set_address(id(2), Address::new("no such name", 1));

@@ -27,7 +27,7 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore, Se
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, warn};
 use x509_parser::extensions::GeneralName;
@@ -332,11 +332,11 @@ impl Certificates {
     }
 
     /// Answers a caller who begins with TLS, and has so long for it. `None` if it is refused.
-    pub(super) async fn accept(&self, stream: TcpStream, patience: Duration) -> Option<Stream> {
+    pub(super) async fn accept(&self, stream: TcpStream, timeout: Duration) -> Option<Stream> {
         let from = stream.peer_addr().map(|from| from.ip().to_string()).unwrap_or_default();
         let server = self.node.as_ref()?.server.clone();
         let accepting = TlsAcceptor::from(server).accept(Socket::from(stream)).into_fallible();
-        let (error, mut stream) = match timeout(patience, accepting).await.ok()? {
+        let (error, mut stream) = match tokio::time::timeout(timeout, accepting).await.ok()? {
             Ok(stream) => return Some(Stream::Tls(Box::new(TlsStream::Server(stream)))),
             Err(refused) => refused,
         };
@@ -352,7 +352,7 @@ impl Certificates {
             while stream.read(&mut [0; 1024]).await? > 0 {}
             io::Result::Ok(())
         };
-        drop(timeout(FAREWELL, farewell).await);
+        drop(tokio::time::timeout(FAREWELL, farewell).await);
         None
     }
 

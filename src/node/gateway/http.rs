@@ -265,7 +265,7 @@ impl App {
     pub(in crate::node) async fn submit(&self, write: Write) -> Result<Submitted, Problem> {
         let gateway = self.gateway()?;
         check_values(&self.shared.config(), &write.values)?;
-        let timeout = self.patience(write.timeout_ms);
+        let timeout = self.timeout(write.timeout_ms);
         let Write { values, key, wait, is_list, .. } = write;
         let (reply, received) = oneshot::channel();
         if !gateway.tell(Call::Send { values, key, timeout, wait, reply }).await {
@@ -275,9 +275,9 @@ impl App {
     }
 
     /// How long the caller of a write waits: `timeout_ms`, or the configured time.
-    pub(in crate::node) fn patience(&self, timeout_ms: Option<u64>) -> Duration {
-        let patience = timeout_ms.unwrap_or(self.shared.config().client.timeout_ms);
-        Duration::from_millis(patience.clamp(1, 3_600_000))
+    pub(in crate::node) fn timeout(&self, timeout_ms: Option<u64>) -> Duration {
+        let timeout = timeout_ms.unwrap_or(self.shared.config().client.timeout_ms);
+        Duration::from_millis(timeout.clamp(1, 3_600_000))
     }
 
     /// Waits for the outcome of a write. `status` is the word for a delivered one.

@@ -6,7 +6,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::http::RETRY;
 use super::watching::{Watched, Watching};
@@ -47,12 +47,13 @@ impl App {
         };
         let resumed = sse::last_event_id(request.headers()).map(|last| last.saturating_add(1));
         let from = resumed.or(query.parse("from")?).map(Revision::new);
-        let patience = timeout_of(query, self.shared.config().client.timeout_ms)?;
+        let timeout = timeout_of(query, self.shared.config().client.timeout_ms)?;
         let progress_ms = query.parse::<u64>("progress_ms")?;
         let progress_ms = progress_ms.map(|it| it.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
         let quiet = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut watching = self.watch_from(&Watch::of(keys), from);
-        let first = timeout(patience, self.shared.unless_cut_off(watching.next())).await;
+        let first =
+            tokio::time::timeout(timeout, self.shared.unless_cut_off(watching.next())).await;
         let first = first.ok().flatten().ok_or_else(|| {
             Problem::unavailable("No learners available", RETRY)
                 .detail("no learner answered that reaches a quorum of acceptors")

@@ -184,7 +184,7 @@ impl App {
         write: Write,
         ending: &CancellationToken,
     ) -> Result<Written, Problem> {
-        let until = Instant::now() + self.patience(write.timeout_ms);
+        let until = Instant::now() + self.timeout(write.timeout_ms);
         loop {
             let settled = self.settled(submitted?, "value sent").await;
             let is_full =

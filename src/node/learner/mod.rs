@@ -770,7 +770,7 @@ fn look_up(log: Option<&StateMachine>, name: CommandId) -> Known {
 }
 
 /// How long a read from a gateway is kept. The gateway itself gives up much earlier.
-const GATEWAY_PATIENCE: Duration = Duration::from_secs(5);
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Waiting {
     /// Whether nobody waits for the answer any more.
@@ -778,7 +778,7 @@ impl Waiting {
         match &self.call {
             Call::Read(_, Asker::Handler(reply)) => reply.is_closed(),
             Call::Read(_, Asker::Gateway { .. }) | Call::Ask(..) => {
-                now.since(self.since) > GATEWAY_PATIENCE
+                now.since(self.since) > GATEWAY_TIMEOUT
             }
             Call::LookUp(_, reply) => reply.is_closed(),
             Call::Keys(_, reply) => reply.is_closed(),

@@ -10,7 +10,7 @@ const NEWS_MS = 5000;
 const SETTLE_MS = 400;
 
 /** How long a wanted way may take to become whole. Under load, a slot may never be shown. */
-const PATIENCE_MS = 4000;
+const TIMEOUT_MS = 4000;
 
 /** Longer lists of names are told as a number. */
 const NAMED_MAX = 4;
@@ -45,7 +45,7 @@ export class Ways {
 
     /** Shows this slot now, as soon as its way is whole. */
     want(slot) {
-        this.#wanted = { slot, until: performance.now() + PATIENCE_MS };
+        this.#wanted = { slot, until: performance.now() + TIMEOUT_MS };
         this.#cut();
     }
 

@@ -70,10 +70,10 @@ impl Queue {
         }
     }
 
-    /// Waits until everything is written, but no longer than `patience`.
-    pub(super) fn flush(&self, patience: Duration) {
+    /// Waits until everything is written, but no longer than `timeout`.
+    pub(super) fn flush(&self, timeout: Duration) {
         let is_busy = |state: &mut State| !state.is_idle;
-        drop(self.emptied.wait_timeout_while(self.lock(), patience, is_busy));
+        drop(self.emptied.wait_timeout_while(self.lock(), timeout, is_busy));
     }
 
     fn run(&self, mut to: impl Write) {
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
     use std::io::{BufRead, BufReader, Read};
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
     fn lines_are_written_in_their_order_and_a_flush_waits_for_them() {
@@ -148,7 +148,7 @@ mod tests {
         for line in ["one\n", "two\n", "three\n"] {
             queue.push(line.as_bytes());
         }
-        queue.flush(PATIENCE);
+        queue.flush(TIMEOUT);
         let mut read = [0; 14];
         BufReader::new(reader).read_exact(&mut read).unwrap();
         assert_eq!(&read, b"one\ntwo\nthree\n");
@@ -174,7 +174,7 @@ mod tests {
         for _ in 0..kept {
             assert_eq!(lines.next().unwrap().unwrap().len(), line.len() - 1);
         }
-        queue.flush(PATIENCE);
+        queue.flush(TIMEOUT);
         queue.push(b"new\n");
         assert_eq!(lines.next().unwrap().unwrap(), "new");
     }

@@ -40,7 +40,7 @@ impl Rules<'_> {
         let pod = &deployment["spec"]["template"]["spec"];
         self.security(node, pod, container(deployment));
         self.probes(node, container(deployment));
-        self.patience(node, deployment);
+        self.timeout(node, deployment);
         self.farewell(node, pod, container(deployment));
         self.resources(node, container(deployment));
         self.place(node, pod, deployment);
@@ -98,7 +98,7 @@ impl Rules<'_> {
     }
 
     /// A rollout has not failed while the node may still be reading its disk.
-    fn patience(&mut self, node: &NodeConfig, deployment: &Value) {
+    fn timeout(&mut self, node: &NodeConfig, deployment: &Value) {
         let probe = &container(deployment)["startupProbe"];
         let number = |key: &str| probe[key].as_u64().unwrap_or(0);
         let start_s = number("periodSeconds") * number("failureThreshold");

@@ -53,7 +53,7 @@ const USUAL_COUNTS: usize = 10;
 const NEAR_VALUES: u64 = 20_000;
 
 /// How long a learner may take to catch up.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(600);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Between two looks how far it is.
 const LOOK: Duration = Duration::from_millis(50);
@@ -367,7 +367,7 @@ async fn await_learner(
     is_enough: impl AsyncFn(u64) -> bool,
 ) -> Result<u64> {
     let started = Instant::now();
-    while started.elapsed() < CATCH_UP_PATIENCE {
+    while started.elapsed() < CATCH_UP_TIMEOUT {
         if let Some(own) = learner.delivered().await
             && is_enough(own).await
         {

@@ -28,7 +28,7 @@ use crate::wire::{self, Caller, Doors};
 pub(crate) use paxosd::Node;
 
 /// How long a system may take until each of its nodes takes a write.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Between two tries of a write meanwhile.
 const RETRY: Duration = Duration::from_millis(100);
@@ -199,7 +199,7 @@ impl Cluster {
                     self.known = number;
                     break;
                 };
-                if started.elapsed() > START_PATIENCE {
+                if started.elapsed() > START_TIMEOUT {
                     let (system, why) = (self.system.title(), setback.why());
                     bail!("{system} takes no writes at {door}: {why}; its logs:\n{}", self.logs());
                 }
@@ -238,7 +238,7 @@ impl Cluster {
             if let [leader] = leading[..] {
                 return Ok(leader);
             }
-            if started.elapsed() > START_PATIENCE {
+            if started.elapsed() > START_TIMEOUT {
                 let (system, leaders) = (self.system.title(), leading.len());
                 bail!("{system} has {leaders} leaders, not one; its logs:\n{}", self.logs());
             }

@@ -22,13 +22,13 @@ use crate::value::value;
 use crate::wire::{Caller, http};
 
 /// How long the processes may take to be there.
-const SPAWN_PATIENCE: Duration = Duration::from_secs(10);
+const SPAWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Between two looks for them.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// How long a node may take until it is healthy.
-const HEALTH_PATIENCE: Duration = Duration::from_secs(60);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Between two looks whether it is, where the time is taken.
 const GLANCE: Duration = Duration::from_millis(2);
@@ -91,7 +91,7 @@ async fn await_pid(cluster: &mut Cluster, name: &str) -> Result<u32> {
             return Ok(pid);
         }
         cluster.check()?;
-        if started.elapsed() > SPAWN_PATIENCE {
+        if started.elapsed() > SPAWN_TIMEOUT {
             bail!("paxosd dev wrote no {}; its logs:\n{}", pid_file.display(), cluster.logs());
         }
         sleep(LOOK).await;
@@ -169,7 +169,7 @@ impl Cluster {
                 let Err(setback) = asked else { return Ok(()) };
                 why = setback.why();
             }
-            if started.elapsed() > SPAWN_PATIENCE {
+            if started.elapsed() > SPAWN_TIMEOUT {
                 bail!("the members do not change: {why}; its logs:\n{}", self.logs());
             }
             sleep(LOOK).await;
@@ -211,7 +211,7 @@ impl Cluster {
     pub(crate) async fn await_health(&self, node: &Node) -> Result<()> {
         let started = Instant::now();
         while http::ask(node.address, ("GET", "/health"), b"").await.is_err() {
-            if started.elapsed() > HEALTH_PATIENCE {
+            if started.elapsed() > HEALTH_TIMEOUT {
                 bail!("{} does not become healthy; its logs:\n{}", node.name, self.logs());
             }
             sleep(GLANCE).await;

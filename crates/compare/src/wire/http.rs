@@ -70,11 +70,11 @@ pub(crate) async fn ask(
     let asked = async {
         Connection::open(address).await?.ask((method, path), body, |body| Ok(body.to_vec())).await
     };
-    timeout(PATIENCE, asked).await.unwrap_or(Err(Setback::Lost("no answer in time")))
+    timeout(TIMEOUT, asked).await.unwrap_or(Err(Setback::Lost("no answer in time")))
 }
 
 /// How long one question may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Headers of an answer at most.
 const HEADERS_MAX: usize = 32;

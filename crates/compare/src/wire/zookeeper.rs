@@ -19,7 +19,7 @@ const SESSION_TIMEOUT_MS: i32 = 30_000;
 
 /// How long a server may take to begin a session. One that is stopped never does, though its kernel
 /// takes the connection.
-const OPENING_PATIENCE: Duration = Duration::from_secs(1);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Bytes of the longest answer that is read.
 const FRAME_BYTES_MAX: usize = 1 << 20;
@@ -90,7 +90,7 @@ pub(crate) async fn leads(address: SocketAddr) -> Result<bool, Setback> {
         stream.read_to_end(&mut answer).await.map_err(|_| BROKEN)?;
         Ok(is_leaders(&answer))
     };
-    timeout(OPENING_PATIENCE, asked).await.unwrap_or(Err(BROKEN))
+    timeout(OPENING_TIMEOUT, asked).await.unwrap_or(Err(BROKEN))
 }
 
 fn is_leaders(answer: &[u8]) -> bool {
@@ -107,7 +107,7 @@ struct Session {
 
 impl Session {
     async fn open(address: SocketAddr) -> Result<Self, Setback> {
-        let opened = timeout(OPENING_PATIENCE, Self::begin(address)).await;
+        let opened = timeout(OPENING_TIMEOUT, Self::begin(address)).await;
         opened.unwrap_or(Err(Setback::Lost("no session in time")))
     }
 

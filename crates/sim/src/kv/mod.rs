@@ -156,7 +156,7 @@ impl World {
             }
             _ => (Asked::Txn, Request::Txn(transaction(number, held, floor, chance))),
         };
-        let deadline = self.now + chance.random_range(self.options.patience.clone());
+        let deadline = self.now + chance.random_range(self.options.timeout.clone());
         let id = OperationId(number);
         let Some(keys) = &mut self.keys else { return false };
         if let Request::Revoke(lease) = request {

@@ -312,7 +312,7 @@ impl Etcd {
     async fn insist_on(self, change: Change) {
         let closing = &self.app.shared.closing;
         for _ in 0..LEAVE_ATTEMPTS_MAX {
-            let changed = self.app.change_keys(change.clone(), self.patience()).await;
+            let changed = self.app.change_keys(change.clone(), self.timeout()).await;
             let has_failed = matches!(changed, Err(KeysError::Failed(_)));
             if !has_failed || closing.run_until_cancelled(sleep(LEAVE_PAUSE)).await.is_none() {
                 return;

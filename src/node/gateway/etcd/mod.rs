@@ -316,18 +316,18 @@ impl Etcd {
     }
 
     /// How long the cluster may take to answer.
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         Duration::from_millis(self.app.shared.config().client.timeout_ms)
     }
 
     async fn change(&self, change: Change) -> Result<Changed, Error> {
         let left = self.write_terms.as_ref().and_then(Terms::time_left);
-        let timeout = left.unwrap_or(Duration::MAX).saturating_add(GRACE).min(self.patience());
+        let timeout = left.unwrap_or(Duration::MAX).saturating_add(GRACE).min(self.timeout());
         Ok(self.app.change_keys(change, timeout).await?)
     }
 
     async fn look_up(&self, lookup: Lookup, is_linearizable: bool) -> Result<LookupResult, Error> {
-        Ok(self.app.look_up(&lookup, is_linearizable, self.patience()).await?)
+        Ok(self.app.look_up(&lookup, is_linearizable, self.timeout()).await?)
     }
 
     /// The revision of the keys. It may be a little late.

@@ -174,7 +174,7 @@ impl Stream {
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         let from = u64::try_from(request.start_revision).ok().filter(|from| *from > 0);
         let mut watching = self.etcd.app.watch_from(&watch, from.map(Revision::new));
-        let first = timeout(self.etcd.patience(), watching.next()).await;
+        let first = timeout(self.etcd.timeout(), watching.next()).await;
         // Clients in Go close all watches if they hear that there is no leader.
         let late = || {
             if self.needs_leader { Error::unavailable(NO_LEADER) } else { Error::timed_out() }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode, body::Incoming};
-use tokio::time::timeout;
 
 use super::{Caller, Missing, Place, Plan, Text};
 use crate::http::body::{BodyError, BodySender, JSON, json_bytes};
@@ -21,12 +20,12 @@ const CHUNKS_MAX: usize = 1;
 
 impl App {
     /// Answers with `text`, which begins where `plan` says. A long one that finds no room within
-    /// `patience` is refused.
+    /// `timeout` is refused.
     pub(in crate::node) async fn answer_with(
         &self,
         mut text: Text,
         plan: Plan,
-        patience: Duration,
+        timeout: Duration,
     ) -> Answer {
         if let Some(values) = plan.short(&text) {
             return Ok(json_bytes(StatusCode::OK, text.whole(values)));
@@ -34,7 +33,7 @@ impl App {
         // The answer may take long, and the plan holds values.
         drop(plan);
         let caller = self.learner()?.room.caller();
-        let first = timeout(patience, self.piece(&caller, &mut text));
+        let first = tokio::time::timeout(timeout, self.piece(&caller, &mut text));
         let first = first.await.map_err(|_| no_room())??;
         if text.is_whole() {
             return Ok(in_one_piece(first));
@@ -85,7 +84,7 @@ impl App {
             if !self.send_rest(&caller, text, to).await {
                 return;
             }
-            let sent = match timeout(sse::HEARTBEAT, delivered.changed()).await {
+            let sent = match tokio::time::timeout(sse::HEARTBEAT, delivered.changed()).await {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(_)) => return,
                 Err(_) => to.send_data(sse::HEARTBEAT_TEXT).await,

@@ -24,7 +24,7 @@ use crate::types::{
 const RETRY: u64 = 100;
 const IN_FLIGHT: usize = 5;
 const MESSAGE_BYTES: usize = 300;
-const PATIENCE: u64 = 1_000;
+const TIMEOUT: u64 = 1_000;
 
 // Each command keeps its id.
 
@@ -105,7 +105,7 @@ fn every_retry_has_the_same_id() {
 fn a_restarted_gateway_has_another_session() {
     let lives = [[1; 32], [2; 32]].map(|seed| {
         let mut gateway = Gateway::new(config(), at(0), seed);
-        gateway.submit(at(0), values(&["a"]), None, at(PATIENCE)).unwrap().session
+        gateway.submit(at(0), values(&["a"]), None, at(TIMEOUT)).unwrap().session
     });
     assert_ne!(lives[0], lives[1]);
 }
@@ -197,7 +197,7 @@ fn a_request_that_old_programs_refuse_waits_for_its_other_attempts() {
     lab.pass(RETRY);
     lab.refuse_last(&RejectReason::OldPrograms);
     assert_eq!(done(&lab.seen), []);
-    assert_eq!(done(&lab.pass(PATIENCE)), [(id, unknown(None))]);
+    assert_eq!(done(&lab.pass(TIMEOUT)), [(id, unknown(None))]);
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn a_caller_gets_one_answer_when_its_command_is_delivered() {
     assert_eq!(done(&told), [(id, applied_answer(7))]);
     // The other learner sends the same notice.
     assert_eq!(lab.notify(id, applied(7)), []);
-    lab.pass(2 * PATIENCE);
+    lab.pass(2 * TIMEOUT);
     assert_eq!(done(&lab.seen).len(), 1);
 }
 
@@ -260,7 +260,7 @@ fn a_key_travels_in_the_command_and_its_outcome_comes_back() {
 fn nobody_waits_longer_than_the_deadline() {
     let mut lab = Lab::new();
     let id = lab.write("a");
-    assert_eq!(done(&lab.pass(PATIENCE - 1)), []);
+    assert_eq!(done(&lab.pass(TIMEOUT - 1)), []);
     // No proposer could be reached, so it is certain that nothing was proposed.
     assert_eq!(done(&lab.pass(1)), [(id, not_applied(None))]);
 }
@@ -270,10 +270,10 @@ fn when_every_attempt_was_refused_it_is_certainly_not_applied() {
     let mut lab = Lab::open();
     let id = lab.write("a");
     let reason = RejectReason::NoQuorum { need: 2, have: 1, missing: [acceptor(5)].into() };
-    for _ in 0..PATIENCE {
+    for _ in 0..TIMEOUT {
         lab.refuse_last(&reason);
         assert_eq!(done(&lab.seen), [], "it tries until the deadline");
-        if lab.now + 2 >= PATIENCE {
+        if lab.now + 2 >= TIMEOUT {
             break;
         }
         lab.pass(1);
@@ -288,7 +288,7 @@ fn no_first_attempt_is_made_just_before_the_deadline() {
     let mut lab = Lab::open();
     let id = lab.write("a");
     lab.refuse_last(&RejectReason::Busy);
-    for _ in 0..PATIENCE - RETRY / 4 {
+    for _ in 0..TIMEOUT - RETRY / 4 {
         lab.pass(1);
         lab.refuse_last(&RejectReason::Busy);
     }
@@ -305,7 +305,7 @@ fn one_unanswered_attempt_makes_the_outcome_unknown() {
     lab.refuse_last(&RejectReason::Busy);
     lab.pass(RETRY / 4);
     lab.refuse_last(&RejectReason::Busy);
-    let told = lab.pass(PATIENCE);
+    let told = lab.pass(TIMEOUT);
     assert_eq!(done(&told), [(id, unknown(Some(RejectReason::Busy)))]);
 }
 
@@ -328,7 +328,7 @@ fn an_abandoned_attempt_may_still_be_chosen() {
     for proposer in PROPOSERS {
         lab.step(Input::LinkDown(node(proposer)));
     }
-    let told = lab.pass(PATIENCE);
+    let told = lab.pass(TIMEOUT);
     assert_eq!(done(&told), [(id, unknown(Some(reason)))]);
 }
 
@@ -342,7 +342,7 @@ fn a_command_with_an_unknown_outcome_is_cancelled_to_settle_it() {
     ] {
         let mut lab = Lab::open();
         let id = lab.write("a");
-        let told = lab.pass(PATIENCE);
+        let told = lab.pass(TIMEOUT);
         assert_eq!(done(&told), [(id, unknown(None))]);
         let cancel = sent(&told).pop().unwrap().commands.pop().unwrap();
         assert_eq!(cancel.operation, Operation::Cancel { target: id });
@@ -355,7 +355,7 @@ fn a_command_with_an_unknown_outcome_is_cancelled_to_settle_it() {
 fn a_cancellation_that_was_cancelled_itself_says_nothing_about_its_target() {
     let mut lab = Lab::open();
     let id = lab.write("a");
-    let told = lab.pass(PATIENCE);
+    let told = lab.pass(TIMEOUT);
     let cancel = sent(&told).pop().unwrap().commands.pop().unwrap();
     let told = done(&lab.notify(cancel.id, Outcome::NotApplied));
     assert!(told.iter().all(|(it, _)| *it != id), "{told:?}");
@@ -366,7 +366,7 @@ fn a_cancellation_that_was_cancelled_itself_says_nothing_about_its_target() {
 fn a_late_notice_settles_an_unknown_outcome() {
     let mut lab = Lab::open();
     let id = lab.write("a");
-    let told = lab.pass(PATIENCE);
+    let told = lab.pass(TIMEOUT);
     let cancel = sent(&told).pop().unwrap().commands.pop().unwrap();
     assert_eq!(done(&lab.notify(id, applied(7))), [(id, applied_answer(7))]);
     let (first, last) = (Index::new(7), Index::new(7));
@@ -378,7 +378,7 @@ fn a_late_notice_settles_an_unknown_outcome() {
 fn after_the_deadline_only_the_cancellation_is_repeated() {
     let mut lab = Lab::open();
     let id = lab.write("a");
-    lab.pass(PATIENCE);
+    lab.pass(TIMEOUT);
     let mut after = lab.pass(10 * RETRY);
     after.extend(lab.lead(6, 2));
     let operations = operations(&after);
@@ -404,7 +404,7 @@ fn a_caller_can_settle_any_command_or_gets_a_timeout() {
     assert_eq!(done(&told), [(id, WriteResult::of(Outcome::TargetNotApplied))]);
     let id = lab.gateway.cancel(at(lab.now), target, lab.deadline()).unwrap();
     lab.flush();
-    assert_eq!(done(&lab.pass(PATIENCE)), [(id, unknown(None))]);
+    assert_eq!(done(&lab.pass(TIMEOUT)), [(id, unknown(None))]);
     assert_eq!(lab.gateway.status().in_flight, 0);
 }
 
@@ -483,7 +483,7 @@ fn a_former_leader_is_forgotten_but_a_busy_one_is_not() {
 fn two_followers_cannot_pass_a_command_back_and_forth_for_ever() {
     let mut lab = Lab::open();
     let id = lab.write("a");
-    for _ in 0..PATIENCE {
+    for _ in 0..TIMEOUT {
         let last = sent(&lab.seen).pop().unwrap();
         let other = if last.to == proposer(1) { proposer(2) } else { proposer(1) };
         lab.refuse_last(&RejectReason::NotLeader { leader: Some(other) });
@@ -491,7 +491,7 @@ fn two_followers_cannot_pass_a_command_back_and_forth_for_ever() {
     }
     // There is a pause before each attempt, and the attempts end.
     let attempts = u64::try_from(sent(&lab.seen).len()).unwrap();
-    assert!(attempts <= PATIENCE / (RETRY / 8) + 1, "{attempts}");
+    assert!(attempts <= TIMEOUT / (RETRY / 8) + 1, "{attempts}");
     let outcomes = done(&lab.seen).into_iter().map(|(id, answer)| (id, answer.outcome));
     assert_eq!(outcomes.collect::<Vec<_>>(), [(id, Outcome::NotApplied)]);
 }
@@ -544,7 +544,7 @@ fn a_refused_command_with_an_unknown_outcome_is_not_applied() {
 fn a_cancellation_continues_in_the_next_session() {
     let mut lab = Lab::open();
     let id = lab.write("a");
-    let told = lab.pass(PATIENCE);
+    let told = lab.pass(TIMEOUT);
     let cancel = sent(&told).pop().unwrap().commands.pop().unwrap();
     lab.pass(RETRY);
     lab.notify(cancel.id, Outcome::Refused);
@@ -660,7 +660,7 @@ impl World {
         match fate {
             Fate::Write => {
                 let text = format!("value {}", self.written.len());
-                let deadline = at(self.lab.now + PATIENCE / 4);
+                let deadline = at(self.lab.now + TIMEOUT / 4);
                 let taken =
                     self.lab.gateway.submit(at(self.lab.now), values(&[&text]), None, deadline);
                 if let Ok(id) = taken {
@@ -795,7 +795,7 @@ fn a_large_write_that_was_never_sent_is_certainly_not_applied() {
     let mut lab = Lab::open();
     let long = "1".repeat(SENT_BYTES_MAX);
     let (sent_one, held) = (lab.write(&long), lab.write(&long));
-    let told = done(&lab.pass(PATIENCE));
+    let told = done(&lab.pass(TIMEOUT));
     assert!(told.contains(&(sent_one, unknown(None))), "{told:?}");
     assert!(told.contains(&(held, not_applied(Some(RejectReason::Busy)))));
     let next = lab.write_now(&long);
@@ -807,7 +807,7 @@ fn a_waiting_large_write_is_not_sent_just_before_its_deadline() {
     let mut lab = Lab::open();
     let long = "1".repeat(SENT_BYTES_MAX);
     let (first, held) = (lab.write(&long), lab.write(&long));
-    lab.pass(PATIENCE - RETRY / 8);
+    lab.pass(TIMEOUT - RETRY / 8);
     assert!(sent(&lab.notify(first, applied(1))).is_empty());
     let told = done(&lab.pass(RETRY));
     assert_eq!(told, [(held, not_applied(Some(RejectReason::Busy)))]);
@@ -924,7 +924,7 @@ fn a_command_that_is_too_large_for_the_leader_is_not_sent_again() {
     let id = lab.write("a");
     lab.refuse_last(&RejectReason::TooLarge);
     assert_eq!(done(&lab.seen), [(id, not_applied(Some(RejectReason::TooLarge)))]);
-    assert_eq!(lab.pass(PATIENCE), []);
+    assert_eq!(lab.pass(TIMEOUT), []);
     assert_eq!(lab.gateway.status().leader, Some(leader_ballot()));
 }
 
@@ -1013,10 +1013,10 @@ impl Lab {
     }
 
     fn deadline(&self) -> Instant {
-        at(self.now + PATIENCE)
+        at(self.now + TIMEOUT)
     }
 
-    /// A caller writes a value, and waits for `PATIENCE`.
+    /// A caller writes a value, and waits for `TIMEOUT`.
     fn write(&mut self, text: &str) -> CommandId {
         let deadline = self.deadline();
         let id = self.gateway.submit(at(self.now), values(&[text]), None, deadline).unwrap();

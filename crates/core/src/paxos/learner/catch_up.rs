@@ -235,9 +235,9 @@ impl Learner {
         if now >= self.catch_up.fill_at {
             // The leader may need a new phase 1 to decide the slot. This does not help a learner
             // that the acceptors cannot reach, so it asks less and less often.
-            let patience =
+            let timeout =
                 self.config.settings.fill_after * (1 << self.catch_up.fills.min(FILLS_DOUBLED));
-            self.catch_up.fill_at = now + patience;
+            self.catch_up.fill_at = now + timeout;
             let slot = self.delivered_slot().next();
             // No leader can decide a trimmed slot, so do not disturb it.
             if stuck >= self.config.settings.fill_after && slot > self.catch_up.trimmed {

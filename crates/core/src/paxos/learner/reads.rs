@@ -15,7 +15,7 @@ use crate::paxos::state_machine::Jump;
 
 /// A round that begins within this time of the last one asks only the quorum that answered then. It
 /// asks the other acceptors after the same time.
-const QUORUM_PATIENCE: Duration = Duration::from_millis(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// One round of so many asks all acceptors at once, to find the quickest ones again.
 const ASK_ALL_EVERY: u64 = 16;
@@ -171,7 +171,7 @@ impl Learner {
         }
         self.reads.nonce += 1;
         let recent =
-            self.reads.last_quorum.take().filter(|(_, at)| now.since(*at) < QUORUM_PATIENCE);
+            self.reads.last_quorum.take().filter(|(_, at)| now.since(*at) < QUORUM_TIMEOUT);
         let quorum = recent
             .map(|(quorum, _)| quorum)
             .filter(|_| !self.reads.nonce.is_multiple_of(ASK_ALL_EVERY));
@@ -181,7 +181,7 @@ impl Learner {
             tokens: std::mem::take(&mut self.reads.next_round),
             answers: Tally::default(),
             highest: Slot::ZERO,
-            resend_at: now + quorum.map_or(resend, |_| resend.min(QUORUM_PATIENCE)),
+            resend_at: now + quorum.map_or(resend, |_| resend.min(QUORUM_TIMEOUT)),
         };
         let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
         self.ask_highest_votes(round.nonce, is_asked, out);

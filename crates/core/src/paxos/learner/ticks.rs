@@ -19,7 +19,7 @@ const PERIOD: Duration = Duration::from_millis(200);
 
 /// How long the other learners wait for a tick, at least. They also wait for a random part of
 /// [`SPREAD_MS`], so that one of them is first.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The longest random part, in milliseconds.
 const SPREAD_MS: u64 = 200;
@@ -83,7 +83,7 @@ impl Ticks {
         } else if self.due.is_none() || keys.ticks() != self.counted {
             self.counted = keys.ticks();
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock);
-            let due = if is_mine { self.proposed_at + PERIOD } else { self.patience(now) };
+            let due = if is_mine { self.proposed_at + PERIOD } else { self.timeout(now) };
             self.due = Some(due);
         }
     }
@@ -92,11 +92,11 @@ impl Ticks {
     fn propose(&mut self, now: Instant) {
         self.proposed += 1;
         self.proposed_at = now;
-        self.due = Some(self.patience(now));
+        self.due = Some(self.timeout(now));
     }
 
-    fn patience(&mut self, now: Instant) -> Instant {
-        now + PATIENCE + Duration::from_millis(self.chance.next_u64() % (SPREAD_MS + 1))
+    fn timeout(&mut self, now: Instant) -> Instant {
+        now + TIMEOUT + Duration::from_millis(self.chance.next_u64() % (SPREAD_MS + 1))
     }
 }
 

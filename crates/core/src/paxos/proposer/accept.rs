@@ -230,12 +230,12 @@ impl Leading {
         }
     }
 
-    /// Sends proposals again that were not chosen within `patience`. The wait then doubles each
+    /// Sends proposals again that were not chosen within `timeout`. The wait then doubles each
     /// time.
-    fn resend_overdue(&mut self, now: Instant, patience: Duration, out: &mut Vec<Effect>) {
+    fn resend_overdue(&mut self, now: Instant, timeout: Duration, out: &mut Vec<Effect>) {
         let first_unchosen = self.first_unchosen();
         for (&slot, proposal) in &mut self.in_flight {
-            if now.since(proposal.sent_at) < patience * 2_u32.pow(proposal.resends) {
+            if now.since(proposal.sent_at) < timeout * 2_u32.pow(proposal.resends) {
                 continue;
             }
             proposal.sent_at = now;

@@ -673,13 +673,13 @@ impl Proposer {
 
     /// The acceptors that have not answered for a while, or do not vote.
     fn missing(&self, now: Instant) -> BTreeSet<AcceptorId> {
-        let patience = self.config.settings.timeout * 3;
+        let timeout = self.config.settings.timeout * 3;
         self.candidates()
             .into_iter()
             .filter(|acceptor| {
                 self.strangers.contains_key(acceptor)
                     || !self.up.contains(&acceptor.node())
-                    || self.heard.get(acceptor).is_none_or(|&at| now.since(at) > patience)
+                    || self.heard.get(acceptor).is_none_or(|&at| now.since(at) > timeout)
             })
             .collect()
     }

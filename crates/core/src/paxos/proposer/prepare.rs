@@ -196,7 +196,7 @@ impl Proposer {
             led: BTreeMap::new(),
             trimmed: Slot::ZERO,
             resend_at: now + self.config.settings.resend,
-            give_up_at: now + self.patience(),
+            give_up_at: now + self.timeout(),
             heartbeat_at: now,
         };
         out.push(Effect::Event(Event::Prepares { ballot, from_slot }));
@@ -251,7 +251,7 @@ impl Proposer {
     /// heartbeats to the witnesses. Otherwise the other proposers would start elections too, and no
     /// phase 1 would ever finish.
     fn announce_phase_1(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let give_up_at = now + self.patience();
+        let give_up_at = now + self.timeout();
         let Phase::Preparing(preparing) = &mut self.phase else { return };
         preparing.give_up_at = give_up_at;
         if now < preparing.heartbeat_at {
@@ -271,7 +271,7 @@ impl Proposer {
     }
 
     /// How long phase 1 may continue without a new answer.
-    fn patience(&mut self) -> Duration {
+    fn timeout(&mut self) -> Duration {
         self.config.settings.timeout * 4 + self.jitter(self.config.settings.timeout)
     }
 

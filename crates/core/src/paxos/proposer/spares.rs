@@ -72,20 +72,20 @@ impl Spares {
     }
 
     /// Notes that a slot was chosen, which was proposed at `since`. Returns whether an acceptor of
-    /// the front has been late for longer than `patience`. A single late vote does not matter: a
+    /// the front has been late for longer than `timeout`. A single late vote does not matter: a
     /// spare can get a new request early, together with older ones, and be faster by chance.
     pub(super) fn is_front_late(
         &mut self,
         votes: &Tally,
         since: Instant,
         now: Instant,
-        patience: Duration,
+        timeout: Duration,
     ) -> bool {
         if self.front.iter().all(|&acceptor| votes.contains(acceptor)) {
             self.late_since = None;
             return false;
         }
-        now.since(*self.late_since.get_or_insert(since)) > patience
+        now.since(*self.late_since.get_or_insert(since)) > timeout
     }
 
     /// Whether `acceptor` gets its requests later.
@@ -102,11 +102,11 @@ impl Spares {
         self.owed.push(accept);
     }
 
-    /// When to send the waiting requests, if there are any and they may wait for `patience`.
-    pub(super) fn due_at(&self, patience: Duration) -> Option<Instant> {
+    /// When to send the waiting requests, if there are any and they may wait for `timeout`.
+    pub(super) fn due_at(&self, timeout: Duration) -> Option<Instant> {
         let is_much = self.owed.len() >= OWED_SLOTS_MAX || self.bytes >= OWED_BYTES_MAX;
-        let patience = if is_much { Duration::ZERO } else { patience };
-        (!self.owed.is_empty()).then(|| self.since + patience)
+        let timeout = if is_much { Duration::ZERO } else { timeout };
+        (!self.owed.is_empty()).then(|| self.since + timeout)
     }
 
     /// Sends all waiting requests to the spares.
