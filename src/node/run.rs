@@ -82,7 +82,7 @@ pub async fn run(
     let log = Arc::new(log);
     let neighbours = Arc::new(Neighbours::new(nodes.iter().map(|(me, _)| me.id).collect()));
     // One for all its nodes, so that each can tell its neighbours from their twins.
-    let incarnation = Incarnation(chance().next_u64() | 1);
+    let incarnation = Incarnation(rng().next_u64() | 1);
     let mut starting = Vec::new();
     for (me, origin) in nodes {
         let reloads = Reloads { origin, log: log.clone(), hangup: hangup()? };
@@ -201,7 +201,7 @@ fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
 }
 
 /// A random generator with a seed from the operating system.
-fn chance() -> ChaCha20Rng {
+fn rng() -> ChaCha20Rng {
     let mut seed = [0; 32];
     for half in seed.chunks_mut(16) {
         half.copy_from_slice(uuid::Uuid::new_v4().as_bytes());
@@ -218,14 +218,14 @@ async fn start(
     reloads: Reloads,
 ) -> anyhow::Result<RunningNode> {
     let clock = Clock::start();
-    let mut chance = chance();
+    let mut rng = rng();
     let stop = CancellationToken::new();
     let tracker = Tasks::new();
     let (link_events, events) = mpsc::channel(256);
     let mut gossip_seed = [0; 32];
-    chance.fill_bytes(&mut gossip_seed);
+    rng.fill_bytes(&mut gossip_seed);
     let (prepared, gossip, directory) =
-        gossip::prepare(&config, &me, clock, chance.next_u64(), gossip_seed)?;
+        gossip::prepare(&config, &me, clock, rng.next_u64(), gossip_seed)?;
     let access = Access::new(access::read(&config, Some(&me)).map_err(anyhow::Error::msg)?);
     let config = Arc::new(config);
     let settings = watch::Sender::new(config.clone());
@@ -244,7 +244,7 @@ async fn start(
             connect_timeout: Duration::from_secs(2),
             retry_min: Duration::from_millis(20),
             retry_max: Duration::from_millis(500),
-            seed: chance.next_u64(),
+            seed: rng.next_u64(),
         },
         link_events.clone(),
         &stop,
@@ -274,7 +274,7 @@ async fn start(
         leader: watch::Sender::new(None),
         cut_off: watch::Sender::new(false),
         epoch: watch::Sender::new(None),
-        chance: Mutex::new(chance),
+        rng: Mutex::new(rng),
     });
     shared.ring.name_nodes(&shared.config());
     let listeners = serve::bind(&shared).await?;

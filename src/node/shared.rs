@@ -74,7 +74,7 @@ pub struct Shared {
     /// The newest epoch that this node has been in. Surveys read its members.
     pub(super) epoch: watch::Sender<Option<Epoch>>,
     /// A random generator with a seed from the operating system. Locked only to draw a number.
-    pub(super) chance: Mutex<ChaCha20Rng>,
+    pub(super) rng: Mutex<ChaCha20Rng>,
 }
 
 /// A ballot that was seen leading, and when.
@@ -261,15 +261,15 @@ impl Shared {
 
     /// 64 random bits.
     #[must_use]
-    pub fn chance_u64(&self) -> u64 {
-        self.chance.lock().unwrap_or_else(PoisonError::into_inner).next_u64()
+    pub fn random_u64(&self) -> u64 {
+        self.rng.lock().unwrap_or_else(PoisonError::into_inner).next_u64()
     }
 
     /// A seed for another generator.
     #[must_use]
-    pub fn chance_seed(&self) -> [u8; 32] {
+    pub fn random_seed(&self) -> [u8; 32] {
         let mut seed = [0; 32];
-        self.chance.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut seed);
+        self.rng.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut seed);
         seed
     }
 }

@@ -31,9 +31,9 @@ pub(crate) struct KvHistory {
 
 impl KvHistory {
     /// Makes one call, and records it.
-    pub(crate) async fn call(&self, gateway: &Caller, chance: &mut ChaCha8Rng) {
-        let (old, new) = (chance.random_range(0..VALUES), chance.random_range(0..VALUES));
-        let input = match chance.random_range(0..4) {
+    pub(crate) async fn call(&self, gateway: &Caller, rng: &mut ChaCha8Rng) {
+        let (old, new) = (rng.random_range(0..VALUES), rng.random_range(0..VALUES));
+        let input = match rng.random_range(0..4) {
             0 => Input::Write(new),
             1 => Input::CompareAndSet(old, new),
             _ => Input::Read,

@@ -34,7 +34,7 @@ pub(crate) struct Lock {
 
 impl Lock {
     /// Tries to take the lock, and holds it for a while. Nobody gives it back: its lease must end.
-    pub(crate) async fn compete(&self, gateway: &Caller, chance: &mut ChaCha8Rng) -> Option<()> {
+    pub(crate) async fn compete(&self, gateway: &Caller, rng: &mut ChaCha8Rng) -> Option<()> {
         let sent = Instant::now();
         let lease = ask(gateway, "/leases", &json!({ "ttl": TTL })).await?;
         let take = json!({
@@ -49,7 +49,7 @@ impl Lock {
             assert!(!write(gateway, old).await?, "token {old} still writes after token {token}");
             self.fenced.fetch_add(1, Ordering::Relaxed);
         }
-        for _ in 0..chance.random_range(0..4) {
+        for _ in 0..rng.random_range(0..4) {
             sleep(RENEWAL).await;
             let is_written = write(gateway, token).await?;
             assert!(is_written || Instant::now() >= until, "token {token} lost the lock too soon");

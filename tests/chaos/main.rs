@@ -111,7 +111,7 @@ struct Run {
 
 /// Hurts a cluster for `lasts` while callers use it, and judges what they were answered.
 fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -> Run {
-    let mut chance = ChaCha8Rng::seed_from_u64(seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     cluster.deadline = Instant::now() + 2 * lasts + AROUND;
     let (mut network, files) = Network::between(&cluster.config, processes, &cluster.runtime());
     for (name, file) in files {
@@ -127,8 +127,8 @@ fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -
     let clients = cluster.names_of(Role::Client);
     let gateways = clients.iter().map(|name| cluster.node_caller(name)).collect();
     let began = Instant::now();
-    let workload = Workload::start(gateways, record.clone(), cluster.runtime(), chance.random());
-    let deeds = Nemesis::new(&mut cluster, &mut network, &record, chance).rage(lasts);
+    let workload = Workload::start(gateways, record.clone(), cluster.runtime(), rng.random());
+    let deeds = Nemesis::new(&mut cluster, &mut network, &record, rng).rage(lasts);
     cluster.wait_serving();
     let goal = record.applied_so_far() + WRITES_AFTER;
     cluster.poll("writes are applied again", || (record.applied_so_far() >= goal).then_some(()));

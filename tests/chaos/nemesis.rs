@@ -133,7 +133,7 @@ pub(crate) struct Nemesis<'a> {
     cluster: &'a mut Cluster,
     network: &'a mut Network,
     record: &'a Record,
-    chance: ChaCha8Rng,
+    rng: ChaCha8Rng,
     /// All processes. A fault of a node hits its whole process.
     processes: Vec<String>,
     began: Instant,
@@ -146,11 +146,11 @@ impl<'a> Nemesis<'a> {
         cluster: &'a mut Cluster,
         network: &'a mut Network,
         record: &'a Record,
-        chance: ChaCha8Rng,
+        rng: ChaCha8Rng,
     ) -> Self {
         let (began, deeds) = (Instant::now(), Deeds::default());
         let processes = cluster.running.keys().cloned().collect();
-        Self { cluster, network, record, chance, processes, began, active: Vec::new(), deeds }
+        Self { cluster, network, record, rng, processes, began, active: Vec::new(), deeds }
     }
 
     /// Hurts the cluster for `lasts`, or until everything was done to it once, if that is within
@@ -170,7 +170,7 @@ impl<'a> Nemesis<'a> {
                 let fault = self.next_fault();
                 self.strike(fault);
             }
-            std::thread::sleep(Duration::from_millis(self.chance.random_range(PAUSE_MS)));
+            std::thread::sleep(Duration::from_millis(self.rng.random_range(PAUSE_MS)));
             self.cluster.check_running("it was hurt");
         }
         self.heal_all();
@@ -187,7 +187,7 @@ impl<'a> Nemesis<'a> {
             })
             .collect();
         let faults = if missing.is_empty() { &Fault::ALL[..] } else { &missing };
-        *faults.choose(&mut self.chance).unwrap()
+        *faults.choose(&mut self.rng).unwrap()
     }
 
     fn strike(&mut self, fault: Fault) {
@@ -248,8 +248,8 @@ impl<'a> Nemesis<'a> {
             }
             Fault::Delay => {
                 let mut lines = self.network.lines();
-                lines.retain(|_| self.chance.random_bool(0.3));
-                let by = Duration::from_millis(self.chance.random_range(DELAY_MS));
+                lines.retain(|_| self.rng.random_bool(0.3));
+                let by = Duration::from_millis(self.rng.random_range(DELAY_MS));
                 self.trouble(fault, vec![lines], Passage::Delayed(by));
             }
         }
@@ -257,8 +257,7 @@ impl<'a> Nemesis<'a> {
 
     /// So many processes, half of them on each side.
     fn any_apart(&mut self, count: usize) -> Apart {
-        let mut some: Vec<String> =
-            self.processes.sample(&mut self.chance, count).cloned().collect();
+        let mut some: Vec<String> = self.processes.sample(&mut self.rng, count).cloned().collect();
         let others = some.split_off(count / 2);
         Apart { few: some, others }
     }
@@ -280,7 +279,7 @@ impl<'a> Nemesis<'a> {
         self.deeds.killed += u64::try_from(names.len()).unwrap();
         self.deeds.hit(fault);
         self.say(&format!("{fault:?} {}", names.join(" ")));
-        names.shuffle(&mut self.chance);
+        names.shuffle(&mut self.rng);
         self.begin(fault, Remedy::Start(names));
     }
 
@@ -360,9 +359,9 @@ impl<'a> Nemesis<'a> {
     }
 
     fn begin(&mut self, fault: Fault, remedy: Remedy) {
-        let is_long = self.chance.random_ratio(1, LONG_ONE_IN);
+        let is_long = self.rng.random_ratio(1, LONG_ONE_IN);
         let lasts = if is_long { LASTS_LONG_MS } else { LASTS_MS };
-        let until = Instant::now() + Duration::from_millis(self.chance.random_range(lasts));
+        let until = Instant::now() + Duration::from_millis(self.rng.random_range(lasts));
         self.active.push(Active { fault, until, remedy });
     }
 
@@ -407,7 +406,7 @@ impl<'a> Nemesis<'a> {
     fn any_well(&mut self, roles: &[Role]) -> Option<String> {
         let mut well = self.processes_of(roles);
         well.retain(|name| self.is_well(name));
-        well.choose(&mut self.chance).cloned()
+        well.choose(&mut self.rng).cloned()
     }
 
     /// The proposer that led when the newest answer was given, if it is well.

@@ -86,8 +86,8 @@ impl Workload {
         });
         let callers = (0..CALLERS + KEY_CALLERS + LOCK_CALLERS)
             .map(|number| {
-                let chance = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(CALLERS) ^ number);
-                runtime.spawn(Client { number, chance, shared: shared.clone() }.run())
+                let rng = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(CALLERS) ^ number);
+                runtime.spawn(Client { number, rng, shared: shared.clone() }.run())
             })
             .collect();
         Self { shared, callers, runtime }
@@ -111,7 +111,7 @@ impl Workload {
 /// One caller.
 struct Client {
     number: u64,
-    chance: ChaCha8Rng,
+    rng: ChaCha8Rng,
     shared: Arc<Shared>,
 }
 
@@ -128,7 +128,7 @@ enum Said {
 
 impl Client {
     async fn run(mut self) {
-        sleep(PACE.mul_f64(self.chance.random())).await;
+        sleep(PACE.mul_f64(self.rng.random())).await;
         let mut turns = interval(PACE);
         turns.set_missed_tick_behavior(MissedTickBehavior::Burst);
         for turn in 0_u64.. {
@@ -136,7 +136,7 @@ impl Client {
             if self.shared.stop.load(Ordering::Relaxed) {
                 break;
             }
-            match self.chance.random_range(0..4) {
+            match self.rng.random_range(0..4) {
                 _ if self.number >= CALLERS => self.use_keys().await,
                 0 => self.write_once(turn).await,
                 1 => self.write_until_known(turn).await,
@@ -149,9 +149,9 @@ impl Client {
         let gateway = self.any_gateway();
         let Shared { gateways, keys, lock, .. } = &*self.shared;
         if self.number < CALLERS + KEY_CALLERS {
-            keys.call(&gateways[gateway], &mut self.chance).await;
+            keys.call(&gateways[gateway], &mut self.rng).await;
         } else {
-            lock.compete(&gateways[gateway], &mut self.chance).await;
+            lock.compete(&gateways[gateway], &mut self.rng).await;
             sleep(PAUSE).await;
         }
     }
@@ -189,17 +189,17 @@ impl Client {
     async fn read(&mut self) {
         let record = &self.shared.record;
         let newest = record.highest_index();
-        let is_old = newest > 0 && self.chance.random_ratio(1, OLD_ONE_IN);
-        let from = is_old.then(|| self.chance.random_range(1..=newest));
-        let is_stale = self.chance.random_ratio(1, STALE_ONE_IN);
+        let is_old = newest > 0 && self.rng.random_ratio(1, OLD_ONE_IN);
+        let from = is_old.then(|| self.rng.random_range(1..=newest));
+        let is_stale = self.rng.random_ratio(1, STALE_ONE_IN);
         let from_text = from.map(|from| format!("&from={from}")).unwrap_or_default();
         let consistency = if is_stale { "stale" } else { "linearizable" };
-        let values = if self.chance.random_ratio(1, 4) { READ_MANY } else { READ_VALUES };
+        let values = if self.rng.random_ratio(1, 4) { READ_MANY } else { READ_VALUES };
         let path = format!(
             "/read?limit={values}{from_text}&consistency={consistency}\
              &timeout_ms={TIMEOUT_MS}"
         );
-        let gateway = self.chance.random_range(0..self.shared.gateways.len());
+        let gateway = self.rng.random_range(0..self.shared.gateways.len());
         let gateway = &self.shared.gateways[gateway];
         let id = record.read(from, values, is_stale);
         match timeout(GIVE_UP, gateway.get_async(&path)).await {
@@ -213,13 +213,13 @@ impl Client {
 
     /// Values that nobody sent before.
     fn values(&mut self, turn: u64) -> Vec<String> {
-        let is_list = self.chance.random_ratio(1, LIST_ONE_IN);
-        let count = if is_list { self.chance.random_range(2..=4) } else { 1 };
+        let is_list = self.rng.random_ratio(1, LIST_ONE_IN);
+        let count = if is_list { self.rng.random_range(2..=4) } else { 1 };
         (0..count).map(|part| format!("{}-{turn}-{part}", self.number)).collect()
     }
 
     fn any_gateway(&mut self) -> usize {
-        self.chance.random_range(0..self.shared.gateways.len())
+        self.rng.random_range(0..self.shared.gateways.len())
     }
 
     /// One attempt at a write, with its end written down.

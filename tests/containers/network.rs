@@ -28,8 +28,8 @@ impl Network {
     pub(crate) fn create(name: &str) -> Self {
         let mut refusal = String::new();
         for _ in 0..TRIES {
-            let chance = Uuid::new_v4().into_bytes();
-            let subnet = [198, 18 + chance[0] % 2, chance[1]];
+            let rng = Uuid::new_v4().into_bytes();
+            let subnet = [198, 18 + rng[0] % 2, rng[1]];
             let [a, b, c] = subnet;
             let range = format!("{a}.{b}.{c}.0/24");
             match try_docker(&["network", "create", "--label", LABEL, "--subnet", &range, name]) {

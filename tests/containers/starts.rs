@@ -8,10 +8,10 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use serde_json::{Value, json};
 
-use super::chance;
 use super::cluster::{Cluster, log};
 use super::docker::{Engine, docker, say};
 use super::load::Load;
+use super::rng;
 
 /// Cold starts of the ten.
 const COLD_STARTS: usize = 10;
@@ -95,7 +95,7 @@ fn a_leader_whose_container_is_stopped_hands_over_and_no_request_fails() {
 #[ignore = "needs root and Docker"]
 fn a_cold_start_leads_to_a_leader_in_any_order() {
     let engine = Engine::find();
-    let mut chance = chance("a_cold_start_leads_to_a_leader_in_any_order");
+    let mut rng = rng("a_cold_start_leads_to_a_leader_in_any_order");
     let mut cluster = Cluster::prepare(engine);
     let mut written = Vec::new();
     for round in 0..COLD_STARTS {
@@ -105,13 +105,13 @@ fn a_cold_start_leads_to_a_leader_in_any_order() {
         }
         cluster.deadline = Instant::now() + Duration::from_secs(60);
         let mut names = cluster.names();
-        names.shuffle(&mut chance);
+        names.shuffle(&mut rng);
         let said_before = cluster.log(&names[0]).len();
         let started = Instant::now();
         for name in &names {
             // Docker knows no name of a container that does not run.
             cluster.start_node(name);
-            thread::sleep(Duration::from_millis(chance.random_range(BETWEEN_MS)));
+            thread::sleep(Duration::from_millis(rng.random_range(BETWEEN_MS)));
         }
         let all_started = started.elapsed();
         let leader = cluster.leader_among(&cluster.names_of(Role::Proposer));

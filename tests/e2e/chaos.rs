@@ -8,11 +8,11 @@ use paxosd::types::Role;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::chance;
 use super::cluster::Cluster;
 use super::http::Caller;
 use super::layout::apart;
 use super::load::{Fate, Load, fate};
+use super::rng;
 
 /// How long nodes are hurt.
 const TROUBLE: Duration = Duration::from_secs(20);
@@ -30,7 +30,7 @@ enum Harm {
 #[test]
 fn whatever_happens_to_any_node_every_answer_stays_true() {
     apart("it pauses single nodes");
-    let mut chance = chance("whatever_happens_to_any_node_every_answer_stays_true");
+    let mut rng = rng("whatever_happens_to_any_node_every_answer_stays_true");
     let mut cluster = Cluster::start();
     let load = Load::start(&cluster, "value", 6);
     let stop = Arc::new(AtomicBool::new(false));
@@ -53,8 +53,8 @@ fn whatever_happens_to_any_node_every_answer_stays_true() {
             well.contains(&&*name)
                 && cluster.number(name, "durable_slot").is_some_and(|it| it >= *slot)
         });
-        if hurt.len() < 4 && chance.random_bool(0.6) {
-            let name = (*well.choose(&mut chance).unwrap()).clone();
+        if hurt.len() < 4 && rng.random_bool(0.6) {
+            let name = (*well.choose(&mut rng).unwrap()).clone();
             // One learner keeps the history, as an acceptor keeps its votes.
             let may_wipe = learners.contains(&name)
                 && learners.iter().all(|other| *other == name || well.contains(&other))
@@ -64,7 +64,7 @@ fn whatever_happens_to_any_node_every_answer_stays_true() {
             } else {
                 &[Harm::Kill, Harm::Terminate, Harm::Freeze]
             };
-            let harm = *harms.choose(&mut chance).unwrap();
+            let harm = *harms.choose(&mut rng).unwrap();
             eprintln!("{:>6} ms {harm:?} {name}", began.elapsed().as_millis());
             match harm {
                 Harm::Kill => cluster.kill9(&name),
@@ -82,11 +82,11 @@ fn whatever_happens_to_any_node_every_answer_stays_true() {
             }
             hurt.push((name, harm));
         } else if !hurt.is_empty() {
-            let (name, harm) = hurt.swap_remove(chance.random_range(0..hurt.len()));
+            let (name, harm) = hurt.swap_remove(rng.random_range(0..hurt.len()));
             eprintln!("{:>6} ms heal {name}", began.elapsed().as_millis());
             heal(&mut cluster, &name, harm);
         }
-        std::thread::sleep(Duration::from_millis(chance.random_range(0..400)));
+        std::thread::sleep(Duration::from_millis(rng.random_range(0..400)));
     }
     for (name, harm) in hurt {
         heal(&mut cluster, &name, harm);

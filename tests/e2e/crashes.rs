@@ -7,10 +7,10 @@ use paxosd::types::Role;
 use rand::seq::SliceRandom;
 use serde_json::Value;
 
-use super::chance;
 use super::cluster::Cluster;
 use super::layout::apart;
 use super::load::{Fate, Load};
+use super::rng;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -211,13 +211,13 @@ fn a_client_that_is_killed_leaves_no_doubt_behind() {
 #[test]
 fn all_ten_killed_at_once_come_back_in_any_order() {
     let mut cluster = Cluster::start();
-    let mut chance = chance("all_ten_killed_at_once_come_back_in_any_order");
+    let mut rng = rng("all_ten_killed_at_once_come_back_in_any_order");
     let load = Load::start(&cluster, "before", 8);
     load.wait_for(&cluster, 100);
     cluster.kill9_all();
     let before = load.finish();
     let mut names = cluster.names();
-    names.shuffle(&mut chance);
+    names.shuffle(&mut rng);
     eprintln!("order of the restart: {names:?}");
     for name in &names {
         cluster.start_node(name);

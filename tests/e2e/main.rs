@@ -72,7 +72,7 @@ use rand_chacha::rand_core::SeedableRng;
 const SEED: &str = "PAXOSD_E2E_SEED";
 
 /// Chance for a test, which prints its seed so that it can be had again.
-fn chance(test: &str) -> ChaCha8Rng {
+fn rng(test: &str) -> ChaCha8Rng {
     let seed = std::env::var(SEED).map_or(1, |seed| seed.parse().expect("the seed is a number"));
     eprintln!("to have it again: {SEED}={seed} cargo test --test e2e {test}");
     ChaCha8Rng::seed_from_u64(seed)

@@ -6,10 +6,10 @@ use paxosd::types::Role;
 use rand::seq::SliceRandom;
 use serde_json::json;
 
-use super::chance;
 use super::cluster::Cluster;
 use super::layout::apart;
 use super::load::Load;
+use super::rng;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -29,10 +29,10 @@ fn ten_processes_commit_their_first_write_soon_after_their_start() {
 
 #[test]
 fn a_cold_start_succeeds_in_any_order() {
-    let mut chance = chance("a_cold_start_succeeds_in_any_order");
+    let mut rng = rng("a_cold_start_succeeds_in_any_order");
     let mut cluster = Cluster::prepare(|_| {});
     let mut names = cluster.names();
-    names.shuffle(&mut chance);
+    names.shuffle(&mut rng);
     eprintln!("order of the start: {names:?}");
     for name in &names {
         cluster.start_node(name);

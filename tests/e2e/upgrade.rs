@@ -9,10 +9,10 @@ use rand::seq::SliceRandom;
 use serde_json::json;
 use serde_yaml::Value as Yaml;
 
-use super::chance;
 use super::cluster::{Cluster, as_released};
 use super::load::Load;
 use super::released;
+use super::rng;
 use super::secured::without_tls;
 
 /// Writers at each client.
@@ -96,9 +96,9 @@ impl Rollout {
     }
 
     /// Replaces the nodes one by one, in random order.
-    fn replace_all(&mut self, version: Version, chance: &mut rand_chacha::ChaCha8Rng) {
+    fn replace_all(&mut self, version: Version, rng: &mut rand_chacha::ChaCha8Rng) {
         let mut names = self.cluster.names();
-        names.shuffle(chance);
+        names.shuffle(rng);
         for name in names {
             let client = name.strip_prefix("client").map(|number| number.parse::<u8>().unwrap());
             if let Some(client) = client {
@@ -184,9 +184,9 @@ fn a_cluster_is_upgraded_from_the_second_release_while_its_keys_are_in_use() {
 }
 
 fn upgrade_and_go_back(release: &'static str) {
-    let mut chance = chance("a_cluster_is_upgraded");
+    let mut rng = rng("a_cluster_is_upgraded");
     let mut rollout = Rollout::start(release);
-    rollout.replace_all(Version::Held, &mut chance);
+    rollout.replace_all(Version::Held, &mut rng);
     let voting = [Role::Acceptor, Role::Learner, Role::Proposer];
     let voting: Vec<String> =
         voting.iter().flat_map(|role| rollout.cluster.names_of(*role)).collect();
@@ -194,8 +194,8 @@ fn upgrade_and_go_back(release: &'static str) {
         let held = Some(rollout.released_format());
         assert_eq!(rollout.format_of(name), held, "{name}: the way back is open");
     }
-    rollout.replace_all(Version::Released, &mut chance);
-    rollout.replace_all(Version::Newest, &mut chance);
+    rollout.replace_all(Version::Released, &mut rng);
+    rollout.replace_all(Version::Newest, &mut rng);
     for name in &voting {
         let newest = u64::from(FormatVersion::NEWEST.get());
         let is_raised = || (rollout.format_of(name) == Some(newest)).then_some(());

@@ -4,7 +4,7 @@
 //! The requests go through the messages of etcd's API, as those of clients do.
 //!
 //! Two differences are intended. The store refuses every transaction that could change a key twice;
-//! etcd overlooks some of them, which `chance` leaves out. And if a request has several errors, the
+//! etcd overlooks some of them, which `generator` leaves out. And if a request has several errors, the
 //! two may name different ones.
 //!
 //! `PAXOSD_ETCD_REQUESTS` sets how many requests are sent, and `PAXOSD_ETCD_SEED` which ones.
@@ -16,7 +16,7 @@
 )]
 
 mod answers;
-mod chance;
+mod generator;
 mod json;
 mod server;
 
@@ -26,7 +26,7 @@ use paxosd::etcd::{Snapshot, event};
 use paxosd::kv::{KeyRange, Store, Watch};
 use serde_json::{Value, json};
 
-use chance::Chance;
+use generator::Generator;
 use server::Etcd;
 
 const REQUESTS: u64 = 1_500;
@@ -37,18 +37,18 @@ fn etcd_and_the_store_give_the_same_answers() {
     let etcd = Etcd::start();
     let (requests, seed) =
         (number("PAXOSD_ETCD_REQUESTS", REQUESTS), number("PAXOSD_ETCD_SEED", 1));
-    let mut chance = Chance::of_seed(seed);
+    let mut generator = Generator::of_seed(seed);
     let mut store = Store::default();
     let mut refused = 0;
     for count in 1..=requests {
-        let request = chance.request(&store);
+        let request = generator.request(&store);
         let (path, body) = json::request(&request);
         let theirs = etcd.ask(path, &body);
         let ours = answers::answer(&mut store, path, &body);
         let is_refused = |answer: &Value| answer["error"].is_string();
         refused += u64::from(is_refused(&ours));
         let is_same = theirs == ours
-            || chance::has_several_errors(&request) && is_refused(&theirs) && is_refused(&ours);
+            || generator::has_several_errors(&request) && is_refused(&theirs) && is_refused(&ours);
         assert!(
             is_same,
             "seed {seed}, request {count}: {path} {body}\netcd:   {theirs}\npaxosd: {ours}"

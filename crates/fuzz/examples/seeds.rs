@@ -28,7 +28,7 @@ use paxosd::types::{
 use prost::Message as Protobuf;
 use rand::RngExt;
 use serde::de::DeserializeOwned;
-use sim::chance::Chance;
+use sim::rng::SimRng;
 use uuid::Uuid;
 
 const CONFIG: &str = include_str!("../../../config/cluster.yaml");
@@ -175,8 +175,8 @@ fn etcd_streams() -> Vec<Vec<u8>> {
 }
 
 fn noise(seed: u64, length: usize) -> Vec<u8> {
-    let mut chance = Chance::of_seed(seed);
-    (0..length).map(|_| chance.random()).collect()
+    let mut rng = SimRng::of_seed(seed);
+    (0..length).map(|_| rng.random()).collect()
 }
 
 fn configs() -> Vec<Vec<u8>> {

@@ -14,8 +14,8 @@ use paxosd::types::{
     AcceptorId, Ballot, Batch, BatchDigest, Epoch, FormatVersion, Incarnation, LearnerId,
     LogLimits, NodeId, ProposerId, Slot, StorageId,
 };
-use sim::chance::Chance;
 use sim::disk::{Disk, SimStorage};
+use sim::rng::SimRng;
 use uuid::Uuid;
 
 use crate::input::Input;
@@ -115,7 +115,7 @@ impl Lab {
 
     fn crash(&mut self, tear: &[u8]) {
         self.durable = None;
-        self.disk.borrow_mut().crash(&mut Chance::of_bytes(tear));
+        self.disk.borrow_mut().crash(&mut SimRng::of_bytes(tear));
         let durable = open(&self.disk);
         self.word.recall(durable.acceptor());
         self.durable = Some(durable);

@@ -12,8 +12,8 @@ use paxosd::types::{
     Ballot, Batch, Epoch, FormatVersion, Incarnation, Index, LogLimits, NodeId, ProposerId, Slot,
     StorageId,
 };
-use sim::chance::Chance;
 use sim::disk::{Disk, SimStorage};
+use sim::rng::SimRng;
 use uuid::Uuid;
 
 use crate::input::Input;
@@ -123,7 +123,7 @@ impl Lab {
     /// The disk dies before it has settled: of the newest commit, the last batches may be lost.
     fn crash(&mut self, tear: &[u8]) {
         self.journal = None;
-        self.disk.borrow_mut().crash(&mut Chance::of_bytes(tear));
+        self.disk.borrow_mut().crash(&mut SimRng::of_bytes(tear));
         let (journal, found) = open(&self.disk).expect("a crash damages no journal");
         self.disk.borrow_mut().settle();
         self.keep_from(&journal);

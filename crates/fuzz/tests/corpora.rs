@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use fuzz::TARGETS;
 use fuzz::mutate::mutate;
-use sim::chance::Chance;
+use sim::rng::SimRng;
 
 /// Changed inputs of one target; a run of a cluster costs as much as a thousand of the others.
 const CHANGED: u64 = 3_000;
@@ -87,7 +87,7 @@ fn over_corpus(name: &str, changed: u64) {
     }
     let others = corpus.iter().cycle().skip(corpus.len() / 2);
     for ((seed, (path, input)), (_, other)) in (0..changed).zip(corpus.iter().cycle()).zip(others) {
-        let input = mutate(input, other, &mut Chance::of_seed(seed));
+        let input = mutate(input, other, &mut SimRng::of_seed(seed));
         run(target, &input, &format!("change {seed} of {}", path.display()));
     }
 }

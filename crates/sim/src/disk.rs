@@ -11,7 +11,7 @@ use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files};
 use paxosd_core::types::StorageId;
 use rand::RngExt;
 
-use crate::chance::Chance;
+use crate::rng::SimRng;
 
 /// What a crash tears: a disk keeps or loses a sector as a whole.
 const SECTOR: usize = 512;
@@ -121,12 +121,12 @@ impl Disk {
 
     /// The process or machine dies: of the unsettled changes, those before a random one happened,
     /// that one is torn, and those after it never happened.
-    pub fn crash(&mut self, chance: &mut Chance) {
-        let torn = chance.random_range(0..=self.unsettled.len());
+    pub fn crash(&mut self, rng: &mut SimRng) {
+        let torn = rng.random_range(0..=self.unsettled.len());
         while self.unsettled.len() > torn {
             let is_torn = self.unsettled.len() == torn + 1;
             if let Some(change) = self.unsettled.pop() {
-                self.undo(change, is_torn.then_some(&mut *chance));
+                self.undo(change, is_torn.then_some(&mut *rng));
             }
         }
         self.settle();
@@ -135,16 +135,16 @@ impl Disk {
     }
 
     /// Flips one bit of what was durable before the newest batch; whether there was any.
-    pub(crate) fn rot(&mut self, chance: &mut Chance) -> bool {
+    pub(crate) fn rot(&mut self, rng: &mut SimRng) -> bool {
         let Some((newest, offset)) = self.newest else { return false };
-        let nth = chance.random_range(0..self.segments.len().max(1));
+        let nth = rng.random_range(0..self.segments.len().max(1));
         let Some((&generation, bytes)) = self.segments.iter_mut().nth(nth) else { return false };
         let until = if generation < newest { bytes.len() } else { offset };
         if generation > newest || until == 0 {
             return false;
         }
-        if let Some(byte) = bytes.get_mut(chance.random_range(0..until)) {
-            *byte ^= 1 << chance.random_range(0..8_u32);
+        if let Some(byte) = bytes.get_mut(rng.random_range(0..until)) {
+            *byte ^= 1 << rng.random_range(0..8_u32);
         }
         true
     }
@@ -154,25 +154,25 @@ impl Disk {
         self.segments.get_mut(&generation)
     }
 
-    fn undo(&mut self, change: Change, tear: Option<&mut Chance>) {
+    fn undo(&mut self, change: Change, tear: Option<&mut SimRng>) {
         match change {
             Change::Created(generation) => {
-                if tear.is_none_or(|chance| chance.random_bool(0.5)) {
+                if tear.is_none_or(|rng| rng.random_bool(0.5)) {
                     self.spares.extend(self.segments.remove(&generation));
                 }
             }
             Change::Retired { generation, bytes } => {
-                if tear.is_none_or(|chance| chance.random_bool(0.5)) {
+                if tear.is_none_or(|rng| rng.random_bool(0.5)) {
                     self.segments.insert(generation, bytes);
                 }
             }
             Change::Checkpoint(old) => {
-                if tear.is_none_or(|chance| chance.random_bool(0.5)) {
+                if tear.is_none_or(|rng| rng.random_bool(0.5)) {
                     self.checkpoint = old;
                 }
             }
             Change::Snapshots(old) => {
-                if tear.is_none_or(|chance| chance.random_bool(0.5)) {
+                if tear.is_none_or(|rng| rng.random_bool(0.5)) {
                     self.snapshots = old;
                 }
             }
@@ -190,16 +190,16 @@ impl Disk {
 }
 
 /// Either a prefix arrived, or any of the sectors.
-fn tear_write(written: &mut [u8], old: &[u8], chance: &mut Chance) {
-    if chance.random_bool(0.5) {
-        let arrived = chance.random_range(0..=old.len());
+fn tear_write(written: &mut [u8], old: &[u8], rng: &mut SimRng) {
+    if rng.random_bool(0.5) {
+        let arrived = rng.random_range(0..=old.len());
         for (byte, before) in written.iter_mut().zip(old).skip(arrived) {
             *byte = *before;
         }
         return;
     }
     for (sector, before) in written.chunks_mut(SECTOR).zip(old.chunks(SECTOR)) {
-        if chance.random_bool(0.5) {
+        if rng.random_bool(0.5) {
             sector.copy_from_slice(before);
         }
     }

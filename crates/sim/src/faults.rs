@@ -10,12 +10,12 @@ use paxosd_core::paxos::proposer::Members;
 use paxosd_core::types::{AcceptorId, LearnerId, NodeId, Role, StorageId};
 use rand::RngExt;
 
-use crate::chance::{Chance, Of};
 use crate::disk::Disk;
 use crate::host::{Arrival, Host};
 use crate::kv::KvCallers;
 use crate::network::Route;
 use crate::options::{FaultKind, Options};
+use crate::rng::{Of, SimRng};
 use crate::trace::Kind;
 use crate::world::{Doom, Happening, Liveness, Node, World};
 
@@ -58,10 +58,10 @@ impl World {
         }
         self.strikes += 1;
         let number = self.strikes;
-        let mut chance = self.chances.of(Of::Strike(number));
-        let pause = self.options.fault_pause.mul_f64(chance.random_range(0.1..1.9));
+        let mut rng = self.rngs.of(Of::Strike(number));
+        let pause = self.options.fault_pause.mul_f64(rng.random_range(0.1..1.9));
         self.schedule(pause, Happening::Strike);
-        let nth = chance.random_range(0..self.options.faults.len().max(1));
+        let nth = rng.random_range(0..self.options.faults.len().max(1));
         let drawn = self.options.faults.iter().nth(nth).copied();
         let is_change = self.options.changes_members && number.is_multiple_of(3);
         let Some(kind) = Some(FaultKind::ChangeMembers).filter(|_| is_change).or(drawn) else {
@@ -76,23 +76,23 @@ impl World {
         if let Some(schedule) = self.trace.schedule() {
             schedule.faults.push(number);
         }
-        if self.strike(kind, &mut chance) {
+        if self.strike(kind, &mut rng) {
             *self.counters.faults.entry(kind.name()).or_default() += 1;
         }
     }
 
     /// Whether the fault could strike.
-    fn strike(&mut self, kind: FaultKind, chance: &mut Chance) -> bool {
+    fn strike(&mut self, kind: FaultKind, rng: &mut SimRng) -> bool {
         match kind {
             FaultKind::Crash => {
-                self.any_up(chance, |_| true).is_some_and(|id| self.crash_and_return(id, chance))
+                self.any_up(rng, |_| true).is_some_and(|id| self.crash_and_return(id, rng))
             }
-            FaultKind::MassCrash => self.mass_crash(chance),
-            FaultKind::Pause => self.any_up(chance, |_| true).is_some_and(|id| {
-                self.pause_process(id, chance.millis(5..=1_500));
+            FaultKind::MassCrash => self.mass_crash(rng),
+            FaultKind::Pause => self.any_up(rng, |_| true).is_some_and(|id| {
+                self.pause_process(id, rng.millis(5..=1_500));
                 true
             }),
-            FaultKind::Leave => self.any_up(chance, proposes).is_some_and(|id| {
+            FaultKind::Leave => self.any_up(rng, proposes).is_some_and(|id| {
                 let now = self.now;
                 if let Some(node) = self.nodes.get_mut(&id) {
                     node.leaves_since.get_or_insert(now);
@@ -101,62 +101,62 @@ impl World {
                 true
             }),
             FaultKind::Reset => {
-                for _ in 0..chance.random_range(1..=5) {
-                    if let Some(route) = self.any_route(chance) {
+                for _ in 0..rng.random_range(1..=5) {
+                    if let Some(route) = self.any_route(rng) {
                         self.break_link(route);
                     }
                 }
                 true
             }
-            FaultKind::Partition => self.partition(chance),
+            FaultKind::Partition => self.partition(rng),
             FaultKind::TornWrite => {
-                let doom = match chance.random_range(0..3_u32) {
+                let doom = match rng.random_range(0..3_u32) {
                     0 => Doom::InWrite,
                     1 => Doom::BetweenSegments,
                     _ => Doom::BetweenParts,
                 };
-                let id = self.any_up(chance, has_disk);
+                let id = self.any_up(rng, has_disk);
                 if let Some(node) = id.and_then(|id| self.nodes.get_mut(&id)) {
                     node.doom = Some(doom);
                 }
                 // It is counted when the node dies.
                 false
             }
-            FaultKind::SyncError => self.any_up(chance, has_disk).is_some_and(|id| {
+            FaultKind::SyncError => self.any_up(rng, has_disk).is_some_and(|id| {
                 self.with_disk(id, |disk| disk.is_failing = true);
                 true
             }),
-            FaultKind::DiskFull => self.any_up(chance, has_disk).is_some_and(|id| {
+            FaultKind::DiskFull => self.any_up(rng, has_disk).is_some_and(|id| {
                 self.with_disk(id, |disk| disk.is_full = true);
-                self.schedule(chance.millis(100..=2_000), Happening::RoomAgain(id));
+                self.schedule(rng.millis(100..=2_000), Happening::RoomAgain(id));
                 true
             }),
-            FaultKind::SlowDisk => self.any_up(chance, has_disk).is_some_and(|id| {
-                self.set_slowness(id, chance.random_range(10..=200));
-                self.schedule(chance.millis(100..=2_000), Happening::FastAgain(id));
+            FaultKind::SlowDisk => self.any_up(rng, has_disk).is_some_and(|id| {
+                self.set_slowness(id, rng.random_range(10..=200));
+                self.schedule(rng.millis(100..=2_000), Happening::FastAgain(id));
                 true
             }),
-            FaultKind::BitRot => self.rot(chance),
-            FaultKind::Wipe => self.wipe(chance),
-            FaultKind::ChangeMembers => self.change_members(chance),
+            FaultKind::BitRot => self.rot(rng),
+            FaultKind::Wipe => self.wipe(rng),
+            FaultKind::ChangeMembers => self.change_members(rng),
         }
     }
 
     /// Asks the leader for other members: some of the acceptors and learners that there are.
-    fn change_members(&mut self, chance: &mut Chance) -> bool {
+    fn change_members(&mut self, rng: &mut SimRng) -> bool {
         let lives =
             |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.liveness != Liveness::Lost);
         let mut acceptors: Vec<AcceptorId> =
             self.all_acceptors().into_iter().filter(|id| lives(&id.node())).collect();
         let most = acceptors.len().min(5);
-        let count = chance.random_range(most.min(2)..=most);
+        let count = rng.random_range(most.min(2)..=most);
         while acceptors.len() > count {
-            acceptors.swap_remove(chance.random_range(0..acceptors.len()));
+            acceptors.swap_remove(rng.random_range(0..acceptors.len()));
         }
         let mut learners = self.listed_learners();
-        if chance.random_ratio(1, 4) {
+        if rng.random_ratio(1, 4) {
             let all = self.learners();
-            learners = all.iter().copied().filter(|_| chance.random_bool(0.7)).collect();
+            learners = all.iter().copied().filter(|_| rng.random_bool(0.7)).collect();
             if learners.len() < 2 {
                 learners = all;
             }
@@ -167,41 +167,41 @@ impl World {
             _ => false,
         };
         let leaders = self.nodes.iter().filter(|(_, node)| is_leader(node));
-        let Some(leader) = chance.any(leaders.map(|(&id, _)| id)) else { return false };
+        let Some(leader) = rng.any(leaders.map(|(&id, _)| id)) else { return false };
         self.give(leader, Arrival::ChangeMembers(members));
         true
     }
 
-    fn any_up(&self, chance: &mut Chance, of: impl Fn(Role) -> bool) -> Option<NodeId> {
+    fn any_up(&self, rng: &mut SimRng, of: impl Fn(Role) -> bool) -> Option<NodeId> {
         let up = self.nodes.iter().filter(|(_, it)| it.liveness == Liveness::Up && of(it.role));
-        chance.any(up.map(|(&id, _)| id))
+        rng.any(up.map(|(&id, _)| id))
     }
 
-    fn any_route(&self, chance: &mut Chance) -> Option<Route> {
-        let from = self.any_up(chance, |_| true)?;
-        let to = self.any_up(chance, |_| true)?;
+    fn any_route(&self, rng: &mut SimRng) -> Option<Route> {
+        let from = self.any_up(rng, |_| true)?;
+        let to = self.any_up(rng, |_| true)?;
         Some(Route { from, to }).filter(|&route| from != to && !self.options.is_in_memory(route))
     }
 
-    pub(crate) fn crash_and_return(&mut self, id: NodeId, chance: &mut Chance) -> bool {
+    pub(crate) fn crash_and_return(&mut self, id: NodeId, rng: &mut SimRng) -> bool {
         self.crash(id);
-        self.schedule(chance.millis(5..=2_000), Happening::Start(id));
+        self.schedule(rng.millis(5..=2_000), Happening::Start(id));
         true
     }
 
-    fn mass_crash(&mut self, chance: &mut Chance) -> bool {
-        let share = chance.random_range(0.3..1.0);
+    fn mass_crash(&mut self, rng: &mut SimRng) -> bool {
+        let share = rng.random_range(0.3..1.0);
         let all: Vec<NodeId> = self.nodes.keys().copied().collect();
         for id in all {
-            let mut chance = chance.fork(id.get().into());
-            if self.is_up(id) && chance.random_bool(share) {
-                self.crash_and_return(id, &mut chance);
+            let mut rng = rng.fork(id.get().into());
+            if self.is_up(id) && rng.random_bool(share) {
+                self.crash_and_return(id, &mut rng);
             }
         }
         true
     }
 
-    fn partition(&mut self, chance: &mut Chance) -> bool {
+    fn partition(&mut self, rng: &mut SimRng) -> bool {
         let all: Vec<(NodeId, Role)> =
             self.nodes.iter().map(|(&id, node)| (id, node.role)).collect();
         let both = |set: &mut BTreeSet<Route>, a: NodeId, b: NodeId| {
@@ -209,18 +209,18 @@ impl World {
             set.insert(Route { from: b, to: a });
         };
         let mut routes = BTreeSet::new();
-        match chance.random_range(0..8_u32) {
+        match rng.random_range(0..8_u32) {
             // One node alone, of a role drawn first: there are far fewer gateways than acceptors.
             0 => {
-                let role = any_role(chance);
-                let Some(alone) = self.any_up(chance, |it| it == role) else { return false };
+                let role = any_role(rng);
+                let Some(alone) = self.any_up(rng, |it| it == role) else { return false };
                 for &(other, _) in &all {
                     both(&mut routes, alone, other);
                 }
             }
             // Two halves, cut both ways or one way.
             cut @ (1 | 2) => {
-                let is_left = |id: &NodeId| chance.fork(id.get().into()).random_bool(0.5);
+                let is_left = |id: &NodeId| rng.fork(id.get().into()).random_bool(0.5);
                 let left: BTreeSet<NodeId> =
                     all.iter().map(|&(id, _)| id).filter(is_left).collect();
                 for &from in &left {
@@ -235,7 +235,7 @@ impl World {
             }
             // Quorum loss: one proposer alone reaches the acceptors.
             3 => {
-                let Some(hub) = self.any_up(chance, proposes) else { return false };
+                let Some(hub) = self.any_up(rng, proposes) else { return false };
                 for &(from, _) in all.iter().filter(|&&(id, role)| proposes(role) && id != hub) {
                     for &(to, _) in all.iter().filter(|&&(_, role)| role == Role::Acceptor) {
                         both(&mut routes, from, to);
@@ -247,7 +247,7 @@ impl World {
                 for &(from, _) in all.iter().filter(|&&(_, role)| proposes(role)) {
                     for &(to, _) in all.iter().filter(|&&(id, _)| id != from) {
                         let way = u64::from(from.get()) << 8 | u64::from(to.get());
-                        if chance.fork(way).random_bool(0.4) {
+                        if rng.fork(way).random_bool(0.4) {
                             both(&mut routes, from, to);
                         }
                     }
@@ -256,16 +256,16 @@ impl World {
             // One node without its likes and without another role: such as a leader that hears
             // gateways and no acceptor.
             5 => {
-                let (role, lost) = (any_role(chance), any_role(chance));
-                let Some(lonely) = self.any_up(chance, |it| it == role) else { return false };
+                let (role, lost) = (any_role(rng), any_role(rng));
+                let Some(lonely) = self.any_up(rng, |it| it == role) else { return false };
                 for &(other, _) in all.iter().filter(|(_, of)| *of == lost || *of == role) {
                     both(&mut routes, lonely, other);
                 }
             }
             // A few single ways.
             _ => {
-                for _ in 0..chance.random_range(1..=6) {
-                    routes.extend(self.any_route(chance));
+                for _ in 0..rng.random_range(1..=6) {
+                    routes.extend(self.any_route(rng));
                 }
             }
         }
@@ -273,10 +273,10 @@ impl World {
         self.network.block(&routes);
         self.trace
             .note(self.now, None, (Kind::Partitions, &[]), || format!("partition: {routes:?}"));
-        let breaks = chance.random_bool(0.5);
-        let span = chance.millis(50..=2_500);
+        let breaks = rng.random_bool(0.5);
+        let span = rng.millis(50..=2_500);
         for &route in routes.iter().filter(|_| breaks) {
-            self.schedule(chance.millis(20..=1_000), Happening::Break(route));
+            self.schedule(rng.millis(20..=1_000), Happening::Break(route));
         }
         self.schedule(span, Happening::Unblock(routes));
         true
@@ -320,27 +320,27 @@ impl World {
         !self.is_changing() && self.oracle.survives(&self.acceptors(), is_lost)
     }
 
-    fn rot(&mut self, chance: &mut Chance) -> bool {
-        let Some(id) = self.any_up(chance, has_disk) else { return false };
+    fn rot(&mut self, rng: &mut SimRng) -> bool {
+        let Some(id) = self.any_up(rng, has_disk) else { return false };
         let role = self.role(id);
         if !self.budget.is_formed || !self.spend(id) {
             return false;
         }
         self.crash(id);
         let node = self.nodes.get(&id);
-        let has_rotted = node.is_some_and(|node| node.disk.borrow_mut().rot(chance));
+        let has_rotted = node.is_some_and(|node| node.disk.borrow_mut().rot(rng));
         self.trace.note(self.now, Some(id), (Kind::Rots, &[]), || format!("rots: {has_rotted}"));
         self.budget.rotten.insert(id);
         if role == Role::Learner {
             self.oracle.on_learner_wiped(LearnerId(id));
         }
-        self.schedule(chance.millis(5..=2_000), Happening::Start(id));
+        self.schedule(rng.millis(5..=2_000), Happening::Start(id));
         has_rotted
     }
 
-    fn wipe(&mut self, chance: &mut Chance) -> bool {
+    fn wipe(&mut self, rng: &mut SimRng) -> bool {
         let is_early = !self.budget.is_formed;
-        let Some(id) = self.any_up(chance, has_disk) else { return false };
+        let Some(id) = self.any_up(rng, has_disk) else { return false };
         let role = self.role(id);
         if is_early && !self.options.wipes_early || !self.spend(id) {
             return false;
@@ -348,7 +348,7 @@ impl World {
         self.budget.is_doubtful |= is_early && role == Role::Acceptor;
         self.crash(id);
         self.renew_disk(id);
-        self.schedule(chance.millis(5..=2_000), Happening::Start(id));
+        self.schedule(rng.millis(5..=2_000), Happening::Start(id));
         true
     }
 
@@ -395,7 +395,7 @@ impl World {
         } else {
             self.crash(id);
         }
-        let after = self.chances.node(id).millis(50..=500);
+        let after = self.rngs.node(id).millis(50..=500);
         self.schedule(after, Happening::Start(id));
     }
 
@@ -430,10 +430,10 @@ impl World {
         if !self.budget.is_formed {
             return;
         }
-        let chance = self.chances.of(Of::Heal);
+        let rng = self.rngs.of(Of::Heal);
         for &id in all {
             let role = self.role(id);
-            let stays = chance.fork(id.get().into()).random_bool(0.5);
+            let stays = rng.fork(id.get().into()).random_bool(0.5);
             if role == Role::Learner && !can_trim || stays {
                 continue;
             }
@@ -511,8 +511,8 @@ fn has_disk(role: Role) -> bool {
     matches!(role, Role::Acceptor | Role::Learner)
 }
 
-fn any_role(chance: &mut Chance) -> Role {
-    match chance.random_range(0..4_u32) {
+fn any_role(rng: &mut SimRng) -> Role {
+    match rng.random_range(0..4_u32) {
         0 => Role::Proposer,
         1 => Role::Acceptor,
         2 => Role::Learner,

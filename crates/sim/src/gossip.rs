@@ -11,10 +11,10 @@ use paxosd_core::gossip::{
 use paxosd_core::types::{Ballot, Instant, NodeId};
 use rand::{Rng, RngExt};
 
-use crate::chance::{Chance, Of};
 use crate::host::{Arrival, Known};
 use crate::network::Route;
 use crate::report::{place_in_role, role_of};
+use crate::rng::{Of, SimRng};
 use crate::roles::CLUSTER;
 use crate::trace::Kind;
 use crate::world::{Happening, Liveness, World};
@@ -43,7 +43,7 @@ impl World {
 
     /// The gossip of a node that starts.
     pub(crate) fn new_gossip(&mut self, id: NodeId) -> Gossip {
-        let mut chance = self.gossip_chance(id);
+        let mut rng = self.gossip_rng(id);
         let mut config = GossipConfig::new(CLUSTER);
         config.exchange_timeout = ANSWER_TIMEOUT;
         config.forget_after = self.options.forget_after;
@@ -53,20 +53,20 @@ impl World {
             .collect();
         let me = Member { id, role: role_of(id), address: address_of(id), monitor_port: None };
         // A clock may be set back between two lives.
-        let clock_ms = CLOCK_MS + chance.random_range(0..=3_600_000);
+        let clock_ms = CLOCK_MS + rng.random_range(0..=3_600_000);
         let mut seed = [0; 32];
-        chance.fill_bytes(&mut seed);
+        rng.fill_bytes(&mut seed);
         Gossip::new(self.now, config, me, incarnation_at(clock_ms, 1), &seeds, seed)
             .expect("one file lists the nodes, and contradicts itself nowhere")
     }
 
     /// Chance for the next thing that a node's gossip does.
-    fn gossip_chance(&mut self, id: NodeId) -> Chance {
+    fn gossip_rng(&mut self, id: NodeId) -> SimRng {
         let number = self.nodes.get_mut(&id).map_or(0, |node| {
             node.words += 1;
             node.words
         });
-        self.chances.of(Of::Gossip(id, number))
+        self.rngs.of(Of::Gossip(id, number))
     }
 
     /// Whether a node knows of another.
@@ -141,9 +141,9 @@ impl World {
     /// Sends a word on its way. One that is lost, like an answer of nobody, is the end of its time
     /// for who waits.
     fn say(&mut self, route: Route, word: Word) {
-        let mut chance = self.gossip_chance(route.from);
-        let is_lost = self.network.is_blocked(route) || chance.random_bool(self.options.loss);
-        let latency = chance.random_range(self.options.latency.clone());
+        let mut rng = self.gossip_rng(route.from);
+        let is_lost = self.network.is_blocked(route) || rng.random_bool(self.options.loss);
+        let latency = rng.random_range(self.options.latency.clone());
         let back = Route { from: route.to, to: route.from };
         let (life, waits) = match &word {
             Word::Asks(life, _) => (*life, back),

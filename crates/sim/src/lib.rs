@@ -2,7 +2,7 @@
 //! virtual clock, network and disk. A seed decides everything, and the rules are checked after
 //! every event.
 //!
-//! - [`chance`]: random choices, each kind with its own generator.
+//! - [`rng`]: random choices, each kind with its own generator.
 //! - `options`: what a seed decides first: sizes, settings and faults.
 //! - [`plan`]: a seed, and what is left out of its run.
 //! - `network`, [`disk`]: the simulated links and disks, with their faults.
@@ -24,7 +24,6 @@
 //! - [`museum`]: planted bugs, and how many seeds it takes to notice each.
 //! - [`model`]: a model checker: the same code in every state within small bounds.
 
-pub mod chance;
 mod detours;
 pub mod disk;
 mod faults;
@@ -43,6 +42,7 @@ mod oracle;
 pub mod plan;
 mod report;
 mod restored;
+pub mod rng;
 mod roles;
 pub mod runner;
 mod split;

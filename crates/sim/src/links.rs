@@ -82,7 +82,7 @@ impl World {
             || self.network.is_blocked(route)
             || self.network.is_blocked(back)
         {
-            let after = self.network.chance(route).millis(20..=250);
+            let after = self.network.rng(route).millis(20..=250);
             self.schedule(after, Happening::Connect(route));
             return;
         }
@@ -122,13 +122,13 @@ impl World {
         });
         let mut last = Duration::ZERO;
         for (node, peer) in [(from, to), (to, from)] {
-            let chance = self.network.chance(route);
-            let is_prompt = chance.random_bool(0.5);
-            let after = chance.millis(if is_prompt { 0..=2 } else { 10..=400 });
+            let rng = self.network.rng(route);
+            let is_prompt = rng.random_bool(0.5);
+            let after = rng.millis(if is_prompt { 0..=2 } else { 10..=400 });
             last = last.max(after);
             self.schedule(after, Happening::Broken { node, peer });
         }
-        let after = last + self.network.chance(route).millis(1..=100);
+        let after = last + self.network.rng(route).millis(1..=100);
         self.schedule(after, Happening::Connect(route));
     }
 }

@@ -9,10 +9,10 @@ use paxosd_core::paxos::message::{Envelope, Message, ToAcceptor, ToProposer, ToR
 use paxosd_core::types::{Instant, NodeId};
 use rand::RngExt;
 
-use crate::chance::{Chance, Of, Source};
 use crate::machines::IN_MEMORY;
 use crate::options::Options;
 use crate::plan::Kept;
+use crate::rng::{Of, SimRng, Source};
 
 /// How late an unruly message is, drawn from these: see [`stray`].
 const LATENESS: Range<u32> = 0..100;
@@ -67,7 +67,7 @@ struct Link {
     generation: u64,
     last_arrival: Instant,
     /// When it comes and breaks.
-    chance: Option<Chance>,
+    rng: Option<SimRng>,
     /// Counts what was sent.
     sent: u64,
     /// A promise that will come a second time once its proposer prepares another ballot, and how
@@ -138,20 +138,20 @@ impl Network {
             link.stalled.push_back((id, envelope));
             return (id, Fate::Waits, Vec::new());
         }
-        let mut chance = self.source.of(Of::Message(route, id.number));
+        let mut rng = self.source.of(Of::Message(route, id.number));
         if !is_lossy {
-            let flight = link.queue(now, (id, envelope), options, &mut chance);
+            let flight = link.queue(now, (id, envelope), options, &mut rng);
             return (id, Fate::Travels, vec![flight]);
         }
-        let is_lost = chance.random_bool(options.loss);
+        let is_lost = rng.random_bool(options.loss);
         // A helper could pass the second copy on to a leader that has restarted. No link does that.
         let is_for_helper =
             matches!(envelope.message, Message::Relay(ToRelay::Carry { to, .. }) if to != route.to);
-        let copies = if chance.random_bool(options.duplication) && !is_for_helper { 2 } else { 1 };
+        let copies = if rng.random_bool(options.duplication) && !is_for_helper { 2 } else { 1 };
         if !self.unruly.keeps(&id) {
             // The draws of an unruly message, in the same order, and nothing comes of them.
-            chance.random_range(LATENESS);
-            let flight = link.queue(now, (id, envelope), options, &mut chance);
+            rng.random_range(LATENESS);
+            let flight = link.queue(now, (id, envelope), options, &mut rng);
             return (id, Fate::Travels, vec![flight]);
         }
         if is_lost {
@@ -159,7 +159,7 @@ impl Network {
         }
         let mut fate = if copies == 2 { Fate::Doubles } else { Fate::Travels };
         let flights = (0..copies).map(|_| {
-            let (span, is_late) = stray(options, &mut chance);
+            let (span, is_late) = stray(options, &mut rng);
             let at = now + span;
             if fate == Fate::Travels && (is_late || at <= link.last_arrival) {
                 fate = Fate::Strays;
@@ -170,9 +170,9 @@ impl Network {
         let flights: Vec<Flight> = flights.collect();
         if is_promise(&envelope)
             && let Some(first) = flights.first()
-            && chance.random_bool(options.promise_again)
+            && rng.random_bool(options.promise_again)
         {
-            link.promise = Some((first.clone(), latency(options, &mut chance)));
+            link.promise = Some((first.clone(), latency(options, &mut rng)));
             fate = Fate::Doubles;
         }
         (id, fate, flights)
@@ -210,9 +210,9 @@ impl Network {
     }
 
     /// The generator of a connection.
-    pub(crate) fn chance(&mut self, route: Route) -> &mut Chance {
+    pub(crate) fn rng(&mut self, route: Route) -> &mut SimRng {
         let link = self.links.entry(route).or_default();
-        link.chance.get_or_insert_with(|| self.source.of(Of::Link(route)))
+        link.rng.get_or_insert_with(|| self.source.of(Of::Link(route)))
     }
 
     /// Opens a connection; whether there was none.
@@ -275,8 +275,8 @@ impl Network {
         let Some(link) = self.links.get_mut(&route) else { return Vec::new() };
         let stalled = std::mem::take(&mut link.stalled);
         let flights = stalled.into_iter().map(|(id, envelope)| {
-            let mut chance = self.source.of(Of::Message(route, id.number));
-            link.queue(now, (id, envelope), options, &mut chance)
+            let mut rng = self.source.of(Of::Message(route, id.number));
+            link.queue(now, (id, envelope), options, &mut rng)
         });
         flights.collect()
     }
@@ -289,18 +289,17 @@ impl Link {
         now: Instant,
         (id, envelope): (MessageId, Envelope),
         options: &Options,
-        chance: &mut Chance,
+        rng: &mut SimRng,
     ) -> Flight {
-        let span =
-            if options.is_in_memory(id.route) { IN_MEMORY } else { latency(options, chance) };
+        let span = if options.is_in_memory(id.route) { IN_MEMORY } else { latency(options, rng) };
         let at = (now + span).max(self.last_arrival + Duration::from_nanos(1));
         self.last_arrival = at;
         Flight { id, generation: self.generation, at, envelope }
     }
 }
 
-fn latency(options: &Options, chance: &mut Chance) -> Duration {
-    chance.random_range(options.latency.clone())
+fn latency(options: &Options, rng: &mut SimRng) -> Duration {
+    rng.random_range(options.latency.clone())
 }
 
 fn is_promise(envelope: &Envelope) -> bool {
@@ -309,10 +308,10 @@ fn is_promise(envelope: &Envelope) -> bool {
 
 /// The time that a message takes which others may overtake, now and then longer than any timeout;
 /// and whether it is late.
-fn stray(options: &Options, chance: &mut Chance) -> (Duration, bool) {
-    match chance.random_range(LATENESS).checked_sub(options.late_percent) {
-        None => (Duration::from_micros(chance.random_range(1_000..=2_000_000)), true),
-        Some(0..10) => (latency(options, chance) * 10, true),
-        Some(_) => (latency(options, chance), false),
+fn stray(options: &Options, rng: &mut SimRng) -> (Duration, bool) {
+    match rng.random_range(LATENESS).checked_sub(options.late_percent) {
+        None => (Duration::from_micros(rng.random_range(1_000..=2_000_000)), true),
+        Some(0..10) => (latency(options, rng) * 10, true),
+        Some(_) => (latency(options, rng), false),
     }
 }

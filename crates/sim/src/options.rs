@@ -9,7 +9,7 @@ use paxosd_core::paxos::log_file::Retention;
 use paxosd_core::types::{LogLimits, Role};
 use rand::RngExt;
 
-use crate::chance::Chance;
+use crate::rng::SimRng;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,7 +145,7 @@ pub(crate) struct Options {
     /// The time between two operations of one gateway, on average.
     pub(crate) think: Duration,
     /// How long a caller waits.
-    pub(crate) timeout: RangeInclusive<Duration>,
+    pub(crate) caller_timeout: RangeInclusive<Duration>,
     /// Bytes that a value is padded with at most.
     pub(crate) padding_max: usize,
     /// One in so many operations is a read.
@@ -166,11 +166,11 @@ pub(crate) struct Options {
     pub(crate) restored: Option<u64>,
 }
 
-fn millis(rng: &mut Chance, range: RangeInclusive<u64>) -> Duration {
+fn millis(rng: &mut SimRng, range: RangeInclusive<u64>) -> Duration {
     Duration::from_millis(rng.random_range(range))
 }
 
-fn micros(rng: &mut Chance, range: RangeInclusive<u64>) -> Duration {
+fn micros(rng: &mut SimRng, range: RangeInclusive<u64>) -> Duration {
     Duration::from_micros(rng.random_range(range))
 }
 
@@ -191,7 +191,7 @@ impl Options {
     }
 
     /// Draws a mix.
-    pub(crate) fn draw(rng: &mut Chance, shares_processes: bool) -> Self {
+    pub(crate) fn draw(rng: &mut SimRng, shares_processes: bool) -> Self {
         let heartbeat = millis(rng, 40..=100);
         let timeout = heartbeat * rng.random_range(4..=8);
         let window_slots = rng.random_range(1..=16);
@@ -244,7 +244,7 @@ impl Options {
                 sessions_max: if is_forgetful { clients + rng.random_range(1..=4) } else { 100 },
             },
             think: millis(rng, 10..=120),
-            timeout: millis(rng, 100..=600)..=millis(rng, 700..=3_000),
+            caller_timeout: millis(rng, 100..=600)..=millis(rng, 700..=3_000),
             padding_max: if rng.random_ratio(1, 3) { 450 } else { 120 },
             reads_one_in: rng.random_range(2..=8),
             cancels_one_in: rng.random_range(8..=40),

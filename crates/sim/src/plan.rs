@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn a_plan_never_makes_a_cluster_larger_or_too_small() {
         let mut options =
-            Options::draw(&mut crate::chance::Chance::new(5, crate::chance::Of::Options), false);
+            Options::draw(&mut crate::rng::SimRng::new(5, crate::rng::Of::Options), false);
         let drawn = options.clone();
         Plan::from_str("5/proposers=99/acceptors=1/clients=0").unwrap().reduce(&mut options);
         assert_eq!(options.proposers, drawn.proposers);

@@ -13,11 +13,11 @@ use paxosd_core::types::{
 use rand::RngExt;
 use uuid::Uuid;
 
-use crate::chance::{Chance, Of};
 use crate::disk::SimStorage;
 use crate::gossip::CLOCK_MS;
 use crate::oracle::OperationId;
 use crate::report::{ACCEPTORS, PROPOSERS};
+use crate::rng::{Of, SimRng};
 use crate::roles::CLUSTER;
 use crate::workload::new_values;
 use crate::world::{Liveness, World};
@@ -35,17 +35,17 @@ impl World {
         };
         // Programs of the first release cannot read everything that a restored cluster has.
         self.programs.values_mut().for_each(|program| *program = FormatVersion::NEWEST);
-        let mut chance = Chance::new(self.plan.seed, Of::Options).fork(1);
+        let mut rng = SimRng::new(self.plan.seed, Of::Options).fork(1);
         let mut log = StateMachine::new(self.options.limits);
         let mut entries = Vec::new();
         for number in 1..=slots {
-            let operation = self.old_operation(number, &mut chance);
+            let operation = self.old_operation(number, &mut rng);
             entries.push(deliver(&mut log, operation));
         }
         let backup = backup_of(&log, &entries, self.options.limits);
-        let skips = chance.random_bool(0.5);
-        let skip_to = skips.then(|| log.index().plus(chance.random_range(2..=SKIPPED_MAX)));
-        let continuation = Continuation { skip_to, keeps_revisions: chance.random_bool(0.2) };
+        let skips = rng.random_bool(0.5);
+        let skip_to = skips.then(|| log.index().plus(rng.random_range(2..=SKIPPED_MAX)));
+        let continuation = Continuation { skip_to, keeps_revisions: rng.random_bool(0.2) };
         entries.extend(continuation.deliver(&mut log, 0));
         let answered = skip_to.map_or(log.index(), Index::previous);
         let Some(node) = self.nodes.get(&learner.node()) else { return };
@@ -68,14 +68,14 @@ impl World {
     }
 
     /// What a caller of the old cluster did.
-    fn old_operation(&mut self, number: u64, chance: &mut Chance) -> Operation {
+    fn old_operation(&mut self, number: u64, rng: &mut SimRng) -> Operation {
         if number == 1 {
             return Operation::Open;
         }
         // No node has the number 0, so no operation of this cluster has the same one.
         let id = number * 100;
-        let values = new_values(id, self.options.padding_max, chance);
-        let key = chance.random_bool(0.5).then(|| IdempotencyKey::of(&id.to_le_bytes()));
+        let values = new_values(id, self.options.padding_max, rng);
+        let key = rng.random_bool(0.5).then(|| IdempotencyKey::of(&id.to_le_bytes()));
         if let Some(key) = key {
             self.workload.keyed.push((key, values.clone()));
         }
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn restored_clusters_continue_after_their_backup() {
         let restored = |seed: &u64| {
-            let options = Options::draw(&mut Chance::new(*seed, Of::Options), false);
+            let options = Options::draw(&mut SimRng::new(*seed, Of::Options), false);
             options.restored.is_some_and(|slots| slots > 5) && !options.wipes_early
         };
         for seed in (0..).filter(restored).take(25) {

@@ -20,12 +20,12 @@ pub(crate) const CLUSTER: &str = "sim";
 impl World {
     pub(crate) fn new_proposer(&mut self, me: ProposerId) -> Host {
         let options = &self.options;
-        let chance = self.chances.node(me.node());
-        let incarnation = Incarnation(chance.random_range(1..=u64::MAX));
+        let rng = self.rngs.node(me.node());
+        let incarnation = Incarnation(rng.random_range(1..=u64::MAX));
         // A clock may be an hour off, and step between two lives.
-        let clock_ms_at_zero = CLOCK_MS + chance.random_range(0..=3_600_000);
+        let clock_ms_at_zero = CLOCK_MS + rng.random_range(0..=3_600_000);
         let mut seed = [0; 32];
-        chance.fill_bytes(&mut seed);
+        rng.fill_bytes(&mut seed);
         let config = ProposerConfig {
             me,
             incarnation,
@@ -91,7 +91,7 @@ impl World {
         disk: SharedDisk,
     ) -> Result<Host, paxosd_core::paxos::journal::JournalError> {
         let storage = disk.borrow().id;
-        let nonce = self.chances.node(me.node()).random_range(0..=u64::MAX / 2);
+        let nonce = self.rngs.node(me.node()).random_range(0..=u64::MAX / 2);
         let options = &self.options;
         let config = LearnerConfig {
             me,
@@ -130,7 +130,7 @@ impl World {
             },
         };
         let mut seed = [0; 32];
-        self.chances.node(me).fill_bytes(&mut seed);
+        self.rngs.node(me).fill_bytes(&mut seed);
         let host =
             ClientHost::start(config, self.known_to(me), (self.now, self.options.timeout), seed);
         Host::Client(Box::new(host))

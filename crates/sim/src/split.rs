@@ -14,11 +14,11 @@ use paxosd_core::paxos::state_machine::{Outcome, StateMachine};
 use paxosd_core::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
 use rand::RngExt;
 
-use crate::chance::{Chance, Of};
 use crate::host::{Arrival, Host};
 use crate::network::Route;
 use crate::oracle::OperationId;
 use crate::report::role_of;
+use crate::rng::{Of, SimRng};
 use crate::trace::Kind;
 use crate::world::{Happening, World};
 
@@ -78,14 +78,14 @@ impl World {
         if self.plan.seed % 5 != 2 || is_old || self.workload.has_given_up() {
             return true;
         }
-        let mut chance = self.chances.of(Of::Heal).fork(u64::MAX);
+        let mut rng = self.rngs.of(Of::Heal).fork(u64::MAX);
         let Some((leader, epoch)) = self.leader() else { return true };
-        let Some(group) = self.group(leader, &epoch, &mut chance) else { return true };
-        let routes = self.routes_to_cut(leader, &group, &mut chance);
-        let breaks = if chance.random_bool(0.5) { SILENCE_MAX } else { Duration::ZERO };
+        let Some(group) = self.group(leader, &epoch, &mut rng) else { return true };
+        let routes = self.routes_to_cut(leader, &group, &mut rng);
+        let breaks = if rng.random_bool(0.5) { SILENCE_MAX } else { Duration::ZERO };
         self.cut(&routes, breaks);
         *self.counters.faults.entry("lasting partition").or_default() += 1;
-        let until = self.now + chance.millis(0..=2_000);
+        let until = self.now + rng.millis(0..=2_000);
         let is_granted =
             self.log_of(group.learner).is_none_or(|it| it.format() < FormatVersion::KEYS);
         let (stage, grants) = (Stage::Cut, Vec::new());
@@ -192,13 +192,13 @@ impl World {
             (OperationId(number), Request::Grant(Grant { lease, ttl: 1 }).to_bytes());
         split.grants.push(id);
         split.is_granting = true;
-        let deadline = self.now + *self.options.timeout.end();
+        let deadline = self.now + *self.options.caller_timeout.end();
         self.give(split.group.client, Arrival::Request { id, request, deadline });
     }
 
     /// Draws the nodes that reach one another. The leader is among them only if it is the only
     /// proposer.
-    fn group(&self, leader: NodeId, epoch: &Epoch, chance: &mut Chance) -> Option<Group> {
+    fn group(&self, leader: NodeId, epoch: &Epoch, rng: &mut SimRng) -> Option<Group> {
         let quorum = epoch.quorum().ok()?;
         let can_vote = |id: NodeId| match self.host(id) {
             Some(Host::Acceptor(host)) => host.votes_in(epoch),
@@ -208,13 +208,13 @@ impl World {
             epoch.acceptors.keys().filter(|it| can_vote(it.node())).collect();
         let (mut tally, mut acceptors) = (Tally::default(), BTreeSet::new());
         while !(quorum.is_phase1(&tally) && quorum.is_phase2(&tally)) {
-            let node = chance.any(voters.iter().map(|it| it.node()))?;
+            let node = rng.any(voters.iter().map(|it| it.node()))?;
             voters.retain(|&&voter| voter.node() != node || !tally.insert(voter));
             acceptors.insert(node);
         }
         let mut any = |role| {
             let fits = |&id: &NodeId| role_of(id) == role && id != leader && self.is_up(id);
-            chance.any(self.nodes.keys().copied().filter(fits))
+            rng.any(self.nodes.keys().copied().filter(fits))
         };
         let proposer = any(Role::Proposer).unwrap_or(leader);
         Some(Group {
@@ -227,14 +227,13 @@ impl World {
 
     /// Draws the links to cut. Those between learners stay: one that has missed a slot which the
     /// acceptors have trimmed can get it only from the others.
-    fn routes_to_cut(&self, leader: NodeId, group: &Group, chance: &mut Chance) -> BTreeSet<Route> {
+    fn routes_to_cut(&self, leader: NodeId, group: &Group, rng: &mut SimRng) -> BTreeSet<Route> {
         let Group { acceptors, proposer, learner, client } = group;
         let is_in =
             |id: &NodeId| acceptors.contains(id) || [proposer, learner, client].contains(&id);
-        let pattern = chance.random_range(0..7_u32);
-        let draws = |one: u8, other: u8| {
-            chance.fork(u64::from(one) << 8 | u64::from(other)).random_bool(0.5)
-        };
+        let pattern = rng.random_range(0..7_u32);
+        let draws =
+            |one: u8, other: u8| rng.fork(u64::from(one) << 8 | u64::from(other)).random_bool(0.5);
         let is_cut = |&Route { from, to }: &Route| {
             let peer = [(from, to), (to, from)].into_iter().find(|it| it.0 == leader);
             let peer = peer.map(|(_, peer)| role_of(peer));

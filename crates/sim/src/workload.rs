@@ -12,10 +12,10 @@ use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};
 use rand::RngExt;
 
-use crate::chance::{Chance, Of};
 use crate::host::{Arrival, Names};
 use crate::kv::KvCallers;
 use crate::oracle::OperationId;
+use crate::rng::{Of, SimRng};
 use crate::trace::Kind;
 use crate::world::{Happening, World};
 
@@ -113,21 +113,21 @@ impl World {
             return;
         }
         let number = self.workload.draw(gateway);
-        let mut chance = self.chances.of(Of::Operation(number));
-        let pause = self.options.think.mul_f64(chance.random_range(0.1..1.9));
+        let mut rng = self.rngs.of(Of::Operation(number));
+        let pause = self.options.think.mul_f64(rng.random_range(0.1..1.9));
         self.schedule(pause, Happening::Think(gateway));
         if !self.plan.keeps_operation(number) {
             return;
         }
-        if self.is_up(gateway) && self.ask_keys(gateway, number, &mut chance) {
+        if self.is_up(gateway) && self.ask_keys(gateway, number, &mut rng) {
             return;
         }
-        if chance.random_ratio(1, self.options.reads_one_in) {
-            self.begin_read(number, &mut chance);
+        if rng.random_ratio(1, self.options.reads_one_in) {
+            self.begin_read(number, &mut rng);
         } else if !self.is_up(gateway) {
             // The caller meets a closed door.
-        } else if chance.random_ratio(1, self.options.cancels_one_in) {
-            self.cancel(gateway, number, &mut chance);
+        } else if rng.random_ratio(1, self.options.cancels_one_in) {
+            self.cancel(gateway, number, &mut rng);
         } else {
             self.write(gateway, number, false);
         }
@@ -142,23 +142,22 @@ impl World {
 
     fn write(&mut self, gateway: NodeId, number: u64, is_probe: bool) {
         let padding_max = self.options.padding_max;
-        let mut chance = self.chances.of(Of::Operation(number)).fork(1);
+        let mut rng = self.rngs.of(Of::Operation(number)).fork(1);
         let id = OperationId(number);
         let repeats = !is_probe
             && !self.workload.keyed.is_empty()
-            && chance.random_ratio(1, self.options.repeats_one_in);
+            && rng.random_ratio(1, self.options.repeats_one_in);
         let (key, values) = if repeats {
-            let nth = chance.random_range(0..self.workload.keyed.len());
+            let nth = rng.random_range(0..self.workload.keyed.len());
             let Some((key, values)) = self.workload.keyed.get(nth).cloned() else { return };
             // Now and then a caller uses a key for something else.
-            let differs = chance.random_bool(0.1);
-            let values =
-                if differs { new_values(number, padding_max, &mut chance) } else { values };
+            let differs = rng.random_bool(0.1);
+            let values = if differs { new_values(number, padding_max, &mut rng) } else { values };
             (Some(key), values)
         } else {
-            let is_keyed = chance.random_bool(0.25);
+            let is_keyed = rng.random_bool(0.25);
             let key = is_keyed.then(|| IdempotencyKey::of(&number.to_le_bytes()));
-            let values = new_values(number, padding_max, &mut chance);
+            let values = new_values(number, padding_max, &mut rng);
             if let Some(key) = key {
                 self.workload.keyed.push((key, values.clone()));
             }
@@ -166,7 +165,7 @@ impl World {
         };
         self.oracle.on_submit(id, key, values.clone());
         self.workload.calls.insert(id, Call { gateway, progress: Progress::Waiting, is_probe });
-        let deadline = self.now + chance.random_range(self.options.timeout.clone());
+        let deadline = self.now + rng.random_range(self.options.caller_timeout.clone());
         self.on_begun(number);
         self.trace.note(self.now, Some(gateway), (Kind::Writes, &[number]), || {
             format!("is asked to write operation {number}, key {key:?}, {} values", values.len())
@@ -174,16 +173,16 @@ impl World {
         self.give(gateway, Arrival::Submit { id, values, key, deadline });
     }
 
-    fn cancel(&mut self, gateway: NodeId, number: u64, chance: &mut Chance) {
+    fn cancel(&mut self, gateway: NodeId, number: u64, rng: &mut SimRng) {
         // Mostly one of the newest, whose outcome is open.
-        let newest = chance.random_range(1..=20);
+        let newest = rng.random_range(1..=20);
         let from = self.workload.recent.len().saturating_sub(newest);
-        let nth = chance.random_range(from..=self.workload.recent.len());
+        let nth = rng.random_range(from..=self.workload.recent.len());
         let Some(&target) = self.workload.recent.get(nth) else { return };
         let id = OperationId(number);
         let call = Call { gateway, progress: Progress::Waiting, is_probe: false };
         self.workload.calls.insert(id, call);
-        let deadline = self.now + chance.random_range(self.options.timeout.clone());
+        let deadline = self.now + rng.random_range(self.options.caller_timeout.clone());
         self.on_begun(number);
         self.trace.note(self.now, Some(gateway), (Kind::Cancels, &[number]), || {
             format!("is asked to cancel {target} as operation {number}")
@@ -200,28 +199,28 @@ impl World {
     pub(crate) fn probe_read(&mut self, learner: NodeId) {
         self.workload.probes_open += 1;
         let token = self.workload.draw(learner);
-        let mut chance = self.chances.of(Of::Operation(token));
-        self.read(learner, token, true, &mut chance);
+        let mut rng = self.rngs.of(Of::Operation(token));
+        self.read(learner, token, true, &mut rng);
     }
 
-    fn begin_read(&mut self, token: u64, chance: &mut Chance) {
-        if let Some(learner) = chance.any(self.learners().into_iter().map(LearnerId::node)) {
+    fn begin_read(&mut self, token: u64, rng: &mut SimRng) {
+        if let Some(learner) = rng.any(self.learners().into_iter().map(LearnerId::node)) {
             self.on_begun(token);
-            self.read(learner, token, false, chance);
+            self.read(learner, token, false, rng);
         }
     }
 
-    fn read(&mut self, learner: NodeId, token: u64, is_probe: bool, chance: &mut Chance) {
+    fn read(&mut self, learner: NodeId, token: u64, is_probe: bool, rng: &mut SimRng) {
         let floor = self.oracle.answered();
         let keys_floor = self.keys.as_ref().map_or(Revision::FIRST, KvCallers::answered);
         self.workload.reads.insert(token, Read { floor, keys_floor, learner, is_probe });
         self.trace.note(self.now, Some(learner), (Kind::Reads, &[token]), || {
             format!("will read {token}")
         });
-        let after = chance.random_range(self.options.latency.clone());
+        let after = rng.random_range(self.options.latency.clone());
         self.schedule(after, Happening::Read { learner, token });
         if !is_probe {
-            let after = chance.random_range(self.options.timeout.clone());
+            let after = rng.random_range(self.options.caller_timeout.clone());
             self.schedule(after, Happening::ReadForgotten { learner, token });
         }
     }
@@ -334,9 +333,9 @@ impl World {
     }
 }
 
-pub(crate) fn new_values(number: u64, padding_max: usize, chance: &mut Chance) -> Vec<Bytes> {
-    let count = if chance.random_bool(0.7) { 1 } else { chance.random_range(2..=4) };
-    let padding = "x".repeat(chance.random_range(0..=padding_max));
+pub(crate) fn new_values(number: u64, padding_max: usize, rng: &mut SimRng) -> Vec<Bytes> {
+    let count = if rng.random_bool(0.7) { 1 } else { rng.random_range(2..=4) };
+    let padding = "x".repeat(rng.random_range(0..=padding_max));
     (0..count)
         .map(|nth| Bytes::from(format!("{{\"op\":{number},\"nth\":{nth},\"pad\":\"{padding}\"}}")))
         .collect()

@@ -20,7 +20,6 @@ use paxosd_core::types::{
 };
 use rand::RngExt;
 
-use crate::chance::{Chances, Of, Source};
 use crate::disk::Disk;
 use crate::faults::Budget;
 use crate::gossip::Word;
@@ -35,6 +34,7 @@ use crate::plan::Plan;
 use crate::report::{
     ACCEPTORS, CLIENTS, Counters, LEARNERS, PROPOSERS, Report, place_in_role, role_of,
 };
+use crate::rng::{Of, Rngs, Source};
 use crate::split::Split;
 use crate::trace::{Keeps, Kept, Kind, Trace, What};
 use crate::workload::Workload;
@@ -186,7 +186,7 @@ impl Ord for Queued {
 pub(crate) struct World {
     pub(crate) now: Instant,
     pub(crate) plan: Plan,
-    pub(crate) chances: Chances,
+    pub(crate) rngs: Rngs,
     pub(crate) options: Options,
     pub(crate) network: Network,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
@@ -216,8 +216,8 @@ impl World {
     /// The world that `plan` determines, before anything has started.
     pub(crate) fn new(plan: &Plan, keeps: Keeps) -> Self {
         let source = Source::new(plan.seed, &plan.schedule);
-        let chances = Chances::new(source.clone());
-        let mut options = Options::draw(&mut chances.of(Of::Options), shares_processes(plan.seed));
+        let rngs = Rngs::new(source.clone());
+        let mut options = Options::draw(&mut rngs.of(Of::Options), shares_processes(plan.seed));
         plan.reduce(&mut options);
         let acceptors = usize::try_from(options.acceptors).unwrap_or(usize::MAX);
         let counted = listed_learners(&options);
@@ -242,7 +242,7 @@ impl World {
             programs: BTreeMap::new(),
             format: FormatVersion::FIRST,
             plan: plan.clone(),
-            chances,
+            rngs,
             options,
         };
         world.trace.note(world.now, None, (Kind::Begins, &[plan.seed]), || {
@@ -331,7 +331,7 @@ impl World {
     }
 
     pub(crate) fn storage_id(&mut self, id: NodeId) -> StorageId {
-        StorageId(uuid::Uuid::from_u128(self.chances.node(id).random()))
+        StorageId(uuid::Uuid::from_u128(self.rngs.node(id).random()))
     }
 
     fn populate(&mut self) {
@@ -366,10 +366,10 @@ impl World {
                 disk_waits: false,
             };
             self.nodes.insert(id, node);
-            let after = self.chances.node(id).millis(0..=500);
+            let after = self.rngs.node(id).millis(0..=500);
             self.schedule(after, Happening::Start(id));
             if role == Role::Client {
-                let after = self.chances.node(id).millis(0..=1_000);
+                let after = self.rngs.node(id).millis(0..=1_000);
                 self.schedule(after, Happening::Think(id));
                 if self.keys.is_some() {
                     self.schedule(after, Happening::Look(id));
@@ -381,7 +381,7 @@ impl World {
             for &(to, other) in &roles {
                 if from != to && speaks_to(role, other) {
                     let route = Route { from, to };
-                    let after = self.network.chance(route).millis(0..=800);
+                    let after = self.network.rng(route).millis(0..=800);
                     self.schedule(after, Happening::Connect(route));
                 }
             }
@@ -472,7 +472,7 @@ impl World {
         }
         node.has_turn = true;
         let life = node.life;
-        let nanos = self.chances.node(id).random_range(1_000..=100_000);
+        let nanos = self.rngs.node(id).random_range(1_000..=100_000);
         let after = Duration::from_nanos(nanos);
         self.schedule(after, Happening::Turn(id, life));
     }
@@ -573,7 +573,7 @@ impl World {
                     self.trace.note(self.now, Some(id), (Kind::Leaves, &[]), || "left".to_owned());
                     // What it said last is still on its way: a process that ends in order lets its
                     // links carry that first.
-                    let after = self.chances.node(id).millis(1..=100);
+                    let after = self.rngs.node(id).millis(1..=100);
                     let life = self.life(id);
                     self.schedule(after, Happening::Exit(id, life));
                 }
@@ -585,7 +585,7 @@ impl World {
                     self.trace
                         .note(self.now, Some(id), (Kind::Fails, &[]), || format!("fails: {error}"));
                     self.crash(id);
-                    let after = self.chances.node(id).millis(10..=1_000);
+                    let after = self.rngs.node(id).millis(10..=1_000);
                     self.schedule(after, Happening::Start(id));
                     return;
                 }
@@ -610,7 +610,7 @@ impl World {
                 Output::Durable(slot) => self.oracle.on_durable(LearnerId(id), slot),
                 Output::Ready(token, index, store) => {
                     let latency = self.options.latency.clone();
-                    let after = self.chances.node(id).random_range(latency);
+                    let after = self.rngs.node(id).random_range(latency);
                     let (learner, token) = (id, token.0);
                     let keys = store.filter(|_| self.keys.is_some());
                     let answered = Happening::ReadAnswered { learner, token, index, keys };
@@ -671,7 +671,7 @@ impl World {
         let disk = node.disk.borrow();
         let is_busy = disk.is_busy();
         if is_busy {
-            after = self.chances.node(id).random_range(self.options.sync.clone());
+            after = self.rngs.node(id).random_range(self.options.sync.clone());
             after *= node.slowness;
         }
         let dies = match node.doom {
@@ -689,8 +689,8 @@ impl World {
     }
 
     fn on_die(&mut self, id: NodeId, life: u64) {
-        let mut chance = self.chances.node(id).fork(life);
-        if self.life(id) == life && self.crash_and_return(id, &mut chance) {
+        let mut rng = self.rngs.node(id).fork(life);
+        if self.life(id) == life && self.crash_and_return(id, &mut rng) {
             *self.counters.faults.entry(FaultKind::TornWrite.name()).or_default() += 1;
         }
     }
@@ -698,7 +698,7 @@ impl World {
     fn on_exit(&mut self, id: NodeId, life: u64) {
         if self.life(id) == life {
             self.stop(id);
-            let after = self.chances.node(id).millis(10..=2_000);
+            let after = self.rngs.node(id).millis(10..=2_000);
             self.schedule(after, Happening::Start(id));
         }
     }
@@ -737,7 +737,7 @@ impl World {
     pub(crate) fn crash(&mut self, id: NodeId) {
         self.stop(id);
         if let Some(node) = self.nodes.get(&id) {
-            node.disk.borrow_mut().crash(self.chances.node(id));
+            node.disk.borrow_mut().crash(self.rngs.node(id));
         }
     }
 

@@ -181,7 +181,7 @@ impl Links {
             old_peers: self.old_peers.clone(),
             twins: self.twins.clone(),
             stop: peer.stop.clone(),
-            chance: ChaCha8Rng::seed_from_u64(
+            rng: ChaCha8Rng::seed_from_u64(
                 self.config.seed.wrapping_mul(100).wrapping_add(u64::from(node.get())),
             ),
             last_failure: None,
@@ -346,7 +346,7 @@ struct Dialler {
     old_peers: Arc<AtomicUsize>,
     twins: Twins,
     stop: CancellationToken,
-    chance: ChaCha8Rng,
+    rng: ChaCha8Rng,
     /// The last error that was logged, so that an unreachable peer is logged only once.
     last_failure: Option<String>,
 }
@@ -397,7 +397,7 @@ impl Dialler {
     /// same time.
     fn pause(&mut self, pause_max: Duration) -> Duration {
         let spread = pause_max.saturating_sub(self.config.retry_min);
-        self.config.retry_min + spread.mul_f64(self.chance.random_range(0.0..=1.0))
+        self.config.retry_min + spread.mul_f64(self.rng.random_range(0.0..=1.0))
     }
 
     fn on_failure(&mut self, address: &Address, error: &DialError) {

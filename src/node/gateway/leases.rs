@@ -38,7 +38,7 @@ impl App {
             return Err(Problem::bad_request("Bad ttl")
                 .hint("write how many seconds the lease lasts, at least 1"));
         }
-        let id = i64::try_from(self.shared.chance_u64() % (ID_END - 1) + 1).ok();
+        let id = i64::try_from(self.shared.random_u64() % (ID_END - 1) + 1).ok();
         let lease = id.and_then(LeaseId::new).expect("the number is positive");
         let grant = Change::Grant(Grant { lease, ttl });
         self.hold(lease, grant, received, &request).await

@@ -224,7 +224,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
     let task = Task {
         shared: shared.clone(),
         config: shared.config(),
-        gateway: Gateway::new(config, now, shared.chance_seed()),
+        gateway: Gateway::new(config, now, shared.random_seed()),
         out: Vec::new(),
         open: BTreeMap::new(),
         open_bytes: 0,
@@ -232,7 +232,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
         responses: Responses::default(),
         newest: None,
         reporter: None,
-        questions: Questions::new(shared.chance_u64()),
+        questions: Questions::new(shared.random_u64()),
         sends: Vec::new(),
         is_cut_off: false,
     };

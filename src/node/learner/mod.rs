@@ -140,8 +140,8 @@ pub fn start(
         cluster: config.cluster.name.clone(),
         storage: directory.storage_id(),
         acceptors: config.acceptors(),
-        first_nonce: shared.chance_u64() >> 16 << 16,
-        clock: shared.chance_u64(),
+        first_nonce: shared.random_u64() >> 16 << 16,
+        clock: shared.random_u64(),
         settings: settings_of(&config),
     };
     let now = shared.clock.now();

@@ -100,7 +100,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
     let since_zero = u64::try_from(now.since(Instant::default()).as_millis());
     let proposer_config = ProposerConfig {
         me: ProposerId(shared.me.id),
-        incarnation: Incarnation(shared.chance_u64() | 1),
+        incarnation: Incarnation(shared.random_u64() | 1),
         cluster: config.cluster.name.clone(),
         acceptors: config.acceptors(),
         learners: config.with_role(Role::Learner).map(|node| LearnerId(node.id)).collect(),
@@ -108,7 +108,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         clock_ms_at_zero: shared.clock.unix_ms().saturating_sub(since_zero.unwrap_or(0)),
         settings: settings_of(&config),
     };
-    let proposer = Proposer::new(proposer_config, now, shared.chance_seed())
+    let proposer = Proposer::new(proposer_config, now, shared.random_seed())
         .with_command_bytes_max(config.command_bytes_max());
     let task = Task {
         shared: shared.clone(),

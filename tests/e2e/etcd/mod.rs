@@ -2,9 +2,9 @@
 //!
 //! `PAXOSD_ETCD_REQUESTS` sets how many requests are sent, and `PAXOSD_ETCD_SEED` which ones.
 
-#[path = "../../etcd/chance.rs"]
-mod chance;
 mod ctl;
+#[path = "../../etcd/generator.rs"]
+mod generator;
 mod grpc;
 #[path = "../../etcd/json.rs"]
 mod json;
@@ -15,7 +15,7 @@ pub(super) mod server;
 use paxosd::kv::Store;
 use serde_json::{Value, json};
 
-use self::chance::Chance;
+use self::generator::Generator;
 use self::grpc::Channel;
 use self::json::without_details;
 use self::server::{Etcd, Server};
@@ -39,11 +39,11 @@ fn etcd_and_a_cluster_give_the_same_answers() {
     let mut to_etcd = Channel::open(cluster.runtime(), etcd.port());
     let client = Server::at(cluster.node("client1").api_port);
     compare_streams(&etcd, &client);
-    let mut chance = Chance::of_seed(seed);
+    let mut generator = Generator::of_seed(seed);
     // The choice of requests depends on what the others have done.
     let mut store = Store::default();
     for count in 1..=requests {
-        let request = chance.request(&store);
+        let request = generator.request(&store);
         store.apply(&request).ok();
         let (path, body) = json::request(&request);
         let (format, theirs, ours) = if count % 2 == 0 {
@@ -60,7 +60,7 @@ fn etcd_and_a_cluster_give_the_same_answers() {
         }
         let is_refused = |answer: &Value| answer["error"].is_string();
         let is_same = theirs == ours
-            || chance::has_several_errors(&request) && is_refused(&theirs) && is_refused(&ours);
+            || generator::has_several_errors(&request) && is_refused(&theirs) && is_refused(&ours);
         assert!(
             is_same,
             "seed {seed}, request {count} ({format}): {path} {body}\netcd:   {theirs}\npaxosd: {ours}"

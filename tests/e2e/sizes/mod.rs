@@ -14,7 +14,7 @@ use super::cluster::Cluster;
 use super::layout::machines;
 use super::secured::without_tls;
 use super::segment::with_segments_of;
-use super::{chance, raw, released};
+use super::{raw, released, rng};
 
 /// The smallest frame that has room for the smallest batch.
 const FRAME_BYTES_MIN: usize = 66_688;
@@ -185,7 +185,7 @@ fn a_large_write_is_refused_beside_released_nodes() {
 /// Sends each route a request near each of its limits. A refused one must change nothing.
 fn try_sizes(test: &str, layout: Layout, limits: fn(&mut Config)) {
     without_tls("the calls of gRPC do not encrypt");
-    let mut chance = chance(test);
+    let mut rng = rng(test);
     let mut cluster = start(layout, limits);
     cluster.deadline += Duration::from_secs(240);
     let grant = json!({ "ID": routes::LEASE, "TTL": 3600 }).to_string();
@@ -194,7 +194,7 @@ fn try_sizes(test: &str, layout: Layout, limits: fn(&mut Config)) {
     for route in routes::all(&cluster.config) {
         for limit in route.limits {
             // Names and quotes make a request up to some hundred bytes longer than its size.
-            let below = chance.random_range(0..=(limit / 8).clamp(2, 300));
+            let below = rng.random_range(0..=(limit / 8).clamp(2, 300));
             let size = (limit + 2).saturating_sub(below).max(2);
             let request = (route.make)(&format!("n{}-", verdicts.len()), size);
             let verdict = request.send(&cluster);

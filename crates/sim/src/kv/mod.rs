@@ -19,10 +19,10 @@ use paxosd_core::types::{CommandId, Instant, LogLimits, NodeId, Revision};
 use rand::RngExt;
 
 use self::judge::{Broken, Judge};
-use crate::chance::{Chance, Of};
 use crate::host::{Arrival, Host};
 use crate::network::Route;
 use crate::oracle::OperationId;
+use crate::rng::{Of, SimRng};
 use crate::trace::Kind;
 use crate::world::{Happening, Liveness, World};
 
@@ -131,32 +131,32 @@ impl World {
 
     /// A caller does something with the keys. Returns false if it does not in this run, or not this
     /// time.
-    pub(crate) fn ask_keys(&mut self, gateway: NodeId, number: u64, chance: &mut Chance) -> bool {
+    pub(crate) fn ask_keys(&mut self, gateway: NodeId, number: u64, rng: &mut SimRng) -> bool {
         let Some(keys) = &self.keys else { return false };
-        if chance.random_bool(0.5) {
+        if rng.random_bool(0.5) {
             return false;
         }
         let (held, floor) = (keys.held.get(&gateway).copied(), keys.answered());
-        let (asked, request) = match (chance.random_range(0..10_u32), held) {
+        let (asked, request) = match (rng.random_range(0..10_u32), held) {
             (0..=3, Some(lease)) => (Asked::Lease(lease), Request::Renew(lease)),
             (0..=5, None) => {
                 let lease = LeaseId::new(number.cast_signed()).expect("numbers begin with 1");
-                let grant = Grant { lease, ttl: chance.random_range(1..=2) };
+                let grant = Grant { lease, ttl: rng.random_range(1..=2) };
                 (Asked::Lease(lease), Request::Grant(grant))
             }
             (4 | 5, Some(lease)) => (Asked::Lock(lease), Request::Txn(lock(lease))),
-            (6, Some(lease)) if chance.random_bool(0.3) => (Asked::Other, Request::Revoke(lease)),
-            (7, _) if chance.random_bool(0.3) => {
+            (6, Some(lease)) if rng.random_bool(0.3) => (Asked::Other, Request::Revoke(lease)),
+            (7, _) if rng.random_bool(0.3) => {
                 (Asked::Other, Request::Compact(Revision::new(floor.get().saturating_sub(10))))
             }
             // An import, of a file that is a little ahead or behind.
-            (8, _) if chance.random_bool(0.1) => {
-                let above = floor.plus(chance.random_range(0..=10)).get().saturating_sub(5);
+            (8, _) if rng.random_bool(0.1) => {
+                let above = floor.plus(rng.random_range(0..=10)).get().saturating_sub(5);
                 (Asked::Other, Request::Raise(Revision::new(above)))
             }
-            _ => (Asked::Txn, Request::Txn(transaction(number, held, floor, chance))),
+            _ => (Asked::Txn, Request::Txn(transaction(number, held, floor, rng))),
         };
-        let deadline = self.now + chance.random_range(self.options.timeout.clone());
+        let deadline = self.now + rng.random_range(self.options.caller_timeout.clone());
         let id = OperationId(number);
         let Some(keys) = &mut self.keys else { return false };
         if let Request::Revoke(lease) = request {
@@ -235,20 +235,20 @@ impl World {
 
     /// The watcher of a gateway looks for changes now and then.
     pub(crate) fn on_look(&mut self, gateway: NodeId) {
-        let mut chance = self.look(gateway);
-        self.schedule(chance.millis(40..=300), Happening::Look(gateway));
+        let mut rng = self.look(gateway);
+        self.schedule(rng.millis(40..=300), Happening::Look(gateway));
     }
 
     /// A watcher asks a learner for the next events, whichever it reaches.
-    fn look(&mut self, gateway: NodeId) -> Chance {
+    fn look(&mut self, gateway: NodeId) -> SimRng {
         let looks = self.keys.as_mut().map_or(0, |keys| {
             keys.looks += 1;
             keys.looks
         });
-        let mut chance = self.chances.of(Of::Look(looks));
-        let Some(keys) = &mut self.keys else { return chance };
+        let mut rng = self.rngs.of(Of::Look(looks));
+        let Some(keys) = &mut self.keys else { return rng };
         let watcher = keys.watchers.entry(gateway).or_insert_with(|| {
-            let prefix = if chance.random_bool(0.5) { "" } else { "dir/" };
+            let prefix = if rng.random_bool(0.5) { "" } else { "dir/" };
             let watch = Watch::of(KeyRange::prefix(prefix.into()));
             Watcher { watch, next: Revision::FIRST.next(), waits: false }
         });
@@ -264,16 +264,16 @@ impl World {
             _ => None,
         });
         let learners: BTreeMap<NodeId, &Store> = learners.collect();
-        let learner = chance.any(learners.keys().copied());
+        let learner = rng.any(learners.keys().copied());
         // One that fails answers nothing, and the watcher asks again.
-        let store = learner.and_then(|id| learners.get(&id)).filter(|_| chance.random_bool(0.9));
+        let store = learner.and_then(|id| learners.get(&id)).filter(|_| rng.random_bool(0.9));
         if let Some(store) = store.filter(|_| !watcher.waits) {
             watcher.waits = true;
             let found = Box::new(store.events_from(&watcher.watch, watcher.next, EVENTS_BYTES));
-            let after = chance.random_range(self.options.latency.clone()) * 2;
+            let after = rng.random_range(self.options.latency.clone()) * 2;
             self.schedule(after, Happening::Watched { gateway, found });
         }
-        chance
+        rng
     }
 
     /// A watcher gets events.
@@ -309,23 +309,23 @@ fn lock(lease: LeaseId) -> Txn {
 }
 
 /// Any transaction that callers might make of a few keys.
-fn transaction(number: u64, lease: Option<LeaseId>, newest: Revision, chance: &mut Chance) -> Txn {
-    let mut name = || NAMES.get(chance.random_range(0..NAMES.len())).copied().unwrap_or("a");
+fn transaction(number: u64, lease: Option<LeaseId>, newest: Revision, rng: &mut SimRng) -> Txn {
+    let mut name = || NAMES.get(rng.random_range(0..NAMES.len())).copied().unwrap_or("a");
     let (first, second) = (name(), name());
-    let lease = lease.filter(|_| chance.random_bool(0.3)).map_or(Attach::None, Attach::To);
+    let lease = lease.filter(|_| rng.random_bool(0.3)).map_or(Attach::None, Attach::To);
     let put = |key: &'static str| {
         let put = Put::new(key, number.to_string());
         Op::Put(Put { lease, returns_previous: true, ..put })
     };
     let all = Op::Range(Range::of(KeyRange::prefix("dir/".into())));
-    let target = match chance.random_range(0..4_u32) {
+    let target = match rng.random_range(0..4_u32) {
         0 => Some(Target::Created(0)),
         1 => Some(Target::Modified(newest.get().cast_signed())),
         _ => None,
     };
     let relation = Relation::Equal;
     let compare = |target| Compare { keys: KeyRange::One(first.into()), relation, target };
-    let then = match chance.random_range(0..4_u32) {
+    let then = match rng.random_range(0..4_u32) {
         0 if first != second => vec![put(first), put(second), all.clone()],
         1 => {
             let keys = KeyRange::prefix("dir/".into());

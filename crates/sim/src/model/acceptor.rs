@@ -12,8 +12,8 @@ use paxosd_core::types::{Ballot, EpochId, FormatVersion, NodeId, Slot};
 use super::catalogue::Kind;
 use super::ground::{self, ACCEPTORS, Order};
 use super::lexicon::{Lexicon, ReplyId, RequestId, Set};
-use crate::chance::{Chance, Of};
 use crate::disk::{Disk, SimStorage};
+use crate::rng::{Of, SimRng};
 
 /// More than any check writes, so that a journal stays in its first segment.
 const SEGMENT_BYTES: usize = 1 << 15;
@@ -146,7 +146,7 @@ impl Kind for Acceptors {
 
 impl Acceptors {
     /// Notes what leaves the acceptor. A vote stays here until a leader hears of a quorum at once.
-    fn hear(&self, machine: &mut Machine, answer: acceptor::Output) -> Option<Response> {
+    fn hear(&self, machine: &mut Machine, answer: acceptor::EpochReply) -> Option<Response> {
         match answer.reply {
             Reply::Promise { ballot, .. } => {
                 machine.said = machine.said.max(Some(ballot));
@@ -178,7 +178,7 @@ impl Acceptors {
         }
         machine.durable = None;
         // What it tears, if something was unsynced, is the same in every life.
-        machine.disk.borrow_mut().crash(&mut Chance::new(0, Of::Options));
+        machine.disk.borrow_mut().crash(&mut SimRng::new(0, Of::Options));
         machine.durable = Some(open(machine.place, &machine.disk));
         // A record that outlived the crash of its own turn counts, although nobody was told.
         machine.said = machine.said.max(machine.acceptor().promised());
@@ -202,7 +202,7 @@ impl Machine {
         from: NodeId,
         epoch: Option<EpochId>,
         message: ToAcceptor,
-    ) -> Option<acceptor::Output> {
+    ) -> Option<acceptor::EpochReply> {
         let durable = self.durable.take()?;
         let request = Request { from, epoch, message };
         let (durable, replies) = durable.turn([((), request)]).ok()?;

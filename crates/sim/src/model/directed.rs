@@ -29,8 +29,8 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
-use crate::chance::{Chance, Of};
 use crate::disk::{Disk, SimStorage};
+use crate::rng::{Of, SimRng};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -98,7 +98,7 @@ fn a_commit_in_parts_releases_nothing_too_early() {
     acceptor.write([small, large(6), large(7), large(8), (1, durable)]);
     for seed in 0..100 {
         let mut disk = acceptor.disk.borrow().clone();
-        disk.crash(&mut Chance::new(seed, Of::Options));
+        disk.crash(&mut SimRng::new(seed, Of::Options));
         let disk = Rc::new(RefCell::new(disk));
         let mut restarted = Voter { durable: Some(open(0, &disk)), disk };
         let prepare = ToAcceptor::Prepare { ballot: ballot(9), from_slot: Slot::FIRST };
@@ -318,7 +318,7 @@ impl Voter {
 
     fn restart(&mut self) {
         self.durable = None;
-        self.disk.borrow_mut().crash(&mut Chance::new(0, Of::Options));
+        self.disk.borrow_mut().crash(&mut SimRng::new(0, Of::Options));
         self.durable = Some(open(0, &self.disk));
     }
 

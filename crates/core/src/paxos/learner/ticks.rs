@@ -56,7 +56,7 @@ impl DueTick {
 #[derive(Debug)]
 pub(super) struct Ticks {
     clock: u64,
-    chance: ChaCha8Rng,
+    rng: ChaCha8Rng,
     proposed: u64,
     proposed_at: Instant,
     /// How many ticks had counted when `due` was set.
@@ -68,8 +68,8 @@ pub(super) struct Ticks {
 impl Ticks {
     /// `clock` is a random number that was drawn at this start.
     pub(super) fn new(clock: u64, now: Instant) -> Self {
-        let chance = ChaCha8Rng::seed_from_u64(clock);
-        Self { clock, chance, proposed: 0, proposed_at: now, counted: 0, due: None }
+        let rng = ChaCha8Rng::seed_from_u64(clock);
+        Self { clock, rng, proposed: 0, proposed_at: now, counted: 0, due: None }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -96,7 +96,7 @@ impl Ticks {
     }
 
     fn timeout(&mut self, now: Instant) -> Instant {
-        now + TIMEOUT + Duration::from_millis(self.chance.next_u64() % (SPREAD_MS + 1))
+        now + TIMEOUT + Duration::from_millis(self.rng.next_u64() % (SPREAD_MS + 1))
     }
 }
 

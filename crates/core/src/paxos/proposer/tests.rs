@@ -1526,9 +1526,9 @@ struct Duel {
 impl Duel {
     fn new(seed: u8) -> Self {
         let proposers = [1, 2].map(|id| {
-            let mut chance = [seed; 32];
-            chance[0] = u8::try_from(id).unwrap();
-            let mut proposer = Proposer::new(config(id), at(0), chance);
+            let mut rng = [seed; 32];
+            rng[0] = u8::try_from(id).unwrap();
+            let mut proposer = Proposer::new(config(id), at(0), rng);
             let peers = Peers { proposers: proposers(), ..Peers::default() };
             proposer.step(at(0), Input::Peers(peers), &mut Vec::new());
             for learner in LEARNERS {

@@ -39,7 +39,7 @@ pub(crate) enum Of {
 
 /// A generator: `SplitMix64` (Steele, Lea and Flood, 2014), since one is made for every message.
 #[derive(Debug, Clone)]
-pub struct Chance(u64);
+pub struct SimRng(u64);
 
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -49,7 +49,7 @@ const fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-impl Chance {
+impl SimRng {
     /// A generator that `seed` alone determines.
     #[must_use]
     pub const fn of_seed(seed: u64) -> Self {
@@ -59,7 +59,7 @@ impl Chance {
     /// A generator that `bytes` alone determine.
     #[must_use]
     pub fn of_bytes(bytes: &[u8]) -> Self {
-        bytes.iter().fold(Self::of_seed(0), |chance, byte| chance.fork(u64::from(*byte)))
+        bytes.iter().fold(Self::of_seed(0), |rng, byte| rng.fork(u64::from(*byte)))
     }
 
     /// The generator of one thing under `seed`.
@@ -96,7 +96,7 @@ impl Chance {
     }
 }
 
-impl TryRng for Chance {
+impl TryRng for SimRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -134,35 +134,35 @@ impl Source {
     }
 
     /// The generator of one thing.
-    pub(crate) fn of(&self, of: Of) -> Chance {
-        let chance = Chance::new(self.seed, of);
+    pub(crate) fn of(&self, of: Of) -> SimRng {
+        let rng = SimRng::new(self.seed, of);
         match self.schedule.borrow_mut().pop_front() {
-            Some(byte) => chance.fork(byte.into()),
-            None => chance,
+            Some(byte) => rng.fork(byte.into()),
+            None => rng,
         }
     }
 }
 
 /// The generators of all nodes, and the source of all others.
 #[derive(Debug)]
-pub(crate) struct Chances {
+pub(crate) struct Rngs {
     source: Source,
-    nodes: BTreeMap<NodeId, Chance>,
+    nodes: BTreeMap<NodeId, SimRng>,
 }
 
-impl Chances {
+impl Rngs {
     /// Those of one source.
     pub(crate) const fn new(source: Source) -> Self {
         Self { source, nodes: BTreeMap::new() }
     }
 
     /// The one of a node.
-    pub(crate) fn node(&mut self, id: NodeId) -> &mut Chance {
+    pub(crate) fn node(&mut self, id: NodeId) -> &mut SimRng {
         self.nodes.entry(id).or_insert_with(|| self.source.of(Of::Node(id)))
     }
 
     /// A new one of anything else.
-    pub(crate) fn of(&self, of: Of) -> Chance {
+    pub(crate) fn of(&self, of: Of) -> SimRng {
         self.source.of(of)
     }
 }
@@ -178,12 +178,12 @@ mod tests {
     #[test]
     fn what_one_thing_draws_does_not_move_another() {
         let route = Route { from: node(1), to: node(11) };
-        let mut first = Chance::new(7, Of::Message(route, 1));
-        let alone = Chance::new(7, Of::Message(route, 2)).next_u64();
+        let mut first = SimRng::new(7, Of::Message(route, 1));
+        let alone = SimRng::new(7, Of::Message(route, 2)).next_u64();
         first.next_u64();
-        assert_eq!(Chance::new(7, Of::Message(route, 2)).next_u64(), alone);
+        assert_eq!(SimRng::new(7, Of::Message(route, 2)).next_u64(), alone);
         assert_ne!(first.next_u64(), alone);
-        assert_ne!(Chance::new(8, Of::Message(route, 2)).next_u64(), alone);
+        assert_ne!(SimRng::new(8, Of::Message(route, 2)).next_u64(), alone);
     }
 
     #[test]
@@ -196,29 +196,29 @@ mod tests {
         let [same, other, free] = drawn(&[4, 6]);
         assert_eq!((first, third), (same, free));
         assert_ne!(second, other);
-        assert_eq!(third, Chance::new(7, Of::Strike(3)).next_u64(), "its seed decides the rest");
+        assert_eq!(third, SimRng::new(7, Of::Strike(3)).next_u64(), "its seed decides the rest");
     }
 
     #[test]
     fn a_choice_outlives_those_it_did_not_fall_on() {
         let all: Vec<NodeId> = (1..=9).map(node).collect();
         for seed in 0..50 {
-            let chance = Chance::new(seed, Of::Heal);
-            let chosen = chance.clone().any(all.iter().copied()).unwrap();
+            let rng = SimRng::new(seed, Of::Heal);
+            let chosen = rng.clone().any(all.iter().copied()).unwrap();
             for gone in all.iter().filter(|id| **id != chosen) {
                 let rest = all.iter().copied().filter(|id| id != gone);
-                assert_eq!(chance.clone().any(rest), Some(chosen));
+                assert_eq!(rng.clone().any(rest), Some(chosen));
             }
         }
     }
 
     #[test]
     fn every_bit_is_drawn_about_as_often_as_not() {
-        let mut chance = Chance::new(3, Of::Options);
+        let mut rng = SimRng::new(3, Of::Options);
         let draws = 4_000;
         let mut ones = [0_u32; 64];
         for _ in 0..draws {
-            let bits = chance.next_u64();
+            let bits = rng.next_u64();
             (0..64)
                 .zip(&mut ones)
                 .for_each(|(bit, count)| *count += u32::from(bits >> bit & 1 == 1));

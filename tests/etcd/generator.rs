@@ -14,9 +14,9 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 const KEYS: [&str; 6] = ["a", "a/1", "a/2", "a/2/x", "b", "b\0"];
 
 #[derive(Debug)]
-pub(crate) struct Chance(ChaCha8Rng);
+pub(crate) struct Generator(ChaCha8Rng);
 
-impl Chance {
+impl Generator {
     pub(crate) fn of_seed(seed: u64) -> Self {
         Self(ChaCha8Rng::seed_from_u64(seed))
     }
