@@ -5,7 +5,7 @@ use serde_yaml::{Mapping, Value};
 
 use super::error::{ConfigError, did_you_mean};
 use super::locate::KeyPath;
-use super::schema::{Keys, Kind, NodeConfig, SECTIONS, TOP, kind_of, section};
+use super::schema::{Kind, NodeConfig, SECTIONS, Settings, TOP, kind_of, section};
 use super::source::Source;
 use super::written;
 
@@ -88,7 +88,7 @@ impl Shape<'_> {
 
     /// Checks that `value` contains only settings in `keys`. An empty section is allowed and has
     /// the defaults.
-    fn settings(&mut self, path: &KeyPath, value: &Value, keys: Keys) {
+    fn settings(&mut self, path: &KeyPath, value: &Value, keys: Settings) {
         let settings = match value {
             Value::Mapping(settings) => settings,
             Value::Null => return,
@@ -227,7 +227,7 @@ pub(super) fn top_words() -> Vec<&'static str> {
 }
 
 /// The names of the settings in `keys`.
-pub(super) fn words(keys: Keys) -> Vec<&'static str> {
+pub(super) fn words(keys: Settings) -> Vec<&'static str> {
     keys.iter().map(|(key, _)| *key).collect()
 }
 
