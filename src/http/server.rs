@@ -25,10 +25,10 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, debug, warn};
 
 use super::body::Body;
+use super::connection_slots::{Activity, Answering, ConnectionSlot, ConnectionSlots, Wire};
 use super::http2::{Http2, PREFACE};
 use super::link;
 use super::listen::set_options;
-use super::places::{Answering, Place, Places, Seat, Wire};
 use super::problem::Problem;
 use super::seldom::Seldom;
 use super::stream::Stream;
@@ -116,7 +116,7 @@ pub async fn serve<S: Service>(
     shutdown: CancellationToken,
     tracker: TaskTracker,
 ) {
-    let places = Places::default();
+    let slots = ConnectionSlots::default();
     let mut refusals = Refusals::default();
     let mut is_full = false;
     let mut is_failing = false;
@@ -126,7 +126,7 @@ pub async fn serve<S: Service>(
             () = shutdown.cancelled() => return,
             accepted = listener.accept() => accepted,
             () = sleep(CHECK_INTERVAL) => {
-                places.make_room(limits().connections_max);
+                slots.evict_idle(limits().connections_max);
                 continue;
             }
         };
@@ -149,13 +149,13 @@ pub async fn serve<S: Service>(
             }
         };
         let limits = limits();
-        let place = places.take(limits.connections_max);
-        if places.make_room(limits.connections_max) {
+        let slot = slots.take(limits.connections_max);
+        if slots.evict_idle(limits.connections_max) {
             // This lets most of them end before the next one arrives.
             yield_now().await;
         }
-        if place.is_none() != is_full {
-            is_full = place.is_none();
+        if slot.is_none() != is_full {
+            is_full = slot.is_none();
             if is_full {
                 warn!(connections_max = limits.connections_max, "all connections are in use");
             }
@@ -165,9 +165,9 @@ pub async fn serve<S: Service>(
             limits,
             shutdown: shutdown.clone(),
             tracker: tracker.clone(),
-            place,
+            slot,
         };
-        let is_refused = connection.place.is_none();
+        let is_refused = connection.slot.is_none();
         let task = tracker.spawn(connection.run(stream).in_current_span());
         if is_refused {
             refusals.add(task).await;
@@ -192,7 +192,7 @@ struct Connection<S> {
     shutdown: CancellationToken,
     tracker: TaskTracker,
     /// Without a place, the connection gets a 503, unless it becomes a link.
-    place: Option<Place>,
+    slot: Option<ConnectionSlot>,
 }
 
 /// The connections without a place, oldest first.
@@ -218,10 +218,11 @@ impl Refusals {
 
 impl<S: Service> Connection<S> {
     async fn run(self, stream: TcpStream) {
-        let Self { service, limits, shutdown, tracker, place } = self;
-        let is_served = place.is_some();
+        let Self { service, limits, shutdown, tracker, slot } = self;
+        let is_served = slot.is_some();
         // Nobody asks a connection without a place to leave: it ends soon anyway.
-        let seat = place.as_ref().map_or_else(|| Arc::new(Seat::new()), Place::seat);
+        let activity =
+            slot.as_ref().map_or_else(|| Arc::new(Activity::new()), ConnectionSlot::activity);
         set_options(&stream, limits.stall_timeout);
         let tls = service.tls();
         let must_encrypt = || tls.now().is_some_and(|it| it.mode() == TlsMode::Required);
@@ -232,13 +233,13 @@ impl<S: Service> Connection<S> {
         let opened = tokio::select! {
             biased;
             () = shutdown.cancelled() => None,
-            opened = open(stream, certificates.as_deref(), &seat, timeout) => opened,
+            opened = open(stream, certificates.as_deref(), &activity, timeout) => opened,
         };
         let Some((stream, is_http2)) = opened else { return };
         let secured = stream.secured();
         if is_http2 {
             let connection = Http2 {
-                seat,
+                activity,
                 limits,
                 idle_timeout: timeout,
                 shutdown,
@@ -253,7 +254,7 @@ impl<S: Service> Connection<S> {
             let ours = certificates.as_ref().and_then(|it| it.own());
             is_outdated.load(Ordering::Relaxed) || ours.is_some_and(|it| it.left().is_zero())
         };
-        let wire = Wire::new(stream, Arc::clone(&seat));
+        let wire = Wire::new(stream, Arc::clone(&activity));
         let answer = service_fn(|mut request: Request<Incoming>| {
             mark(&mut request, secured.as_ref(), is_plain_allowed, &tls);
             if let Some(from) = from.filter(|_| is_link(&request)) {
@@ -261,7 +262,7 @@ impl<S: Service> Connection<S> {
             }
             // The next request may be on its way already, so it is still answered.
             let must_end = if secured.is_some() { has_ended() } else { must_encrypt() };
-            let busy = seat.busy();
+            let busy = activity.busy();
             let call = if !is_served && !is_link(&request) {
                 Err(crowded(limits.connections_max))
             } else if let Err(problem) = check_host(&request) {
@@ -294,7 +295,7 @@ impl<S: Service> Connection<S> {
                 () = shutdown.cancelled() => {}
                 () = outdates(&tls, secured.as_ref(), &is_outdated) => {}
                 // This wakes the connection. It reads again, and ends if no request is there.
-                () = async { loop { seat.asked().await; yield_now().await } } => {}
+                () = async { loop { activity.notified().await; yield_now().await } } => {}
             }
         });
         let ended = tokio::select! {
@@ -358,7 +359,7 @@ async fn outdates(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool
 async fn open(
     stream: TcpStream,
     certificates: Option<&Certificates>,
-    seat: &Seat,
+    activity: &Activity,
     timeout: Duration,
 ) -> Option<(Stream, bool)> {
     let mut first = [0; PREFACE.len()];
@@ -381,12 +382,12 @@ async fn open(
                 Ok(Ok(0) | Err(_)) | Err(_) => return None,
             },
             // Others need the place.
-            () = seat.asked() => if ioctl_fionread(&stream).is_ok_and(|unread| unread == 0) {
+            () = activity.notified() => if ioctl_fionread(&stream).is_ok_and(|unread| unread == 0) {
                 return None;
             }
         }
     };
-    seat.renew();
+    activity.renew();
     let certificates = certificates.filter(|_| first.first() == Some(&TLS_HANDSHAKE));
     let Some(certificates) = certificates else {
         return Some((Stream::Plain(stream), first == PREFACE));
@@ -394,9 +395,9 @@ async fn open(
     let opened = tokio::select! {
         biased;
         opened = certificates.accept(stream, HANDSHAKE_TIMEOUT) => opened?,
-        () = async { seat.needed().await; sleep(HANDSHAKE_GRACE).await } => return None,
+        () = async { activity.evicted().await; sleep(HANDSHAKE_GRACE).await } => return None,
     };
-    seat.renew();
+    activity.renew();
     let is_http2 = opened.is_http2();
     Some((opened, is_http2))
 }
@@ -738,27 +739,27 @@ mod tests {
         let certificates = authority.certify(TlsMode::Optional, Some(own));
         let listener = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
         let address = Address::from(listener.local_addr().unwrap());
-        let places = Places::default();
-        let place = places.take(1).unwrap();
-        let seat = place.seat();
+        let slots = ConnectionSlots::default();
+        let slot = slots.take(1).unwrap();
+        let activity = slot.activity();
         let accepted = async {
             let (stream, _) = listener.accept().await.unwrap();
             stream.peek(&mut [0]).await.unwrap();
             let others = async {
                 loop {
-                    places.make_room(0);
+                    slots.evict_idle(0);
                     yield_now().await;
                 }
             };
             tokio::select! {
-                opened = open(stream, Some(&certificates), &seat, TIMEOUT) => opened,
+                opened = open(stream, Some(&certificates), &activity, TIMEOUT) => opened,
                 () = others => None,
             }
         };
         let (_caller, opened) = tokio::join!(encrypted(&authority, &address), accepted);
         assert!(opened.is_some());
         assert!(
-            tokio::time::timeout(Duration::ZERO, seat.needed()).await.is_err(),
+            tokio::time::timeout(Duration::ZERO, activity.evicted()).await.is_err(),
             "it must leave"
         );
     }

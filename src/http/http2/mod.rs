@@ -28,8 +28,8 @@ use tracing::{Instrument as _, debug};
 use self::authority::{FRAME_BYTES_MAX, Repaired};
 pub use self::unread::MayWait;
 use self::unread::{Parts, Unread};
+use super::connection_slots::{Activity, Answering, Wire};
 use super::grpc;
-use super::places::{Answering, Seat, Wire};
 use super::seldom::Seldom;
 use super::server::{ServerLimits, Service, crowded, drain, mark};
 use super::stream::Stream;
@@ -86,7 +86,7 @@ const FAREWELL: Duration = Duration::from_secs(1);
 /// What a connection needs from its server.
 pub(super) struct Http2 {
     /// Its place among the others.
-    pub(super) seat: Arc<Seat>,
+    pub(super) activity: Arc<Activity>,
     /// The limits of the port.
     pub(super) limits: ServerLimits,
     /// How long it may have no request.
@@ -104,10 +104,11 @@ pub(super) struct Http2 {
 impl Http2 {
     /// Serves a connection until it ends. One that `is_served` has a place; others get a 503.
     pub(super) async fn serve<S: Service>(self, stream: Stream, service: Arc<S>, is_served: bool) {
-        let Self { seat, limits, idle_timeout, shutdown, tracker, tls, is_plain_allowed } = self;
+        let Self { activity, limits, idle_timeout, shutdown, tracker, tls, is_plain_allowed } =
+            self;
         let secured = stream.secured();
         let unread = Unread::default();
-        let (its, parts, shown) = (seat.clone(), unread.clone(), secured.clone());
+        let (its, parts, shown) = (activity.clone(), unread.clone(), secured.clone());
         // Cancelled when a caller without a place has its answer.
         let refused = CancellationToken::new();
         let (refusal, certificates) = (refused.clone(), tls.clone());
@@ -146,7 +147,7 @@ impl Http2 {
         });
         let running = Arc::default();
         let connection = builder(Tasks { tracker, running: Arc::downgrade(&running) })
-            .serve_connection(Repaired::new(Wire::lasting(stream, seat.clone())), answer);
+            .serve_connection(Repaired::new(Wire::lasting(stream, activity.clone())), answer);
         let mut connection = pin!(connection);
         let mut must_end = Seldom::new(async {
             tokio::select! {
@@ -166,13 +167,13 @@ impl Http2 {
                                 connection.as_mut().graceful_shutdown();
                                 break drain(connection, &shutdown, limits).await;
                             }
-                            () = Seldom::new(seat.unused(idle_timeout)) => {
+                            () = Seldom::new(activity.unused(idle_timeout)) => {
                                 connection.as_mut().graceful_shutdown();
                                 tokio::select! {
                                     biased;
                                     done = connection.as_mut() => break done,
                                     // A request may have arrived just before.
-                                    () = sleep(FAREWELL) => if !seat.is_busy() { return },
+                                    () = sleep(FAREWELL) => if !activity.is_busy() { return },
                                 }
                             }
                             () = sleep(CHECK) => {

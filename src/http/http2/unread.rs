@@ -11,7 +11,7 @@ use slab::Slab;
 use tokio::task;
 
 use crate::http::body::BodyError;
-use crate::http::places::Answering;
+use crate::http::connection_slots::Answering;
 use crate::http::room::Room;
 
 /// An answer is handed to the connection in parts of this size, so that it shows when its caller

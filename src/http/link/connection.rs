@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 use tracing::debug;
 
 use super::LENGTH_BYTES;
-use super::line::Line;
 use super::outbound::{End, SendError};
+use super::socket::LinkSocket;
 use crate::types::{FormatVersion, NodeId};
 
 /// The most frames in one write.
@@ -38,7 +38,7 @@ const WRITE_BYTES: usize = 256 * 1024;
 /// A connection, and the frames that wait for it. Only one thread writes at a time: the link's
 /// task, or one whose frames must not wait for that task.
 pub(super) struct Connection {
-    line: Line,
+    socket: LinkSocket,
     frames_max: usize,
     waiting: Mutex<Waiting>,
     /// Wakes the task when frames wait and nobody writes.
@@ -67,13 +67,13 @@ impl Drop for Waiting {
 impl Connection {
     /// `all` counts the bytes that wait for all peers together.
     pub(super) fn new(
-        line: Line,
+        socket: LinkSocket,
         frames_max: usize,
         all: Arc<AtomicUsize>,
         format: FormatVersion,
     ) -> Self {
         let waiting = Mutex::new(Waiting::new(all));
-        Self { line, frames_max, waiting, wake: Notify::new(), format }
+        Self { socket, frames_max, waiting, wake: Notify::new(), format }
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
@@ -116,7 +116,7 @@ impl Connection {
         }
         let Some(mut batch) = waiting.take() else { return refused };
         drop(waiting);
-        if let Err(error) = batch.try_write(&self.line) {
+        if let Err(error) = batch.try_write(&self.socket) {
             debug!(%to, %error, "cannot write; the link's task will get the same error");
         }
         self.end(batch);
@@ -127,13 +127,13 @@ impl Connection {
     pub(super) async fn write_batch(&self) -> io::Result<()> {
         let mut batch = self.lock().take();
         while let Err(error) = match &mut batch {
-            Some(batch) => batch.try_write(&self.line),
-            None => self.line.try_flush(),
+            Some(batch) => batch.try_write(&self.socket),
+            None => self.socket.try_flush(),
         } {
             if error.kind() != io::ErrorKind::WouldBlock {
                 return Err(error);
             }
-            self.line.tcp().writable().await?;
+            self.socket.tcp().writable().await?;
         }
         if let Some(batch) = batch {
             self.end(batch);
@@ -144,7 +144,7 @@ impl Connection {
     /// Returns a batch, completely written or not. The task writes what is left.
     fn end(&self, batch: Batch) {
         let is_more = self.lock().end(batch);
-        if is_more || self.line.has_unsent() {
+        if is_more || self.socket.has_unsent() {
             self.wake.notify_one();
         }
     }
@@ -157,23 +157,23 @@ impl Connection {
             // Another thread may be writing now. It never waits, so it ends soon.
             tokio::task::yield_now().await;
         }
-        self.line.say_end();
+        self.socket.say_end();
         self.write_batch().await?;
-        SockRef::from(self.line.tcp()).shutdown(Shutdown::Write)
+        SockRef::from(self.socket.tcp()).shutdown(Shutdown::Write)
     }
 
     fn is_idle(&self) -> bool {
         let waiting = self.lock();
-        waiting.writing.is_none() && waiting.batch.is_empty() && !self.line.has_unsent()
+        waiting.writing.is_none() && waiting.batch.is_empty() && !self.socket.has_unsent()
     }
 
     /// Waits until the peer closes its direction, over which it sends nothing.
     pub(super) async fn ended(&self) -> End {
         loop {
-            if let Err(error) = self.line.tcp().readable().await {
+            if let Err(error) = self.socket.tcp().readable().await {
                 return End::Broken(error);
             }
-            match self.line.try_read() {
+            match self.socket.try_read() {
                 Ok(0) => return End::Closed,
                 Ok(_) => return End::SentData,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -271,10 +271,10 @@ impl Batch {
         (!next.is_empty()).then_some(next)
     }
 
-    /// Writes as much as the line takes without waiting.
-    fn try_write(&mut self, line: &Line) -> io::Result<()> {
+    /// Writes as much as the socket takes without waiting.
+    fn try_write(&mut self, socket: &LinkSocket) -> io::Result<()> {
         while let Some(bytes) = self.next_write() {
-            let count = line.try_write(bytes)?;
+            let count = socket.try_write(bytes)?;
             self.written += count;
             if self.buffer.is_empty() {
                 self.large.advance(count);
@@ -282,7 +282,7 @@ impl Batch {
                 self.buffer.advance(count);
             }
         }
-        line.try_flush()
+        socket.try_flush()
     }
 }
 

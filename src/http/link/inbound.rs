@@ -23,7 +23,7 @@ use super::{
     Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, notice_silence,
 };
 use crate::http::body::Body;
-use crate::http::places::Wire;
+use crate::http::connection_slots::Wire;
 use crate::http::problem::Problem;
 use crate::http::seldom::Seldom;
 use crate::http::stream::Stream;

@@ -15,8 +15,8 @@
 
 mod connection;
 mod inbound;
-mod line;
 mod outbound;
+mod socket;
 mod twins;
 
 use std::collections::BTreeMap;

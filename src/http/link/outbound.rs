@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, debug, info, warn};
 
 use super::connection::Connection;
-use super::line::Line;
+use super::socket::LinkSocket;
 use super::twins::{IS_TWIN, KNOWS_TWINS, TWIN_PAUSE, Twins};
 use super::{
     Identity, IdentityError, LinkEvent, Listed, NodeNames, PATH, PROTOCOL, bare, notice_silence,
@@ -421,11 +421,11 @@ impl Dialler {
         let (node, format) = (self.node, peer.format);
         let (frames_max, all) = (self.config.queue_frames_max, self.waiting_bytes.clone());
         let secured = stream.secured();
-        let line = match Line::new(stream) {
-            Ok(line) => line,
+        let socket = match LinkSocket::new(stream) {
+            Ok(socket) => socket,
             Err(error) => return debug!(%node, %error, "cannot write to the link"),
         };
-        let connection = Arc::new(Connection::new(line, frames_max, all, format));
+        let connection = Arc::new(Connection::new(socket, frames_max, all, format));
         let is_old = usize::from(format < FormatVersion::NEWEST);
         self.old_peers.fetch_add(is_old, Ordering::Relaxed);
         self.queue.set(Some(connection.clone()));

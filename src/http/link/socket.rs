@@ -11,7 +11,7 @@ use tokio_rustls::TlsStream;
 use crate::http::stream::Stream;
 
 /// A TCP connection, and what encrypts it.
-pub(super) struct Line {
+pub(super) struct LinkSocket {
     tcp: TcpStream,
     tls: Option<Mutex<ClientConnection>>,
 }
@@ -39,7 +39,7 @@ impl Write for Now<'_> {
     }
 }
 
-impl Line {
+impl LinkSocket {
     /// # Errors
     /// When the connection was accepted, not dialled.
     pub(super) fn new(stream: Stream) -> io::Result<Self> {
@@ -61,7 +61,7 @@ impl Line {
     }
 
     /// Writes as much as is taken without waiting. With TLS, some of it may wait in memory until
-    /// [`Line::try_flush`].
+    /// [`LinkSocket::try_flush`].
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.tcp.try_write(bytes) };
         let mut tls = lock(tls);

@@ -31,34 +31,34 @@ const FREE_MAX: usize = 32;
 
 /// How long a connection is kept after an answer, because the caller's next request may be on the
 /// way. The newest connections are kept as long, for their first request.
-const YOUNG: Duration = Duration::from_millis(200);
+const GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// A shorter answer is copied into one piece: the kernel sends that with less work than several.
 const JOINED_BYTES_MAX: usize = 1024;
 
 /// The connections of one port.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Places(Arc<Mutex<Taken>>);
+pub(super) struct ConnectionSlots(Arc<Mutex<Taken>>);
 
 #[derive(Debug, Default)]
 struct Taken {
     next: u64,
-    seats: BTreeMap<u64, Arc<Seat>>,
+    activities: BTreeMap<u64, Arc<Activity>>,
 }
 
 /// The place of one connection, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Place {
-    places: Places,
+pub(super) struct ConnectionSlot {
+    slots: ConnectionSlots,
     number: u64,
-    seat: Arc<Seat>,
+    activity: Arc<Activity>,
 }
 
 /// What one connection is doing.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct Activity {
     state: Mutex<State>,
-    asked: Notify,
+    eviction: Notify,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,27 +68,27 @@ struct State {
     /// When the caller last sent something, or got the end of an answer.
     since: Instant,
     /// The caller has sent a request before.
-    has_asked: bool,
+    has_requested: bool,
     /// Another caller needs the place. Nothing is busy then.
-    must_leave: bool,
+    is_evicted: bool,
 }
 
 /// Keeps a connection from being closed, until this is dropped.
 #[derive(Debug)]
-pub(super) struct Busy(Arc<Seat>);
+pub(super) struct Busy(Arc<Activity>);
 
-impl Places {
+impl ConnectionSlots {
     /// A place, if fewer than `most` are taken.
-    pub(super) fn take(&self, most: usize) -> Option<Place> {
+    pub(super) fn take(&self, most: usize) -> Option<ConnectionSlot> {
         let mut taken = lock(&self.0);
-        if taken.seats.len() >= most {
+        if taken.activities.len() >= most {
             return None;
         }
-        let (number, seat) = (taken.next, Arc::new(Seat::new()));
+        let (number, activity) = (taken.next, Arc::new(Activity::new()));
         taken.next += 1;
-        taken.seats.insert(number, Arc::clone(&seat));
+        taken.activities.insert(number, Arc::clone(&activity));
         drop(taken);
-        Some(Place { places: self.clone(), number, seat })
+        Some(ConnectionSlot { slots: self.clone(), number, activity })
     }
 
     /// Closes connections that wait for a request until some of `most` places are free. Those that
@@ -96,55 +96,56 @@ impl Places {
     ///
     /// Callers who send one request after the other keep their connections, so many callers who say
     /// nothing cannot cost them an answer.
-    pub(super) fn make_room(&self, most: usize) -> bool {
+    pub(super) fn evict_idle(&self, most: usize) -> bool {
         let free = (most / FREE_PART).clamp(1, FREE_MAX).min(most / 2);
         let taken = lock(&self.0);
-        if taken.seats.len() + free <= most {
+        if taken.activities.len() + free <= most {
             return false;
         }
         // Copies, because the connections go on while these are sorted.
-        let states = taken.seats.values().map(|seat| (*lock(&seat.state), seat));
-        let staying: Vec<_> = states.filter(|(state, _)| !state.must_leave).collect();
+        let states = taken.activities.values().map(|activity| (*lock(&activity.state), activity));
+        let staying: Vec<_> = states.filter(|(state, _)| !state.is_evicted).collect();
         let excess = (staying.len() + free).saturating_sub(most);
         let mut waiting: Vec<_> = staying.iter().filter(|(state, _)| state.busy == 0).collect();
         waiting.sort_by_key(|(state, _)| state.since);
-        let silent = waiting.iter().filter(|(state, _)| !state.has_asked).count();
+        let silent = waiting.iter().filter(|(state, _)| !state.has_requested).count();
         let mut old = silent.saturating_sub(free);
         waiting.retain(|(state, _)| {
-            let is_old = !state.has_asked && old > 0;
+            let is_old = !state.has_requested && old > 0;
             old -= usize::from(is_old);
-            is_old || state.since.elapsed() >= YOUNG
+            is_old || state.since.elapsed() >= GRACE_PERIOD
         });
         let mut is_any = false;
-        for (state, seat) in waiting.into_iter().take(excess) {
-            is_any |= seat.ask_to_leave(*state);
+        for (state, activity) in waiting.into_iter().take(excess) {
+            is_any |= activity.evict(*state);
         }
         is_any
     }
 }
 
-impl Place {
-    pub(super) fn seat(&self) -> Arc<Seat> {
-        Arc::clone(&self.seat)
+impl ConnectionSlot {
+    pub(super) fn activity(&self) -> Arc<Activity> {
+        Arc::clone(&self.activity)
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        lock(&self.places.0).seats.remove(&self.number);
+        lock(&self.slots.0).activities.remove(&self.number);
     }
 }
 
-impl Seat {
+impl Activity {
     pub(super) fn new() -> Self {
-        let state = State { busy: 0, since: Instant::now(), has_asked: false, must_leave: false };
-        Self { state: Mutex::new(state), asked: Notify::new() }
+        let state =
+            State { busy: 0, since: Instant::now(), has_requested: false, is_evicted: false };
+        Self { state: Mutex::new(state), eviction: Notify::new() }
     }
 
     pub(super) fn busy(self: &Arc<Self>) -> Busy {
         let mut state = lock(&self.state);
         state.busy += 1;
-        state.has_asked = true;
+        state.has_requested = true;
         // The request may have arrived together with an earlier one; then no read has renewed this.
         state.renew();
         drop(state);
@@ -152,15 +153,15 @@ impl Seat {
     }
 
     /// Completes when the connection must be polled again, because it may have to end.
-    pub(super) async fn asked(&self) {
-        self.asked.notified().await;
+    pub(super) async fn notified(&self) {
+        self.eviction.notified().await;
     }
 
     /// Completes when another caller needs the place.
-    pub(super) async fn needed(&self) {
+    pub(super) async fn evicted(&self) {
         // What was asked earlier may no longer count.
-        while !lock(&self.state).must_leave {
-            self.asked().await;
+        while !lock(&self.state).is_evicted {
+            self.notified().await;
         }
     }
 
@@ -173,28 +174,28 @@ impl Seat {
     /// the place.
     pub(super) async fn unused(&self, timeout: Duration) {
         loop {
-            let State { busy, since, must_leave, .. } = *lock(&self.state);
+            let State { busy, since, is_evicted, .. } = *lock(&self.state);
             let left = timeout.saturating_sub(since.elapsed());
-            if must_leave || busy == 0 && left.is_zero() {
+            if is_evicted || busy == 0 && left.is_zero() {
                 return;
             }
             let left = if busy > 0 { timeout } else { left };
             tokio::select! {
-                () = self.asked() => {}
+                () = self.notified() => {}
                 () = sleep(left) => {}
             }
         }
     }
 
     /// Asks the connection to end, unless anything has happened on it since it was in `state`.
-    fn ask_to_leave(&self, state: State) -> bool {
+    fn evict(&self, state: State) -> bool {
         let mut now = lock(&self.state);
         if *now != state {
             return false;
         }
-        now.must_leave = true;
+        now.is_evicted = true;
         drop(now);
-        self.asked.notify_one();
+        self.eviction.notify_one();
         true
     }
 
@@ -207,7 +208,7 @@ impl Seat {
 impl State {
     fn renew(&mut self) {
         self.since = Instant::now();
-        self.must_leave = false;
+        self.is_evicted = false;
     }
 }
 
@@ -229,7 +230,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Debug)]
 pub(super) struct Wire {
     io: TokioIo<Stream>,
-    seat: Arc<Seat>,
+    activity: Arc<Activity>,
     /// While the caller does not read. The rest of a long answer may still be in memory then.
     blocked: Option<Busy>,
     /// Whether the connection ends itself when it must leave.
@@ -237,13 +238,13 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub(super) fn new(stream: Stream, seat: Arc<Seat>) -> Self {
-        Self { io: TokioIo::new(stream), seat, blocked: None, is_lasting: false }
+    pub(super) fn new(stream: Stream, activity: Arc<Activity>) -> Self {
+        Self { io: TokioIo::new(stream), activity, blocked: None, is_lasting: false }
     }
 
     /// The socket of a connection that can say goodbye, so it ends itself when it must leave.
-    pub(super) fn lasting(stream: Stream, seat: Arc<Seat>) -> Self {
-        Self { is_lasting: true, ..Self::new(stream, seat) }
+    pub(super) fn lasting(stream: Stream, activity: Arc<Activity>) -> Self {
+        Self { is_lasting: true, ..Self::new(stream, activity) }
     }
 
     pub(super) fn into_stream(self) -> Stream {
@@ -254,7 +255,7 @@ impl Wire {
         if written.is_ready() {
             self.blocked = None;
         } else if self.blocked.is_none() {
-            self.blocked = Some(self.seat.busy());
+            self.blocked = Some(self.activity.busy());
         }
         written
     }
@@ -269,9 +270,9 @@ impl Read for Wire {
         let before = self.io.inner().arrivals();
         let read = Pin::new(&mut self.io).poll_read(cx, buffer);
         if read.is_ready() || self.io.inner().arrivals() != before {
-            self.seat.renew();
+            self.activity.renew();
         } else if !self.is_lasting
-            && lock(&self.seat.state).must_leave
+            && lock(&self.activity.state).is_evicted
             // The runtime may not know yet what the kernel has.
             && ioctl_fionread(self.io.inner().tcp()).is_ok_and(|unread| unread == 0)
         {
@@ -368,47 +369,47 @@ mod tests {
 
     #[test]
     fn those_that_wait_longest_leave_first() {
-        let places = Places::default();
-        let taken: Vec<Place> = (0..4).map_while(|_| places.take(4)).collect();
-        assert!(taken.len() == 4 && places.take(4).is_none());
-        taken[0].seat.renew();
-        assert!(places.make_room(4));
-        assert_eq!(leaving(&taken), [1]);
+        let slots = ConnectionSlots::default();
+        let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
+        assert!(taken.len() == 4 && slots.take(4).is_none());
+        taken[0].activity.renew();
+        assert!(slots.evict_idle(4));
+        assert_eq!(evicted(&taken), [1]);
         // The one that leaves counts as gone.
-        assert!(!places.make_room(4));
+        assert!(!slots.evict_idle(4));
         // A request arrived before it left.
-        taken[1].seat.renew();
-        assert!(places.make_room(4));
-        assert_eq!(leaving(&taken), [2]);
+        taken[1].activity.renew();
+        assert!(slots.evict_idle(4));
+        assert_eq!(evicted(&taken), [2]);
     }
 
     #[test]
     fn busy_connections_stay_and_the_newest_one_gets_time_for_its_request() {
-        let places = Places::default();
-        let taken: Vec<Place> = (0..4).map_while(|_| places.take(4)).collect();
-        let mut busy: Vec<Busy> = taken[..3].iter().map(|place| place.seat.busy()).collect();
-        assert!(!places.make_room(4));
-        std::thread::sleep(YOUNG);
-        assert!(places.make_room(4));
-        assert_eq!(leaving(&taken), [3]);
+        let slots = ConnectionSlots::default();
+        let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
+        let mut busy: Vec<Busy> = taken[..3].iter().map(|slot| slot.activity.busy()).collect();
+        assert!(!slots.evict_idle(4));
+        std::thread::sleep(GRACE_PERIOD);
+        assert!(slots.evict_idle(4));
+        assert_eq!(evicted(&taken), [3]);
         busy.clear();
         // They have just got their answers, and may ask again at once.
-        assert!(!places.make_room(2));
-        std::thread::sleep(YOUNG);
-        assert!(places.make_room(2));
-        assert_eq!(leaving(&taken), [0, 1, 3]);
+        assert!(!slots.evict_idle(2));
+        std::thread::sleep(GRACE_PERIOD);
+        assert!(slots.evict_idle(2));
+        assert_eq!(evicted(&taken), [0, 1, 3]);
     }
 
     #[test]
     fn callers_who_say_nothing_leave_before_one_who_got_an_answer() {
-        let places = Places::default();
-        let taken: Vec<Place> = (0..4).map_while(|_| places.take(4)).collect();
-        drop(taken[0].seat.busy());
-        for place in &taken[1..] {
-            place.seat.renew();
+        let slots = ConnectionSlots::default();
+        let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
+        drop(taken[0].activity.busy());
+        for slot in &taken[1..] {
+            slot.activity.renew();
         }
-        assert!(places.make_room(4));
-        assert_eq!(leaving(&taken), [1]);
+        assert!(slots.evict_idle(4));
+        assert_eq!(evicted(&taken), [1]);
     }
 
     #[tokio::test]
@@ -418,11 +419,11 @@ mod tests {
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
         caller.write_all(b"GET").unwrap();
-        let seat = Arc::new(Seat::new());
-        let mut wire = Wire::new(plain(stream), Arc::clone(&seat));
+        let activity = Arc::new(Activity::new());
+        let mut wire = Wire::new(plain(stream), Arc::clone(&activity));
         let mut read = async |is_ready_now: bool| {
-            let state = *lock(&seat.state);
-            assert!(seat.ask_to_leave(state));
+            let state = *lock(&activity.state);
+            assert!(activity.evict(state));
             let mut bytes = [0; 8];
             let mut buffer = ReadBuf::new(&mut bytes);
             let mut first = true;
@@ -446,11 +447,11 @@ mod tests {
         let _caller = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        let seat = Arc::new(Seat::new());
-        let mut wire = Wire::new(plain(stream), Arc::clone(&seat));
-        let state = *lock(&seat.state);
-        assert!(seat.ask_to_leave(state));
-        let _busy = seat.busy();
+        let activity = Arc::new(Activity::new());
+        let mut wire = Wire::new(plain(stream), Arc::clone(&activity));
+        let state = *lock(&activity.state);
+        assert!(activity.evict(state));
+        let _busy = activity.busy();
         // An end would tell the server that the caller is gone, and it would drop the request.
         let mut bytes = [0; 8];
         let mut buffer = ReadBuf::new(&mut bytes);
@@ -483,16 +484,16 @@ mod tests {
         tls.write_tls(&mut record).unwrap();
         let (part, rest) = record.split_at(record.len() / 2);
 
-        let seat = Arc::new(Seat::new());
-        let mut wire = Wire::new(stream, Arc::clone(&seat));
-        let state = *lock(&seat.state);
-        assert!(seat.ask_to_leave(state));
+        let activity = Arc::new(Activity::new());
+        let mut wire = Wire::new(stream, Arc::clone(&activity));
+        let state = *lock(&activity.state);
+        assert!(activity.evict(state));
         tcp.write_all(part).await.unwrap();
         let mut bytes = [0; 8];
         let mut buffer = ReadBuf::new(&mut bytes);
         let mut read = poll_fn(|cx| Pin::new(&mut wire).poll_read(cx, buffer.unfilled()));
         assert!(tokio::time::timeout(Duration::from_millis(100), &mut read).await.is_err());
-        assert!(!lock(&seat.state).must_leave);
+        assert!(!lock(&activity.state).is_evicted);
         tcp.write_all(rest).await.unwrap();
         in_time(read).await.unwrap();
         assert_eq!(buffer.filled(), b"GET");
@@ -502,8 +503,8 @@ mod tests {
         Stream::Plain(TcpStream::from_std(stream).unwrap())
     }
 
-    fn leaving(taken: &[Place]) -> Vec<usize> {
-        let must_leave = |it: &usize| lock(&taken[*it].seat.state).must_leave;
-        (0..taken.len()).filter(must_leave).collect()
+    fn evicted(taken: &[ConnectionSlot]) -> Vec<usize> {
+        let is_evicted = |it: &usize| lock(&taken[*it].activity.state).is_evicted;
+        (0..taken.len()).filter(is_evicted).collect()
     }
 }
