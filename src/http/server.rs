@@ -29,8 +29,8 @@ use super::connection_slots::{Activity, Answering, ConnectionSlot, ConnectionSlo
 use super::http2::{Http2, PREFACE};
 use super::link;
 use super::listen::set_options;
+use super::poll_on_wake::PollOnWake;
 use super::problem::Problem;
-use super::seldom::Seldom;
 use super::stream::Stream;
 use super::tls::{Certificates, OpenedPlain, Secured, Tls, TlsMode};
 
@@ -290,7 +290,7 @@ impl<S: Service> Connection<S> {
             .serve_connection(wire, answer)
             .with_upgrades();
         let mut connection = pin!(connection);
-        let must_end = Seldom::new(async {
+        let must_end = PollOnWake::new(async {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = outdates(&tls, secured.as_ref(), &is_outdated) => {}

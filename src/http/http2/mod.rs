@@ -30,7 +30,7 @@ pub use self::unread::MayWait;
 use self::unread::{Parts, Unread};
 use super::connection_slots::{Activity, Answering, Wire};
 use super::grpc;
-use super::seldom::Seldom;
+use super::poll_on_wake::PollOnWake;
 use super::server::{ServerLimits, Service, crowded, drain, mark};
 use super::stream::Stream;
 use super::tls::Tls;
@@ -149,7 +149,7 @@ impl Http2 {
         let connection = builder(Tasks { tracker, running: Arc::downgrade(&running) })
             .serve_connection(Repaired::new(Wire::lasting(stream, activity.clone())), answer);
         let mut connection = pin!(connection);
-        let mut must_end = Seldom::new(async {
+        let mut must_end = PollOnWake::new(async {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = refused.cancelled() => {}
@@ -167,7 +167,7 @@ impl Http2 {
                                 connection.as_mut().graceful_shutdown();
                                 break drain(connection, &shutdown, limits).await;
                             }
-                            () = Seldom::new(activity.unused(idle_timeout)) => {
+                            () = PollOnWake::new(activity.unused(idle_timeout)) => {
                                 connection.as_mut().graceful_shutdown();
                                 tokio::select! {
                                     biased;

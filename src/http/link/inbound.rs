@@ -24,8 +24,8 @@ use super::{
 };
 use crate::http::body::Body;
 use crate::http::connection_slots::Wire;
+use crate::http::poll_on_wake::PollOnWake;
 use crate::http::problem::Problem;
-use crate::http::seldom::Seldom;
 use crate::http::stream::Stream;
 use crate::http::tls::{Certificate, Outdated, Secured, Tls};
 use crate::types::NodeId;
@@ -276,7 +276,7 @@ impl<D: Deliver> InboundLinks<D> {
             link,
         })
         .await;
-        let must_end = Seldom::new(async {
+        let must_end = PollOnWake::new(async {
             tokio::select! {
                 biased;
                 () = self.shutdown.cancelled() => End::Stopped,

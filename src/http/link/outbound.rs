@@ -31,7 +31,7 @@ use super::{
 use crate::http::access::Bearer;
 use crate::http::address::Address;
 use crate::http::body::collect;
-use crate::http::seldom::Seldom;
+use crate::http::poll_on_wake::PollOnWake;
 use crate::http::stream::Stream;
 use crate::http::tls::{Outdated, Tls, why_refused};
 use crate::types::{FormatVersion, Incarnation, NodeId};
@@ -437,7 +437,7 @@ impl Dialler {
             biased;
             end = self.write(&connection) => end,
             outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
-            () = Seldom::new(self.moves(peer.incarnation)) => End::Moved,
+            () = PollOnWake::new(self.moves(peer.incarnation)) => End::Moved,
         };
         self.queue.set(None);
         self.old_peers.fetch_sub(is_old, Ordering::Relaxed);
