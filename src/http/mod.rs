@@ -1,5 +1,5 @@
 //! HTTP for callers, and long-lived links between nodes. This module knows no roles: it gets a
-//! service to call, and a place to deliver messages to.
+//! service to call, and a receiver for the messages of other nodes.
 //!
 //! - [`Router`] finds the endpoint for a method and path. [`Query`] reads options. [`body`] reads
 //!   and writes bodies within limits, [`lines`] splits a streamed one, and [`Problem`] is every
@@ -15,7 +15,6 @@ pub mod access;
 pub mod address;
 pub mod body;
 pub mod client;
-mod connection_slots;
 pub mod grpc;
 mod http2;
 pub mod identity;

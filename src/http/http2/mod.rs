@@ -28,10 +28,11 @@ use tracing::{Instrument as _, debug};
 use self::authority::{FRAME_BYTES_MAX, Repaired};
 pub use self::unread::MayWait;
 use self::unread::{Parts, Unread};
-use super::connection_slots::{Activity, Answering, Wire};
 use super::grpc;
 use super::poll_on_wake::PollOnWake;
-use super::server::{ServerLimits, Service, crowded, drain, mark};
+use super::server::{
+    Activity, Answering, ServerLimits, Service, Wire, drain, record_tls, too_many_connections,
+};
 use super::stream::Stream;
 use super::tls::Tls;
 
@@ -50,9 +51,9 @@ const REQUESTS_MAX: u32 = 4096;
 /// Bytes of one body that a caller may send before anybody reads them.
 const UNREAD_BYTES_MAX: u32 = 64 << 10;
 
-/// The window of the connection has room for all its bodies. With a smaller one, those that wait
-/// for memory could fill it, and those that have the memory could never finish. `body` limits how
-/// many bodies may wait.
+/// The window of the connection is large enough for all its bodies. Bodies that wait for memory
+/// could fill a smaller one, and those that have the memory could then never finish. `body` limits
+/// how many bodies may wait.
 const ALL_UNREAD_BYTES_MAX: u32 = REQUESTS_MAX * UNREAD_BYTES_MAX;
 
 /// Requests that arrive together with their cancellation, in one turn of the connection's task.
@@ -64,7 +65,7 @@ const CANCELLED_MAX: usize = 1 << 16;
 /// limit must remain, because each reset waits in memory until the caller reads.
 const RESETS_MAX: usize = 1 << 16;
 
-/// Bytes of one answer that wait for the socket, if the caller's window has room for them.
+/// Bytes of one answer that wait for the socket, if the caller's window allows them.
 const UNSENT_BYTES_MAX: usize = 400 << 10;
 
 /// The longest header of a request.
@@ -81,11 +82,11 @@ const PING_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK: Duration = Duration::from_secs(1);
 
 /// How long a connection without requests may take to end.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a connection needs from its server.
 pub(super) struct Http2 {
-    /// Its place among the others.
+    /// Whether it is busy, idle or evicted.
     pub(super) activity: Arc<Activity>,
     /// The limits of the port.
     pub(super) limits: ServerLimits,
@@ -102,19 +103,19 @@ pub(super) struct Http2 {
 }
 
 impl Http2 {
-    /// Serves a connection until it ends. One that `is_served` has a place; others get a 503.
+    /// Serves a connection until it ends. One that `is_served` has a slot; others get a 503.
     pub(super) async fn serve<S: Service>(self, stream: Stream, service: Arc<S>, is_served: bool) {
         let Self { activity, limits, idle_timeout, shutdown, tracker, tls, is_plain_allowed } =
             self;
         let secured = stream.secured();
         let unread = Unread::default();
         let (its, parts, shown) = (activity.clone(), unread.clone(), secured.clone());
-        // Cancelled when a caller without a place has its answer.
+        // Cancelled when a caller without a slot has its answer.
         let refused = CancellationToken::new();
         let (refusal, certificates) = (refused.clone(), tls.clone());
         let answer = service_fn(move |mut request: Request<Incoming>| {
             name_host(&mut request);
-            mark(&mut request, shown.as_ref(), is_plain_allowed, &certificates);
+            record_tls(&mut request, shown.as_ref(), is_plain_allowed, &certificates);
             let (busy, unread) = (its.busy(), parts.clone());
             let is_head = request.method() == Method::HEAD;
             let is_grpc = grpc::is_declared(request.headers());
@@ -126,7 +127,7 @@ impl Http2 {
             async move {
                 let mut answer = match call {
                     Some(call) => call.await,
-                    None => crowded(limits.connections_max),
+                    None => too_many_connections(limits.connections_max),
                 };
                 if is_grpc {
                     answer = grpc::with_status(answer);
@@ -147,7 +148,7 @@ impl Http2 {
         });
         let running = Arc::default();
         let connection = builder(Tasks { tracker, running: Arc::downgrade(&running) })
-            .serve_connection(Repaired::new(Wire::lasting(stream, activity.clone())), answer);
+            .serve_connection(Repaired::new(Wire::for_http2(stream, activity.clone())), answer);
         let mut connection = pin!(connection);
         let mut must_end = PollOnWake::new(async {
             tokio::select! {
@@ -161,26 +162,26 @@ impl Http2 {
         });
         let done = loop {
             tokio::select! {
-                            biased;
-                            done = connection.as_mut() => break done,
-                            () = &mut must_end => {
-                                connection.as_mut().graceful_shutdown();
-                                break drain(connection, &shutdown, limits).await;
-                            }
-                            () = PollOnWake::new(activity.unused(idle_timeout)) => {
-                                connection.as_mut().graceful_shutdown();
-                                tokio::select! {
-                                    biased;
-                                    done = connection.as_mut() => break done,
-                                    // A request may have arrived just before.
-                                    () = sleep(FAREWELL) => if !activity.is_busy() { return },
-                                }
-                            }
-                            () = sleep(CHECK) => {
-            let stalled = unread.stalled(limits.stall_timeout);
-            lock(&running).cancel(&stalled);
+                biased;
+                done = connection.as_mut() => break done,
+                () = &mut must_end => {
+                    connection.as_mut().graceful_shutdown();
+                    break drain(connection, &shutdown, limits).await;
+                }
+                () = PollOnWake::new(activity.unused(idle_timeout)) => {
+                    connection.as_mut().graceful_shutdown();
+                    tokio::select! {
+                        biased;
+                        done = connection.as_mut() => break done,
+                        // A request may have arrived just before.
+                        () = sleep(CLOSE_TIMEOUT) => if !activity.is_busy() { return },
+                    }
+                }
+                () = sleep(CHECK) => {
+                    let stalled = unread.stalled(limits.stall_timeout);
+                    lock(&running).cancel(&stalled);
+                }
             }
-                        }
         };
         if let Err(error) = done {
             debug!(%error, "a connection broke");
@@ -207,8 +208,8 @@ fn builder(tasks: Tasks) -> http2::Builder<Tasks> {
     builder
 }
 
-/// HTTP/2 names the host in another place. The check for calls from other websites looks for it in
-/// the headers.
+/// Copies the host from the URI, where HTTP/2 has it, to the headers. The check for calls from
+/// other websites looks there.
 fn name_host(request: &mut Request<Incoming>) {
     if request.headers().contains_key(HOST) {
         return;

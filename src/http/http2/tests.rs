@@ -184,7 +184,7 @@ async fn a_malformed_authority_is_replaced_in_the_table_of_headers_too() {
 }
 
 #[tokio::test]
-async fn idle_connections_make_room_for_others() {
+async fn idle_connections_are_closed_for_new_callers() {
     let limits = ServerLimits { connections_max: 4, ..LIMITS };
     let server = Server::start_with(limits, Responder(answer)).await;
     let mut callers = Vec::new();

@@ -11,8 +11,8 @@ use slab::Slab;
 use tokio::task;
 
 use crate::http::body::BodyError;
-use crate::http::connection_slots::Answering;
 use crate::http::room::Room;
+use crate::http::server::Answering;
 
 /// An answer is handed to the connection in parts of this size, so that it shows when its caller
 /// stops reading.

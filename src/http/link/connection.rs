@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_peers_stay_within_the_common_limit_and_leave_room_for_the_rest() {
+    fn slow_peers_stay_within_the_common_limit_and_do_not_block_the_rest() {
         let all = Arc::new(AtomicUsize::new(0));
         let mut slow: Vec<Waiting> = (0..4).map(|_| Waiting::new(all.clone())).collect();
         let taken: usize = slow.iter_mut().map(|waiting| fill(waiting, FRAME_BYTES)).sum();

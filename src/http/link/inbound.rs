@@ -23,9 +23,9 @@ use super::{
     Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, notice_silence,
 };
 use crate::http::body::Body;
-use crate::http::connection_slots::Wire;
 use crate::http::poll_on_wake::PollOnWake;
 use crate::http::problem::Problem;
+use crate::http::server::Wire;
 use crate::http::stream::Stream;
 use crate::http::tls::{Certificate, Outdated, Secured, Tls};
 use crate::types::NodeId;

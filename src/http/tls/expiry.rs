@@ -17,7 +17,7 @@ const DAY_S: u64 = 24 * 60 * 60;
 /// No chain is longer. This also ends the search if two CAs have signed each other.
 const CHAIN_MAX: usize = 8;
 
-/// The place of a certificate in its chain.
+/// The position of a certificate in its chain.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Position {

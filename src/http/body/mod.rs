@@ -1,0 +1,190 @@
+//! HTTP bodies. All kinds of responses share the type [`Body`], and [`read`] reads a request's.
+
+mod collect;
+mod json;
+mod request;
+mod response;
+#[cfg(test)]
+mod tests;
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use http_body_util::channel::{Channel, Sender};
+use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use hyper::header::HeaderMap;
+use tokio::time::Sleep;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+pub(super) use self::collect::{CollectError, collect};
+pub use self::json::{
+    JSON, NDJSON, check_json, is_ndjson, json, json_bytes, parse_json, pretty, with_ok,
+};
+pub(super) use self::request::reserve_message;
+pub use self::request::{BodyLimit, DISCARD_BYTES_MAX, discard, incomplete, read, read_json};
+pub use self::response::{within_budget, within_budget as within_room};
+use super::sse::EventStream;
+
+/// A body up to this size needs no permit. Most bodies are shorter, and every connection may have
+/// one.
+const UNCOUNTED_BYTES_MAX: usize = 32 << 10;
+
+/// When a caller should retry if there was no memory.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The body of any answer.
+#[derive(Debug)]
+pub struct Body(Kind);
+
+#[derive(Debug)]
+enum Kind {
+    Full(Full<Bytes>),
+    /// A complete body that already has a permit for its memory.
+    Counted(Full<Bytes>),
+    /// A complete body with trailers.
+    Trailed(Full<Bytes>, Option<HeaderMap>),
+    Channel(
+        Channel<Bytes, BodyError>,
+        #[expect(dead_code, reason = "it acts when it is dropped")] DropGuard,
+    ),
+    Relay(Relay),
+    Events(EventStream),
+}
+
+/// Another node's answer, passed on as it arrives.
+#[derive(Debug)]
+struct Relay {
+    body: Incoming,
+    deadline: Pin<Box<Sleep>>,
+}
+
+/// Why a body ended early. The connection is then cut, so that its reader notices.
+#[derive(Debug, thiserror::Error)]
+pub enum BodyError {
+    /// Its writer gave up.
+    #[error("the answer was abandoned: {0}")]
+    Abandoned(String),
+    /// The node that it comes from ended it early.
+    #[error("the other node ended its answer early")]
+    Relay(#[from] hyper::Error),
+    /// The node that it comes from took too long.
+    #[error("the other node took too long")]
+    Late,
+}
+
+/// Writes a body while it is being sent.
+pub type BodySender = Sender<Bytes, BodyError>;
+
+impl Body {
+    /// A complete body.
+    #[must_use]
+    pub fn full(bytes: impl Into<Bytes>) -> Self {
+        Self(Kind::Full(Full::new(bytes.into())))
+    }
+
+    /// A complete body that already has a permit for its memory. [`within_budget`] lets it through.
+    #[must_use]
+    pub fn counted(bytes: Bytes) -> Self {
+        Self(Kind::Counted(Full::new(bytes)))
+    }
+
+    /// A complete body with trailers. HTTP/1.1 leaves out the trailers.
+    #[must_use]
+    pub fn with_trailers(bytes: Bytes, trailers: HeaderMap) -> Self {
+        Self(Kind::Trailed(Full::new(bytes), Some(trailers)))
+    }
+
+    /// No body.
+    #[must_use]
+    pub fn empty() -> Self {
+        Self::full(Bytes::new())
+    }
+
+    /// A body that is written while it is sent; at most `chunks_max` chunks wait. The token is
+    /// cancelled when the body is sent or its reader has disconnected, so that the writer can stop.
+    #[must_use]
+    pub fn channel(chunks_max: usize) -> (BodySender, CancellationToken, Self) {
+        let (sender, channel) = Channel::new(chunks_max);
+        let gone = CancellationToken::new();
+        let guard = gone.clone().drop_guard();
+        (sender, gone, Self(Kind::Channel(channel, guard)))
+    }
+
+    pub(super) fn relay(body: Incoming, deadline: Pin<Box<Sleep>>) -> Self {
+        Self(Kind::Relay(Relay { body, deadline }))
+    }
+
+    pub(super) fn events(events: EventStream) -> Self {
+        Self(Kind::Events(events))
+    }
+}
+
+impl HttpBody for Body {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        match &mut self.0 {
+            Kind::Full(body) | Kind::Counted(body) => {
+                let frame = ready!(Pin::new(body).poll_frame(cx));
+                Poll::Ready(frame.map(|frame| frame.map_err(|never| match never {})))
+            }
+            Kind::Trailed(body, trailers) => {
+                let frame = ready!(Pin::new(body).poll_frame(cx));
+                let frame = frame.map(|frame| frame.map_err(|never| match never {}));
+                Poll::Ready(frame.or_else(|| trailers.take().map(|it| Ok(Frame::trailers(it)))))
+            }
+            Kind::Channel(body, _) => Pin::new(body).poll_frame(cx),
+            Kind::Relay(relay) => {
+                if let Poll::Ready(frame) = Pin::new(&mut relay.body).poll_frame(cx) {
+                    return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)));
+                }
+                ready!(relay.deadline.as_mut().poll(cx));
+                Poll::Ready(Some(Err(BodyError::Late)))
+            }
+            Kind::Events(events) => {
+                events.poll_next(cx).map(|chunk| chunk.map(|c| Ok(Frame::data(c))))
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.0 {
+            Kind::Full(body) | Kind::Counted(body) => body.is_end_stream(),
+            Kind::Trailed(_, trailers) => trailers.is_none(),
+            Kind::Channel(body, _) => body.is_end_stream(),
+            Kind::Relay(relay) => relay.body.is_end_stream(),
+            Kind::Events(_) => false,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.0 {
+            Kind::Full(body) | Kind::Counted(body) => body.size_hint(),
+            Kind::Channel(body, _) => body.size_hint(),
+            Kind::Relay(relay) => relay.body.size_hint(),
+            Kind::Events(_) | Kind::Trailed(..) => SizeHint::default(),
+        }
+    }
+}
+
+/// The bytes of a body that is complete.
+pub(super) fn take_whole(body: &mut Body) -> Option<Bytes> {
+    if !matches!(body.0, Kind::Full(_) | Kind::Counted(_)) {
+        return None;
+    }
+    at_once(body)
+}
+
+/// The first bytes of a complete body. Such a body never waits, so it needs no waker.
+fn at_once(body: &mut (impl HttpBody<Data = Bytes> + Unpin)) -> Option<Bytes> {
+    let mut cx = Context::from_waker(std::task::Waker::noop());
+    let Poll::Ready(Some(Ok(frame))) = Pin::new(body).poll_frame(&mut cx) else { return None };
+    frame.into_data().ok()
+}

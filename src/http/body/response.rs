@@ -1,0 +1,44 @@
+//! Limits the memory of responses that their callers have not read yet.
+
+use hyper::Response;
+use hyper::body::Body as _;
+
+use super::{Body, Kind, RETRY_AFTER, UNCOUNTED_BYTES_MAX, at_once, take_whole};
+use crate::http::problem::Problem;
+use crate::http::room::{Room, hold};
+
+/// Memory for answers until their callers have read them.
+static ANSWERS: Room = Room::new(64 << 20);
+
+/// Counts the memory of a complete answer until its caller has read it. If slow callers leave too
+/// many long answers in memory, the answer becomes a 503.
+#[must_use]
+pub fn within_budget(response: Response<Body>) -> Response<Body> {
+    within(&ANSWERS, response)
+}
+
+pub(super) fn within(budget: &'static Room, mut response: Response<Body>) -> Response<Body> {
+    let bytes = match &response.body().0 {
+        Kind::Full(body) | Kind::Trailed(body, _) => body.size_hint().exact().unwrap_or(0),
+        Kind::Counted(_) | Kind::Channel(..) | Kind::Relay(_) | Kind::Events(_) => 0,
+    };
+    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    if bytes <= UNCOUNTED_BYTES_MAX {
+        return response;
+    }
+    let Some(permit) = budget.try_take(bytes) else {
+        return Problem::unavailable("Too many long answers", RETRY_AFTER)
+            .detail("this node still holds long answers for callers that read them slowly")
+            .hint("try again, or ask for less at once")
+            .into_response();
+    };
+    if let Kind::Trailed(body, trailers) = &mut response.body_mut().0 {
+        let trailers = trailers.take().unwrap_or_default();
+        if let Some(bytes) = at_once(body) {
+            *response.body_mut() = Body::with_trailers(hold(bytes, permit), trailers);
+        }
+    } else if let Some(text) = take_whole(response.body_mut()) {
+        *response.body_mut() = Body::full(hold(text, permit));
+    }
+    response
+}

@@ -1,0 +1,34 @@
+//! Remembers which connections lead to a node of the caller's cluster.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The local and the remote address of a connection.
+pub(super) type Connection = (SocketAddr, SocketAddr);
+
+/// How long a check is valid. It must expire, because a new connection may have the same addresses
+/// as a closed one.
+const CHECKED_FOR: Duration = Duration::from_secs(10);
+
+/// Connections to nodes whose responses name no cluster, but which belong to the caller's cluster.
+/// Each has the time when its node was asked. An open connection always leads to the same process,
+/// so one check covers many responses.
+#[derive(Debug, Default)]
+pub(super) struct Checked(Mutex<BTreeMap<Connection, Instant>>);
+
+impl Checked {
+    pub(super) fn holds(&self, connection: Connection) -> bool {
+        let checked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        checked.get(&connection).is_some_and(|at| at.elapsed() < CHECKED_FOR)
+    }
+
+    pub(super) fn add(&self, connection: Connection) {
+        let mut checked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        checked.retain(|_, at| at.elapsed() < CHECKED_FOR);
+        checked.insert(connection, Instant::now());
+    }
+}

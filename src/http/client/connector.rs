@@ -1,0 +1,53 @@
+//! Opens the connections of the client's pool.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use hyper::Uri;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use tower_service::Service;
+
+use crate::http::stream::Stream;
+use crate::http::tls::Tls;
+
+/// Opens connections, with TLS if there are certificates.
+#[derive(Debug, Clone)]
+pub(super) struct Connector {
+    pub(super) tcp: HttpConnector,
+    pub(super) tls: Tls,
+    /// The timeout for connecting and the TLS handshake together. Without TLS, only `tcp` has a
+    /// timeout.
+    pub(super) timeout: Duration,
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Stream>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Stream>>> + Send>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.tcp.poll_ready(cx).map_err(io::Error::other)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let Self { tcp, tls, timeout } = self.clone();
+        Box::pin(async move {
+            let host = uri.host().unwrap_or_default();
+            let host = host.trim_start_matches('[').trim_end_matches(']');
+            let dial = async || {
+                let stream = tcp.clone().call(uri.clone()).await;
+                stream.map(TokioIo::into_inner).map_err(io::Error::other)
+            };
+            let opening = tls.connect(host, dial);
+            let opened = if tls.now().is_some() {
+                tokio::time::timeout(timeout, opening).await.map_err(|_| io::ErrorKind::TimedOut)?
+            } else {
+                opening.await
+            };
+            opened.map(TokioIo::new)
+        })
+    }
+}

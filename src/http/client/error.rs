@@ -1,0 +1,88 @@
+//! The errors of the client. They say whether the request may have arrived.
+
+use std::time::Duration;
+
+use crate::http::address::Address;
+use crate::http::identity::OtherCluster;
+
+/// Why a call got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// No connection could be opened: the request was certainly not sent.
+    #[error("cannot reach {to}: {cause}")]
+    NotSent {
+        /// The called node.
+        to: Address,
+        /// Why, with all its causes.
+        cause: String,
+    },
+    /// The connection broke: the request may have been acted upon.
+    #[error("{to} did not answer: {cause}")]
+    Broken {
+        /// The called node.
+        to: Address,
+        /// Why, with all its causes.
+        cause: String,
+    },
+    /// The deadline passed: the request may have been acted upon, or may yet be.
+    #[error("{to} did not answer within {} ms", after.as_millis())]
+    Timeout {
+        /// The called node.
+        to: Address,
+        /// How long we waited.
+        after: Duration,
+    },
+    /// It answered more than we read whole.
+    #[error("{to} answered more than {bytes_max} bytes")]
+    TooLarge {
+        /// The called node.
+        to: Address,
+        /// The limit.
+        bytes_max: usize,
+    },
+    /// The host and the path do not form a URI. The request was not sent.
+    #[error("cannot ask {to} for {path}: not a URI")]
+    NoUri {
+        /// The called node.
+        to: Address,
+        /// The requested path.
+        path: String,
+    },
+    /// The node at this address belongs to another cluster. Its response was not read.
+    #[error("{to} {other}")]
+    OtherCluster {
+        /// The called node.
+        to: Address,
+        /// How its cluster differs from ours.
+        other: OtherCluster,
+        /// Whether it refused the request for that reason. Otherwise it may have acted on it.
+        is_refused: bool,
+    },
+}
+
+impl ClientError {
+    /// Whether the other side certainly did nothing about the request.
+    #[must_use]
+    pub const fn is_certainly_not_sent(&self) -> bool {
+        match self {
+            Self::NotSent { .. } | Self::NoUri { .. } => true,
+            Self::OtherCluster { is_refused, .. } => *is_refused,
+            Self::Broken { .. } | Self::Timeout { .. } | Self::TooLarge { .. } => false,
+        }
+    }
+}
+
+/// The text of `error` with all its causes. The errors of hyper say little without them.
+pub(super) fn with_causes(error: &impl std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        let next = error.to_string();
+        if !text.ends_with(&next) {
+            text.push_str(": ");
+            text.push_str(&next);
+        }
+        cause = error.source();
+    }
+    text
+}

@@ -1,0 +1,69 @@
+//! The body of a request that the client sends. It can wait for `100 Continue`.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use hyper::header::{EXPECT, HeaderValue};
+use hyper::{Request, StatusCode};
+use tokio_util::sync::CancellationToken;
+
+/// The value of `Expect` with which a request keeps its body until the server agrees to read it.
+pub const CONTINUE: HeaderValue = HeaderValue::from_static("100-continue");
+
+/// How long such a body waits. Then it is sent anyway, because some proxies never agree.
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The body of a request.
+pub(super) struct Outgoing {
+    bytes: Full<Bytes>,
+    /// Ready when the bytes may be sent.
+    gate: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+}
+
+impl Outgoing {
+    /// Holds the body of `request` back if the request says `Expect: 100-continue`.
+    pub(super) fn of(mut request: Request<Full<Bytes>>) -> Request<Self> {
+        if request.headers().get(EXPECT) != Some(&CONTINUE) {
+            return request.map(|bytes| Self { bytes, gate: None });
+        }
+        let agreed = CancellationToken::new();
+        let waiting = agreed.clone().cancelled_owned();
+        hyper::ext::on_informational(&mut request, move |answer| {
+            if answer.status() == StatusCode::CONTINUE {
+                agreed.cancel();
+            }
+        });
+        let gate =
+            Box::pin(async { tokio::time::timeout(CONTINUE_TIMEOUT, waiting).await.unwrap_or(()) });
+        request.map(|bytes| Self { bytes, gate: Some(gate) })
+    }
+}
+
+impl HttpBody for Outgoing {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if let Some(gate) = &mut self.gate {
+            ready!(gate.as_mut().poll(cx));
+            self.gate = None;
+        }
+        Pin::new(&mut self.bytes).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.bytes.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.bytes.size_hint()
+    }
+}

@@ -1,0 +1,153 @@
+//! Tests the client against servers on the loopback interface.
+
+use std::sync::Mutex;
+
+use hyper::header::EXPECT;
+use tower_service::Service as _;
+
+use super::*;
+use crate::http::TlsMode;
+use crate::http::fixture::{Authority, Responder, Server, TIMEOUT, in_time};
+use http_body_util::BodyExt;
+
+const LIMITS: ClientLimits = ClientLimits {
+    connect_timeout: Duration::from_secs(1),
+    idle_timeout: Duration::from_secs(5),
+    idle_per_node_max: 4,
+    answer_bytes_max: 64,
+};
+
+#[tokio::test]
+async fn an_answer_is_read_whole_whatever_its_status() {
+    let server = Server::start(Responder(async |request: Request<Incoming>| {
+        let path = request.uri().to_string();
+        let read = request.into_body().collect().await.unwrap().to_bytes();
+        let text = format!("{path} {}", String::from_utf8_lossy(&read));
+        body::json_bytes(StatusCode::CONFLICT, text.into())
+    }))
+    .await;
+    let client = HttpClient::new(&LIMITS);
+    let json = Bytes::from_static(b"[1]");
+    let reply = client.post_json(&server.address, "/a?b=c", json, TIMEOUT).await.unwrap();
+    assert_eq!((reply.status, &*reply.body), (StatusCode::CONFLICT, &b"/a?b=c [1]\n"[..]));
+    assert_eq!(reply.headers[CONTENT_TYPE], "application/json");
+    assert_eq!(client.get(&server.address, "/", TIMEOUT).await.unwrap().body, "/ \n");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_body_that_is_announced_is_sent_only_to_a_server_that_reads_it() {
+    let server = Server::start(Responder(async |request: Request<Incoming>| {
+        if request.uri().path() == "/refuse" {
+            return body::json_bytes(StatusCode::PAYLOAD_TOO_LARGE, "no".into());
+        }
+        let read = request.into_body().collect().await.unwrap().to_bytes();
+        body::json_bytes(StatusCode::OK, read.len().to_string().into())
+    }))
+    .await;
+    let (client, bytes) = (HttpClient::new(&LIMITS), Bytes::from(vec![0; 20_000_000]));
+    for (path, answer) in [("/refuse", "no\n"), ("/read", "20000000\n")] {
+        let request = Request::put("/").header(EXPECT, CONTINUE);
+        let request = request.body(Full::new(bytes.clone())).unwrap();
+        let reply = client.call(&server.address, path, request, TIMEOUT).await.unwrap();
+        assert_eq!(reply.body, answer);
+    }
+    drop(client);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn without_tls_a_name_may_take_long_to_look_up() {
+    let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
+    let mut connector = Connector {
+        tcp: HttpConnector::new(),
+        tls: Tls::default(),
+        // Any look-up takes longer.
+        timeout: Duration::ZERO,
+    };
+    let to = Address::new("localhost", server.address.port);
+    drop(in_time(connector.call(uri(Scheme::HTTP, &to, "/").unwrap())).await.unwrap());
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_connection_without_tls_is_not_used_once_tls_is_required() {
+    let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
+    let (authority, tls) = (Authority::new(), Tls::default());
+    let client = HttpClient::with_tls(&LIMITS, tls.clone());
+    tls.set(Some(authority.certify(TlsMode::Optional, None)));
+    client.get(&server.address, "/", TIMEOUT).await.unwrap();
+    // The connection goes back to the others that are idle.
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    tls.set(Some(authority.certify(TlsMode::Required, None)));
+    let error = client.get(&server.address, "/", TIMEOUT).await.unwrap_err();
+    assert!(error.to_string().ends_with("it does not speak TLS"), "{error}");
+    drop(client);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_refused_connection_means_that_nothing_was_sent() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let nobody = Address::from(listener.local_addr().unwrap());
+    drop(listener);
+    let error = HttpClient::new(&LIMITS).get(&nobody, "/", TIMEOUT).await.unwrap_err();
+    assert!(matches!(error, ClientError::NotSent { .. }), "{error}");
+    assert!(error.is_certainly_not_sent());
+    assert!(error.to_string().contains("refused"), "{error}");
+}
+
+#[tokio::test]
+async fn a_connection_that_breaks_after_the_request_leaves_it_in_doubt() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = Address::from(listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        let (stream, _) = listener.accept().await.unwrap();
+        stream.readable().await.unwrap();
+    });
+    let error = HttpClient::new(&LIMITS).get(&address, "/", TIMEOUT).await.unwrap_err();
+    assert!(matches!(error, ClientError::Broken { .. }), "{error}");
+    assert!(!error.is_certainly_not_sent());
+}
+
+#[tokio::test]
+async fn a_late_or_endless_answer_is_an_error() {
+    let server = Server::start(Responder(async |request: Request<Incoming>| {
+        if request.uri().path() == "/late" {
+            std::future::pending::<()>().await;
+        }
+        Response::new(Body::full(vec![b'x'; 65]))
+    }))
+    .await;
+    let client = HttpClient::new(&LIMITS);
+    let soon = Duration::from_millis(20);
+    let error = client.get(&server.address, "/late", soon).await.unwrap_err();
+    assert!(matches!(error, ClientError::Timeout { .. }), "{error}");
+    let error = client.get(&server.address, "/", TIMEOUT).await.unwrap_err();
+    assert!(matches!(error, ClientError::TooLarge { bytes_max: 64, .. }), "{error}");
+    drop(client);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn an_answer_is_passed_on_as_it_arrives() {
+    let (mut sender, _, body) = Body::channel(1);
+    let body = Mutex::new(Some(body));
+    let server = Server::start(Responder(move |_| {
+        let body = body.lock().unwrap().take().unwrap();
+        async { Response::new(body) }
+    }))
+    .await;
+    let client = HttpClient::new(&LIMITS);
+    let request = Request::new(Full::default());
+    let mut answer = client.proxy(&server.address, "/", request, TIMEOUT).await.unwrap();
+    assert!(!answer.headers().contains_key(TRANSFER_ENCODING));
+    for text in ["one", "two"] {
+        sender.send_data(text.into()).await.unwrap();
+        let frame = in_time(answer.body_mut().frame()).await.unwrap().unwrap();
+        assert_eq!(frame.into_data().unwrap(), text);
+    }
+    drop(sender);
+    assert!(in_time(answer.body_mut().frame()).await.is_none());
+    server.stop().await;
+}

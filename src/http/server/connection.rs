@@ -1,0 +1,226 @@
+//! Serves one connection: HTTP/1.1 here, and HTTP/2 through [`Http2`].
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, Version};
+use hyper_util::rt::TokioTimer;
+use tokio::net::TcpStream;
+use tokio::task::yield_now;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::debug;
+
+use super::handshake::open;
+use super::slots::{Activity, Answering, ConnectionSlot};
+use super::wire::Wire;
+use super::{ServerLimits, Service};
+use crate::http::body::Body;
+use crate::http::http2::Http2;
+use crate::http::link;
+use crate::http::listen::set_options;
+use crate::http::poll_on_wake::PollOnWake;
+use crate::http::problem::Problem;
+use crate::http::tls::{OpenedPlain, Secured, Tls, TlsMode};
+
+/// How long a connection above the limit may take to send its request. Nodes send theirs at once.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a connection waits for one more request after the caller's certificate has expired or
+/// is no longer trusted.
+pub(super) const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the last responses of a closing connection may take. They may be streams.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The buffer of each connection, and its longest request header. Thousands of connections may be
+/// open.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+
+/// An accepted connection, and what it needs from its server.
+pub(super) struct Connection<S> {
+    pub(super) service: Arc<S>,
+    pub(super) limits: ServerLimits,
+    pub(super) shutdown: CancellationToken,
+    pub(super) tracker: TaskTracker,
+    /// Without a slot, the connection gets a 503, unless it becomes a link.
+    pub(super) slot: Option<ConnectionSlot>,
+}
+
+impl<S: Service> Connection<S> {
+    /// Serves the connection until it ends.
+    pub(super) async fn run(self, stream: TcpStream) {
+        let Self { service, limits, shutdown, tracker, slot } = self;
+        let is_served = slot.is_some();
+        // A connection without a slot is never evicted: it ends soon anyway.
+        let activity =
+            slot.as_ref().map_or_else(|| Arc::new(Activity::new()), ConnectionSlot::activity);
+        set_options(&stream, limits.stall_timeout);
+        let tls = service.tls();
+        let must_encrypt = || tls.now().is_some_and(|it| it.mode() == TlsMode::Required);
+        let is_plain_allowed = !must_encrypt();
+        let from = stream.peer_addr().ok().map(|from| link::CalledFrom(from.ip()));
+        let timeout = if is_served { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
+        let certificates = tls.now();
+        let opened = tokio::select! {
+            biased;
+            () = shutdown.cancelled() => None,
+            opened = open(stream, certificates.as_deref(), &activity, timeout) => opened,
+        };
+        let Some((stream, is_http2)) = opened else { return };
+        let secured = stream.secured();
+        if is_http2 {
+            let connection = Http2 {
+                activity,
+                limits,
+                idle_timeout: timeout,
+                shutdown,
+                tracker,
+                tls,
+                is_plain_allowed,
+            };
+            return connection.serve(stream, service, is_served).await;
+        }
+        let is_outdated = AtomicBool::new(false);
+        let has_expired = || {
+            let ours = certificates.as_ref().and_then(|it| it.own());
+            is_outdated.load(Ordering::Relaxed) || ours.is_some_and(|it| it.left().is_zero())
+        };
+        let wire = Wire::new(stream, Arc::clone(&activity));
+        let answer = service_fn(|mut request: Request<Incoming>| {
+            record_tls(&mut request, secured.as_ref(), is_plain_allowed, &tls);
+            if let Some(from) = from.filter(|_| is_link(&request)) {
+                request.extensions_mut().insert(from);
+            }
+            // The next request may be on its way already, so it is still answered.
+            let must_end = if secured.is_some() { has_expired() } else { must_encrypt() };
+            let busy = activity.busy();
+            let call = if !is_served && !is_link(&request) {
+                Err(too_many_connections(limits.connections_max))
+            } else if let Err(problem) = check_host(&request) {
+                Err(problem.into_response())
+            } else {
+                // In a box, because hyper moves this future several times.
+                Ok(Box::pin(Arc::clone(&service).call(request)))
+            };
+            async move {
+                let answer = match call {
+                    Ok(call) => call.await,
+                    Err(refusal) => refusal,
+                };
+                let mut answer = answer.map(|body| Answering::new(body, busy));
+                if must_end {
+                    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(answer)
+            }
+        });
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(timeout)
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .serve_connection(wire, answer)
+            .with_upgrades();
+        let mut connection = pin!(connection);
+        let must_end = PollOnWake::new(async {
+            tokio::select! {
+                () = shutdown.cancelled() => {}
+                () = outdates(&tls, secured.as_ref(), &is_outdated) => {}
+                // An eviction only wakes the task. The connection then reads again, and ends if no
+                // request has arrived.
+                () = async { loop { activity.notified().await; yield_now().await } } => {}
+            }
+        });
+        let ended = tokio::select! {
+            biased;
+            ended = connection.as_mut() => ended,
+            () = must_end => {
+                connection.as_mut().graceful_shutdown();
+                drain(connection, &shutdown, limits).await
+            }
+        };
+        if let Err(error) = ended {
+            debug!(%error, "a connection broke");
+        }
+    }
+}
+
+/// Lets a connection that takes no more requests finish its responses, up to a timeout.
+pub(in crate::http) async fn drain(
+    connection: impl Future<Output = hyper::Result<()>>,
+    shutdown: &CancellationToken,
+    limits: ServerLimits,
+) -> hyper::Result<()> {
+    tokio::select! {
+        biased;
+        ended = connection => return ended,
+        () = async { shutdown.cancelled().await; sleep(limits.drain_timeout).await } => {}
+        () = sleep(LAST_RESPONSE_TIMEOUT) => {}
+    }
+    debug!("cut a connection that did not drain");
+    Ok(())
+}
+
+/// Records in the extensions of `request` how its connection uses TLS.
+pub(in crate::http) fn record_tls(
+    request: &mut Request<Incoming>,
+    secured: Option<&Secured>,
+    is_plain_allowed: bool,
+    tls: &Tls,
+) {
+    if let Some(secured) = secured {
+        request.extensions_mut().insert(secured.clone());
+    } else if is_plain_allowed && tls.now().is_some() {
+        request.extensions_mut().insert(OpenedPlain);
+    }
+}
+
+/// Completes when a connection must end because the caller's certificate has expired or is no
+/// longer trusted. The caller may not know yet, so the connection waits a moment for one more
+/// request.
+async fn outdates(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool) {
+    let Some(secured) = secured.filter(|secured| secured.certificate.is_some()) else {
+        return pending().await;
+    };
+    let why = tls.outdates(Some(secured)).await;
+    debug!(%why, "a connection must end");
+    is_outdated.store(true, Ordering::Relaxed);
+    sleep(LAST_REQUEST_TIMEOUT).await;
+}
+
+/// Whether another node asks for a link. Other callers send `Upgrade` too, such as `curl --http2`.
+fn is_link<B>(request: &Request<B>) -> bool {
+    request.uri().path() == link::PATH && request.headers().contains_key(UPGRADE)
+}
+
+/// Checks that a request has exactly one Host header, as HTTP/1.1 requires (RFC 9112 §3.2). With
+/// several, a proxy and this server could each use another one.
+fn check_host<B>(request: &Request<B>) -> Result<(), Problem> {
+    let hosts = request.headers().get_all(HOST).iter().count();
+    let what = match hosts {
+        0 if request.version() >= Version::HTTP_11 => "no Host header",
+        0 | 1 => return Ok(()),
+        _ => "more than one Host header",
+    };
+    Err(Problem::bad_request("Bad Host")
+        .detail(format!("the request has {what}; HTTP/1.1 requires exactly one")))
+}
+
+/// The response on a connection above the limit.
+pub(in crate::http) fn too_many_connections(connections_max: usize) -> Response<Body> {
+    let mut response = Problem::unavailable("Too many connections", Duration::from_secs(1))
+        .detail(format!("all {connections_max} connections of this node are in use"))
+        .hint("reuse connections, and open fewer of them")
+        .into_response();
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}

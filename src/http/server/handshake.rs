@@ -1,0 +1,73 @@
+//! Opens an accepted connection: finds out which protocol the caller speaks, and starts TLS.
+
+use std::time::{Duration, Instant};
+
+use rustix::io::ioctl_fionread;
+use tokio::net::TcpStream;
+use tokio::time::sleep;
+
+use super::slots::Activity;
+use crate::http::http2::PREFACE;
+use crate::http::stream::Stream;
+use crate::http::tls::Certificates;
+
+/// How long the TLS handshake may take.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the handshake may continue after its connection was evicted.
+const HANDSHAKE_GRACE: Duration = Duration::from_millis(200);
+
+/// How long to wait for more bytes if the first ones do not show the protocol yet.
+const PEEK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The first byte of a caller that speaks TLS. No HTTP request begins with it.
+pub(super) const TLS_HANDSHAKE: u8 = 0x16;
+
+/// Waits up to `timeout` for the caller's first bytes, and does the TLS handshake if they start
+/// one. Returns the stream and whether the caller speaks HTTP/2, or `None` if the connection ended
+/// first.
+pub(super) async fn open(
+    stream: TcpStream,
+    certificates: Option<&Certificates>,
+    activity: &Activity,
+    timeout: Duration,
+) -> Option<(Stream, bool)> {
+    let mut first = [0; PREFACE.len()];
+    let begin = Instant::now();
+    let first = loop {
+        tokio::select! {
+            biased;
+            peeked = tokio::time::timeout(timeout, stream.peek(&mut first)) => match peeked {
+                Ok(Ok(count @ 1..)) => {
+                    let first = first.get(..count).unwrap_or_default();
+                    if first == PREFACE || !PREFACE.starts_with(first) {
+                        break first;
+                    }
+                    // The bytes so far could begin `POST` as well as the preface of HTTP/2.
+                    if begin.elapsed() > timeout {
+                        return None;
+                    }
+                    sleep(PEEK_INTERVAL).await;
+                }
+                Ok(Ok(0) | Err(_)) | Err(_) => return None,
+            },
+            // The connection is evicted. It stays if its first bytes have just arrived.
+            () = activity.notified() => if ioctl_fionread(&stream).is_ok_and(|unread| unread == 0) {
+                return None;
+            }
+        }
+    };
+    activity.renew();
+    let certificates = certificates.filter(|_| first.first() == Some(&TLS_HANDSHAKE));
+    let Some(certificates) = certificates else {
+        return Some((Stream::Plain(stream), first == PREFACE));
+    };
+    let opened = tokio::select! {
+        biased;
+        opened = certificates.accept(stream, HANDSHAKE_TIMEOUT) => opened?,
+        () = async { activity.evicted().await; sleep(HANDSHAKE_GRACE).await } => return None,
+    };
+    activity.renew();
+    let is_http2 = opened.is_http2();
+    Some((opened, is_http2))
+}

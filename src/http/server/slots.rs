@@ -1,0 +1,317 @@
+//! Limits the connections of a port, and evicts idle ones to free slots for new callers.
+//!
+//! Only a connection that waits for a request is evicted. Its caller may send the next request at
+//! that very moment, and HTTP cannot prevent that. So an eviction is only a mark, which any new
+//! request removes. The connection's [`Wire`](super::Wire) makes the final decision.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::http::body::{Body, BodyError};
+
+/// One slot in this many is kept free for new callers, as long as there are idle connections to
+/// evict.
+const FREE_PART: usize = 16;
+
+/// The most slots that are kept free.
+const FREE_MAX: usize = 32;
+
+/// How long a connection is kept after an answer, because the caller's next request may be on the
+/// way. The newest connections are kept as long, for their first request.
+const GRACE_PERIOD: Duration = Duration::from_millis(200);
+
+/// The connections of one port.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ConnectionSlots(Arc<Mutex<Taken>>);
+
+#[derive(Debug, Default)]
+struct Taken {
+    next: u64,
+    activities: BTreeMap<u64, Arc<Activity>>,
+}
+
+/// The right of one connection to be served. Dropping it frees the slot.
+#[derive(Debug)]
+pub(super) struct ConnectionSlot {
+    slots: ConnectionSlots,
+    number: u64,
+    activity: Arc<Activity>,
+}
+
+/// Whether a connection is busy, idle or evicted.
+#[derive(Debug)]
+pub(in crate::http) struct Activity {
+    state: Mutex<State>,
+    eviction: Notify,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct State {
+    /// The requests without a complete response. A write that waits for the caller counts as one
+    /// more.
+    busy: usize,
+    /// When the caller last sent something, or got the end of an answer.
+    since: Instant,
+    /// The caller has sent a request before.
+    has_requested: bool,
+    /// Another caller needs the slot. Only an idle connection has this mark.
+    is_evicted: bool,
+}
+
+/// Protects a connection from eviction until this is dropped.
+#[derive(Debug)]
+pub(in crate::http) struct Busy(Arc<Activity>);
+
+impl ConnectionSlots {
+    /// A slot, if fewer than `most` are taken.
+    pub(super) fn take(&self, most: usize) -> Option<ConnectionSlot> {
+        let mut taken = lock(&self.0);
+        if taken.activities.len() >= most {
+            return None;
+        }
+        let (number, activity) = (taken.next, Arc::new(Activity::new()));
+        taken.next += 1;
+        taken.activities.insert(number, Arc::clone(&activity));
+        drop(taken);
+        Some(ConnectionSlot { slots: self.clone(), number, activity })
+    }
+
+    /// Evicts idle connections until some of `most` slots are free. Those that have been idle
+    /// longest go first. Returns whether it evicted any.
+    ///
+    /// Callers who send one request after the other keep their connections, however many silent
+    /// callers connect.
+    pub(super) fn evict_idle(&self, most: usize) -> bool {
+        let free = (most / FREE_PART).clamp(1, FREE_MAX).min(most / 2);
+        let taken = lock(&self.0);
+        if taken.activities.len() + free <= most {
+            return false;
+        }
+        // The states are copied, because the connections continue during the sort.
+        let states = taken.activities.values().map(|activity| (*lock(&activity.state), activity));
+        let staying: Vec<_> = states.filter(|(state, _)| !state.is_evicted).collect();
+        let excess = (staying.len() + free).saturating_sub(most);
+        let mut waiting: Vec<_> = staying.iter().filter(|(state, _)| state.busy == 0).collect();
+        waiting.sort_by_key(|(state, _)| state.since);
+        let silent = waiting.iter().filter(|(state, _)| !state.has_requested).count();
+        let mut old = silent.saturating_sub(free);
+        waiting.retain(|(state, _)| {
+            let is_old = !state.has_requested && old > 0;
+            old -= usize::from(is_old);
+            is_old || state.since.elapsed() >= GRACE_PERIOD
+        });
+        let mut is_any = false;
+        for (state, activity) in waiting.into_iter().take(excess) {
+            is_any |= activity.evict(*state);
+        }
+        is_any
+    }
+}
+
+impl ConnectionSlot {
+    pub(super) fn activity(&self) -> Arc<Activity> {
+        Arc::clone(&self.activity)
+    }
+}
+
+impl Drop for ConnectionSlot {
+    fn drop(&mut self) {
+        lock(&self.slots.0).activities.remove(&self.number);
+    }
+}
+
+impl Activity {
+    pub(super) fn new() -> Self {
+        let state =
+            State { busy: 0, since: Instant::now(), has_requested: false, is_evicted: false };
+        Self { state: Mutex::new(state), eviction: Notify::new() }
+    }
+
+    pub(in crate::http) fn busy(self: &Arc<Self>) -> Busy {
+        let mut state = lock(&self.state);
+        state.busy += 1;
+        state.has_requested = true;
+        // If the request arrived together with an earlier one, no read has renewed the state.
+        state.renew();
+        drop(state);
+        Busy(Arc::clone(self))
+    }
+
+    /// Completes after an eviction, even if a request has undone it since.
+    pub(super) async fn notified(&self) {
+        self.eviction.notified().await;
+    }
+
+    /// Completes when the connection is evicted.
+    pub(super) async fn evicted(&self) {
+        // A request may have undone an earlier eviction.
+        while !self.is_evicted() {
+            self.notified().await;
+        }
+    }
+
+    /// Whether the connection must end because another caller needs its slot.
+    pub(super) fn is_evicted(&self) -> bool {
+        lock(&self.state).is_evicted
+    }
+
+    /// Whether there is a request without a complete answer.
+    pub(in crate::http) fn is_busy(&self) -> bool {
+        lock(&self.state).busy > 0
+    }
+
+    /// Completes when the connection has been idle for `timeout`, or is evicted.
+    pub(in crate::http) async fn unused(&self, timeout: Duration) {
+        loop {
+            let State { busy, since, is_evicted, .. } = *lock(&self.state);
+            let left = timeout.saturating_sub(since.elapsed());
+            if is_evicted || busy == 0 && left.is_zero() {
+                return;
+            }
+            let left = if busy > 0 { timeout } else { left };
+            tokio::select! {
+                () = self.notified() => {}
+                () = sleep(left) => {}
+            }
+        }
+    }
+
+    /// Evicts the connection, unless anything has happened on it since it was in `state`.
+    fn evict(&self, state: State) -> bool {
+        let mut now = lock(&self.state);
+        if *now != state {
+            return false;
+        }
+        now.is_evicted = true;
+        drop(now);
+        self.eviction.notify_one();
+        true
+    }
+
+    #[cfg(test)]
+    pub(super) fn evict_now(&self) {
+        let state = *lock(&self.state);
+        assert!(self.evict(state));
+    }
+
+    /// Records that the caller is active. This undoes an eviction.
+    pub(super) fn renew(&self) {
+        lock(&self.state).renew();
+    }
+}
+
+impl State {
+    fn renew(&mut self) {
+        self.since = Instant::now();
+        self.is_evicted = false;
+    }
+}
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        let mut state = lock(&self.0.state);
+        state.busy -= 1;
+        state.renew();
+    }
+}
+
+/// Ignores poisoning: no update of a state can panic halfway.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The body of an answer. Its connection is busy until the body is complete.
+#[derive(Debug)]
+pub(in crate::http) struct Answering {
+    body: Body,
+    _busy: Busy,
+}
+
+impl Answering {
+    pub(in crate::http) const fn new(body: Body, busy: Busy) -> Self {
+        Self { body, _busy: busy }
+    }
+}
+
+impl HttpBody for Answering {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_idle_connections_are_evicted_first() {
+        let slots = ConnectionSlots::default();
+        let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
+        assert!(taken.len() == 4 && slots.take(4).is_none());
+        taken[0].activity.renew();
+        assert!(slots.evict_idle(4));
+        assert_eq!(evicted(&taken), [1]);
+        // The evicted one counts as gone.
+        assert!(!slots.evict_idle(4));
+        // A request arrived before it closed.
+        taken[1].activity.renew();
+        assert!(slots.evict_idle(4));
+        assert_eq!(evicted(&taken), [2]);
+    }
+
+    #[test]
+    fn busy_connections_stay_and_the_newest_one_gets_time_for_its_request() {
+        let slots = ConnectionSlots::default();
+        let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
+        let mut busy: Vec<Busy> = taken[..3].iter().map(|slot| slot.activity.busy()).collect();
+        assert!(!slots.evict_idle(4));
+        std::thread::sleep(GRACE_PERIOD);
+        assert!(slots.evict_idle(4));
+        assert_eq!(evicted(&taken), [3]);
+        busy.clear();
+        // They have just got their answers, and may ask again at once.
+        assert!(!slots.evict_idle(2));
+        std::thread::sleep(GRACE_PERIOD);
+        assert!(slots.evict_idle(2));
+        assert_eq!(evicted(&taken), [0, 1, 3]);
+    }
+
+    #[test]
+    fn silent_callers_are_evicted_before_one_that_got_a_response() {
+        let slots = ConnectionSlots::default();
+        let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
+        drop(taken[0].activity.busy());
+        for slot in &taken[1..] {
+            slot.activity.renew();
+        }
+        assert!(slots.evict_idle(4));
+        assert_eq!(evicted(&taken), [1]);
+    }
+
+    fn evicted(taken: &[ConnectionSlot]) -> Vec<usize> {
+        let is_evicted = |it: &usize| lock(&taken[*it].activity.state).is_evicted;
+        (0..taken.len()).filter(is_evicted).collect()
+    }
+}

@@ -1,0 +1,217 @@
+//! The socket of a served connection. It records the caller's activity, and ends an evicted
+//! connection unless a request has just arrived.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_util::rt::TokioIo;
+use rustix::io::ioctl_fionread;
+
+use super::slots::{Activity, Busy};
+use crate::http::stream::Stream;
+
+/// A shorter answer is copied into one piece: the kernel sends that with less work than several.
+const JOINED_BYTES_MAX: usize = 1024;
+
+/// The socket of a connection. If the connection is evicted and no request has arrived, a read
+/// reports the end, as if the caller had closed it.
+#[derive(Debug)]
+pub(in crate::http) struct Wire {
+    io: TokioIo<Stream>,
+    activity: Arc<Activity>,
+    /// Set while the caller does not read. The rest of a long response may still be in memory then.
+    blocked: Option<Busy>,
+    /// Whether the protocol closes an evicted connection, so that reads need not.
+    ignores_eviction: bool,
+}
+
+impl Wire {
+    pub(in crate::http) fn new(stream: Stream, activity: Arc<Activity>) -> Self {
+        Self { io: TokioIo::new(stream), activity, blocked: None, ignores_eviction: false }
+    }
+
+    /// The socket of an HTTP/2 connection. That protocol can announce the end to the caller, so
+    /// reads ignore an eviction.
+    pub(in crate::http) fn for_http2(stream: Stream, activity: Arc<Activity>) -> Self {
+        Self { ignores_eviction: true, ..Self::new(stream, activity) }
+    }
+
+    pub(in crate::http) fn into_stream(self) -> Stream {
+        self.io.into_inner()
+    }
+
+    fn after_write<T>(&mut self, written: Poll<T>) -> Poll<T> {
+        if written.is_ready() {
+            self.blocked = None;
+        } else if self.blocked.is_none() {
+            self.blocked = Some(self.activity.busy());
+        }
+        written
+    }
+}
+
+impl Read for Wire {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = self.io.inner().arrivals();
+        let read = Pin::new(&mut self.io).poll_read(cx, buffer);
+        if read.is_ready() || self.io.inner().arrivals() != before {
+            self.activity.renew();
+        } else if !self.ignores_eviction
+            && self.activity.is_evicted()
+            // The kernel may have bytes that the runtime has not noticed yet.
+            && ioctl_fionread(self.io.inner().tcp()).is_ok_and(|unread| unread == 0)
+        {
+            return Poll::Ready(Ok(()));
+        }
+        read
+    }
+}
+
+impl Write for Wire {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.io).poll_write(cx, bytes);
+        self.after_write(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut joined = [0; JOINED_BYTES_MAX];
+        if let Ok(length) = io::Write::write_vectored(&mut &mut joined[..], parts)
+            && length < JOINED_BYTES_MAX
+        {
+            return self.poll_write(cx, joined.split_at(length).0);
+        }
+        let written = Pin::new(&mut self.io).poll_write_vectored(cx, parts);
+        self.after_write(written)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // With TLS, the end of an answer waits here for its caller.
+        let flushed = Pin::new(&mut self.io).poll_flush(cx);
+        self.after_write(flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::fixture::{Authority, TIMEOUT, in_time};
+    use crate::http::{Tls, TlsMode};
+    use hyper::rt::ReadBuf;
+    use std::future::poll_fn;
+    use std::io::Write as _;
+    use std::time::Duration;
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio_rustls::TlsStream;
+
+    #[tokio::test]
+    async fn a_connection_with_an_unread_request_stays() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut caller = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (stream, _) = listener.accept().unwrap();
+        stream.set_nonblocking(true).unwrap();
+        caller.write_all(b"GET").unwrap();
+        let activity = Arc::new(Activity::new());
+        let mut wire = Wire::new(plain(stream), Arc::clone(&activity));
+        let mut read = async |is_ready_now: bool| {
+            activity.evict_now();
+            let mut bytes = [0; 8];
+            let mut buffer = ReadBuf::new(&mut bytes);
+            let mut first = true;
+            let read = poll_fn(|cx| {
+                let read = Pin::new(&mut wire).poll_read(cx, buffer.unfilled());
+                assert!(!first || read.is_ready() == is_ready_now);
+                first = false;
+                read
+            });
+            in_time(read).await.unwrap();
+            buffer.filled().to_vec()
+        };
+        // The kernel has the request, but the runtime has not noticed yet.
+        assert_eq!(read(false).await, b"GET");
+        assert_eq!(read(true).await, b"");
+    }
+
+    #[tokio::test]
+    async fn a_connection_stays_for_a_request_that_was_read_before_its_eviction() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let _caller = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (stream, _) = listener.accept().unwrap();
+        stream.set_nonblocking(true).unwrap();
+        let activity = Arc::new(Activity::new());
+        let mut wire = Wire::new(plain(stream), Arc::clone(&activity));
+        activity.evict_now();
+        let _busy = activity.busy();
+        // If the read reported the end, the server would drop the request.
+        let mut bytes = [0; 8];
+        let mut buffer = ReadBuf::new(&mut bytes);
+        let read = poll_fn(|cx| Poll::Ready(Pin::new(&mut wire).poll_read(cx, buffer.unfilled())));
+        assert!(read.await.is_pending());
+    }
+
+    #[tokio::test]
+    async fn a_connection_stays_when_a_part_of_a_tls_record_arrives() {
+        let authority = Authority::new();
+        let own = authority.issue("node", |_| {});
+        let node = authority.certify(TlsMode::Required, Some(own));
+        let caller = Tls::default();
+        caller.set(Some(authority.certify(TlsMode::Required, None)));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let accepted = async {
+            let (stream, _) = listener.accept().await.unwrap();
+            node.accept(stream, TIMEOUT).await.unwrap()
+        };
+        let theirs = caller.connect("node", || TcpStream::connect(address));
+        let (theirs, stream) = tokio::join!(theirs, accepted);
+        let Stream::Tls(theirs) = theirs.unwrap() else { panic!("it must encrypt") };
+        let TlsStream::Client(theirs) = *theirs else { panic!("it has called") };
+        let (socket, mut tls) = theirs.into_inner();
+        let mut tcp = TcpStream::from(socket);
+        tcp.set_nodelay(true).unwrap();
+        tls.writer().write_all(b"GET").unwrap();
+        let mut record = Vec::new();
+        tls.write_tls(&mut record).unwrap();
+        let (part, rest) = record.split_at(record.len() / 2);
+
+        let activity = Arc::new(Activity::new());
+        let mut wire = Wire::new(stream, Arc::clone(&activity));
+        activity.evict_now();
+        tcp.write_all(part).await.unwrap();
+        let mut bytes = [0; 8];
+        let mut buffer = ReadBuf::new(&mut bytes);
+        let mut read = poll_fn(|cx| Pin::new(&mut wire).poll_read(cx, buffer.unfilled()));
+        assert!(tokio::time::timeout(Duration::from_millis(100), &mut read).await.is_err());
+        assert!(!activity.is_evicted());
+        tcp.write_all(rest).await.unwrap();
+        in_time(read).await.unwrap();
+        assert_eq!(buffer.filled(), b"GET");
+    }
+
+    fn plain(stream: std::net::TcpStream) -> Stream {
+        Stream::Plain(TcpStream::from_std(stream).unwrap())
+    }
+}
