@@ -14,8 +14,10 @@
 //! - [`node`]: runs one node: connects the protocol with links, disk and HTTP.
 //! - [`cli`]: the command line, and a whole cluster on one machine.
 
+pub mod api;
 pub mod cli;
 pub mod config;
+pub mod daemon;
 pub mod etcd;
 pub mod http;
 pub mod node;

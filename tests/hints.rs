@@ -40,7 +40,7 @@ fn every_option_is_one_of_the_command_that_names_it() {
 #[test]
 fn every_route_is_served() {
     let messages = messages();
-    let tables = messages.iter().filter(|(file, _)| file.starts_with("src/node/serve/"));
+    let tables = messages.iter().filter(|(file, _)| file == "src/api/routes.rs");
     let routes: Vec<&str> =
         tables.map(|(_, text)| &**text).filter(|it| it.starts_with('/')).collect();
     check(5, paths, |_, path| {

@@ -10,7 +10,7 @@ use super::args::RunArgs;
 use super::endpoint::config_file;
 use super::exit::{Exit, Failure};
 use crate::config::{Config, ConfigErrors, Env, NodeConfig, Origin};
-use crate::node;
+use crate::{api, daemon, node};
 
 /// How long it may take to print why the node ended.
 const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,9 +27,9 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
     let (log, last_lines) = node::telemetry::init(&config.log).context("start the log")?;
-    node::serve::files::raise_limit();
+    api::files::raise_limit();
     let runtime = runtime().context("start the runtime")?;
-    let outcome = runtime.block_on(node::run(config, nodes, log));
+    let outcome = runtime.block_on(daemon::run(config, nodes, log));
     // A read that hangs on a broken disk must not keep the process alive.
     runtime.shutdown_background();
     drop(last_lines);

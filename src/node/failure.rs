@@ -6,9 +6,9 @@ use tracing::debug;
 /// Reports a failure that must end the process. Only the first one counts.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    pub(super) to: mpsc::Sender<anyhow::Error>,
+    pub(crate) to: mpsc::Sender<anyhow::Error>,
     /// The name of the node, if the process runs several.
-    pub(super) node: Option<String>,
+    pub(crate) node: Option<String>,
 }
 
 impl Failure {
@@ -21,7 +21,7 @@ impl Failure {
     }
 
     /// Adds the name of the node to `error`.
-    pub(super) fn named(&self, error: anyhow::Error) -> anyhow::Error {
+    pub(crate) fn named(&self, error: anyhow::Error) -> anyhow::Error {
         match &self.node {
             Some(node) => error.context(node.clone()),
             None => error,

@@ -1,10 +1,11 @@
-//! Runs nodes, each with the task of its role, gossip, links and HTTP.
+//! Runs a node: the task of its role, gossip and links.
 //!
-//! Each role has a folder with its task and its HTTP handlers. [`run`](mod@run) starts and stops
-//! everything, [`shared`] has what all parts use, and [`serve`] routes HTTP requests.
+//! Each role has a folder with its task. `start` starts and stops a node, and [`shared`] has what
+//! all its parts use. [`client`] has what the API may call; this module knows no routes.
 
 pub mod acceptor;
 pub mod access;
+pub mod client;
 pub mod clock;
 pub mod failure;
 pub mod gateway;
@@ -13,15 +14,14 @@ pub mod inbox;
 pub mod learner;
 pub mod metrics;
 pub mod neighbours;
-pub mod page;
+mod own_host;
 pub mod peers;
 pub mod proposer;
 pub mod reload;
 pub mod ring;
-pub mod run;
-pub mod serve;
+mod roles;
 pub mod shared;
-pub mod survey;
+pub(crate) mod start;
 pub mod tasks;
 pub mod telemetry;
 mod twins;
@@ -31,7 +31,9 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 pub use self::failure::Failure;
-pub use self::run::{Roles, run};
+pub(crate) use self::own_host::own_host;
+pub use self::roles::Roles;
+pub(crate) use self::roles::proposer_status;
 pub use self::shared::Shared;
 
 /// An acceptor trims its log again when the learners have stored this many more slots than it has

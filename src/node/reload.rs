@@ -17,13 +17,13 @@ use crate::config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
 
 /// What a node needs to follow its configuration file.
 #[derive(Debug)]
-pub(super) struct Reloads {
+pub(crate) struct Reloads {
     /// Where the configuration came from.
-    pub(super) origin: Origin,
+    pub(crate) origin: Origin,
     /// Changes the log level.
-    pub(super) log: Arc<LogControl>,
+    pub(crate) log: Arc<LogControl>,
     /// SIGHUP.
-    pub(super) hangup: Signal,
+    pub(crate) hangup: Signal,
 }
 
 /// How often the file is read.
@@ -47,7 +47,7 @@ struct Watcher {
 }
 
 /// Starts the task.
-pub(super) fn start(shared: &Arc<Shared>, reloads: Reloads) {
+pub(crate) fn start(shared: &Arc<Shared>, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let judged = Ok(shared.config().text().to_owned());
     let watcher = Watcher { shared: shared.clone(), reloads, judged, waits_for: None };

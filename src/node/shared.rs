@@ -72,14 +72,14 @@ pub struct Shared {
     /// Whether the gateway is cut off.
     pub(super) cut_off: watch::Sender<bool>,
     /// The newest epoch that this node has been in. Surveys read its members.
-    pub(super) epoch: watch::Sender<Option<Epoch>>,
+    pub(crate) epoch: watch::Sender<Option<Epoch>>,
     /// A random generator with a seed from the operating system. Locked only to draw a number.
     pub(super) rng: Mutex<ChaCha20Rng>,
 }
 
 /// A ballot that was seen leading, and when.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seen {
+pub(crate) struct Seen {
     pub(super) ballot: Ballot,
     at: Instant,
 }
@@ -96,6 +96,12 @@ impl Shared {
     #[must_use]
     pub fn config(&self) -> Arc<Config> {
         self.settings.borrow().clone()
+    }
+
+    /// How long a call may take, unless its caller says otherwise: `client.timeout_ms`.
+    #[must_use]
+    pub fn client_timeout(&self) -> Duration {
+        Duration::from_millis(self.settings.borrow().client.timeout_ms)
     }
 
     /// The name of a node, for people.
@@ -195,9 +201,15 @@ impl Shared {
         (can_be_reached && self.clock.now().since(at) < timeout).then_some(ballot)
     }
 
+    /// The node of the [`leader`](Self::leader).
+    #[must_use]
+    pub fn leader_node(&self) -> Option<NodeId> {
+        self.leader().map(|ballot| ballot.proposer.node())
+    }
+
     /// Signals when a higher ballot than the last one is seen leading.
     #[must_use]
-    pub(super) fn leader_changes(&self) -> watch::Receiver<Option<Seen>> {
+    pub(crate) fn leader_changes(&self) -> watch::Receiver<Option<Seen>> {
         self.leader.subscribe()
     }
 

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
-use paxosd::node::serve::files;
+use paxosd::api::files;
 use paxosd::types::Role;
 use rustix::fs::{CWD, FileType, Mode, OFlags, fcntl_getfl, fcntl_setfl, mknodat};
 use rustix::process::{Resource, Rlimit, prlimit};

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, HeaderMap, HeaderValue};
 use hyper::{Request, Uri};
+use paxosd::api::list::Write;
 use paxosd::config::Limits;
 use paxosd::gossip::{GossipMessage, GossipReply};
 use paxosd::http::body::read_json;
 use paxosd::http::{Address, Body, BodyLimit, Problem, Query};
-use paxosd::node::gateway::http::Write;
 use paxosd::types::CommandId;
 use serde_json::Value;
 use serde_json::value::RawValue;

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::control::{Asked, Reply, Request as Order};
+use crate::api::page;
 use crate::cli::send::IDEMPOTENCY_KEY;
 use crate::config::{Config, NodeConfig};
 use crate::http::body::{JSON, check_json, json as json_answer, read_json};
@@ -25,7 +26,6 @@ use crate::http::{
 };
 use crate::node::access;
 use crate::node::clock::rfc3339;
-use crate::node::page;
 use crate::paxos::state_machine::Outcome;
 use crate::survey::{Live, Plan, Source};
 use crate::types::Role;

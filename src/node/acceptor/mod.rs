@@ -1,7 +1,6 @@
 //! Runs an acceptor: a thread saves its votes to disk, and a task answers heartbeats. The thread
 //! takes all requests that wait, handles them, syncs the journal once, and only then replies.
 
-pub mod http;
 mod idle;
 
 use std::collections::BTreeSet;

@@ -10,7 +10,7 @@ use crate::http::access::{NodeKeys, SecretsError, Tokens};
 use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
 use crate::http::tls::{Pem, TlsError};
 use crate::http::{Certificates, Guard, TlsMode};
-use crate::node::survey::own_host;
+use crate::node::own_host;
 
 /// A file, and the setting or variable that names it.
 #[derive(Debug, Clone)]

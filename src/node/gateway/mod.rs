@@ -1,23 +1,10 @@
 //! Runs the gateway, the part of a client or proposer that passes writes to the leader and finds
 //! out their outcome.
 
-pub(in crate::node) mod etcd;
-mod feed;
-pub mod get_responses;
-pub mod http;
-mod key_events;
-mod keys;
-mod leases;
-mod lines;
 mod other_cluster;
 mod questions;
-mod reads;
-mod requests;
 mod responses;
-pub(in crate::node) mod store;
-mod txn;
 mod unreadable;
-mod watching;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,7 +13,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::feed::Feed;
 use self::questions::Questions;
 use self::responses::Responses;
 use super::Shared;

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use super::backup::Start;
 use super::log_writer::Progress;
 use super::read::{Plan, Room, Search};
 use crate::kv::{Lookup, Store};
 use crate::node::inbox::Input;
 use crate::paxos::learner::LearnerStatus;
-use crate::paxos::log_file::Mark;
+use crate::paxos::log_file::{Cut, Mark};
 use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use crate::paxos::state_machine::Outcome;
-use crate::storage::{Contents, Reader};
+use crate::storage::{Contents, Reader, Snapshots};
 use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
+
+/// The most watches of one learner. Each takes a connection, and reads need some too.
+pub(crate) const WATCHES_MAX: usize = 2000;
 
 /// What the rest of the node asks of the learner's task.
 #[derive(Debug)]
@@ -53,6 +55,17 @@ pub enum Call {
 /// What the log knows of a command. If the command is pending and its gateway has restarted, the
 /// second part is the id with which it can be cancelled.
 pub type Known = (Outcome, Option<CommandId>);
+
+/// Where the log begins on disk.
+#[derive(Debug)]
+pub struct Start {
+    /// Everything before this cut is deleted.
+    pub(crate) deleted: Cut,
+    /// The position of the first slot. `None` if there is none.
+    pub(crate) mark: Option<Mark>,
+    /// The snapshots, with the one at the cut.
+    pub(crate) snapshots: Snapshots,
+}
 
 /// Who waits for values.
 #[derive(Debug)]
@@ -98,11 +111,11 @@ pub struct LearnerHandle {
     /// Allows one search of the log at a time.
     pub(super) searching: Arc<Semaphore>,
     /// Limits how many answers read the log at the same time, because each needs megabytes.
-    pub(super) reading: Arc<Semaphore>,
+    pub(crate) reading: Arc<Semaphore>,
     /// Limits how many gateways watch keys.
-    pub(super) watches: Arc<Semaphore>,
+    pub(crate) watches: Arc<Semaphore>,
     /// The backup that is being made.
-    pub(super) backups: Arc<Semaphore>,
+    pub(crate) backups: Arc<Semaphore>,
 }
 
 impl LearnerHandle {

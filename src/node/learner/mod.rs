@@ -4,17 +4,12 @@
 //! serves other learners.
 
 mod answers;
-mod backup;
 mod catching_up;
 mod checkpoints;
 mod handle;
-pub mod http;
-mod keys;
 mod log_writer;
-mod lookups;
 mod notices;
 mod read;
-mod saved_keys;
 mod start;
 mod transfer;
 
@@ -26,10 +21,10 @@ use tokio::sync::{mpsc, watch};
 use tracing::{error, info};
 
 use self::answers::Waiting;
-pub use self::backup::Start;
 use self::catching_up::Marker;
 use self::checkpoints::Checkpoints;
-pub use self::handle::{Asker, Call, Known, LearnerHandle, TooManyReads};
+pub(crate) use self::handle::WATCHES_MAX;
+pub use self::handle::{Asker, Call, Known, LearnerHandle, Start, TooManyReads};
 use self::log_writer::LogWriter;
 pub use self::read::{
     Caller, FoundCommand, Missing, Origin, Place, Plan, Room, Search, Text, Wanted,

@@ -12,7 +12,7 @@ use super::catching_up::Marker;
 use super::checkpoints::Checkpoints;
 use super::log_writer::LogWriter;
 use super::read::{Marks, Pages, Room, Tail};
-use super::{Call, LearnerHandle, READING_MAX, Task, lookups};
+use super::{Call, LearnerHandle, READING_MAX, Task, WATCHES_MAX};
 use crate::config::Config;
 use crate::node::Shared;
 use crate::node::inbox::Input;
@@ -139,7 +139,7 @@ impl Task {
             progress: self.log_writer.progress(),
             searching: Arc::new(Semaphore::new(1)),
             reading: Arc::new(Semaphore::new(READING_MAX)),
-            watches: Arc::new(Semaphore::new(lookups::WATCHES_MAX)),
+            watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             backups: Arc::new(Semaphore::new(1)),
         }
     }

@@ -68,12 +68,12 @@ struct Report {
 
 /// An edit that the cluster does not have yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Edit {
+pub(crate) struct Edit {
     /// The members that the cluster gets.
-    pub(super) next: Members,
+    pub(crate) next: Members,
     /// The proposers that run with another file, the new members that are not up, and a leader that
     /// the file does not list.
-    pub(super) waits_for: BTreeSet<NodeId>,
+    pub(crate) waits_for: BTreeSet<NodeId>,
 }
 
 impl Edits {
@@ -104,7 +104,7 @@ impl Edits {
     }
 
     /// Whether this proposer has seen `acceptor` as a member.
-    pub(super) fn has_voted(&self, acceptor: NodeId) -> bool {
+    pub(crate) fn has_voted(&self, acceptor: NodeId) -> bool {
         self.voted.contains(&AcceptorId(acceptor))
     }
 
@@ -177,7 +177,7 @@ impl Edits {
     }
 
     /// The same, with what this node knows now.
-    pub(super) async fn pending_now(
+    pub(crate) async fn pending_now(
         &self,
         shared: &Shared,
         gossip: &GossipHandle,
@@ -197,7 +197,7 @@ impl Edits {
 
 impl Edit {
     /// The nodes that are members only after the edit, and those that are only before it.
-    pub(super) fn against(&self, epoch: &Epoch) -> (Vec<NodeId>, Vec<NodeId>) {
+    pub(crate) fn against(&self, epoch: &Epoch) -> (Vec<NodeId>, Vec<NodeId>) {
         let (present, next) = (nodes(&Members::of(epoch)), nodes(&self.next));
         let added = next.difference(&present).copied().collect();
         (added, present.difference(&next).copied().collect())

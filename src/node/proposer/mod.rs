@@ -1,8 +1,6 @@
 //! The task that runs the proposer.
 
 pub mod file;
-pub mod http;
-mod members;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +56,7 @@ impl ProposerHandle {
     }
 
     /// What the file lists, and listed before; `None` while the node stops.
-    async fn edits(&self) -> Option<Edits> {
+    pub(crate) async fn edits(&self) -> Option<Edits> {
         let (reply, edits) = oneshot::channel();
         self.0.send(Input::Call(Call::Edits(reply))).await.ok()?;
         edits.await.ok()

@@ -398,7 +398,7 @@ fn every_kind_has_a_word_of_its_own_and_is_explained() {
     let page = include_str!("../../../docs/http-api.md");
     for word in words {
         assert!(page.contains(&format!("`{word}`")), "docs/http-api.md does not explain {word}");
-        let portuguese = include_str!("../../node/page/portuguese.js");
+        let portuguese = include_str!("../../api/page/portuguese.js");
         assert!(
             portuguese.contains(&format!("\n    {word}: ")),
             "the page cannot translate {word}"

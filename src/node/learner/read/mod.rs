@@ -2,9 +2,8 @@
 //!
 //! [`tail`] holds the newest values, and [`marks`] say where older ones are on disk. [`text`]
 //! writes them, and [`room`] bounds the memory of answers that their callers read slowly. Short
-//! answers to gateways leave over links ([`pages`]), all others over HTTP ([`long`]).
+//! answers to gateways leave over links ([`pages`]), all others over HTTP .
 
-mod long;
 mod marks;
 mod newest;
 mod pages;
@@ -17,7 +16,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub(super) use self::long::cut_unless;
 pub(super) use self::marks::Marks;
 use self::newest::Newest;
 pub use self::newest::Wanted;

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use crate::node::learner::{Call, LearnerHandle};
-use crate::node::serve::common::Fields;
-use crate::node::serve::outcome::describe;
 use crate::paxos::journal::JournalError;
 use crate::paxos::log_file::{Mark, StoredEntry};
 use crate::paxos::state_machine::Outcome;
@@ -40,13 +38,6 @@ pub struct FoundCommand {
     pub slot: Slot,
     /// The ballot at which the slot was chosen.
     pub ballot: Ballot,
-}
-
-impl FoundCommand {
-    /// The answer to the caller.
-    pub(in crate::node::learner) fn describe(self) -> Fields {
-        describe(self.outcome, Some((self.slot, self.ballot)))
-    }
 }
 
 fn is_applied(found: Option<FoundCommand>) -> bool {

@@ -1,0 +1,214 @@
+//! Short forms of `/view-logs`, for those who poll the status of the cluster. They ask all nodes
+//! each second, so these answers must be cheap.
+
+use std::time::Duration;
+
+use hyper::{Response, StatusCode};
+use serde::Serialize;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::AdminService;
+use crate::api::problem::stopping;
+use crate::api::response::Fields;
+use crate::http::body::json as json_answer;
+use crate::http::{Body, Problem, Query};
+use crate::node::acceptor::AcceptorState;
+use crate::node::learner::{Origin, Wanted};
+use crate::node::ring::{Entry, Sample};
+use crate::paxos::log_file::ValueAt;
+use crate::survey::cluster::Value;
+use crate::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
+
+/// How many values a learner shows.
+const VALUES: usize = 10;
+
+/// The total size of these values. The newest one is always shown.
+const VALUES_BYTES_MAX: usize = 64 << 10;
+
+/// The default of `?limit=`.
+const EVENTS_DEFAULT: usize = 100;
+
+/// The maximum of `?wait_ms=`.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// After the first new event, how long to wait for more.
+const GATHER: Duration = Duration::from_millis(20);
+
+/// A value whose text was cut.
+#[derive(Serialize)]
+struct CutValue {
+    index: u64,
+    text: String,
+    bytes: usize,
+    #[serde(flatten)]
+    origin: Origin,
+}
+
+impl CutValue {
+    fn of(value: &ValueAt) -> Self {
+        let (text, bytes) = Value::cut(&String::from_utf8_lossy(&value.value));
+        Self { index: value.index.get(), text, bytes, origin: Origin::of(value) }
+    }
+}
+
+impl AdminService {
+    /// The answer with only events (`?state=false`) or with a short state (`?brief=true`). `None`
+    /// if the caller wants neither.
+    pub(super) async fn brief_logs(
+        &self,
+        query: Query<'_>,
+        since: Option<u64>,
+        limit: Option<usize>,
+    ) -> Result<Option<Response<Body>>, Problem> {
+        let state = if !query.flag("state", true)? {
+            Fields::of(json!({}))
+        } else if query.flag("brief", false)? {
+            let state = self.brief_state().await.ok_or_else(stopping)?;
+            let state = self.with_members(state);
+            let state = state.with("is_cut_off", &self.shared.is_cut_off());
+            let detours: Vec<u8> =
+                self.shared.peers.detours().into_keys().map(NodeId::get).collect();
+            let state = state.with("detours", &detours);
+            let state = state.with("checks", &self.checks().await);
+            let state = state.with("format_version_max", &FormatVersion::NEWEST.get());
+            let state = state.with("credentials", &self.shared.access.report());
+            let state = state.with("twins", &self.shared.links.twins().all());
+            let ends_s = self.shared.access.certificate_ends_s();
+            self.shared.metrics.gauges().certificate_ends.set(ends_s);
+            state.with("metrics", &self.shared.metrics.brief())
+        } else {
+            return Ok(None);
+        };
+        let wanted = Sample {
+            since,
+            limit: limit.unwrap_or(EVENTS_DEFAULT),
+            from_slot: query.parse("from_slot")?.unwrap_or(0),
+            every: query.parse("every")?.unwrap_or(1).max(1),
+        };
+        let wait = Duration::from_millis(query.parse("wait_ms")?.unwrap_or(0)).min(WAIT_MAX);
+        let events = self.next_events(&wanted, wait).await;
+        let lines: Vec<_> = events.iter().map(Entry::line).collect();
+        let body = state.with("name", &self.shared.me.name).with("events", &lines);
+        Ok(Some(json_answer(StatusCode::OK, &body)))
+    }
+
+    /// Returns the `wanted` events. If there are none, waits for new ones.
+    async fn next_events(&self, wanted: &Sample, wait: Duration) -> Vec<Entry> {
+        let ring = &self.shared.ring;
+        if wait.is_zero() {
+            return ring.sampled(wanted);
+        }
+        let mut changes = ring.changes();
+        let next = async {
+            loop {
+                changes.mark_unchanged();
+                let events = ring.sampled(wanted);
+                if !events.is_empty() || changes.changed().await.is_err() {
+                    return events;
+                }
+                // A slot has several events. Together they need only one answer.
+                sleep(GATHER).await;
+            }
+        };
+        let next = self.shared.closing.run_until_cancelled(next);
+        match timeout(wait, next).await {
+            Ok(events) => events.unwrap_or_default(),
+            Err(_) => ring.sampled(wanted),
+        }
+    }
+
+    /// Adds the members of the newest epoch that this node knows. Without a quorum, only acceptors
+    /// and learners know one, from their disks.
+    fn with_members(&self, state: Fields) -> Fields {
+        let epoch = self.shared.epoch.borrow();
+        let Some(epoch) = epoch.as_ref() else { return state };
+        let voters: Vec<u8> = epoch.acceptors.keys().map(|it| it.node().get()).collect();
+        let learners: Vec<u8> = epoch.learners.iter().map(|it| it.node().get()).collect();
+        let state = state.with("epoch_number", &epoch.number());
+        state.with("voters", &voters).with("counted_learners", &learners)
+    }
+
+    /// The part of the state that surveys use. `None` if the role does not answer.
+    async fn brief_state(&self) -> Option<Fields> {
+        let leader = self.shared.leader_node().map(NodeId::get);
+        Some(match self.shared.me.role {
+            Role::Proposer => {
+                let (epoch, status) = self.roles.proposer.as_ref()?.members().await?;
+                let voters = match epoch {
+                    Some(epoch) => epoch.acceptors.into_keys().collect(),
+                    None => self.shared.config().acceptors(),
+                };
+                let is_missing = |acceptor: &AcceptorId| {
+                    if status.is_leader {
+                        status.missing.contains(acceptor)
+                    } else {
+                        !self.shared.peers.is_up(acceptor.node())
+                    }
+                };
+                let missing = voters.iter().filter(|acceptor| is_missing(acceptor));
+                Fields::of(json!({
+                    "is_leader": status.is_leader,
+                    "in_election": status.in_election,
+                    "current_leader": status.leader.map(|ballot| ballot.proposer.node().get()),
+                    "first_unchosen_slot": status.first_unchosen.get(),
+                    "epoch_number": 0,
+                    "voters": [],
+                    "missing_acceptors":
+                        missing.map(|acceptor| self.shared.name_of(acceptor.node())).collect::<Vec<_>>(),
+                }))
+            }
+            Role::Acceptor => {
+                let status = self.roles.acceptor.as_ref()?.status();
+                let lagging =
+                    status.lagging.iter().map(|learner| self.shared.name_of(learner.node()));
+                Fields::of(json!({
+                    "current_leader": leader,
+                    "highest_promised_number": status.promised.map_or(0, Ballot::proposal_number),
+                    "voted_slot": status.highest_voted.get(),
+                    "durable_slot": status.highest_voted.get(),
+                    "trimmed_slot": status.trimmed_slot.get(),
+                    "voting": matches!(status.state, AcceptorState::Voting(_)),
+                    "not_voting_because": status.state.fault(),
+                    "journal_bytes": status.journal_bytes,
+                    "lagging_learners": lagging.collect::<Vec<_>>(),
+                }))
+            }
+            Role::Learner => {
+                let status = self.roles.learner_status().await?;
+                let learner = self.roles.learner.as_ref()?;
+                let state = Fields::of(json!({
+                    "current_leader": leader,
+                    "seen_slot": status.highest_seen.get(),
+                    "chosen_slot": status.highest_seen.get(),
+                    "delivered_slot": status.delivered_slot.get(),
+                    "delivered_index": status.delivered_index.get(),
+                    "oldest_index": status.oldest_index.get(),
+                    "not_serving_because": *learner.fault.borrow(),
+                }));
+                state.with("recent_learned_values", &self.cut_values(status.delivered_index).await)
+            }
+            Role::Client => {
+                let status = self.roles.gateway_status().await?;
+                Fields::of(json!({
+                    "current_leader": leader,
+                    "in_flight": status.gateway.in_flight,
+                }))
+            }
+        })
+    }
+
+    /// The last values up to the index `newest`.
+    async fn cut_values(&self, newest: Index) -> Vec<CutValue> {
+        let Some(learner) = &self.roles.learner else { return Vec::new() };
+        let shown = u64::try_from(VALUES).unwrap_or(u64::MAX);
+        let wanted = Wanted {
+            from: Index::new(newest.get().saturating_sub(shown)).next(),
+            origin: None,
+            count_max: VALUES,
+            bytes_max: VALUES_BYTES_MAX,
+        };
+        let values = learner.newest(wanted).await.and_then(Result::ok).unwrap_or_default();
+        values.iter().map(CutValue::of).collect()
+    }
+}

@@ -1,0 +1,189 @@
+//! Serves `GET /cluster` and `GET /cluster/events`: the whole cluster, as this node sees it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tokio::time::sleep;
+
+use crate::api::response::HttpResult;
+use crate::gossip::{NodeStatus, State, View};
+use crate::http::{Address, Body, Query, sse};
+use crate::node::clock::rfc3339;
+use crate::node::gossip::{Call, GossipHandle};
+use crate::node::{Shared, own_host};
+use crate::survey::{Live, Plan, Source, Target};
+use crate::types::{Instant, NodeId};
+
+/// Restarts and changes of the leader are counted for this time.
+const LATELY: Duration = Duration::from_secs(600);
+
+/// How often the nodes that gossip knows are checked for restarts.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How many restarts of a node, and how many changes of the leader, are remembered.
+const TIMES_MAX: usize = 100;
+
+/// The surveys of this node.
+pub type LiveCluster = Arc<Live<Nodes>>;
+
+/// Knows all nodes, from the configuration and from gossip.
+#[derive(Debug)]
+pub struct Nodes {
+    shared: Arc<Shared>,
+    gossip: GossipHandle,
+    past: Arc<Mutex<Past>>,
+}
+
+/// What happened in the last minutes.
+#[derive(Debug, Default)]
+struct Past {
+    /// The incarnation of each node, and when it changed.
+    restarts: BTreeMap<NodeId, (u64, VecDeque<Instant>)>,
+    leader_changes: VecDeque<Instant>,
+}
+
+impl Past {
+    /// Compares the incarnations that gossip knows with the last ones.
+    fn see(&mut self, now: Instant, lives: impl Iterator<Item = (NodeId, u64)>) {
+        for (node, life) in lives {
+            let (known, times) = self.restarts.entry(node).or_insert((life, VecDeque::new()));
+            if *known != life {
+                *known = life;
+                note(times, now);
+            }
+        }
+    }
+
+    /// How often each node has restarted, and how often the leader has changed.
+    fn lately(&self, now: Instant) -> (BTreeMap<NodeId, u64>, u64) {
+        let count = |times: &VecDeque<Instant>| {
+            let recent = times.iter().filter(|at| now.since(**at) < LATELY).count();
+            u64::try_from(recent).unwrap_or(u64::MAX)
+        };
+        let restarts = self.restarts.iter().map(|(node, (_, times))| (*node, count(times)));
+        (restarts.collect(), count(&self.leader_changes))
+    }
+}
+
+fn note(times: &mut VecDeque<Instant>, now: Instant) {
+    if times.len() == TIMES_MAX {
+        times.pop_front();
+    }
+    times.push_back(now);
+}
+
+/// Starts to count restarts and changes of the leader. Surveys begin with the first request.
+pub(crate) fn start_surveys(shared: &Arc<Shared>, gossip: &GossipHandle) -> LiveCluster {
+    let past = Arc::<Mutex<Past>>::default();
+    let nodes = Nodes { shared: shared.clone(), gossip: gossip.clone(), past: past.clone() };
+    let (its, known, stop) = (shared.clone(), gossip.clone(), shared.stop.clone());
+    shared.tracker.spawn(async move {
+        stop.run_until_cancelled(remember(&its, &known, &past)).await;
+    });
+    Live::new(nodes, shared.http.clone(), shared.closing.clone(), (*shared.tracker).clone())
+}
+
+async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {
+    let mut leader = shared.leader_changes();
+    loop {
+        tokio::select! {
+            Ok(()) = leader.changed() => {
+                let mut past = past.lock().unwrap_or_else(PoisonError::into_inner);
+                note(&mut past.leader_changes, shared.clock.now());
+            }
+            () = sleep(POLL_INTERVAL) => {
+                let Some(view) = gossip.ask(Call::View).await else { return };
+                let heard = view.nodes.iter().filter(|node| node.age.is_some());
+                let lives = heard.map(|node| (node.member.id, node.incarnation));
+                past.lock().unwrap_or_else(PoisonError::into_inner).see(shared.clock.now(), lives);
+            }
+        }
+    }
+}
+
+impl Source for Nodes {
+    async fn plan(&self) -> Plan {
+        let (shared, config) = (&self.shared, self.shared.config());
+        let mut plan = Plan::of(&config, rfc3339(shared.clock.unix_ms()));
+        plan.asked = Some(shared.me.name.clone());
+        if let Some(me) = plan.nodes.iter_mut().find(|target| target.id == shared.me.id) {
+            // Behind a proxy, a node may not be able to reach itself by its name.
+            let host = own_host(config.listen_host(&shared.me));
+            me.ask_at = Address::new(host, shared.me.monitor_port);
+        }
+        if let Some(view) = self.gossip.ask(Call::View).await {
+            let others = joined(&view, |node| config.node(node).is_some());
+            let named =
+                |node: &NodeStatus| target(node, shared.name_of(node.member.id), config.scheme());
+            plan.nodes.extend(others.map(named));
+        }
+        let past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
+        (plan.restarts, plan.leader_changes) = past.lately(shared.clock.now());
+        plan
+    }
+}
+
+/// The nodes that are not in the configuration. Dead ones have left the cluster and do not count.
+fn joined(view: &View, is_listed: impl Fn(NodeId) -> bool) -> impl Iterator<Item = &NodeStatus> {
+    let is_meant =
+        move |node: &&NodeStatus| node.state != State::Dead && !is_listed(node.member.id);
+    view.nodes.iter().filter(is_meant)
+}
+
+fn target(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
+    let member = &node.member;
+    let at = |port: std::num::NonZeroU16| Address::new(member.address.host.as_str(), port.get());
+    let api = at(member.address.port);
+    let monitor = member.monitor_port.map(at);
+    Target {
+        id: member.id,
+        name,
+        role: member.role,
+        scheme,
+        ask_at: monitor.clone().unwrap_or_else(|| api.clone()),
+        api,
+        monitor,
+        votes: false,
+        is_paused: false,
+    }
+}
+
+/// The newest survey. `send` is the path that takes values on the port of the request.
+pub(in crate::api) async fn cluster(
+    live: &LiveCluster,
+    send: Option<&'static str>,
+    request: &Request<Incoming>,
+) -> HttpResult {
+    let fresh = Query::of(request.uri()).flag("fresh", false)?;
+    Ok(live.cluster(fresh, send).await)
+}
+
+/// The surveys and the events of all nodes, as a stream.
+pub(in crate::api) fn cluster_events(
+    live: &LiveCluster,
+    send: Option<&'static str>,
+    request: &Request<Incoming>,
+) -> Response<Body> {
+    live.events(sse::last_event_id(request.headers()), send)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restarts_are_counted_for_ten_minutes() {
+        let (node, other) = (NodeId::new(4).unwrap(), NodeId::new(5).unwrap());
+        let at = |seconds| Instant::default() + Duration::from_secs(seconds);
+        let mut past = Past::default();
+        for (second, life) in [(0, 7), (5, 7), (10, 8), (20, 9), (500, 9)] {
+            past.see(at(second), [(node, life), (other, 1)].into_iter());
+        }
+        note(&mut past.leader_changes, at(0));
+        assert_eq!(past.lately(at(500)), (BTreeMap::from([(node, 2), (other, 0)]), 1));
+        assert_eq!(past.lately(at(615)), (BTreeMap::from([(node, 1), (other, 0)]), 0));
+    }
+}

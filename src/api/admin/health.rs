@@ -1,0 +1,171 @@
+//! `/health`, `/livez` and `/readyz`: whether this node works.
+
+use hyper::body::Incoming;
+use hyper::{Request, Response, StatusCode};
+use serde::Serialize;
+use serde_json::json;
+
+use super::AdminService;
+use crate::api::response::HttpResult;
+use crate::http::body::json as json_answer;
+use crate::http::{Body, Query};
+use crate::node::acceptor::{AcceptorHandle, AcceptorState};
+use crate::node::client::NOT_CAUGHT_UP;
+use crate::types::{FormatVersion, Role};
+
+/// Why an acceptor with an empty directory is not healthy.
+const NOT_YET_A_MEMBER: &str = "its directory is empty, and no proposer has made it a voting \
+                                member yet";
+
+/// One condition that a healthy node meets.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Check {
+    name: &'static str,
+    ok: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detail: Option<String>,
+}
+
+impl Check {
+    fn passed(name: &'static str) -> Self {
+        Self { name, ok: true, detail: None }
+    }
+
+    fn failed(name: &'static str, why: impl Into<String>) -> Self {
+        Self { name, ok: false, detail: Some(why.into()) }
+    }
+}
+
+impl AdminService {
+    pub(in crate::api) async fn health(&self) -> Response<Body> {
+        let checks = self.checks().await;
+        let healthy = checks.iter().all(|check| check.ok);
+        let mut body = json!({
+            "status": if healthy { "healthy" } else { "unhealthy" },
+            "role": self.shared.me.role.as_str(),
+            "id": self.shared.me.id.get(),
+            "name": self.shared.me.name,
+            "version": env!("CARGO_PKG_VERSION"),
+            "format_version": self.format().await.map(FormatVersion::get),
+            "format_version_max": FormatVersion::NEWEST.get(),
+            "checks": checks,
+        });
+        if let Some(body) = body.as_object_mut().filter(|_| self.shared.me.role == Role::Client) {
+            // Clients of etcd read this one.
+            let serves = healthy && !self.shared.is_cut_off();
+            body.insert("health".to_owned(), serves.to_string().into());
+        }
+        let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        json_answer(status, &body)
+    }
+
+    /// The format version in force. Clients do not know it.
+    async fn format(&self) -> Option<FormatVersion> {
+        if let Some(acceptor) = &self.roles.acceptor {
+            return Some(acceptor.status().format);
+        }
+        if let Some(status) = self.roles.learner_status().await {
+            return Some(status.format);
+        }
+        Some(self.roles.proposer_status().await?.format)
+    }
+
+    /// Alive as long as the role's event loop responds. Other faults do not count here, because a
+    /// restart would not fix them.
+    pub(in crate::api) async fn livez(&self, request: &Request<Incoming>) -> HttpResult {
+        let turns = match self.shared.me.role {
+            Role::Proposer => self.roles.proposer_status().await.is_some(),
+            // Its thread waits for the disk, and a slow disk does not mean a dead process.
+            Role::Acceptor => true,
+            Role::Learner => self.roles.learner_status().await.is_some(),
+            Role::Client => self.roles.gateway_status().await.is_some(),
+        };
+        let check = if turns {
+            Check::passed("loop")
+        } else {
+            Check::failed("loop", "the role does not answer")
+        };
+        probe(request, &[check])
+    }
+
+    /// With `?connected`, a node that is cut off is not ready either. That is for load balancers.
+    /// A released node ignores the option, so the same check works during an upgrade.
+    pub(in crate::api) async fn readyz(&self, request: &Request<Incoming>) -> HttpResult {
+        let mut checks = self.checks().await;
+        if Query::of(request.uri()).flag("connected", false)? {
+            checks.push(if self.shared.is_cut_off() {
+                Check::failed("connected", "this node reaches no leader that can write")
+            } else {
+                Check::passed("connected")
+            });
+        }
+        probe(request, &checks)
+    }
+
+    pub(super) async fn checks(&self) -> Vec<Check> {
+        let mut checks = Vec::new();
+        let stuck = || Check::failed("loop", "the role does not answer");
+        match self.shared.me.role {
+            Role::Proposer => match self.roles.proposer_status().await {
+                None => checks.push(stuck()),
+                Some(status) => {
+                    checks.push(Check::passed("loop"));
+                    checks.push(if status.epoch.is_some() {
+                        Check::passed("epoch")
+                    } else {
+                        Check::failed("epoch", "the cluster is not formed, or no acceptor answers")
+                    });
+                }
+            },
+            Role::Acceptor => match self.roles.acceptor.as_ref().map(AcceptorHandle::status) {
+                None => checks.push(stuck()),
+                Some(status) => {
+                    checks.push(match status.state.fault() {
+                        None => Check::passed("journal"),
+                        Some(why) => Check::failed("journal", why),
+                    });
+                    // It may have lost its directory. Whoever waits for its health before stopping
+                    // the next acceptor must wait until this one votes again.
+                    if status.state == AcceptorState::Unformed {
+                        checks.push(Check::failed("epoch", NOT_YET_A_MEMBER));
+                    }
+                }
+            },
+            Role::Learner => self.learner_checks(&mut checks).await,
+            Role::Client => match self.roles.gateway_status().await {
+                None => checks.push(stuck()),
+                Some(_) => checks.push(Check::passed("loop")),
+            },
+        }
+        checks
+    }
+
+    async fn learner_checks(&self, checks: &mut Vec<Check>) {
+        let Some(learner) = &self.roles.learner else { return };
+        if let Some(why) = learner.fault.borrow().clone() {
+            checks.push(Check::failed("state", why));
+        }
+        let Some(status) = self.roles.learner_status().await else {
+            checks.push(Check::failed("loop", "the role does not answer"));
+            return;
+        };
+        checks.push(Check::passed("loop"));
+        let behind = status.highest_seen.beyond(status.delivered_slot);
+        checks.push(if status.epoch.is_none() {
+            Check::failed("epoch", "the cluster is not formed, or no acceptor answers")
+        } else if status.is_far_behind {
+            Check::failed("caught-up", format!("{behind} slots behind"))
+        } else if !learner.has_caught_up() {
+            Check::failed("caught-up", NOT_CAUGHT_UP)
+        } else {
+            Check::passed("caught-up")
+        });
+    }
+}
+
+fn probe(request: &Request<Incoming>, checks: &[Check]) -> HttpResult {
+    let ok = checks.iter().all(|check| check.ok);
+    let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let verbose = Query::of(request.uri()).flag("verbose", false)?;
+    Ok(json_answer(status, &if verbose { json!({ "checks": checks }) } else { json!({}) }))
+}

@@ -1,0 +1,71 @@
+//! `/view-logs`: the state of this node, and its newest events.
+
+use hyper::body::Incoming;
+use hyper::{Request, Response, StatusCode};
+use tokio::sync::mpsc;
+
+use super::AdminService;
+use crate::api::problem::stopping;
+use crate::api::response::HttpResult;
+use crate::http::body::json as json_answer;
+use crate::http::{Body, Query, sse};
+use crate::node::ring::Entry;
+
+/// Events on one page of `/view-logs`, unless the caller sets a limit.
+const EVENTS_DEFAULT: usize = 100;
+
+/// Events that are copied at once for a reader that follows them, so that a slow reader keeps few
+/// in memory.
+const EVENTS_PAGE: usize = 64;
+
+impl AdminService {
+    pub(in crate::api) async fn view_logs(&self, request: &Request<Incoming>) -> HttpResult {
+        let query = Query::of(request.uri());
+        let ring = &self.shared.ring;
+        let since = query.parse("since")?.map(|since| ring.seen(since));
+        let limit = query.parse("limit")?.unwrap_or(EVENTS_DEFAULT);
+        if query.flag("follow", false)? {
+            let last = sse::last_event_id(request.headers()).map(|last| ring.seen(last));
+            let last = last.or(since);
+            return Ok(self.follow_events(last));
+        }
+        if let Some(answer) = self.brief_logs(query, since, query.parse("limit")?).await? {
+            return Ok(answer);
+        }
+        let state = self.state().await.ok_or_else(stopping)?;
+        let events = since.map_or_else(|| ring.newest(limit), |since| ring.since(since, limit));
+        let lines: Vec<_> = events.iter().map(Entry::line).collect();
+        let body = state.with("name", &self.shared.me.name).with("events", &lines);
+        Ok(json_answer(StatusCode::OK, &body))
+    }
+
+    fn follow_events(&self, last: Option<u64>) -> Response<Body> {
+        let (sender, events) = mpsc::channel(64);
+        let shared = self.shared.clone();
+        let mut newest = shared.ring.changes();
+        let mut seen = last.unwrap_or(*newest.borrow());
+        self.shared.tracker.spawn(async move {
+            loop {
+                let page = shared.ring.since(seen, EVENTS_PAGE);
+                let has_more = page.len() == EVENTS_PAGE;
+                for entry in page {
+                    seen = entry.seq;
+                    let data = serde_json::to_string(&entry.line()).unwrap_or_default();
+                    let event = sse::Event { id: Some(entry.id), event: None, data };
+                    if sender.send(event).await.is_err() {
+                        return;
+                    }
+                }
+                if has_more {
+                    continue;
+                }
+                tokio::select! {
+                    changed = newest.changed() => if changed.is_err() { return },
+                    () = sender.closed() => return,
+                    () = shared.closing.cancelled() => return,
+                }
+            }
+        });
+        sse::respond(events, &self.shared.closing)
+    }
+}

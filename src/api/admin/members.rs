@@ -1,0 +1,312 @@
+//! `GET /members` and `POST /members`: who votes, and how an operator changes that.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::api::problem::stopping;
+use crate::api::request::{json_body, parse_object, timeout_or};
+use crate::api::response::HttpResult;
+use crate::http::body::json as json_answer;
+use crate::http::{Caller, Problem, Query};
+use crate::node::Shared;
+use crate::node::gossip::{Call, GossipHandle};
+use crate::node::proposer::ProposerHandle;
+use crate::node::proposer::file::{Edit, Edits};
+use crate::paxos::proposer::{ChangeMembers, ChangeRefusal, ChangeStatus, Members, ProposerStatus};
+use crate::survey::id_in;
+use crate::types::{AcceptorId, Epoch, LearnerId, NodeId, Role};
+
+/// How often a change is polled until it is over.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long a caller waits for this proposer to be elected, if no other one leads, and to hear of
+/// the format version.
+const ELECTION_MAX: Duration = Duration::from_secs(2);
+
+/// How long a caller waits for a change, unless it says otherwise.
+const TIMEOUT_MS: u64 = 30_000;
+
+/// What a caller wants.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MembersBody {
+    /// The acceptors that vote from then on, by name or id.
+    acceptors: Vec<String>,
+    /// Those among them that vote now, but have a new directory.
+    #[serde(default)]
+    renewed: Vec<String>,
+    /// The learners whose copies count. Default: those of today.
+    #[serde(default)]
+    learners: Option<Vec<String>>,
+    /// The number of the epoch that the caller has seen. Default: that of today.
+    #[serde(default)]
+    epoch: Option<u64>,
+}
+
+/// Serves `/members` on a proposer.
+#[derive(Debug)]
+pub(in crate::api) struct MembersService {
+    shared: Arc<Shared>,
+    proposer: ProposerHandle,
+    gossip: GossipHandle,
+}
+
+impl MembersService {
+    pub(in crate::api) const fn new(
+        shared: Arc<Shared>,
+        proposer: ProposerHandle,
+        gossip: GossipHandle,
+    ) -> Self {
+        Self { shared, proposer, gossip }
+    }
+
+    /// Who votes, and how far a change is.
+    pub(in crate::api) async fn members(&self) -> HttpResult {
+        let (epoch, status) = self.membership().await?;
+        Ok(json_answer(StatusCode::OK, &self.members_body(&epoch, &status).await))
+    }
+
+    /// Changes who votes. Answers when the change is over.
+    pub(in crate::api) async fn change_members(
+        &self,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
+        self.check_admin_calls(&request)?;
+        let timeout_ms = Query::of(request.uri()).parse("timeout_ms")?;
+        let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
+        let body = json_body(&self.shared, &mut request).await?;
+        let wanted: MembersBody = parse_object(&body)?;
+        let (present, _) = self.membership().await?;
+        let acceptors = |names: &[String]| {
+            let ids = self.resolve(Role::Acceptor, names, &present)?;
+            Ok::<_, Problem>(ids.into_iter().map(AcceptorId).collect::<BTreeSet<_>>())
+        };
+        let learners = match &wanted.learners {
+            Some(names) => {
+                self.resolve(Role::Learner, names, &present)?.into_iter().map(LearnerId).collect()
+            }
+            None => present.learners.clone(),
+        };
+        let members = Members { acceptors: acceptors(&wanted.acceptors)?, learners };
+        let renewed = acceptors(&wanted.renewed)?;
+        let epoch = wanted.epoch.unwrap_or_else(|| present.number());
+
+        let request = ChangeMembers { epoch, members, renewed };
+        let elected_by = deadline.min(Instant::now() + ELECTION_MAX);
+        loop {
+            let begun = self.proposer.change(request.clone()).await.ok_or_else(stopping)?;
+            let Err(refusal) = begun else { break };
+            let can_pass = match refusal {
+                // After a change, the leader is elected again.
+                ChangeRefusal::NotLeader => {
+                    self.shared.leader_node().is_none_or(|leader| leader == self.shared.me.id)
+                }
+                // The learners tell a new leader of the version a moment later.
+                ChangeRefusal::Format(_) => true,
+                ChangeRefusal::OtherEpoch(_) | ChangeRefusal::Busy | ChangeRefusal::Nobody => false,
+            };
+            if !can_pass || Instant::now() >= elected_by {
+                return Err(self.refused(&refusal));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        loop {
+            let (now, status) = self.membership().await?;
+            if now.number() > epoch && Members::of(&now) != request.members {
+                return Err(self.refused(&ChangeRefusal::OtherEpoch(now.number())));
+            }
+            if now.number() > epoch {
+                return Ok(json_answer(StatusCode::OK, &self.members_body(&now, &status).await));
+            }
+            match &status.change {
+                Some(change) if change.is_over => return Err(self.given_up(change)),
+                None if !status.is_leader => {
+                    return Err(in_doubt("This proposer no longer leads"));
+                }
+                Some(_) | None if Instant::now() >= deadline => {
+                    return Err(
+                        in_doubt("The change is not over yet").detail(self.waits_for(&status))
+                    );
+                }
+                Some(_) | None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Without tokens, whoever reaches the port could take the cluster apart. Then an operator must
+    /// allow it.
+    fn check_admin_calls(&self, request: &Request<Incoming>) -> Result<(), Problem> {
+        let is_known = request.extensions().get().is_some_and(|it: &Caller| *it != Caller::Anybody);
+        if is_known || self.shared.config().api.admin_calls {
+            return Ok(());
+        }
+        Err(Problem::forbidden("Changes of the cluster are switched off over HTTP")
+            .hint("set api.admin_calls: true in the configuration of the proposers, or use tokens"))
+    }
+
+    async fn membership(&self) -> Result<(Epoch, ProposerStatus), Problem> {
+        let (epoch, status) = self.proposer.members().await.ok_or_else(stopping)?;
+        let epoch = epoch.ok_or_else(|| {
+            Problem::unavailable("The cluster is not formed yet", Duration::from_secs(1))
+        })?;
+        Ok((epoch, status))
+    }
+
+    async fn members_body(&self, epoch: &Epoch, status: &ProposerStatus) -> Value {
+        let edits = self.proposer.edits().await;
+        let edit = match &edits {
+            Some(edits) => edits.pending_now(&self.shared, &self.gossip, epoch).await,
+            None => None,
+        };
+        let (unused, waiting) =
+            self.other_acceptors(epoch, status, edits.as_ref(), edit.as_ref()).await;
+        let edit = edit.map(|edit| {
+            let (added, removed) = edit.against(epoch);
+            json!({
+                "adds": self.names(added.into_iter()),
+                "removes": self.names(removed.into_iter()),
+                "waits_for": self.names(edit.waits_for.into_iter()),
+            })
+        });
+        let change = status.change.as_ref().map(|change| {
+            json!({
+                "acceptors": self.names(change.members.acceptors.iter().map(|it| it.node())),
+                "learners": self.names(change.members.learners.iter().map(|it| it.node())),
+                "waits_for": self.names(waited_for(change)),
+                "given_up": change.is_over,
+            })
+        });
+        // Another leader may still begin an epoch with acceptors that this one does not name.
+        let is_known = status.is_settled && status.change.as_ref().is_none_or(|it| it.is_over);
+        let learners = self.shared.peers.known().learners();
+        json!({
+            "epoch": epoch.number(),
+            "unused_acceptors": is_known.then(|| self.names(unused.into_iter())),
+            "waiting_acceptors": self.names(waiting.into_iter()),
+            "other_learners": self.names(learners.difference(&epoch.learners).map(|it| it.node())),
+            "leader": self.shared.leader_node().map(|node| self.shared.name_of(node)),
+            "acceptors": self.names(epoch.acceptors.keys().map(|it| it.node())),
+            "learners": self.names(epoch.learners.iter().map(|it| it.node())),
+            "is_leader": status.is_leader,
+            "change": change,
+            "file": edit,
+        })
+    }
+
+    /// The acceptors that do not vote: those that have left, and those that may be about to join.
+    async fn other_acceptors(
+        &self,
+        epoch: &Epoch,
+        status: &ProposerStatus,
+        edits: Option<&Edits>,
+        edit: Option<&Edit>,
+    ) -> (Vec<NodeId>, Vec<NodeId>) {
+        let view = self.gossip.ask(Call::View).await;
+        // A proposer that has started since an acceptor left learns this from gossip.
+        let has_promised = |node: NodeId| {
+            let mut nodes = view.iter().flat_map(|view| &view.nodes);
+            let known = nodes.find(|it| it.member.id == node);
+            known.and_then(|it| it.metadata.get("promised")).is_some_and(|it| it != "0")
+        };
+        let next = edit.map(|edit| &edit.next).into_iter();
+        let next = next.chain(status.change.iter().map(|change| &change.members));
+        let joining: BTreeSet<NodeId> =
+            next.flat_map(|it| &it.acceptors).map(|it| it.node()).collect();
+        let known = self.shared.peers.known().acceptors();
+        let others = known.into_iter().filter(|it| !epoch.acceptors.contains_key(it));
+        others.map(AcceptorId::node).partition(|&node| {
+            let has_voted = edits.is_some_and(|edits| edits.has_voted(node)) || has_promised(node);
+            has_voted && !joining.contains(&node)
+        })
+    }
+
+    fn names(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<String> {
+        nodes.map(|node| self.shared.name_of(node)).collect()
+    }
+
+    /// The ids of the nodes with these names or ids, which must have this `role`. A member of
+    /// `epoch` is found even if no configuration lists it any more.
+    fn resolve(
+        &self,
+        role: Role,
+        names: &[String],
+        epoch: &Epoch,
+    ) -> Result<BTreeSet<NodeId>, Problem> {
+        let mut known: BTreeSet<NodeId> =
+            self.shared.peers.known().with_role(role).map(|peer| peer.id).collect();
+        if role == Role::Acceptor {
+            known.extend(epoch.acceptors.keys().map(|it| it.node()));
+        } else {
+            known.extend(epoch.learners.iter().map(|it| it.node()));
+        }
+        let find = |name: &String| {
+            let id = id_in(name).or_else(|| name.parse().ok());
+            let is_it = |node: &&NodeId| {
+                self.shared.name_of(**node) == *name || id == Some(node.get().into())
+            };
+            known.iter().find(is_it).copied().ok_or_else(|| {
+                let known = self.names(known.iter().copied()).join(", ");
+                Problem::unprocessable(format!("There is no {} `{name}`", role.as_str()))
+                    .detail(format!("this node knows {known}"))
+                    .hint("add the node to the configuration, and start it")
+            })
+        };
+        names.iter().map(find).collect()
+    }
+
+    fn refused(&self, refusal: &ChangeRefusal) -> Problem {
+        match refusal {
+            ChangeRefusal::NotLeader => {
+                let leader = self.shared.leader_node();
+                let problem = Problem::unavailable("This proposer does not lead", Duration::ZERO)
+                    .leader(leader.map(|node| u64::from(node.get())));
+                match leader {
+                    Some(leader) => problem.hint(format!("ask {}", self.shared.name_of(leader))),
+                    None => problem.hint("wait until there is a leader"),
+                }
+            }
+            ChangeRefusal::OtherEpoch(_) => Problem::conflict("The members have changed meanwhile")
+                .detail(refusal.to_string())
+                .hint("look at GET /members, and decide again"),
+            ChangeRefusal::Busy => Problem::conflict("Another change is under way")
+                .hint("wait until GET /members shows none"),
+            ChangeRefusal::Format(_) => {
+                Problem::conflict("Some nodes run a version that cannot change the members")
+                    .detail(refusal.to_string())
+                    .hint("upgrade all nodes; `paxosd status` names those that hold it back")
+            }
+            ChangeRefusal::Nobody => {
+                Problem::unprocessable("No acceptor or no learner would be left")
+                    .hint("name at least one of each")
+            }
+        }
+    }
+
+    fn given_up(&self, change: &ChangeStatus) -> Problem {
+        let silent = self.names(change.silent.iter().map(|it| it.node())).join(", ");
+        Problem::unavailable("The members have not changed", Duration::from_secs(1))
+            .detail(format!("these acceptors do not answer: {silent}"))
+            .hint("start them, or leave them out")
+    }
+
+    fn waits_for(&self, status: &ProposerStatus) -> String {
+        let waits = status.change.iter().flat_map(waited_for);
+        format!("the leader waits for {}", self.names(waits).join(", "))
+    }
+}
+
+fn waited_for(change: &ChangeStatus) -> impl Iterator<Item = NodeId> {
+    let acceptors = change.silent.iter().map(|it| it.node());
+    acceptors.chain(change.behind.iter().map(|it| it.node()))
+}
+
+fn in_doubt(error: &str) -> Problem {
+    Problem::gateway_timeout(error).hint("GET /members shows whether the members have changed")
+}

@@ -1,0 +1,65 @@
+//! `/metrics`: sets the gauges from the state of the roles, and writes all metrics.
+
+use hyper::Response;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+
+use super::AdminService;
+use crate::http::Body;
+use crate::node::acceptor::{AcceptorHandle, AcceptorState};
+
+impl AdminService {
+    pub(in crate::api) async fn metrics(&self) -> Response<Body> {
+        let metrics = &self.shared.metrics;
+        let gauges = metrics.gauges();
+        let leader = self.shared.leader_node();
+        gauges.has_leader.set(i64::from(leader.is_some()));
+        gauges.leader_id.set(leader.map_or(0, |leader| i64::from(leader.get())));
+        gauges.cut_off.set(i64::from(self.shared.is_cut_off()));
+        gauges.detours.set(u64::try_from(self.shared.peers.detours().len()).unwrap_or(u64::MAX));
+        gauges.certificate_ends.set(self.shared.access.certificate_ends_s());
+        if let Some(ballot) = self.shared.leader_seen() {
+            gauges.ballot_round.set(ballot.round);
+        }
+        if let Some(status) = self.roles.proposer_status().await {
+            gauges.is_leader.set(i64::from(status.is_leader));
+            let chosen_through = status.first_unchosen.previous().get();
+            gauges.chosen_through_slot.set(chosen_through);
+            gauges.chosen_slot.set(chosen_through);
+            // Only the leader hears from the acceptors.
+            let (all, missing) = (status.acceptors, status.missing.len());
+            let (all, missing) = if status.is_leader { (all, missing) } else { (0, 0) };
+            metrics.acceptors(all, missing);
+            metrics.queue("commands", status.queued);
+            metrics.queue("slots_in_flight", status.in_flight);
+        }
+        if let Some(status) = self.roles.acceptor.as_ref().map(AcceptorHandle::status) {
+            gauges.voting.set(i64::from(matches!(status.state, AcceptorState::Voting(_))));
+            gauges.voted_slot.set(status.highest_voted.get());
+            gauges.durable_slot.set(status.highest_voted.get());
+            gauges.journal_bytes.set(status.journal_bytes);
+            gauges.journal_bytes_max.set(self.shared.config().journal.max_bytes);
+        }
+        if let Some(status) = self.roles.learner_status().await {
+            gauges.chosen_through_slot.set(status.delivered_slot.get());
+            gauges.seen_slot.set(status.highest_seen.get());
+            gauges.chosen_slot.set(status.highest_seen.get());
+            gauges.delivered_slot.set(status.delivered_slot.get());
+            gauges.delivered_index.set(status.delivered_index.get());
+            gauges.oldest_index.set(status.oldest_index.get());
+            gauges.stored_slot.set(status.durable_slot.get());
+            gauges.durable_slot.set(status.durable_slot.get());
+            metrics.queue("reads", status.reads_waiting);
+            let learner = self.roles.learner.as_ref();
+            let is_serving =
+                learner.is_some_and(|it| it.fault.borrow().is_none() && it.has_caught_up());
+            gauges.serving.set(i64::from(is_serving));
+        }
+        if let Some(status) = self.roles.gateway_status().await {
+            metrics.queue("commands_open", status.gateway.in_flight);
+        }
+        let mut response = Response::new(Body::full(metrics.text()));
+        let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+        response
+    }
+}

@@ -1,0 +1,35 @@
+//! What operators and their tools call: health, metrics, events, surveys, members and backups.
+
+mod backup;
+mod brief;
+mod cluster;
+mod gossip;
+mod health;
+mod logs;
+mod members;
+mod metrics;
+mod state;
+
+use std::sync::Arc;
+
+pub(super) use self::backup::backup;
+pub(crate) use self::cluster::start_surveys;
+pub use self::cluster::{LiveCluster, Nodes};
+pub(super) use self::cluster::{cluster, cluster_events};
+pub(super) use self::members::MembersService;
+use crate::node::gossip::GossipHandle;
+use crate::node::{Roles, Shared};
+
+/// Serves what every role reports about itself.
+#[derive(Debug)]
+pub(super) struct AdminService {
+    shared: Arc<Shared>,
+    roles: Roles,
+    gossip: GossipHandle,
+}
+
+impl AdminService {
+    pub(super) const fn new(shared: Arc<Shared>, roles: Roles, gossip: GossipHandle) -> Self {
+        Self { shared, roles, gossip }
+    }
+}

@@ -1,0 +1,204 @@
+//! The state of each role, as `/view-logs` shows it.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+use tokio::time::timeout;
+
+use super::AdminService;
+use crate::api::list::{ResponseBody, ValueBody, raw, render_values};
+use crate::api::response::Fields;
+use crate::node::acceptor::AcceptorState;
+use crate::node::gateway;
+use crate::node::learner::Wanted;
+use crate::paxos::log_file::ValueAt;
+use crate::types::{AcceptorId, Ballot, Index, NodeId, Role};
+
+/// How many of the newest values or responses are shown with all their details.
+const RECENT: usize = 10;
+
+/// How many of the newest values a learner shows without details.
+const SHARED_DATA: usize = 100;
+
+/// The total size of these values. The newest one is always shown.
+const SHOWN_BYTES_MAX: usize = 256 << 10;
+
+/// How long a learner may take to find these values.
+const SHOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A proposal, as `/view-logs` shows it. Both fields are null if there is none.
+#[derive(Serialize)]
+struct ProposalBody {
+    number: Option<u64>,
+    value: Option<Box<RawValue>>,
+}
+
+/// The proposal in flight, as `/view-logs` shows it.
+#[derive(Serialize)]
+struct InFlightBody {
+    number: Option<u64>,
+    value: Option<Box<RawValue>>,
+    accepted_count: usize,
+    waiting_for_response: bool,
+}
+
+impl AdminService {
+    /// The role's state as `/view-logs` shows it; `None` when the role does not answer.
+    pub(super) async fn state(&self) -> Option<Fields> {
+        match self.shared.me.role {
+            Role::Proposer => self.proposer_state().await,
+            Role::Acceptor => self.acceptor_state(),
+            Role::Learner => self.learner_state().await,
+            Role::Client => self.client_state().await,
+        }
+    }
+
+    async fn proposer_state(&self) -> Option<Fields> {
+        let status = self.roles.proposer_status().await?;
+        let counts = self.shared.peers.directory();
+        let learners = counts.borrow().with_role(Role::Learner).count();
+        let current = status.current.as_ref();
+        // Only the leader hears from the acceptors. The others know just their links.
+        let is_missing = |acceptor: &AcceptorId| {
+            if status.is_leader {
+                status.missing.contains(acceptor)
+            } else {
+                !self.shared.peers.is_up(acceptor.node())
+            }
+        };
+        let state = Fields::of(json!({
+            "id": self.shared.me.id.get(),
+            "role": Role::Proposer.as_str(),
+            "is_leader": status.is_leader,
+            "current_leader": status.leader.map(|ballot| ballot.proposer.node().get()),
+            "in_election": status.in_election,
+            "proposal_counter": status.highest_round,
+            "acceptors_count": status.acceptors,
+            "learners_count": learners,
+            "known_nodes_count": self.known_nodes(),
+            "epoch": status.epoch.map(|epoch| epoch.to_string()),
+            "first_unchosen_slot": status.first_unchosen.get(),
+            "slots_in_flight": status.in_flight,
+            "commands_queued": status.queued,
+            "missing_acceptors": self
+                .shared
+                .config()
+                .acceptors()
+                .iter()
+                .filter(|acceptor| is_missing(acceptor))
+                .map(|acceptor| self.shared.name_of(acceptor.node()))
+                .collect::<Vec<_>>(),
+        }));
+        let proposal = InFlightBody {
+            number: current.map(|current| current.ballot.proposal_number()),
+            value: current.and_then(|current| render_values(&current.batch)),
+            accepted_count: current.map_or(0, |current| current.votes),
+            waiting_for_response: current.is_some(),
+        };
+        Some(state.with("current_proposal", &proposal))
+    }
+
+    fn acceptor_state(&self) -> Option<Fields> {
+        let status = self.roles.acceptor.as_ref()?.status();
+        let directory = self.shared.peers.directory();
+        let learners = directory.borrow().with_role(Role::Learner).count();
+        let newest = status.newest_vote.as_ref();
+        let state = Fields::of(json!({
+            "id": self.shared.me.id.get(),
+            "role": Role::Acceptor.as_str(),
+            "highest_promised_number": status.promised.map_or(0, Ballot::proposal_number),
+            "learners_count": learners,
+            "known_nodes_count": self.known_nodes(),
+            "current_leader": self.shared.leader_node().map(NodeId::get),
+            "voted_slot": status.highest_voted.get(),
+            "durable_slot": status.highest_voted.get(),
+            "trimmed_slot": status.trimmed_slot.get(),
+            "voting": matches!(status.state, AcceptorState::Voting(_)),
+            "not_voting_because": status.state.fault(),
+            "journal_bytes": status.journal_bytes,
+            "lagging_learners": status
+                .lagging
+                .iter()
+                .map(|learner| self.shared.name_of(learner.node()))
+                .collect::<Vec<_>>(),
+        }));
+        let accepted = ProposalBody {
+            number: newest.map(|vote| vote.ballot.proposal_number()),
+            value: newest.and_then(|vote| render_values(&vote.batch)),
+        };
+        Some(state.with("accepted_proposal", &accepted))
+    }
+
+    async fn learner_state(&self) -> Option<Fields> {
+        let status = self.roles.learner_status().await?;
+        // A learner with a fault shows no values, but its state says why.
+        let newest = self.shown().await.unwrap_or_default();
+        let older = newest.len().saturating_sub(RECENT);
+        let recent: Vec<_> = newest.iter().skip(older).map(ValueBody::of).collect();
+        let values: Vec<_> = newest.iter().filter_map(raw).collect();
+        let fault = self.roles.learner.as_ref().and_then(|learner| learner.fault.borrow().clone());
+        let directory = self.shared.peers.directory();
+        let clients = directory.borrow().with_role(Role::Client).count();
+        let state = Fields::of(json!({
+            "id": self.shared.me.id.get(),
+            "role": Role::Learner.as_str(),
+            "learned_values_count": status.delivered_index.get(),
+            "clients_count": clients,
+            "known_nodes_count": self.known_nodes(),
+            "current_leader": self.shared.leader_node().map(NodeId::get),
+            "seen_slot": status.highest_seen.get(),
+            "chosen_slot": status.highest_seen.get(),
+            "delivered_slot": status.delivered_slot.get(),
+            "delivered_index": status.delivered_index.get(),
+            "oldest_index": status.oldest_index.get(),
+            "stored_slot": status.durable_slot.get(),
+            "durable_slot": status.durable_slot.get(),
+            "state_hash": format!("{:032x}", status.state_hash),
+            "keys_revision": status.keys_revision.get(),
+            "keys_hash": format!("{:032x}", status.keys_hash),
+            "epoch": status.epoch.map(|epoch| epoch.to_string()),
+            "not_serving_because": fault,
+        }));
+        Some(state.with("recent_learned_values", &recent).with("shared_data", &values))
+    }
+
+    async fn client_state(&self) -> Option<Fields> {
+        let status = self.roles.gateway_status().await?;
+        let responses = self.roles.gateway.as_ref()?.ask(gateway::Call::Responses).await?;
+        let newest = responses.len().saturating_sub(RECENT);
+        let recent: Vec<_> = responses.iter().skip(newest).map(ResponseBody::of).collect();
+        let directory = self.shared.peers.directory();
+        let proposers = directory.borrow().with_role(Role::Proposer).count();
+        let leader = status.gateway.leader.map(|ballot| ballot.proposer.node().get());
+        let state = Fields::of(json!({
+            "id": self.shared.me.id.get(),
+            "role": Role::Client.as_str(),
+            "proposers_count": proposers,
+            "responses_count": status.responses,
+            "known_nodes_count": self.known_nodes(),
+            "current_leader": leader,
+            "in_flight": status.gateway.in_flight,
+        }));
+        Some(state.with("recent_responses", &recent))
+    }
+
+    /// The newest values, for `/view-logs`.
+    async fn shown(&self) -> Option<Vec<ValueAt>> {
+        let learner = self.roles.learner.as_ref().filter(|it| it.fault.borrow().is_none())?;
+        let shown = u64::try_from(SHARED_DATA).unwrap_or(u64::MAX);
+        let wanted = Wanted {
+            from: Index::new(learner.delivered.borrow().get().saturating_sub(shown)).next(),
+            origin: None,
+            count_max: SHARED_DATA,
+            bytes_max: SHOWN_BYTES_MAX,
+        };
+        timeout(SHOWN_TIMEOUT, learner.newest(wanted)).await.ok()??.ok()
+    }
+
+    /// The number of nodes that gossip knows, including this one.
+    fn known_nodes(&self) -> usize {
+        self.shared.peers.known().0.len() + 1
+    }
+}

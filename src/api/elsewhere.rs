@@ -1,0 +1,81 @@
+//! Hints for callers that ask the wrong node or port: where their path is served.
+
+use hyper::Method;
+
+use super::routes::{role_routes, table};
+use crate::config::{Config, NodeConfig};
+use crate::http::{Address, Missed, Problem};
+use crate::types::Role;
+
+/// The error for a request that `me` has no route for. If another node or port serves the path, a
+/// hint gives its URL.
+pub(super) fn problem(
+    missed: Missed,
+    config: &Config,
+    me: &NodeConfig,
+    method: &Method,
+    path: &str,
+) -> Problem {
+    let is_nowhere_here = missed == Missed::Path;
+    let problem = missed.into_problem(method, path);
+    match server_of(config, me, method, path).filter(|_| is_nowhere_here) {
+        Some(node) => {
+            let address = Address::new(&node.host, node.api_port);
+            let scheme = config.scheme();
+            problem.hint(format!("{} serves it: {scheme}://{address}{path}", node.name))
+        }
+        None => problem,
+    }
+}
+
+/// A node that serves `path` on its API port: `me` if the caller asked its monitor port, otherwise
+/// the first node of another role that does.
+fn server_of<'c>(
+    config: &'c Config,
+    me: &'c NodeConfig,
+    method: &Method,
+    path: &str,
+) -> Option<&'c NodeConfig> {
+    let has_route =
+        |role| table(role_routes(role)).is_ok_and(|router| router.find(method, path).is_ok());
+    if has_route(me.role) {
+        return Some(me);
+    }
+    let roles = [Role::Client, Role::Learner, Role::Proposer, Role::Acceptor];
+    let role = roles.into_iter().find(|role| has_route(*role))?;
+    config.with_role(role).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Env;
+
+    #[test]
+    fn a_caller_at_the_wrong_node_or_port_learns_the_url() {
+        let text = include_str!("../../config/cluster.yaml").to_owned();
+        let config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
+        let hint = |me: &str, method: Method, path: &str| {
+            let me = config.named(me).unwrap();
+            let body = problem(Missed::Path, &config, me, &method, path).to_json();
+            let problem: serde_json::Value = serde_json::from_slice(&body).unwrap();
+            problem["hint"].as_str().map(str::to_owned)
+        };
+        for (me, method, path, url) in [
+            ("client1", Method::GET, "/watch", "learner1 serves it: http://learner1:5001/watch"),
+            (
+                "client2",
+                Method::GET,
+                "/values/7",
+                "learner1 serves it: http://learner1:5001/values/7",
+            ),
+            ("learner2", Method::POST, "/send", "client1 serves it: http://client1:6001/send"),
+            // The monitor port of that very node.
+            ("client2", Method::POST, "/send", "client2 serves it: http://client2:6002/send"),
+        ] {
+            assert_eq!(hint(me, method, path).as_deref(), Some(url));
+        }
+        assert_eq!(hint("client1", Method::GET, "/nothing"), None);
+        assert_eq!(hint("client1", Method::GET, "/values/"), None);
+    }
+}

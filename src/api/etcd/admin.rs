@@ -1,0 +1,125 @@
+//! Serves etcd's calls for the member list, status, alarms, hashes and login.
+
+use hyper::Request;
+
+use super::{Etcd, VERSION, unexpected};
+use crate::etcd::messages::{
+    AlarmAction, AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest,
+    AuthenticateResponse, HashKVRequest, HashKVResponse, HashResponse, MemberInfo,
+    MemberListResponse, StatusResponse,
+};
+use crate::etcd::{Code, Error};
+use crate::http::{Address, Bearer, Guard, Needs, Right};
+use crate::kv::{Lookup, LookupContent};
+use crate::types::{Revision, Role};
+
+/// Any right, to find out whether a token exists.
+const ANY: Needs = Needs::OneOf(&[Right::Read, Right::Write, Right::Administer]);
+
+/// An empty database is not empty either. Programs divide by its size.
+const EMPTY_BYTES: u64 = 4096;
+
+impl Etcd {
+    /// The client nodes: each of them serves this API.
+    pub(super) async fn members(&self) -> Result<MemberListResponse, Error> {
+        let shared = &self.service.shared;
+        let config = shared.config();
+        let me = config.node(shared.me.id).unwrap_or(&shared.me);
+        let mut nodes = vec![(me.id, Address::new(&me.host, me.api_port))];
+        let directory = shared.peers.known().clone();
+        nodes.extend(directory.with_role(Role::Client).map(|peer| (peer.id, peer.address.clone())));
+        nodes.sort_unstable();
+        let scheme = config.scheme();
+        let members = nodes.into_iter().map(|(id, address)| MemberInfo {
+            ID: id.get().into(),
+            name: shared.name_of(id),
+            // Other nodes open their links at the API port too.
+            peerURLs: vec![format!("{scheme}://{address}")],
+            clientURLs: vec![format!("{scheme}://{address}")],
+            isLearner: false,
+        });
+        let header = self.member().header(self.revision().await?);
+        Ok(MemberListResponse { header, members: members.collect() })
+    }
+
+    pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
+        let found = self.look_up(Lookup::Size, false).await?;
+        let LookupContent::Size(keys, history) = found.content else { return Err(unexpected()) };
+        let long = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let header = self.member().header(found.revision);
+        let leader = self.service.shared.leader();
+        Ok(StatusResponse {
+            version: VERSION.to_owned(),
+            dbSize: long(EMPTY_BYTES + keys + history),
+            dbSizeInUse: long(EMPTY_BYTES + keys),
+            leader: leader.map_or(0, |leader| leader.proposer.node().get().into()),
+            raftTerm: header.as_ref().map_or(0, |header| header.raft_term),
+            errors: if leader.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() },
+            header,
+            ..StatusResponse::default()
+        })
+    }
+
+    /// There are no alarms: a store that is full refuses writes only until keys are deleted.
+    pub(super) async fn alarms(&self, request: &AlarmRequest) -> Result<AlarmResponse, Error> {
+        if request.action == AlarmAction::Activate {
+            return Err(Error::unimplemented("alarms"));
+        }
+        let header = self.member().header(self.revision().await?);
+        Ok(AlarmResponse { header, alarms: Vec::new() })
+    }
+
+    /// Hashes all keys as they were at a revision.
+    pub(super) async fn hash(&self, request: &HashKVRequest) -> Result<HashKVResponse, Error> {
+        let at = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
+        let found = self.look_up(Lookup::Hash(at.map(Revision::new)), false).await?;
+        let LookupContent::Hash(hash) = found.content else { return Err(unexpected()) };
+        let hash = u32::try_from(hash).map_err(|_| unexpected())?;
+        let long = |revision: Revision| i64::try_from(revision.get()).unwrap_or(i64::MAX);
+        Ok(HashKVResponse {
+            header: self.member().header(found.revision),
+            hash,
+            compact_revision: long(found.compacted),
+            hash_revision: at.map_or(long(found.revision), |at| long(Revision::new(at))),
+        })
+    }
+
+    /// Hashes all keys as they are now.
+    pub(super) async fn hash_all(&self) -> Result<HashResponse, Error> {
+        let HashKVResponse { header, hash, .. } = self.hash(&HashKVRequest::default()).await?;
+        Ok(HashResponse { header, hash })
+    }
+
+    /// The password is the token. The name is for people alone.
+    pub(super) fn authenticate(
+        &self,
+        request: &AuthenticateRequest,
+    ) -> Result<AuthenticateResponse, Error> {
+        let guard = self.service.shared.access.guard();
+        if !guard.is_on() {
+            let text = "etcdserver: authentication is not enabled";
+            return Err(Error::new(Code::FailedPrecondition, text));
+        }
+        let wrong =
+            || Error::invalid("etcdserver: authentication failed, invalid user ID or password");
+        let mut call = Request::new(());
+        Bearer::token(&request.password).ok_or_else(wrong)?.write(call.headers_mut());
+        // The token alone counts here. Every call that uses it must be encrypted again.
+        let guard = Guard { needs_tls: false, ..(*guard).clone() };
+        guard.admit(ANY, &call).map_err(|_| wrong())?;
+        let header = self.member().header(Revision::ZERO);
+        Ok(AuthenticateResponse { header, token: request.password.clone() })
+    }
+
+    pub(super) fn auth_status(&self) -> AuthStatusResponse {
+        let enabled = self.service.shared.access.guard().is_on();
+        AuthStatusResponse {
+            header: self.member().header(Revision::ZERO),
+            enabled,
+            authRevision: 1,
+        }
+    }
+}
+
+/// What etcd says when nobody leads.
+pub(super) const NO_LEADER: &str = "etcdserver: no leader";

@@ -1,0 +1,83 @@
+//! Turns errors into those that etcd would give.
+
+use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::{Response, StatusCode};
+
+use super::format::Format;
+use crate::etcd::{Code, Error};
+use crate::http::{Body, Problem};
+use crate::node::client::{CallError, Rejection};
+
+impl From<CallError> for Error {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Refused(refusal) => refusal.into(),
+            CallError::TooLarge { .. }
+            | CallError::NotApplied { why: Rejection::TooLarge(_), .. } => Self::too_large(),
+            CallError::TooManyInFlight(_)
+            | CallError::TooManyReads
+            | CallError::NotApplied { why: Rejection::Busy, .. } => too_many_requests(),
+            CallError::Unknown { .. } | CallError::RepeatedWithoutDetails(_) => Self::timed_out(),
+            CallError::Stopping
+            | CallError::NotApplied { .. }
+            | CallError::NoLearners
+            | CallError::OtherCluster(_)
+            | CallError::LookupFailed(_)
+            | CallError::UnreadableAnswer
+            | CallError::CutOff(_)
+            | CallError::NotServing(_)
+            | CallError::NotCaughtUp
+            | CallError::ReadTimedOut(_)
+            | CallError::NotDelivered { .. }
+            | CallError::LogUnreadable(_) => {
+                // The released versions begin the text with this number too.
+                Self::unavailable(format!("503 {error}"))
+            }
+            // Only the list has these.
+            CallError::KeyReused(_)
+            | CallError::NeverSent(_)
+            | CallError::NotRemembered(_)
+            | CallError::Deleted { .. } => Self::invalid(error.to_string()),
+        }
+    }
+}
+
+pub(super) fn too_many_requests() -> Error {
+    Error::new(Code::ResourceExhausted, "etcdserver: too many requests")
+}
+
+/// The answer to a call that was refused before anybody looked at its message.
+pub(in crate::api) fn refused(headers: &HeaderMap, problem: &Problem) -> Response<Body> {
+    let error = match error_of(problem) {
+        // Clients log in then.
+        Error { code: Code::Unauthenticated, .. } if !headers.contains_key(AUTHORIZATION) => {
+            Error::invalid("etcdserver: user name is empty")
+        }
+        // No token would help, so etcd's text would mislead.
+        Error { code, .. } if problem.error() == "TLS required" => Error::new(
+            code,
+            "TLS required: this node takes encrypted calls only; give your client the certificate \
+             of the CA",
+        ),
+        error => error,
+    };
+    Format::of(headers).refuse(&error)
+}
+
+/// The error for a request that HTTP itself refuses: for its token, or for its body.
+pub(super) fn error_of(problem: &Problem) -> Error {
+    let text = || problem.to_string();
+    match problem.status() {
+        StatusCode::UNAUTHORIZED => {
+            Error::new(Code::Unauthenticated, "etcdserver: invalid auth token")
+        }
+        StatusCode::FORBIDDEN => {
+            Error::new(Code::PermissionDenied, "etcdserver: permission denied")
+        }
+        StatusCode::PAYLOAD_TOO_LARGE => Error::too_large(),
+        StatusCode::TOO_MANY_REQUESTS => too_many_requests(),
+        StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => Error::timed_out(),
+        status if status.is_server_error() => Error::unavailable(text()),
+        _ => Error::invalid(text()),
+    }
+}

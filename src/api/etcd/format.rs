@@ -1,0 +1,255 @@
+//! Reads and writes messages as JSON or as gRPC.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderMap};
+use hyper::{Response, StatusCode};
+use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use crate::etcd::messages::TxnRequest;
+use crate::etcd::{Error, Frames, frame, message_in, unframe, weigh_json, weigh_txn};
+use crate::http::body::{BodySender, JSON, json_bytes};
+use crate::http::grpc::GRPC;
+use crate::http::room::hold;
+use crate::http::sse::unbuffered;
+use crate::http::{Body, grpc};
+
+/// Most messages are shorter in JSON, so their buffer need not grow.
+const USUAL_BYTES: usize = 512;
+
+/// How a caller writes messages. The answer is written in the same way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    /// One JSON object for each message.
+    Json,
+    /// Protobuf, as gRPC frames it.
+    Grpc,
+}
+
+impl Format {
+    /// The format that the headers of a request declare.
+    pub(super) fn of(headers: &HeaderMap) -> Self {
+        if grpc::is_declared(headers) { Self::Grpc } else { Self::Json }
+    }
+
+    /// Reads the only message of a request.
+    pub(super) fn read<T>(self, body: &Bytes) -> Result<T, Error>
+    where
+        T: Message + Default + DeserializeOwned,
+    {
+        match self {
+            Self::Json if body.trim_ascii_start().is_empty() => Ok(T::default()),
+            Self::Json => {
+                weigh_json(body)?;
+                serde_json::from_slice(body).map_err(|error| Error::invalid(error.to_string()))
+            }
+            Self::Grpc => unframe(body.clone()),
+        }
+    }
+
+    /// Reads a transaction.
+    pub(super) fn read_txn(self, body: &Bytes) -> Result<TxnRequest, Error> {
+        if self == Self::Grpc {
+            weigh_txn(&message_in(body.clone())?)?;
+        }
+        self.read(body)
+    }
+
+    /// An answer with one message.
+    pub(super) fn answer(self, message: &(impl Message + Serialize)) -> Response<Body> {
+        match self {
+            Self::Json => json_bytes(StatusCode::OK, line(message)),
+            Self::Grpc => {
+                let mut response =
+                    Response::new(Body::with_trailers(frame(message), grpc::success()));
+                response.headers_mut().insert(CONTENT_TYPE, GRPC);
+                response
+            }
+        }
+    }
+
+    /// An answer with an error instead of a message.
+    pub(super) fn refuse(self, error: &Error) -> Response<Body> {
+        match self {
+            Self::Json => {
+                let status = StatusCode::from_u16(error.code.status());
+                let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+                json_bytes(status, written(&error.to_json()).into())
+            }
+            Self::Grpc => grpc::refusal(error.code.number(), &error.text),
+        }
+    }
+}
+
+fn written(value: &impl Serialize) -> Vec<u8> {
+    let mut text = Vec::with_capacity(USUAL_BYTES);
+    serde_json::to_writer(&mut text, value).expect("messages have only texts and numbers");
+    text
+}
+
+/// A stream of JSON that is complete.
+pub(super) fn json_stream<T: Serialize>(messages: &[T]) -> Response<Body> {
+    let lines = messages.iter().flat_map(|message| line(&json_result(message)));
+    json_bytes(StatusCode::OK, lines.collect())
+}
+
+/// The most requests that the body of one call with JSON can have.
+const JSON_REQUESTS_MAX: usize = 1000;
+
+/// The requests of a stream.
+#[derive(Debug)]
+pub(super) struct Requests<T> {
+    waiting: VecDeque<T>,
+    frames: Frames,
+    /// The longest message.
+    bytes_max: usize,
+    body: Option<Incoming>,
+}
+
+impl<T: Message + Default + DeserializeOwned> Requests<T> {
+    /// Those in `body`, one JSON object after the other.
+    pub(super) fn of_json(body: &[u8]) -> Result<Self, Error> {
+        let requests = serde_json::Deserializer::from_slice(body).into_iter();
+        let mut waiting = VecDeque::new();
+        for request in requests {
+            if waiting.len() == JSON_REQUESTS_MAX {
+                return Err(Error::invalid("too many requests in one body"));
+            }
+            waiting.push_back(request.map_err(|error| Error::invalid(error.to_string()))?);
+        }
+        Ok(Self { waiting, frames: Frames::default(), bytes_max: body.len(), body: None })
+    }
+
+    /// Those in `body`, which the caller is still writing.
+    pub(super) fn of_grpc(body: Incoming, bytes_max: usize) -> Self {
+        Self { waiting: VecDeque::new(), frames: Frames::default(), bytes_max, body: Some(body) }
+    }
+
+    /// The next request. `None` if the caller sends no more. If this future is dropped, no request
+    /// is lost.
+    pub(super) async fn next(&mut self) -> Result<Option<T>, Error> {
+        loop {
+            if let Some(next) = self.waiting.pop_front() {
+                return Ok(Some(next));
+            }
+            if self.frames.next_length().is_some_and(|length| length > self.bytes_max) {
+                return Err(Error::too_large());
+            }
+            if let Some(next) = self.frames.take()? {
+                return Ok(Some(next));
+            }
+            let Some(body) = &mut self.body else { return Ok(None) };
+            match body.frame().await {
+                Some(Ok(frame)) => {
+                    if let Ok(data) = frame.into_data() {
+                        self.frames.add(&data);
+                    }
+                }
+                Some(Err(_)) | None => self.body = None,
+            }
+        }
+    }
+}
+
+/// Messages to a caller that wait for its connection.
+const WAITING_MAX: usize = 2;
+
+/// Writes an answer with any number of messages. A clone can end it when its writer was dropped.
+#[derive(Clone)]
+pub(super) struct Answers {
+    format: Format,
+    to: Arc<Mutex<BodySender>>,
+}
+
+impl Answers {
+    /// Begins an answer. The token is cancelled when its caller has gone.
+    pub(super) fn begin(format: Format) -> (Self, CancellationToken, Response<Body>) {
+        let (to, gone, body) = Body::channel(WAITING_MAX);
+        let mut response = unbuffered(Response::new(body));
+        let kind = if format == Format::Json { JSON } else { GRPC };
+        response.headers_mut().insert(CONTENT_TYPE, kind);
+        (Self { format, to: Arc::new(Mutex::new(to)) }, gone, response)
+    }
+
+    /// Sends a message. If the caller has gone, this task ends soon.
+    pub(super) async fn send(&mut self, message: &(impl Message + Serialize)) {
+        self.send_holding(message, ()).await;
+    }
+
+    /// Sends a message. `permit` is dropped when the caller has it.
+    pub(super) async fn send_holding(
+        &mut self,
+        message: &(impl Message + Serialize),
+        permit: impl Send + 'static,
+    ) {
+        let bytes = match self.format {
+            Format::Json => line(&json_result(message)),
+            Format::Grpc => frame(message),
+        };
+        drop(self.to.lock().await.send_data(hold(bytes, permit)).await);
+    }
+
+    /// Ends the answer, maybe with an error.
+    pub(super) async fn end(self, result: Result<(), Error>) {
+        let mut to = self.to.lock().await;
+        // The caller may have gone; then nobody needs this.
+        drop(match (self.format, result) {
+            (Format::Json, Ok(())) => Ok(()),
+            (Format::Json, Err(error)) => to.send_data(line(&json_error(&error))).await,
+            (Format::Grpc, Ok(())) => to.send_trailers(grpc::success()).await,
+            (Format::Grpc, Err(Error { code, text })) => {
+                to.send_trailers(grpc::failure(code.number(), &text)).await
+            }
+        });
+    }
+}
+
+fn json_result(message: &impl Serialize) -> impl Serialize {
+    #[derive(Serialize)]
+    struct Body<T> {
+        result: T,
+    }
+    Body { result: message }
+}
+
+/// An error in a stream. Older clients read the fields that begin with the name of a protocol.
+fn json_error(error: &Error) -> impl Serialize {
+    let (code, status) = (error.code.number(), error.code.status());
+    json!({ "error": {
+        "grpc_code": code, "http_code": status, "code": code, "message": error.text,
+    }})
+}
+
+/// Some clients look for the ends of lines.
+fn line(value: &impl Serialize) -> Bytes {
+    let mut line = written(value);
+    line.push(b'\n');
+    line.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::messages::RequestOp;
+    use crate::kv::Refusal;
+
+    #[test]
+    fn a_transaction_with_very_many_empty_operations_is_not_read_into_memory() {
+        let of = |op| TxnRequest { success: vec![op; 250], ..TxnRequest::default() };
+        let inner = Some(of(RequestOp::default()));
+        let txn = of(RequestOp { request_txn: inner, ..RequestOp::default() });
+        for (format, body) in [(Format::Grpc, frame(&txn)), (Format::Json, line(&txn))] {
+            let error = format.read_txn(&body).err();
+            assert_eq!(error, Some(Refusal::TooManyOperations.into()), "{format:?}");
+        }
+    }
+}

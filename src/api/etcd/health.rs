@@ -1,0 +1,71 @@
+//! Serves gRPC's health service, which load balancers and Kubernetes ask.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::Etcd;
+use super::format::Answers;
+use super::lease::stopped;
+use crate::etcd::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
+use crate::etcd::{Code, Error};
+
+/// The names that a caller can ask for. The empty one means the whole server.
+const SERVICES: [&str; 9] = [
+    "",
+    "etcdserverpb.KV",
+    "etcdserverpb.Watch",
+    "etcdserverpb.Lease",
+    "etcdserverpb.Cluster",
+    "etcdserverpb.Maintenance",
+    "etcdserverpb.Auth",
+    "v3lockpb.Lock",
+    "v3electionpb.Election",
+];
+
+/// How often a stream checks whether the status has changed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Etcd {
+    pub(super) fn check_health(
+        &self,
+        request: &HealthCheckRequest,
+    ) -> Result<HealthCheckResponse, Error> {
+        let status = self.serving_status(SERVICES.contains(&request.service.as_str()));
+        if status == ServingStatus::ServiceUnknown {
+            return Err(Error::new(Code::NotFound, "unknown service"));
+        }
+        Ok(HealthCheckResponse { status })
+    }
+
+    /// Sends the status at once, and again whenever it changes.
+    pub(super) async fn watch_health(self, request: HealthCheckRequest, mut answers: Answers) {
+        let is_known = SERVICES.contains(&request.service.as_str());
+        drop(request);
+        let closing = &self.service.shared.closing;
+        let mut sent = None;
+        loop {
+            // Read first, so that the last status says that the node stops.
+            let is_closing = closing.is_cancelled();
+            let status = self.serving_status(is_known);
+            if sent.replace(status) != Some(status) {
+                answers.send(&HealthCheckResponse { status }).await;
+            }
+            if is_closing {
+                return answers.end(Err(stopped())).await;
+            }
+            closing.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
+        }
+    }
+
+    fn serving_status(&self, is_known: bool) -> ServingStatus {
+        let shared = &self.service.shared;
+        if !is_known {
+            ServingStatus::ServiceUnknown
+        } else if shared.closing.is_cancelled() || shared.is_cut_off() {
+            ServingStatus::NotServing
+        } else {
+            ServingStatus::Serving
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Reads and writes of keys.
+
+use prost::Message as _;
+
+use super::{Etcd, unexpected};
+use crate::etcd::Error;
+use crate::etcd::messages::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+};
+use crate::kv::{Answer, Lookup, LookupContent, Op, OpAnswer, Request as Change, Txn, TxnAnswer};
+use crate::node::client::Changed;
+use crate::types::Revision;
+
+/// The longest write, in bytes. etcd has the same limit, and clients rely on it.
+const WRITE_BYTES_MAX: usize = 3 << 19;
+
+impl Etcd {
+    pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
+        let is_linearizable = !request.serializable;
+        let lookup = Lookup::Range(request.try_into()?);
+        let found = self.look_up(lookup, is_linearizable).await?;
+        let LookupContent::Range(answer) = found.content else { return Err(unexpected()) };
+        Ok(RangeResponse { header: self.member().header(found.revision), ..answer.into() })
+    }
+
+    pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Error> {
+        let wants_previous = request.prev_kv;
+        self.check_rights(wants_previous, true)?;
+        check_length(request.encoded_len())?;
+        let (answer, after) = self.apply(Op::Put(request.try_into()?)).await?;
+        let header = self.member().header(after);
+        match answer {
+            Some(OpAnswer::Put(previous)) => Ok(PutResponse { header, ..previous.into() }),
+            // It was written, and there is nothing more to say.
+            None if !wants_previous => Ok(PutResponse { header, prev_kv: None }),
+            Some(_) | None => Err(Error::timed_out()),
+        }
+    }
+
+    pub(super) async fn delete(
+        &self,
+        request: DeleteRangeRequest,
+    ) -> Result<DeleteRangeResponse, Error> {
+        self.check_rights(request.prev_kv, true)?;
+        let (answer, after) = self.apply(Op::Delete(request.into())).await?;
+        let Some(OpAnswer::Delete(answer)) = answer else { return Err(Error::timed_out()) };
+        Ok(DeleteRangeResponse { header: self.member().header(after), ..answer.into() })
+    }
+
+    /// Applies one operation. Returns its answer, unless that was lost, and the revision after it.
+    async fn apply(&self, op: Op) -> Result<(Option<OpAnswer>, Revision), Error> {
+        let changed = self.change(Change::Txn(Txn::of(vec![op]))).await?;
+        let answer = match changed.answer {
+            Some(Answer::Txn(TxnAnswer { mut answers, .. })) => answers.pop(),
+            Some(_) | None => None,
+        };
+        Ok((answer, changed.after))
+    }
+
+    pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
+        check_length(request.encoded_len())?;
+        let is_linearizable = !is_serializable(&request);
+        let txn = Txn::try_from(request)?;
+        self.check_rights(txn.reads(), !txn.is_read_only())?;
+        let (answer, before, after) = if txn.is_read_only() {
+            let found = self.look_up(Lookup::Txn(txn), is_linearizable).await?;
+            let LookupContent::Txn(answer) = found.content else { return Err(unexpected()) };
+            (answer, found.revision, found.revision)
+        } else {
+            match self.change(Change::Txn(txn)).await? {
+                Changed { answer: Some(Answer::Txn(answer)), before, after } => {
+                    (answer, before, after)
+                }
+                Changed { .. } => return Err(Error::timed_out()),
+            }
+        };
+        let header = self.member().header(after);
+        Ok(TxnResponse { header, ..TxnResponse::new(answer, before) })
+    }
+
+    pub(super) async fn compact(
+        &self,
+        request: &CompactionRequest,
+    ) -> Result<CompactionResponse, Error> {
+        let to = Revision::new(u64::try_from(request.revision).unwrap_or(0));
+        let changed = self.change(Change::Compact(to)).await?;
+        Ok(CompactionResponse { header: self.member().header(changed.after) })
+    }
+}
+
+fn check_length(length: usize) -> Result<(), Error> {
+    if length <= WRITE_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::too_large())
+}
+
+/// Whether the caller takes an answer that may be late: it says so in every read.
+fn is_serializable(request: &TxnRequest) -> bool {
+    let takes_late = |op: &RequestOp| match op {
+        RequestOp { request_range: Some(range), .. } => range.serializable,
+        RequestOp { request_txn: Some(txn), .. } => is_serializable(txn),
+        RequestOp { .. } => false,
+    };
+    let mut ops = request.success.iter().chain(&request.failure);
+    !request.success.is_empty() && ops.all(takes_late)
+}

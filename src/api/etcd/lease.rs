@@ -1,0 +1,182 @@
+//! Serves etcd's calls for leases: grant, revoke, keep alive, time to live and list.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Response;
+use tokio::task::JoinHandle;
+
+use super::format::{Answers, Requests, json_stream};
+use super::{Etcd, unexpected};
+use crate::etcd::Error;
+use crate::etcd::messages::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+use crate::http::Body;
+use crate::kv::{
+    Answer, Grant, LeaseId, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
+};
+
+/// The shortest time that a lease can last, in seconds. Its holder must have time to renew it.
+const TTL_MIN: i64 = 2;
+
+/// Leases of one stream that are renewed at the same time.
+const RENEWALS_MAX: usize = 64;
+
+impl Etcd {
+    pub(super) async fn grant(
+        &self,
+        request: &LeaseGrantRequest,
+    ) -> Result<LeaseGrantResponse, Error> {
+        let begin = self.service.shared.clock.uptime();
+        let lease = LeaseId::new(request.ID).unwrap_or_else(|| self.new_lease());
+        let ttl = u64::try_from(request.TTL.max(TTL_MIN)).unwrap_or_default();
+        let changed = self.change(Change::Grant(Grant { lease, ttl })).await?;
+        let Some(Answer::Lease(ttl)) = changed.answer else { return Err(Error::timed_out()) };
+        let header = self.member().header(changed.after);
+        let ttl = self.told(ttl, begin)?;
+        Ok(LeaseGrantResponse { header, ID: lease.get(), TTL: ttl, error: String::new() })
+    }
+
+    /// An id that is not in use: positive, as etcd's are, and random.
+    fn new_lease(&self) -> LeaseId {
+        loop {
+            let number = i64::try_from(self.service.shared.random_u64() >> 1).unwrap_or_default();
+            if let Some(lease) = LeaseId::new(number) {
+                return lease;
+            }
+        }
+    }
+
+    /// What the holder of a lease is told, whose request arrived at `begin`.
+    fn told(&self, ttl: u64, begin: Duration) -> Result<i64, Error> {
+        let elapsed = self.service.shared.clock.uptime().saturating_sub(begin);
+        let ttl = told_ttl(ttl, elapsed).ok_or_else(Error::timed_out)?;
+        Ok(i64::try_from(ttl).unwrap_or(i64::MAX))
+    }
+
+    pub(super) async fn revoke(
+        &self,
+        request: &LeaseRevokeRequest,
+    ) -> Result<LeaseRevokeResponse, Error> {
+        let lease = LeaseId::new(request.ID).ok_or(Refusal::LeaseNotFound)?;
+        let changed = self.change(Change::Revoke(lease)).await?;
+        Ok(LeaseRevokeResponse { header: self.member().header(changed.after) })
+    }
+
+    /// Renews leases for a caller that has sent all its requests. If one fails, so does the call:
+    /// clients that look for a lease in the answer would take an error there for its end.
+    pub(super) async fn keep_alive_once(&self, requests: &Bytes) -> Result<Response<Body>, Error> {
+        let mut requests = Requests::of_json(requests)?;
+        let mut renewed = Vec::new();
+        while let Some(LeaseKeepAliveRequest { ID: id }) = requests.next().await? {
+            renewed.push(self.renew(id).await?);
+        }
+        Ok(json_stream(&renewed))
+    }
+
+    /// Renews leases, many at the same time, and answers in the order in which the caller asks.
+    pub(super) async fn keep_alive(
+        self,
+        mut requests: Requests<LeaseKeepAliveRequest>,
+        mut answers: Answers,
+    ) {
+        let closing = self.service.shared.closing.clone();
+        let renewed = async {
+            let (mut renewals, mut may_ask) = (VecDeque::new(), true);
+            while may_ask || !renewals.is_empty() {
+                let is_below_max = renewals.len() < RENEWALS_MAX;
+                tokio::select! {
+                    request = requests.next(), if may_ask && is_below_max => match request? {
+                        Some(request) => {
+                            let etcd = self.clone();
+                            let renewal = async move { etcd.renew(request.ID).await };
+                            renewals.push_back(tokio::spawn(renewal));
+                        }
+                        None => may_ask = false,
+                    },
+                    renewed = first(&mut renewals) => {
+                        renewals.pop_front();
+                        answers.send(&renewed?).await;
+                    }
+                }
+            }
+            Ok(())
+        };
+        let renewed = closing.run_until_cancelled(renewed).await;
+        answers.end(renewed.unwrap_or_else(|| Err(stopped()))).await;
+    }
+
+    /// Renews a lease. One that has ended has no time left.
+    async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
+        let begin = self.service.shared.clock.uptime();
+        let Some(lease) = LeaseId::new(id) else {
+            let header = self.member().header(self.revision().await?);
+            return Ok(LeaseKeepAliveResponse { header, ID: id, TTL: 0 });
+        };
+        let changed = self.change(Change::Renew(lease)).await?;
+        let ttl = match changed.answer {
+            Some(Answer::Lease(0)) => 0,
+            Some(Answer::Lease(ttl)) => self.told(ttl, begin)?,
+            Some(_) | None => return Err(Error::timed_out()),
+        };
+        let header = self.member().header(changed.after);
+        Ok(LeaseKeepAliveResponse { header, ID: id, TTL: ttl })
+    }
+
+    pub(super) async fn time_to_live(
+        &self,
+        request: &LeaseTimeToLiveRequest,
+    ) -> Result<LeaseTimeToLiveResponse, Error> {
+        let (revision, status) = match LeaseId::new(request.ID) {
+            None => (self.revision().await?, None),
+            Some(lease) => {
+                let found = self.look_up(Lookup::Lease(lease), true).await?;
+                let LookupContent::Lease(status) = found.content else { return Err(unexpected()) };
+                (found.revision, status)
+            }
+        };
+        let header = self.member().header(revision);
+        let Some(status) = status else {
+            // So etcd says that it has ended.
+            let ended =
+                LeaseTimeToLiveResponse { header, ID: request.ID, TTL: -1, ..Default::default() };
+            return Ok(ended);
+        };
+        let seconds = |seconds| i64::try_from(seconds).unwrap_or(i64::MAX);
+        let keys = status.keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes()));
+        Ok(LeaseTimeToLiveResponse {
+            header,
+            ID: request.ID,
+            TTL: seconds(status.left),
+            grantedTTL: seconds(status.ttl),
+            keys: if request.keys { keys.collect() } else { Vec::new() },
+        })
+    }
+
+    pub(super) async fn leases(&self) -> Result<LeaseLeasesResponse, Error> {
+        let found = self.look_up(Lookup::Leases, true).await?;
+        let LookupContent::Leases(leases) = found.content else { return Err(unexpected()) };
+        let leases = leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
+        Ok(LeaseLeasesResponse { header: self.member().header(found.revision), leases })
+    }
+}
+
+type Renewal = JoinHandle<Result<LeaseKeepAliveResponse, Error>>;
+
+/// Waits for the first renewal, if there is one.
+async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveResponse, Error> {
+    match renewals.front_mut() {
+        Some(renewal) => renewal.await.unwrap_or_else(|_| Err(Error::timed_out())),
+        None => pending().await,
+    }
+}
+
+/// The error of a stream that ends because the node stops.
+pub(super) fn stopped() -> Error {
+    Error::unavailable("etcdserver: server stopped")
+}

@@ -1,0 +1,41 @@
+//! `etcdctl snapshot save`: a learner makes the file, and this node passes it on.
+
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+use hyper::header::CONTENT_LENGTH;
+use tokio::time::timeout;
+
+use super::Etcd;
+use super::format::Answers;
+use super::lease::stopped;
+use crate::etcd::Error;
+use crate::etcd::messages::SnapshotResponse;
+
+/// How long the learner may say nothing.
+const SILENCE: Duration = Duration::from_secs(30);
+
+impl Etcd {
+    /// Sends the keys as a file that etcd can restore.
+    pub(super) async fn save(self, mut answers: Answers) {
+        let closing = self.service.shared.closing.clone();
+        let sent = closing.run_until_cancelled(self.pass_on(&mut answers)).await;
+        answers.end(sent.unwrap_or_else(|| Err(stopped()))).await;
+    }
+
+    async fn pass_on(&self, answers: &mut Answers) -> Result<(), Error> {
+        let cut = || Error::unavailable("the learner that made the snapshot broke off");
+        let mut response = self.service.kv.saved_keys().await?;
+        let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok());
+        let mut remaining_bytes: u64 = length.and_then(|it| it.parse().ok()).ok_or_else(cut)?;
+        while remaining_bytes > 0 {
+            let frame = timeout(SILENCE, response.body_mut().frame()).await;
+            let frame = frame.ok().flatten().and_then(Result::ok).ok_or_else(cut)?;
+            let Ok(blob) = frame.into_data() else { continue };
+            remaining_bytes -= u64::try_from(blob.len()).unwrap_or(u64::MAX).min(remaining_bytes);
+            let part = SnapshotResponse { remaining_bytes, blob, ..SnapshotResponse::default() };
+            answers.send(&part).await;
+        }
+        Ok(())
+    }
+}

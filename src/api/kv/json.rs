@@ -1,0 +1,124 @@
+//! Reads keys from URLs, and writes them as JSON.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use hyper::header::{ETAG, HeaderValue};
+use hyper::{Response, StatusCode, Uri};
+use percent_encoding::percent_decode_str;
+use serde_json::{Map, Value, json};
+
+use crate::api::response::HttpResult;
+use crate::http::body::json as json_answer;
+use crate::http::{Body, Problem, Query};
+use crate::kv::{Entry, Head, KeyRange, LeaseId, Range, RangeAnswer};
+use crate::types::Revision;
+
+/// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
+pub(in crate::api) fn key_in(uri: &Uri) -> Bytes {
+    decoded(uri.path().strip_prefix("/keys/").unwrap_or_default())
+}
+
+/// The bytes that a part of a URL stands for.
+pub(in crate::api) fn decoded(text: &str) -> Bytes {
+    percent_decode_str(text).collect::<Vec<u8>>().into()
+}
+
+/// The read of one key: of its newest version, unless the query names a revision.
+pub(in crate::api) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
+    let at = query.parse("revision")?.map(Revision::new);
+    Ok(Range { at, ..Range::of(KeyRange::One(key)) })
+}
+
+/// The answer to the read of one key.
+pub(in crate::api) fn one(key: &[u8], found: &RangeAnswer) -> HttpResult {
+    let entry = found.entries.first().ok_or_else(|| no_key(key))?;
+    Ok(with_etag(json_answer(StatusCode::OK, &describe(entry, true)), entry.modified()))
+}
+
+/// A key as an object: with `value` if it is text, else with `value_base64`.
+pub(in crate::api) fn describe(entry: &Entry, with_value: bool) -> Value {
+    let Head { created, modified, version, lease } = *entry.head();
+    let mut body = Map::new();
+    put_bytes(&mut body, "key", entry.key().as_bytes());
+    if with_value {
+        put_bytes(&mut body, "value", entry.value());
+    }
+    body.insert("revision".to_owned(), modified.get().into());
+    body.insert("created_revision".to_owned(), created.get().into());
+    body.insert("version".to_owned(), version.into());
+    if let Some(lease) = lease {
+        body.insert("lease".to_owned(), LeaseId::get(lease).into());
+    }
+    body.into()
+}
+
+/// The name of a key as an object: `key` if it is text, else `key_base64`.
+pub(in crate::api) fn name(key: &[u8]) -> Value {
+    let mut body = Map::new();
+    put_bytes(&mut body, "key", key);
+    body.into()
+}
+
+fn put_bytes(body: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => body.insert(name.to_owned(), text.into()),
+        Err(_) => body.insert(format!("{name}_base64"), STANDARD.encode(bytes).into()),
+    };
+}
+
+/// Adds the revision of a key as its `ETag`.
+pub(in crate::api) fn with_etag(
+    mut response: Response<Body>,
+    revision: Revision,
+) -> Response<Body> {
+    if let Ok(tag) = HeaderValue::try_from(format!("\"{revision}\"")) {
+        response.headers_mut().insert(ETAG, tag);
+    }
+    response
+}
+
+/// The error for a key that does not exist.
+pub(in crate::api) fn no_key(key: &[u8]) -> Problem {
+    Problem::not_found(&format!("key {}", key.escape_ascii()))
+}
+
+/// An answer with several keys.
+pub(in crate::api) fn list(
+    entries: &[&Entry],
+    with_values: bool,
+    (has_more, revision): (bool, Revision),
+) -> Value {
+    let keys: Vec<Value> = entries.iter().map(|entry| describe(entry, with_values)).collect();
+    json!({ "revision": revision.get(), "has_more": has_more, "keys": keys })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::Key;
+
+    #[test]
+    fn a_key_in_a_path_keeps_its_slashes_and_bytes() {
+        let key = |path: &'static str| key_in(&Uri::from_static(path));
+        assert_eq!(key("/keys/config/db/?x=1"), "config/db/");
+        assert_eq!(key("/keys/a%20b%2Fc%FF"), &b"a b/c\xff"[..]);
+        assert_eq!(key("/keys/"), "");
+    }
+
+    #[test]
+    fn a_value_that_is_no_text_is_told_in_base64() {
+        let head = Head {
+            created: Revision::new(2),
+            modified: Revision::new(3),
+            version: 2,
+            lease: LeaseId::new(7),
+        };
+        let body = |value: &[u8]| describe(&Entry::new(Key::new(b"a"), head, value), true);
+        let text = json!({
+            "key": "a", "value": "x", "revision": 3, "created_revision": 2, "version": 2, "lease": 7
+        });
+        assert_eq!(body(b"x"), text);
+        assert_eq!(body(b"\xff")["value_base64"], "/w==");
+    }
+}

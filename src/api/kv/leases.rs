@@ -1,0 +1,167 @@
+//! Leases over HTTP: grants, renews, shows and ends them.
+
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::KvService;
+use super::json::name;
+use crate::api::problem::RETRY;
+use crate::api::request::{is_linearizable, json_body, timeout_of};
+use crate::api::response::HttpResult;
+use crate::http::body::{json as json_answer, parse_json};
+use crate::http::{Problem, Query};
+use crate::kv;
+use crate::kv::{
+    Grant, LeaseId, LeaseStatus, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
+};
+use crate::node::client::CallError;
+use crate::paxos::state_machine::Outcome;
+
+/// New ids are below this, because JavaScript and many other programs read larger numbers wrongly.
+const ID_END: u64 = 1 << 53;
+
+/// The body of a request for a lease.
+#[derive(Deserialize)]
+struct GrantBody {
+    /// In seconds.
+    ttl: u64,
+}
+
+impl KvService {
+    /// Creates a lease.
+    pub(in crate::api) async fn grant_lease(&self, mut request: Request<Incoming>) -> HttpResult {
+        let received = self.shared.clock.uptime();
+        let GrantBody { ttl } = parse_json(&json_body(&self.shared, &mut request).await?)?;
+        if ttl == 0 {
+            return Err(Problem::bad_request("Bad ttl")
+                .hint("write how many seconds the lease lasts, at least 1"));
+        }
+        let id = i64::try_from(self.shared.random_u64() % (ID_END - 1) + 1).ok();
+        let lease = id.and_then(LeaseId::new).expect("the number is positive");
+        let grant = Change::Grant(Grant { lease, ttl });
+        self.hold(lease, grant, received, &request).await
+    }
+
+    /// Lets a lease begin again.
+    pub(in crate::api) async fn renew_lease(
+        &self,
+        id: &str,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
+        let received = self.shared.clock.uptime();
+        let lease = lease_in(id)?;
+        self.hold(lease, Change::Renew(lease), received, request).await
+    }
+
+    /// Shows a lease with its keys.
+    pub(in crate::api) async fn lease(&self, id: &str, request: &Request<Incoming>) -> HttpResult {
+        let lease = lease_in(id)?;
+        let found = self.look_at(&Lookup::Lease(lease), request).await?;
+        let LookupContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
+        Ok(json_answer(StatusCode::OK, &described(lease, &status)))
+    }
+
+    /// Lists the ids of all leases.
+    pub(in crate::api) async fn leases(&self, request: &Request<Incoming>) -> HttpResult {
+        let found = self.look_at(&Lookup::Leases, request).await?;
+        let ids = if let LookupContent::Leases(ids) = found { ids } else { Vec::new() };
+        let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
+        Ok(json_answer(StatusCode::OK, &json!({ "leases": ids })))
+    }
+
+    /// Ends a lease, and deletes its keys.
+    pub(in crate::api) async fn revoke_lease(
+        &self,
+        id: &str,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
+        let lease = lease_in(id)?;
+        let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
+        match self.kv.change(Change::Revoke(lease), timeout).await {
+            Ok(changed) => {
+                let revision = changed.after.get();
+                Ok(json_answer(StatusCode::OK, &json!({ "revision": revision })))
+            }
+            Err(CallError::Refused(Refusal::LeaseNotFound)) => Err(no_lease(lease)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Grants or renews a lease, and tells its holder how long it lasts at least. The request
+    /// arrived when the machine had been up for `received`.
+    async fn hold(
+        &self,
+        lease: LeaseId,
+        change: Change,
+        received: Duration,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
+        let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
+        let changed = self.kv.change(change, timeout).await?;
+        let ttl = match changed.answer {
+            Some(kv::Answer::Lease(0)) => return Err(no_lease(lease)),
+            Some(kv::Answer::Lease(ttl)) => ttl,
+            Some(_) | None => 0,
+        };
+        let told = told_ttl(ttl, self.shared.clock.uptime().saturating_sub(received));
+        let ttl = told.ok_or_else(|| {
+            Problem::unavailable("The answer is too late", RETRY)
+                .detail("the lease may have ended before its holder gets this answer")
+                .outcome(Outcome::Unknown)
+                .hint("send the request again, and use a longer ttl")
+        })?;
+        Ok(json_answer(StatusCode::OK, &json!({ "id": lease.get(), "ttl": ttl })))
+    }
+
+    async fn look_at(
+        &self,
+        lookup: &Lookup,
+        request: &Request<Incoming>,
+    ) -> Result<LookupContent, Problem> {
+        let query = Query::of(request.uri());
+        let timeout = timeout_of(&self.shared, query)?;
+        Ok(self.kv.look_up(lookup, is_linearizable(query)?, timeout).await?.content)
+    }
+}
+
+/// The lease that a path names.
+fn lease_in(id: &str) -> Result<LeaseId, Problem> {
+    let id = id.parse().ok().and_then(LeaseId::new);
+    id.ok_or_else(|| Problem::bad_request("Bad lease").hint("its id is a number, and not 0"))
+}
+
+fn no_lease(lease: LeaseId) -> Problem {
+    Problem::not_found(&format!("lease {lease}"))
+        .hint("it has ended, and its keys are deleted: create another one with POST /leases")
+}
+
+fn described(lease: LeaseId, LeaseStatus { ttl, left, keys }: &LeaseStatus) -> Value {
+    let keys: Vec<Value> = keys.iter().map(|key| name(key.as_bytes())).collect();
+    json!({ "id": lease.get(), "ttl": ttl, "left": left, "keys": keys })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::Key;
+
+    #[test]
+    fn a_lease_is_shown_with_its_keys() {
+        let keys = vec![Key::new(b"a/b"), Key::new(b"\xff")];
+        let shown = described(lease_in("7").unwrap(), &LeaseStatus { ttl: 30, left: 12, keys });
+        let keys = json!([{ "key": "a/b" }, { "key_base64": "/w==" }]);
+        assert_eq!(shown, json!({ "id": 7, "ttl": 30, "left": 12, "keys": keys }));
+    }
+
+    #[test]
+    fn a_lease_has_a_number() {
+        assert_eq!(lease_in("-5").unwrap().get(), -5);
+        for wrong in ["0", "x", "", "9223372036854775808"] {
+            assert_eq!(lease_in(wrong).unwrap_err().status(), 400, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Keys, transactions, leases and watches over HTTP. Client nodes take the calls, and learners
+//! serve the reads.
+
+mod events;
+mod json;
+mod leases;
+mod lookups;
+mod reads;
+mod revision;
+mod saved;
+mod stored;
+mod txn;
+mod writes;
+
+use std::sync::Arc;
+
+use crate::node::Shared;
+use crate::node::client::{KvClient, LearnerClient, LocalLearner};
+
+/// Serves the keys on a client node.
+#[derive(Debug)]
+pub(super) struct KvService {
+    shared: Arc<Shared>,
+    kv: KvClient,
+    learners: LearnerClient,
+}
+
+impl KvService {
+    pub(super) const fn new(shared: Arc<Shared>, kv: KvClient, learners: LearnerClient) -> Self {
+        Self { shared, kv, learners }
+    }
+}
+
+/// Serves the keys on a learner, to callers and to client nodes.
+#[derive(Debug, Clone)]
+pub(super) struct StoreService {
+    shared: Arc<Shared>,
+    learner: LocalLearner,
+}
+
+impl StoreService {
+    pub(super) const fn new(shared: Arc<Shared>, learner: LocalLearner) -> Self {
+        Self { shared, learner }
+    }
+}

@@ -1,0 +1,57 @@
+//! `GET /keys` on a client node: forwards a read of keys to a learner that answers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+
+use super::KvService;
+use super::json::{key_in, one, range_of};
+use crate::api::request::{is_linearizable, timeout_of};
+use crate::api::response::{HttpResult, served_by};
+use crate::http::{Body, Problem, Query};
+use crate::kv::{Lookup, LookupContent, LookupResult};
+use crate::node::client::UseHttp;
+
+impl KvService {
+    /// One key goes over a link if it can. All else goes over HTTP: learners have the same paths.
+    pub(in crate::api) async fn read_keys(&self, request: &Request<Incoming>) -> HttpResult {
+        let query = Query::of(request.uri());
+        let timeout = timeout_of(&self.shared, query)?;
+        let use_http = match self.read_over_link(key_in(request.uri()), query, timeout).await {
+            Ok(response) => return Ok(response),
+            Err(use_http) => use_http,
+        };
+        let path = request.uri().path_and_query().map_or("/keys", |path| path.as_str());
+        let is_linearizable = is_linearizable(query).unwrap_or(false);
+        let forwarded = self.learners.forward(use_http, path, is_linearizable, timeout);
+        let (learner, response) = Box::pin(forwarded).await?;
+        Ok(served_by(&self.shared, learner, response))
+    }
+
+    /// Lists, wrong options and refusals are left to HTTP: the learner explains them there, and
+    /// another learner may have what this one lacks.
+    async fn read_over_link(
+        &self,
+        key: Bytes,
+        query: Query<'_>,
+        timeout: Duration,
+    ) -> Result<Response<Body>, UseHttp> {
+        let (Ok(linearizable), Ok(range), false) =
+            (is_linearizable(query), range_of(key.clone(), query), key.is_empty())
+        else {
+            return Err(UseHttp::default());
+        };
+        let lookup = Lookup::Range(range).to_bytes();
+        let (learner, found) =
+            self.learners.look_up_over_link(lookup, linearizable, timeout).await?;
+        let Ok(LookupResult { content: LookupContent::Range(found), .. }) =
+            LookupResult::decode(found)
+        else {
+            return Err(UseHttp::default());
+        };
+        let response = one(&key, &found).unwrap_or_else(Problem::into_response);
+        Ok(served_by(&self.shared, learner, response))
+    }
+}

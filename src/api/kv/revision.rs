@@ -1,0 +1,51 @@
+//! `POST /revision`: raises the revision of the keys above that of a store which they come from.
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::KvService;
+use crate::api::request::{json_body, timeout_of};
+use crate::api::response::HttpResult;
+use crate::http::body::{json as json_answer, parse_json};
+use crate::http::{Problem, Query};
+use crate::kv::{RAISE_MAX, Refusal, Request as Change};
+use crate::node::client::CallError;
+use crate::types::{FormatVersion, Revision};
+
+/// The body of the request.
+#[derive(Deserialize)]
+struct RaiseBody {
+    /// The newest revision of the other store.
+    above: u64,
+}
+
+impl KvService {
+    /// Raises the revision, unless it is higher already.
+    pub(in crate::api) async fn raise_revision(
+        &self,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
+        let RaiseBody { above } = parse_json(&json_body(&self.shared, &mut request).await?)?;
+        if above > RAISE_MAX {
+            return Err(Problem::bad_request("The revision is too high")
+                .detail("programs that read JSON could not tell the later ones apart")
+                .hint(format!("name a revision of at most {RAISE_MAX}")));
+        }
+        let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
+        match self.kv.change(Change::Raise(Revision::new(above)), timeout).await {
+            Ok(changed) => {
+                let is_raised = changed.after > changed.before;
+                let body = json!({ "revision": changed.after.get(), "raised": is_raised });
+                Ok(json_answer(StatusCode::OK, &body))
+            }
+            Err(CallError::Refused(Refusal::Malformed)) => {
+                Err(Problem::conflict("The cluster cannot raise its revision yet")
+                    .detail(format!("this needs format version {}", FormatVersion::JUMPS))
+                    .hint("upgrade all nodes, and do not set cluster.format_max lower"))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}

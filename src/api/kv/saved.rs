@@ -1,0 +1,66 @@
+//! Streams the keys to a gateway, as a file that etcd can restore.
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::header::CONTENT_LENGTH;
+use hyper::{Request, Response};
+use tokio::task::spawn_blocking;
+
+use super::StoreService;
+use crate::api::problem::{RETRY, stopping};
+use crate::api::response::{HttpResult, abort_unless};
+use crate::etcd::Snapshot;
+use crate::http::body::BodySender;
+use crate::http::{Body, Problem, Query};
+
+/// About how many bytes are made and sent at a time.
+const PART_BYTES: usize = 256 << 10;
+
+impl StoreService {
+    /// Streams the keys with every write that was answered before.
+    pub(in crate::api) async fn save_keys(&self, request: &Request<Incoming>) -> HttpResult {
+        // It keeps old values in memory until it is sent, so there is one at a time.
+        let permit = self.learner.serving()?.backups.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| {
+            Problem::unavailable("This learner is making a backup", RETRY).hint("try again")
+        })?;
+        let store = self.store(Query::of(request.uri())).await?;
+        let snapshot = spawn_blocking(move || Snapshot::of(&store)).await;
+        let snapshot = snapshot.map_err(|_| stopping())?;
+        let bytes = snapshot.bytes();
+        let (mut to, gone, body) = Body::channel(1);
+        let closing = self.shared.closing.clone();
+        self.shared.tracker.spawn(async move {
+            let _permit = permit;
+            let sent = closing.run_until_cancelled(send(snapshot, &mut to));
+            let is_whole = gone.run_until_cancelled(sent).await.flatten().unwrap_or(false);
+            abort_unless(is_whole, to);
+        });
+        let mut response = Response::new(body);
+        response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
+        Ok(response)
+    }
+}
+
+/// Sends all parts. Returns whether somebody took them.
+async fn send(mut snapshot: Snapshot, to: &mut BodySender) -> bool {
+    loop {
+        let made = spawn_blocking(move || {
+            let mut part = Vec::with_capacity(PART_BYTES);
+            while part.len() < PART_BYTES
+                && let Some(page) = snapshot.next()
+            {
+                part.extend(page);
+            }
+            (part, snapshot)
+        });
+        let Ok((part, rest)) = made.await else { return false };
+        if part.is_empty() {
+            return true;
+        }
+        if to.send_data(Bytes::from(part)).await.is_err() {
+            return false;
+        }
+        snapshot = rest;
+    }
+}

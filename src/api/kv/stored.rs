@@ -1,0 +1,144 @@
+//! Answers HTTP reads of one key, or of the keys with a prefix.
+//! The learner's task only hands out a copy of the store, which shares its memory.
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+
+use super::StoreService;
+use super::json::{decoded, key_in, list, one, range_of};
+use crate::api::problem::refused;
+use crate::api::request::{is_linearizable, timeout_of};
+use crate::api::response::HttpResult;
+use crate::http::body::json as json_answer;
+use crate::http::{Problem, Query};
+use crate::kv::{Entry, KeyRange, Refusal, Store};
+use crate::types::Revision;
+
+/// Keys of one answer, unless asked for fewer or more.
+const KEYS_DEFAULT: usize = 1000;
+
+/// The most keys of one answer.
+const KEYS_MAX: usize = 10_000;
+
+/// About how many bytes of keys and values one answer has. A longer key comes alone.
+const PAGE_BYTES: usize = 4 << 20;
+
+impl StoreService {
+    /// One key.
+    pub(in crate::api) async fn key(&self, request: &Request<Incoming>) -> HttpResult {
+        let (key, query) = (key_in(request.uri()), Query::of(request.uri()));
+        let store = self.store(query).await?;
+        one(&key, &store.range(&range_of(key.clone(), query)?).map_err(refused)?)
+    }
+
+    /// The keys with a prefix, a page of them.
+    pub(in crate::api) async fn keys(&self, request: &Request<Incoming>) -> HttpResult {
+        let query = Query::of(request.uri());
+        let with_values = query.flag("values", true)?;
+        let limit = query.parse("limit")?.unwrap_or(KEYS_DEFAULT);
+        if !(1..=KEYS_MAX).contains(&limit) {
+            return Err(Problem::bad_request("Bad query")
+                .detail(format!("limit={limit} is not in 1 to {KEYS_MAX}")));
+        }
+        let option = |name| decoded(query.get(name).unwrap_or_default());
+        let keys = following(&option("after"), option("prefix"));
+        let at = query.parse("revision")?.map(Revision::new);
+        let store = self.store(query).await?;
+        let read = move || {
+            let (entries, has_more) = page(store.entries(&keys, at)?, limit, with_values);
+            let facts = (has_more, at.unwrap_or(store.revision()));
+            Ok::<_, Refusal>(json_answer(StatusCode::OK, &list(&entries, with_values, facts)))
+        };
+        self.read_blocking(query, read).await?.map_err(refused)
+    }
+
+    /// A copy of the store, with the consistency and within the timeout that `query` names.
+    pub(super) async fn store(&self, query: Query<'_>) -> Result<Store, Problem> {
+        Ok(self.learner.store(is_linearizable(query)?, timeout_of(&self.shared, query)?).await?)
+    }
+
+    /// Runs `read` on a thread that may block, within the timeout that `query` names.
+    pub(super) async fn read_blocking<T: Send + 'static>(
+        &self,
+        query: Query<'_>,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Problem> {
+        Ok(self.learner.read_blocking(timeout_of(&self.shared, query)?, read).await?)
+    }
+}
+
+/// The keys with `prefix` that come after the key `after`. If that is empty, all of them.
+fn following(after: &[u8], prefix: Bytes) -> KeyRange {
+    let next = Bytes::from([after, &[0]].concat());
+    match KeyRange::prefix(prefix) {
+        KeyRange::Between(first, end) => KeyRange::Between(first.max(next), end),
+        KeyRange::One(first) | KeyRange::From(first) => KeyRange::From(first.max(next)),
+    }
+}
+
+/// The first of `entries` that fit into one answer, and whether there are more.
+fn page<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    limit: usize,
+    with_values: bool,
+) -> (Vec<&'a Entry>, bool) {
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    for entry in entries {
+        bytes += entry.bytes() - if with_values { 0 } else { entry.value().len() };
+        if page.len() == limit || bytes > PAGE_BYTES && !page.is_empty() {
+            return (page, true);
+        }
+        page.push(entry);
+    }
+    (page, false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::{Op, Put, Request, Txn};
+
+    /// A store with these keys, each with a value of so many bytes.
+    fn store(keys: &[&'static str], length: usize) -> Store {
+        let mut store = Store::default();
+        for key in keys {
+            let put = Op::Put(Put::new(*key, vec![b'x'; length]));
+            store.apply(&Request::Txn(Txn::of(vec![put]))).unwrap();
+        }
+        store
+    }
+
+    /// The keys of a page, whether there are more, and how many keys were looked at.
+    fn read(store: &Store, keys: &KeyRange, limit: usize, values: bool) -> (String, bool, usize) {
+        let mut seen = 0;
+        let entries = store.entries(keys, None).unwrap().inspect(|_| seen += 1);
+        let (entries, has_more) = page(entries, limit, values);
+        let names = entries.iter().map(|entry| entry.key().as_bytes()).collect::<Vec<_>>();
+        (String::from_utf8(names.concat()).unwrap(), has_more, seen)
+    }
+
+    #[test]
+    fn a_page_ends_at_its_limit_in_keys_and_in_bytes() {
+        let all = following(b"", Bytes::new());
+        let small = store(&["a", "b", "c", "d", "e"], 1);
+        assert_eq!(read(&small, &all, 2, true), ("ab".to_owned(), true, 3));
+        assert_eq!(read(&small, &all, 5, true), ("abcde".to_owned(), false, 5));
+        let large = store(&["a", "b", "c", "d", "e"], PAGE_BYTES / 3);
+        assert_eq!(read(&large, &all, 5, true), ("ab".to_owned(), true, 3));
+        assert_eq!(read(&large, &all, 5, false), ("abcde".to_owned(), false, 5));
+        let huge = store(&["a", "b"], 2 * PAGE_BYTES);
+        assert_eq!(read(&huge, &all, 5, true), ("a".to_owned(), true, 2));
+    }
+
+    #[test]
+    fn the_next_page_begins_after_the_last_key() {
+        let store = store(&["a", "b/1", "b/2", "b/3", "c"], 1);
+        let names = |after: &[u8], prefix: &'static str| {
+            read(&store, &following(after, prefix.into()), 9, true).0
+        };
+        assert_eq!((names(b"", "b/"), names(b"b/1", "b/")), ("b/1b/2b/3".into(), "b/2b/3".into()));
+        assert_eq!((names(b"b/3", "b/"), names(b"c", "b/")), (String::new(), String::new()));
+        assert_eq!((names(b"a", "b/"), names(b"b/2", "")), ("b/1b/2b/3".into(), "b/3c".into()));
+    }
+}

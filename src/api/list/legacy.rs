@@ -1,0 +1,52 @@
+//! `/notify` and `/heartbeat`: routes of the original system that only check their fields now.
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::ListService;
+use crate::api::request::{json_body, missing_information, parse_object};
+use crate::api::response::HttpResult;
+use crate::http::body::json as json_answer;
+
+#[derive(Deserialize)]
+struct NotifyBody<'a> {
+    learner_id: Option<u64>,
+    proposal_number: Option<u64>,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+    learned_at: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct HeartbeatBody {
+    #[serde(rename = "leader_id")]
+    _leader_id: Option<u64>,
+    #[serde(rename = "timestamp")]
+    _timestamp: Option<f64>,
+}
+
+impl ListService {
+    /// For old callers: it checks the fields and does nothing else. Learners notify gateways over
+    /// links.
+    pub(in crate::api) async fn notify(&self, request: &mut Request<Incoming>) -> HttpResult {
+        let body = json_body(&self.shared, request).await?;
+        let fields: NotifyBody<'_> = parse_object(&body)?;
+        fields.learner_id.ok_or_else(|| missing_information("learner_id"))?;
+        fields.proposal_number.ok_or_else(|| missing_information("proposal_number"))?;
+        fields.value.ok_or_else(|| missing_information("value"))?;
+        fields.learned_at.ok_or_else(|| missing_information("learned_at"))?;
+        Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))
+    }
+
+    /// For old callers: it checks the fields and does nothing else. A leader sends its heartbeats
+    /// to the acceptors, over links.
+    pub(in crate::api) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
+        let body: Bytes = json_body(&self.shared, request).await?;
+        let _checked: HeartbeatBody = parse_object(&body)?;
+        Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))
+    }
+}

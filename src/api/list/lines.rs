@@ -1,0 +1,635 @@
+//! `POST /send` with a stream: writes each line as a value, and answers each with a line.
+//!
+//! ```text
+//!  body ── Splitter ── Reader ── gateway          each line a command of its own
+//!                        │ replies: LINES_IN_FLIGHT_MAX, in the order of the lines
+//!                        └────── Writer ── answer
+//! ```
+//!
+//! The reader stops while that many answers are not sent, so nobody can send lines without reading
+//! the answers. Such a caller does not delay others: the lines already sent are finished all the
+//! same, and then only their short answers stay in memory.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, EXPECT};
+use hyper::{Request, Response};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::send::Written;
+use super::write::key_of;
+use super::{ListService, Write};
+use crate::api::problem::{RETRY, not_applied, stopping};
+use crate::api::request::check_coding;
+use crate::api::response::HttpResult;
+use crate::http::body::{BodySender, DISCARD_BYTES_MAX, NDJSON, discard, incomplete, with_ok};
+use crate::http::lines::{Line, Splitter, Text};
+use crate::http::room::{Place, Room};
+use crate::http::{Body, Problem, Query, sse};
+use crate::node::client::{CallError, Settled, Submitted};
+use crate::types::IdempotencyKey;
+
+/// Lines of one request whose answers are not sent yet.
+const LINES_IN_FLIGHT_MAX: usize = 256;
+
+/// What the lines of all requests hold until their outcome is known.
+static LINES: Room = Room::new(64 << 20);
+
+/// Bytes that a line holds beside its value.
+const LINE_BYTES: usize = 1 << 10;
+
+/// Lines of one request that are handled at the same time. A line that must ask a learner, or finds
+/// a queue full, does not delay the next one.
+const LINES_AWAITED_MAX: usize = 16;
+
+/// How long nothing may arrive while more is waited for. An empty line keeps a stream alive.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Between two attempts of a line that found a queue full.
+const FULL_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long what is still sent to a stream that has ended is read and thrown away.
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Answers that are ready leave together, in about so many bytes.
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// Chunks of answers that wait for the connection.
+const CHUNKS_WAITING_MAX: usize = 4;
+
+/// Gives the answer to one line.
+type Reply = Pin<Box<dyn Future<Output = Answered> + Send>>;
+
+/// The answer to one line.
+struct Answered {
+    /// Its text, with the newline.
+    text: Vec<u8>,
+    /// One of [`LINES_IN_FLIGHT_MAX`], until the answer is sent.
+    _place: Option<OwnedSemaphorePermit>,
+}
+
+/// The answer to a line whose value was taken.
+#[derive(Serialize)]
+struct LineBody<'a> {
+    line: u64,
+    #[serde(flatten)]
+    written: &'a Written,
+}
+
+/// Why no more lines are taken.
+enum End {
+    /// The caller has gone.
+    Gone,
+    /// This is said in a last line.
+    Failed(Problem),
+}
+
+/// Takes lines, and hands their values to the gateway.
+struct Reader {
+    service: Arc<ListService>,
+    body: Incoming,
+    splitter: Splitter,
+    /// The number of the first line that is not taken.
+    next_line: u64,
+    /// Bytes of one value, under the configuration of the beginning.
+    value_bytes_max: usize,
+    /// The key of the header, of which every line gets its own.
+    key: Option<Vec<u8>>,
+    wait: bool,
+    timeout_ms: Option<u64>,
+    /// Places for lines whose answers are not sent.
+    places: Arc<Semaphore>,
+    /// Room for the bytes of the lines whose outcome is open.
+    room: Arc<Semaphore>,
+    room_bytes_max: usize,
+    replies: mpsc::Sender<Reply>,
+    /// The node stops, or the body broke off: what waits for room waits no more.
+    ending: CancellationToken,
+}
+
+/// Writes answers in the order of their lines.
+struct Writer {
+    replies: Replies,
+    to: BodySender,
+}
+
+/// The replies to the lines that were taken, in their order.
+struct Replies {
+    queue: mpsc::Receiver<Reply>,
+    /// Those out of the queue.
+    awaited: VecDeque<Awaited>,
+    /// How many of them go on.
+    pending: usize,
+    /// No more will come into the queue.
+    has_ended: bool,
+}
+
+/// A reply out of the queue.
+enum Awaited {
+    /// It goes on.
+    Pending(Reply),
+    /// It has come, and waits for those before it, or for the caller.
+    Ready(Answered),
+}
+
+impl ListService {
+    pub(in crate::api) async fn send_lines(&self, request: Request<Incoming>) -> HttpResult {
+        check_coding(request.headers())?;
+        let query = Query::of(request.uri());
+        let limits = self.shared.config().limits.clone();
+        let (wait, timeout_ms) = (query.flag("wait", true)?, query.parse("timeout_ms")?);
+        let key = key_of(request.headers())?.map(Cow::into_owned);
+        let is_waited_for = request.headers().contains_key(EXPECT);
+        let (sender, replies) = mpsc::channel(LINES_IN_FLIGHT_MAX);
+        let mut reader = Reader {
+            service: Arc::new(self.clone()),
+            body: request.into_body(),
+            // A line may end in a carriage return too.
+            splitter: Splitter::new(limits.value_bytes + 1),
+            next_line: 1,
+            value_bytes_max: limits.value_bytes,
+            key,
+            wait,
+            timeout_ms,
+            places: Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX)),
+            room: Arc::new(Semaphore::new(limits.request_bytes)),
+            room_bytes_max: limits.request_bytes,
+            replies: sender,
+            ending: self.shared.closing.child_token(),
+        };
+        // `100 Continue` is only said while no answer has begun, so the body comes first there.
+        let first = if is_waited_for { reader.chunk().await? } else { Some(Bytes::new()) };
+        let (to, gone, body) = Body::channel(CHUNKS_WAITING_MAX);
+        let writer = Writer { replies: Replies::new(replies), to };
+        let writer = async move { gone.run_until_cancelled_owned(writer.run()).await };
+        self.shared.tracker.spawn(async move { tokio::join!(reader.run(first), writer) });
+        let mut response = Response::new(body);
+        response.headers_mut().insert(CONTENT_TYPE, NDJSON);
+        Ok(sse::unbuffered(response))
+    }
+
+    /// Waits for the outcome of a line. While a queue is full, it retries until the timeout of the
+    /// write: many lines are no reason to refuse some.
+    async fn line_settled(
+        &self,
+        mut submitted: Result<Submitted, CallError>,
+        write: Write,
+        ending: &CancellationToken,
+    ) -> Result<Settled, CallError> {
+        let until = Instant::now() + self.timeout(write.timeout_ms);
+        loop {
+            let settled = self.list.settled(submitted?).await;
+            if !settled.as_ref().is_err_and(CallError::is_queue_full) || ending.is_cancelled() {
+                return settled;
+            }
+            sleep(FULL_PAUSE).await;
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return settled;
+            }
+            let timeout_ms = Some(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+            // The refused attempt was certainly not applied, so the next one may have another id.
+            submitted = self.submit(Write { timeout_ms, ..write.clone() }).await;
+        }
+    }
+}
+
+impl Reader {
+    /// Takes lines, of which `first` is the beginning, until there are no more.
+    async fn run(mut self, first: Option<Bytes>) {
+        let closing = self.service.shared.closing.clone();
+        // Between handing a line on, queueing its reply and counting it nothing is awaited, so none
+        // is lost or counted twice where this ends.
+        let ended = closing.run_until_cancelled(self.take_all(first)).await;
+        let problem = match ended {
+            Some(Ok(()) | Err(End::Gone)) => return,
+            Some(Err(End::Failed(problem))) => {
+                self.ending.cancel();
+                problem
+            }
+            None => stopping(),
+        };
+        let number = self.next_line;
+        let hint = if self.key.is_some() {
+            // The keys go by the numbers of the lines.
+            format!(
+                "nothing from line {number} on was taken: send all lines again under the same key, \
+                 and none is applied twice"
+            )
+        } else {
+            format!("nothing from line {number} on was taken: send it again")
+        };
+        let last = refused(number, not_applied(problem).hint(hint));
+        let last = Answered { text: last, _place: None };
+        let Self { mut body, replies, .. } = self;
+        // The writer ends before this one only when the caller has gone.
+        drop(replies.send(Box::pin(std::future::ready(last))).await);
+        drop(replies);
+        // A caller who is still sending would meet a cut connection before the answers.
+        drop(timeout(DISCARD_TIMEOUT, discard(&mut body, DISCARD_BYTES_MAX)).await);
+    }
+
+    async fn take_all(&mut self, first: Option<Bytes>) -> Result<(), End> {
+        let mut next = first;
+        while let Some(mut chunk) = next {
+            while let Some(line) = self.splitter.next(&mut chunk) {
+                self.take(&line).await?;
+                self.next_line = line.number + 1;
+            }
+            next = self.chunk().await.map_err(End::Failed)?;
+        }
+        if let Some(line) = self.splitter.finish() {
+            self.take(&line).await?;
+            self.next_line = line.number + 1;
+        }
+        Ok(())
+    }
+
+    /// The next bytes; `None` at the end.
+    async fn chunk(&mut self) -> Result<Option<Bytes>, Problem> {
+        loop {
+            let frame = timeout(IDLE_TIMEOUT, self.body.frame());
+            match frame.await.map_err(|_| idle())? {
+                None => return Ok(None),
+                Some(Ok(frame)) => {
+                    if let Ok(data) = frame.into_data() {
+                        return Ok(Some(data));
+                    }
+                }
+                Some(Err(error)) => return Err(incomplete(&error)),
+            }
+        }
+    }
+
+    /// Hands a line on, once there is room for it.
+    async fn take(&mut self, line: &Line) -> Result<(), End> {
+        let value = value_of(line, self.value_bytes_max).transpose();
+        let Some(value) = value else { return Ok(()) };
+        // First of all: who does not read his answers waits here, and holds no room that others
+        // need.
+        let place = self.places.clone().acquire_owned().await.map_err(|_| End::Gone)?;
+        let value = match value {
+            Ok(value) => value,
+            Err(problem) => {
+                let text = refused(line.number, not_applied(problem));
+                let answered = Answered { text, _place: Some(place) };
+                let reply = Box::pin(std::future::ready(answered));
+                return self.replies.send(reply).await.map_err(|_| End::Gone);
+            }
+        };
+        let bytes = value.len().min(self.room_bytes_max);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let room = self.room.clone().acquire_many_owned(bytes).await.map_err(|_| End::Gone)?;
+        let held = held(value.len() + LINE_BYTES).await.map_err(End::Failed)?;
+        let next = self.replies.reserve().await.map_err(|_| End::Gone)?;
+        let write = Write {
+            values: vec![value],
+            key: self.key.as_ref().map(|key| key_of_line(key, line.number)),
+            wait: self.wait,
+            timeout_ms: self.timeout_ms,
+            is_list: false,
+        };
+        let submitted = self.service.submit(write.clone()).await;
+        next.send(self.reply(line.number, submitted, write, place, (room, held)));
+        Ok(())
+    }
+
+    /// The reply to a line that was handed on; `room` is held until then.
+    fn reply(
+        &self,
+        number: u64,
+        submitted: Result<Submitted, CallError>,
+        write: Write,
+        place: OwnedSemaphorePermit,
+        room: (OwnedSemaphorePermit, Place),
+    ) -> Reply {
+        let (service, ending) = (self.service.clone(), self.ending.clone());
+        Box::pin(async move {
+            let settled = service.line_settled(submitted, write, &ending).await;
+            drop(room);
+            let text = match settled {
+                Ok(settled) => accepted(number, &Written::of(settled, "value sent", false)),
+                Err(error) => refused(number, error.into()),
+            };
+            Answered { text, _place: Some(place) }
+        })
+    }
+}
+
+/// Waits while the lines of other requests hold all there is for them.
+async fn held(bytes: usize) -> Result<Place, Problem> {
+    timeout(IDLE_TIMEOUT, LINES.take(bytes)).await.map_err(|_| {
+        Problem::too_many_requests("Too many lines in flight", RETRY)
+            .detail("the lines of other requests take all the memory there is for them")
+    })
+}
+
+impl Writer {
+    async fn run(mut self) {
+        let mut text = Vec::new();
+        // Those whose answers are in `text`.
+        let mut places = Vec::new();
+        loop {
+            let answered = tokio::select! {
+                biased;
+                answered = self.replies.next(), if text.len() < CHUNK_BYTES => answered,
+                // What is ready leaves before what is not is waited for.
+                () = std::future::ready(()), if !text.is_empty() => {
+                    if !self.send(std::mem::take(&mut text)).await {
+                        return;
+                    }
+                    places.clear();
+                    continue;
+                }
+            };
+            let Some(Answered { text: more, _place: place }) = answered else { break };
+            text.extend_from_slice(&more);
+            places.push(place);
+        }
+        if !text.is_empty() {
+            // Whether the caller still reads changes nothing any more.
+            self.send(text).await;
+        }
+    }
+
+    /// Sends a part of the answer, and has the lines behind it go on meanwhile. Whether the caller
+    /// is still there.
+    async fn send(&mut self, text: Vec<u8>) -> bool {
+        tokio::select! {
+            biased;
+            sent = self.to.send_data(Bytes::from(text)) => sent.is_ok(),
+            never = self.replies.go_on() => match never {},
+        }
+    }
+}
+
+impl Replies {
+    fn new(queue: mpsc::Receiver<Reply>) -> Self {
+        Self { queue, awaited: VecDeque::new(), pending: 0, has_ended: false }
+    }
+
+    /// The next answer; it may be given up and asked for again.
+    async fn next(&mut self) -> Option<Answered> {
+        std::future::poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// Has the lines go on, without an end, while nobody takes their answers.
+    async fn go_on(&mut self) -> Infallible {
+        std::future::poll_fn(|cx| {
+            self.poll_all(cx);
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Answered>> {
+        self.poll_all(cx);
+        match self.awaited.pop_front() {
+            Some(Awaited::Ready(answered)) => Poll::Ready(Some(answered)),
+            Some(pending) => {
+                self.awaited.push_front(pending);
+                Poll::Pending
+            }
+            None if self.has_ended => Poll::Ready(None),
+            None => Poll::Pending,
+        }
+    }
+
+    /// Takes replies out of the queue as long as few go on, and has those go on.
+    fn poll_all(&mut self, cx: &mut Context<'_>) {
+        loop {
+            while self.pending < LINES_AWAITED_MAX && !self.has_ended {
+                match self.queue.poll_recv(cx) {
+                    Poll::Ready(Some(reply)) => {
+                        self.awaited.push_back(Awaited::Pending(reply));
+                        self.pending += 1;
+                    }
+                    Poll::Ready(None) => self.has_ended = true,
+                    Poll::Pending => break,
+                }
+            }
+            let before = self.pending;
+            for awaited in &mut self.awaited {
+                if let Awaited::Pending(reply) = awaited
+                    && let Poll::Ready(answered) = reply.as_mut().poll(cx)
+                {
+                    *awaited = Awaited::Ready(answered);
+                    self.pending -= 1;
+                }
+            }
+            if self.pending == before {
+                return;
+            }
+        }
+    }
+}
+
+fn accepted(line: u64, written: &Written) -> Vec<u8> {
+    let mut text = with_ok(true, &LineBody { line, written });
+    text.push(b'\n');
+    text
+}
+
+fn refused(line: u64, problem: Problem) -> Vec<u8> {
+    let mut text = problem.member("line", line).to_json().to_vec();
+    text.push(b'\n');
+    text
+}
+
+/// The problem of a body of which nothing arrives any more.
+fn idle() -> Problem {
+    Problem::request_timeout(IDLE_TIMEOUT)
+        .detail(format!("nothing arrived for {} ms", IDLE_TIMEOUT.as_millis()))
+}
+
+/// The key of one line under the key of its request: the same when both are sent again, and a
+/// single write may use it as well.
+fn key_of_line(key: &[u8], number: u64) -> IdempotencyKey {
+    IdempotencyKey::of(&[key, b"/", number.to_string().as_bytes()].concat())
+}
+
+/// The value that a line is, as it was written; `None` of an empty line.
+///
+/// # Errors
+/// 400 that names line and column, 413 over the limit of a value.
+fn value_of(line: &Line, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
+    let number = line.number;
+    let too_long = |bytes: u64| {
+        let most = u64::try_from(bytes_max).unwrap_or(u64::MAX);
+        Problem::payload_too_large("limits.value_bytes", most, Some(bytes))
+            .detail(format!("line {number} has {bytes} bytes; limits.value_bytes allows {most}"))
+    };
+    let text = match &line.text {
+        Text::Whole(text) => text,
+        Text::TooLong { bytes } => return Err(too_long(*bytes)),
+    };
+    if text.iter().all(u8::is_ascii_whitespace) {
+        return Ok(None);
+    }
+    let value: &RawValue = serde_json::from_slice(text).map_err(|error| {
+        // It knows this line alone, as line 1.
+        let said = error.to_string();
+        let place = format!(" at line {} column {}", error.line(), error.column());
+        let what = said.strip_suffix(&place).unwrap_or(&said);
+        Problem::bad_request("Malformed JSON")
+            .detail(format!("{what} at line {number} column {}", error.column()))
+            .member("column", error.column())
+    })?;
+    if value.get() == "null" {
+        return Err(Problem::bad_request("Value required").hint("any JSON value but null"));
+    }
+    if value.get().len() > bytes_max {
+        return Err(too_long(u64::try_from(value.get().len()).unwrap_or(u64::MAX)));
+    }
+    // Copied, since what is kept of it must not keep its whole chunk.
+    Ok(Some(Bytes::copy_from_slice(value.get().as_bytes())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(text: &[u8]) -> Line {
+        Line { number: 7, text: Text::Whole(Bytes::copy_from_slice(text)) }
+    }
+
+    fn refusal(text: &[u8]) -> String {
+        let problem = value_of(&line(text), 16).unwrap_err();
+        String::from_utf8(refused(7, problem)).unwrap()
+    }
+
+    #[test]
+    fn a_line_is_one_value_as_it_was_written() {
+        for (text, value) in [
+            ("1.10", "1.10"),
+            (" \"ä\" \r", "\"ä\""),
+            ("{\"value\": 1}", "{\"value\": 1}"),
+            ("[1, 2]", "[1, 2]"),
+            ("\"0123456789abcd\"\r", "\"0123456789abcd\""),
+        ] {
+            assert_eq!(value_of(&line(text.as_bytes()), 16).unwrap().unwrap(), value);
+        }
+        for empty in ["", " \t\r"] {
+            assert_eq!(value_of(&line(empty.as_bytes()), 16).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn a_bad_line_is_refused_with_its_number_and_the_column() {
+        assert_eq!(
+            refusal(b"{\"a\": }"),
+            concat!(
+                r#"{"ok":false,"type":"urn:paxosd:problem:bad-request","#,
+                r#""title":"Bad request","status":400,"#,
+                r#""detail":"expected value at line 7 column 7","error":"Malformed JSON","#,
+                "\"column\":7,\"line\":7}\n"
+            )
+        );
+        assert!(refusal(b"1 2").contains(r#""detail":"trailing characters at line 7 column 3""#));
+        assert!(refusal(b"\"\xff\"").contains(r#""error":"Malformed JSON","column":"#));
+        assert!(refusal(b"null").contains(r#""error":"Value required""#));
+    }
+
+    #[test]
+    fn a_line_over_the_limit_is_refused_with_its_size() {
+        let detail = r#""detail":"line 7 has 17 bytes; limits.value_bytes allows 16""#;
+        assert!(refusal(b"\"0123456789abcde\"").contains(detail));
+        let skipped = Line { number: 7, text: Text::TooLong { bytes: 17 } };
+        assert!(value_of(&skipped, 16).unwrap_err().to_string().starts_with("413 line 7 has 17"));
+    }
+
+    #[test]
+    fn every_line_has_a_key_of_its_own_that_a_single_write_can_use() {
+        assert_eq!(key_of_line(b"order", 12), IdempotencyKey::of(b"order/12"));
+    }
+
+    fn answered(text: &str) -> Answered {
+        Answered { text: text.into(), _place: None }
+    }
+
+    #[tokio::test]
+    async fn answers_leave_in_the_order_of_their_lines_and_those_that_are_ready_together() {
+        let (sender, replies) = mpsc::channel::<Reply>(8);
+        let (to, _, mut body) = Body::channel(CHUNKS_WAITING_MAX);
+        let (late, waits) = tokio::sync::oneshot::channel::<Answered>();
+        let ready = |text: &str| -> Reply { Box::pin(std::future::ready(answered(text))) };
+        sender.send(ready("1\n")).await.unwrap();
+        sender.send(ready("2\n")).await.unwrap();
+        sender.send(Box::pin(async { waits.await.unwrap() })).await.unwrap();
+        sender.send(ready("4\n")).await.unwrap();
+        drop(sender);
+        let writer = tokio::spawn(Writer { replies: Replies::new(replies), to }.run());
+        let mut chunk = async || body.frame().await.map(|it| it.unwrap().into_data().unwrap());
+        assert_eq!(chunk().await.unwrap(), "1\n2\n");
+        assert!(late.send(answered("3\n")).is_ok());
+        assert_eq!(chunk().await.unwrap(), "3\n4\n");
+        assert_eq!(chunk().await, None);
+        writer.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_late_answer_does_not_keep_the_next_ones_from_going_on() {
+        let (sender, replies) = mpsc::channel::<Reply>(LINES_AWAITED_MAX + 1);
+        let (to, _, mut body) = Body::channel(CHUNKS_WAITING_MAX);
+        let begun = Arc::new(tokio::sync::Barrier::new(LINES_AWAITED_MAX));
+        for _ in 0..LINES_AWAITED_MAX {
+            let begun = begun.clone();
+            let reply = async move {
+                // No reply comes before all have begun.
+                begun.wait().await;
+                answered("x")
+            };
+            sender.send(Box::pin(reply)).await.unwrap();
+        }
+        drop(sender);
+        let writer = tokio::spawn(Writer { replies: Replies::new(replies), to }.run());
+        let mut text = Vec::new();
+        while let Some(frame) = body.frame().await {
+            text.extend_from_slice(&frame.unwrap().into_data().unwrap());
+        }
+        assert_eq!(text, [b'x'; LINES_AWAITED_MAX]);
+        writer.await.unwrap();
+    }
+    #[tokio::test]
+    async fn the_lines_of_a_caller_who_takes_no_answers_are_finished() {
+        let (sender, replies) = mpsc::channel::<Reply>(LINES_IN_FLIGHT_MAX);
+        let (to, _, mut body) = Body::channel(1);
+        let places = Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX));
+        let (room, is_free) = mpsc::channel::<()>(1);
+        // Each answer fills a chunk, so that the first ones already wait for the caller.
+        let text = "x".repeat(CHUNK_BYTES);
+        for _ in 0..LINES_IN_FLIGHT_MAX {
+            let place = places.clone().acquire_owned().await.unwrap();
+            let (room, text) = (room.clone(), text.clone());
+            let reply = async move {
+                tokio::task::yield_now().await;
+                drop(room);
+                Answered { _place: Some(place), ..answered(&text) }
+            };
+            sender.send(Box::pin(reply)).await.unwrap();
+        }
+        drop((sender, room));
+        let writer = tokio::spawn(Writer { replies: Replies::new(replies), to }.run());
+        let mut is_free = is_free;
+        timeout(Duration::from_secs(10), is_free.recv()).await.expect("all lines are finished");
+        assert!(places.available_permits() < 8, "answers that are not sent keep their places");
+        while let Some(frame) = body.frame().await {
+            assert_eq!(frame.unwrap().into_data().unwrap(), text);
+        }
+        writer.await.unwrap();
+        assert_eq!(places.available_permits(), LINES_IN_FLIGHT_MAX);
+    }
+}

@@ -1,0 +1,123 @@
+//! `GET /requests/{id}`: what became of a write.
+
+use hyper::StatusCode;
+use serde_json::json;
+
+use super::{ListService, ValuesService};
+use crate::api::request::parse_request_id;
+use crate::api::response::{Fields, HttpResult};
+use crate::http::Problem;
+use crate::http::body::json as json_answer;
+use crate::node::learner::FoundCommand;
+use crate::paxos::state_machine::Outcome;
+use crate::types::{Ballot, Slot};
+
+impl ListService {
+    /// What the gateway can find out. It cancels a write that nobody retries any more, so that its
+    /// outcome is final.
+    pub(in crate::api) async fn request(&self, id: &str) -> HttpResult {
+        let id = parse_request_id(id)?;
+        let (outcome, chosen) = self.list.outcome(id).await?;
+        let fields = describe(outcome, chosen).with("request_id", &id.to_string());
+        Ok(json_answer(StatusCode::OK, &fields))
+    }
+}
+
+impl ValuesService {
+    /// What the log knows of a request: the gateways ask this.
+    pub(in crate::api) async fn outcome(&self, id: &str) -> HttpResult {
+        let name = parse_request_id(id)?;
+        let learner = self.learner.serving()?;
+        let (known, orphan) = self.learner.known(name).await?;
+        let body = match (known, orphan) {
+            (Outcome::Unknown, _) => return Err(Problem::not_found(&format!("request {id}"))),
+            (Outcome::Forgotten, _) => {
+                let found = self.learner.search(name).await?;
+                // The log will refuse it from now on. So if it is not there, it is not applied,
+                // unless it was deleted.
+                let is_whole = *learner.deleted.borrow() == Slot::ZERO;
+                let absent = if is_whole { Outcome::NotApplied } else { Outcome::Unknown };
+                found.map_or_else(|| describe(absent, None), describe_found)
+            }
+            (Outcome::Pending, Some(target)) => {
+                // A session of its gateway that is evicted by now may have delivered it; only where
+                // none has, it can be cancelled.
+                let found = self.learner.search(name).await?;
+                let is_first = target.session == target.session.life();
+                let is_whole = *learner.deleted.borrow() == Slot::ZERO;
+                match found {
+                    Some(found) => describe_found(found),
+                    None if is_first || is_whole => {
+                        describe(known, None).with("cancel", &target.to_string())
+                    }
+                    None => describe(Outcome::Unknown, None),
+                }
+            }
+            // A cancellation itself adds no value.
+            (known, _) if known.is_of_target() => describe(Outcome::NotApplied, None),
+            (known, _) => describe(known, None),
+        };
+        Ok(json_answer(StatusCode::OK, &body))
+    }
+}
+
+/// The fields that describe `outcome`. If the request was applied, `chosen` adds its slot and the
+/// ballot at which it was chosen.
+fn describe(outcome: Outcome, chosen: Option<(Slot, Ballot)>) -> Fields {
+    let state = Fields::of(json!({ "state": outcome.state() }));
+    let applied = match (outcome.indices(), outcome.revision()) {
+        (Some((first, last)), _) => state
+            .with("index", &first.get())
+            .with("first_index", &first.get())
+            .with("last_index", &last.get()),
+        (None, Some(revision)) => state.with("revision", &revision.get()),
+        (None, None) => return state,
+    };
+    let Some((slot, ballot)) = chosen else { return applied };
+    applied.with("slot", &slot.get()).with("proposal_number", &ballot.proposal_number())
+}
+
+fn describe_found(FoundCommand { outcome, slot, ballot }: FoundCommand) -> Fields {
+    describe(outcome, Some((slot, ballot)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::client::Described;
+    use crate::types::{Index, Revision};
+
+    #[test]
+    fn a_gateway_passes_on_what_a_learner_says() {
+        let (first, last) = (Index::new(3), Index::new(5));
+        let revision = Revision::new(7);
+        let chosen = Some((Slot::new(9), Ballot::from_proposal_number(701).unwrap()));
+        for (outcome, chosen) in [
+            (Outcome::Applied { first, last }, chosen),
+            (Outcome::Applied { first, last }, None),
+            (Outcome::Keys { before: revision, after: revision }, chosen),
+            (Outcome::NotApplied, None),
+            (Outcome::Pending, None),
+            (Outcome::Unknown, None),
+        ] {
+            let text = serde_json::to_string(&describe(outcome, chosen)).unwrap();
+            let read: Described = serde_json::from_str(&text).unwrap();
+            assert_eq!((read.outcome(), read.chosen()), (outcome, chosen), "{text}");
+        }
+    }
+
+    #[test]
+    fn every_outcome_has_a_state_and_only_applied_ones_have_indices() {
+        let (first, last) = (Index::new(3), Index::new(5));
+        for (outcome, text) in [
+            (Outcome::KeyReused, r#"{"state":"not_applied"}"#),
+            (Outcome::Forgotten, r#"{"state":"unknown"}"#),
+            (
+                Outcome::TargetApplied { first, last },
+                r#"{"first_index":3,"index":3,"last_index":5,"state":"applied"}"#,
+            ),
+        ] {
+            assert_eq!(serde_json::to_string(&describe(outcome, None)).unwrap(), text);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! `GET /read`: forwards a read of values to a learner that answers.
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+
+use super::ListService;
+use crate::api::request::{is_linearizable, timeout_of};
+use crate::api::response::{HttpResult, served_by};
+use crate::http::Query;
+use crate::http::body::json_bytes;
+use crate::node::client::UseHttp;
+use crate::paxos::message::Reading;
+use crate::types::Index;
+
+/// The most values that a read over a link may ask for. Longer reads use HTTP.
+const SHORT_VALUES_MAX: u32 = 16;
+
+impl ListService {
+    /// Short reads go over a link if they can, and all others over HTTP.
+    pub(in crate::api) async fn read(&self, request: Request<Incoming>) -> HttpResult {
+        let query = Query::of(request.uri());
+        let timeout = timeout_of(&self.shared, query)?;
+        let mut use_http = UseHttp::default();
+        if let Some(reading) = short_reading(query) {
+            match self.learners.read_over_link(reading, timeout).await {
+                Ok((learner, body)) => {
+                    return Ok(served_by(&self.shared, learner, json_bytes(StatusCode::OK, body)));
+                }
+                Err(error) => use_http = error,
+            }
+        }
+        let path = request
+            .uri()
+            .query()
+            .map_or_else(|| "/get-values".to_owned(), |query| format!("/get-values?{query}"));
+        let is_linearizable = is_linearizable(query).unwrap_or(false);
+        let forwarded = self.learners.forward(use_http, &path, is_linearizable, timeout);
+        let (learner, response) = Box::pin(forwarded).await?;
+        Ok(served_by(&self.shared, learner, response))
+    }
+}
+
+/// The read that a query asks for, if the query is valid and short enough for a link.
+fn short_reading(query: Query<'_>) -> Option<Reading> {
+    let linearizable = is_linearizable(query).ok()?;
+    let limit = query.parse("limit").ok()??;
+    let after = Index::new(query.parse("after").ok()?.unwrap_or(0));
+    let from = query.parse("from").ok()?.map(Index::new);
+    let reading = Reading { linearizable, after, from, limit };
+    (1..=SHORT_VALUES_MAX).contains(&limit).then_some(reading)
+}

@@ -1,0 +1,152 @@
+//! `POST /send` and `POST /propose`: hands a write to the gateway, and responds with its outcome.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::{Deserialize, Serialize};
+
+use super::{ListService, Write};
+use crate::api::problem::{not_applied, stopping};
+use crate::api::request::{json_body, parse_object, timeout_or};
+use crate::api::response::HttpResult;
+use crate::http::body::{is_ndjson, json as json_answer};
+use crate::http::{Problem, Query};
+use crate::node::client::{CallError, Delivery, Settled, Submitted};
+use crate::node::proposer_status;
+use crate::paxos::state_machine::Outcome;
+use crate::types::IdempotencyKey;
+
+/// The answer to a write that did not fail.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(in crate::api) enum Written {
+    /// The write is under way, and its caller does not wait for it.
+    Accepted(AcceptedBody),
+    /// It is delivered.
+    Delivered(WrittenBody),
+}
+
+/// The answer to a caller that does not wait.
+#[derive(Serialize)]
+pub(in crate::api) struct AcceptedBody {
+    request_id: String,
+    status: &'static str,
+}
+
+/// The answer to a delivered write.
+#[derive(Serialize)]
+pub(in crate::api) struct WrittenBody {
+    status: &'static str,
+    /// The proposer, the proposal number and the slot are unknown for a repeated request whose value
+    /// is deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proposer_id: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proposal_number: Option<u64>,
+    request_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u64>,
+    index: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_index: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct ProposeBody<'a> {
+    #[serde(borrow, default)]
+    request_id: Option<Cow<'a, str>>,
+    #[serde(default)]
+    wait: Option<bool>,
+}
+
+impl Written {
+    /// `status` is the word for a delivered write. `is_list` adds the first and the last index.
+    pub(super) fn of(settled: Settled, status: &'static str, is_list: bool) -> Self {
+        match settled {
+            Settled::Accepted(id) => {
+                Self::Accepted(AcceptedBody { request_id: id.to_string(), status: "accepted" })
+            }
+            Settled::Delivered(Delivery { request_id, first, last, chosen }) => {
+                let (slot, proposal_number) = chosen.unzip();
+                Self::Delivered(WrittenBody {
+                    status,
+                    proposer_id: proposal_number.map(|number| number % 100),
+                    proposal_number,
+                    request_id,
+                    slot,
+                    index: first.get(),
+                    first_index: is_list.then(|| first.get()),
+                    last_index: is_list.then(|| last.get()),
+                })
+            }
+        }
+    }
+}
+
+impl ListService {
+    pub(in crate::api) async fn send(&self, mut request: Request<Incoming>) -> HttpResult {
+        if is_ndjson(request.headers()) {
+            return Box::pin(self.send_lines(request)).await.map_err(not_applied);
+        }
+        let body = json_body(&self.shared, &mut request).await.map_err(not_applied)?;
+        let query = Query::of(request.uri());
+        let write = Write::parse(&self.shared.config().limits, &body, request.headers(), query)
+            .map_err(not_applied)?;
+        // The values are copied. The body's memory is freed now, because the outcome may take long.
+        drop(body);
+        self.write(write, "value sent").await
+    }
+
+    pub(in crate::api) async fn propose(&self, mut request: Request<Incoming>) -> HttpResult {
+        let uri = request.uri().clone();
+        let query = Query::of(&uri);
+        let forward = query.flag("forward", true).map_err(not_applied)?;
+        let body = json_body(&self.shared, &mut request).await.map_err(not_applied)?;
+        let fields: ProposeBody<'_> = parse_object(&body).map_err(not_applied)?;
+        let mut write = Write::parse(&self.shared.config().limits, &body, request.headers(), query)
+            .map_err(not_applied)?;
+        if let Some(id) = fields.request_id {
+            write.key = Some(IdempotencyKey::of(id.as_bytes()));
+        }
+        if !forward {
+            let status = proposer_status(self.proposer.as_ref()).await.ok_or_else(stopping)?;
+            if !status.is_leader {
+                let leader = status.leader.map(|ballot| u64::from(ballot.proposer.node().get()));
+                return Err(Problem::forbidden("Not the leader")
+                    .outcome(Outcome::NotApplied)
+                    .leader(leader)
+                    .member("current_leader", leader)
+                    .hint("send it to the leader, or leave out forward=false"));
+            }
+        }
+        write.wait = fields.wait.unwrap_or(write.wait);
+        // The values are copied. The body's memory is freed now, because the outcome may take long.
+        drop(body);
+        self.write(write, "proposal received").await
+    }
+
+    /// Hands a write to the gateway, which keeps the order of these calls.
+    pub(super) async fn submit(&self, write: Write) -> Result<Submitted, CallError> {
+        let timeout = self.timeout(write.timeout_ms);
+        self.list.submit(write.values, write.key, timeout, write.wait).await
+    }
+
+    /// How long the caller of a write waits: `timeout_ms`, or the configured time.
+    pub(super) fn timeout(&self, timeout_ms: Option<u64>) -> Duration {
+        timeout_or(timeout_ms, self.shared.config().client.timeout_ms)
+    }
+
+    /// Writes the values, and responds with `status` when they are delivered.
+    async fn write(&self, write: Write, status: &'static str) -> HttpResult {
+        let is_list = write.is_list;
+        let settled = self.list.settled(self.submit(write).await?).await?;
+        Ok(match Written::of(settled, status, is_list) {
+            Written::Accepted(body) => json_answer(StatusCode::ACCEPTED, &body),
+            Written::Delivered(body) => json_answer(StatusCode::OK, &body),
+        })
+    }
+}

@@ -1,0 +1,134 @@
+//! Reads of values at a learner: a page, one value, or the newest values of one gateway.
+
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::ValuesService;
+use crate::api::request::{is_linearizable, timeout_of};
+use crate::api::response::HttpResult;
+use crate::http::body::json as json_answer;
+use crate::http::{Problem, Query};
+use crate::node::Shared;
+use crate::node::learner::{Origin, Text, Wanted};
+use crate::paxos::log_file::ValueAt;
+use crate::paxos::message::Reading;
+use crate::types::{Index, NodeId};
+
+/// The default number of values on a page.
+const PAGE_DEFAULT: usize = 1000;
+
+/// How many of the newest values are searched for those of one gateway.
+const DELIVERIES_SEARCHED: u64 = 10_000;
+
+/// The total size of the values that this search returns.
+const DELIVERIES_BYTES_MAX: usize = 4 << 20;
+
+impl ValuesService {
+    /// A page of values.
+    pub(in crate::api) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
+        let (reading, timeout) = read_query(&self.shared, Query::of(request.uri()))?;
+        let plan = self.learner.plan(reading, timeout).await?;
+        self.respond_with(Text::page(&plan), plan, timeout).await
+    }
+
+    /// One value.
+    pub(in crate::api) async fn value(&self, index: &str) -> HttpResult {
+        let wanted: u64 = index.parse().ok().filter(|&index| index > 0).ok_or_else(|| {
+            Problem::bad_request("Bad index").detail(format!("`{index}` is not an index from 1 on"))
+        })?;
+        let from = Some(Index::new(wanted));
+        let reading = Reading { linearizable: true, after: Index::ZERO, from, limit: 1 };
+        let timeout = self.shared.client_timeout();
+        let plan = self.learner.plan(reading, timeout).await?;
+        if plan.from == plan.until {
+            return Err(Problem::not_found(&format!("index {index}"))
+                .detail(format!("the highest index is {}", plan.delivered)));
+        }
+        self.respond_with(Text::object(&plan), plan, timeout).await
+    }
+
+    /// The newest values that one gateway sent, for a gateway that has restarted.
+    pub(in crate::api) async fn deliveries(
+        &self,
+        client: &str,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
+        let client = client.parse().ok().and_then(|id| NodeId::new(id).ok()).ok_or_else(|| {
+            Problem::bad_request("Bad client id").detail(format!("`{client}` is no node id"))
+        })?;
+        let limit = Query::of(request.uri()).parse("limit")?.unwrap_or(PAGE_DEFAULT);
+        let learner = self.learner.serving_for(false)?;
+        let delivered = *learner.delivered.borrow();
+        let wanted = Wanted {
+            from: Index::new(delivered.get().saturating_sub(DELIVERIES_SEARCHED)).next(),
+            origin: Some(client),
+            count_max: limit,
+            bytes_max: DELIVERIES_BYTES_MAX,
+        };
+        let values = self.learner.newest(wanted).await?;
+        let delivery =
+            |value| DeliveryBody { value: ValueBody::of(value), learned_at_ms: value.at_ms };
+        let deliveries = values.iter().map(delivery).collect();
+        let body = DeliveriesBody { learner_id: self.shared.me.id.get(), deliveries };
+        Ok(json_answer(StatusCode::OK, &body))
+    }
+}
+
+/// The read that the query of `/get-values` asks for, and its timeout.
+pub(in crate::api) fn read_query(
+    shared: &Shared,
+    query: Query<'_>,
+) -> Result<(Reading, Duration), Problem> {
+    let linearizable = is_linearizable(query)?;
+    let limit: usize = query.parse("limit")?.unwrap_or(PAGE_DEFAULT);
+    let most = shared.config().learner.page_values_max;
+    if limit == 0 || limit > most {
+        return Err(Problem::bad_request("Bad query")
+            .detail(format!("limit={limit} is not in 1 to {most}")));
+    }
+    let reading = Reading {
+        linearizable,
+        after: Index::new(query.parse("after")?.unwrap_or(0)),
+        from: query.parse("from")?.map(Index::new),
+        limit: u32::try_from(limit).unwrap_or(u32::MAX),
+    };
+    Ok((reading, timeout_of(shared, query)?))
+}
+
+/// The JSON text of a value.
+pub(in crate::api) fn raw(value: &ValueAt) -> Option<&RawValue> {
+    serde_json::from_slice(&value.value).ok()
+}
+
+/// A value with all that is known of it.
+#[derive(Serialize)]
+pub(in crate::api) struct ValueBody<'a> {
+    index: u64,
+    value: Option<&'a RawValue>,
+    #[serde(flatten)]
+    origin: Origin,
+}
+
+impl<'a> ValueBody<'a> {
+    pub(in crate::api) fn of(value: &'a ValueAt) -> Self {
+        Self { index: value.index.get(), value: raw(value), origin: Origin::of(value) }
+    }
+}
+
+/// What a gateway that has restarted is told.
+#[derive(Serialize)]
+struct DeliveriesBody<'a> {
+    learner_id: u8,
+    deliveries: Vec<DeliveryBody<'a>>,
+}
+
+#[derive(Serialize)]
+struct DeliveryBody<'a> {
+    #[serde(flatten)]
+    value: ValueBody<'a>,
+    learned_at_ms: u64,
+}

@@ -1,0 +1,186 @@
+//! Reads a write from a request: its values, its idempotency key and its options.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use hyper::header::{HeaderMap, HeaderName};
+use serde::Deserialize;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::api::problem::too_large;
+use crate::api::request::parse_object;
+use crate::config::Limits;
+use crate::http::{Problem, Query};
+use crate::types::{Batch, IdempotencyKey, Operation};
+
+/// The header with the idempotency key.
+const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The longest `Idempotency-Key`, in bytes.
+const KEY_BYTES_MAX: usize = 255;
+
+/// A write request.
+#[derive(Debug, Clone)]
+pub struct Write {
+    /// The values, each exactly as the caller wrote it.
+    pub values: Vec<Bytes>,
+    /// The idempotency key: writes with the same key happen once.
+    pub key: Option<IdempotencyKey>,
+    /// Whether the caller waits for the outcome.
+    pub wait: bool,
+    pub(in crate::api) timeout_ms: Option<u64>,
+    /// Whether the caller sent a list, `values`. Then the answer has a first and a last index.
+    pub(in crate::api) is_list: bool,
+}
+
+#[derive(Deserialize)]
+struct WriteBody<'a> {
+    #[serde(borrow, default)]
+    value: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    values: Option<Vec<&'a RawValue>>,
+}
+
+impl Write {
+    /// Reads a write from a request and checks it against `limits`.
+    ///
+    /// # Errors
+    /// 400 if the body, a header or an option is invalid, 413 over a limit.
+    pub fn parse(
+        limits: &Limits,
+        body: &Bytes,
+        headers: &HeaderMap,
+        query: Query<'_>,
+    ) -> Result<Self, Problem> {
+        let fields: WriteBody<'_> = parse_object(body)?;
+        let (given, is_list) = match (fields.value, fields.values) {
+            (Some(_), Some(_)) => {
+                return Err(Problem::bad_request("Both value and values")
+                    .hint("send either `value` or `values`, not both"));
+            }
+            (Some(value), None) => (vec![value], false),
+            (None, Some(values)) => (values, true),
+            (None, None) => (Vec::new(), false),
+        };
+        if given.is_empty() || given.iter().any(|value| value.get() == "null") {
+            return Err(Problem::bad_request("Value required")
+                .hint("send {\"value\": …} with any JSON value but null"));
+        }
+        if given.len() > limits.request_values {
+            return Err(too_many_values(limits, given.len()));
+        }
+        for value in &given {
+            check_value(limits, value)?;
+        }
+        let key = key_of(headers)?.map(|key| IdempotencyKey::of(&key));
+        let values = given.iter().map(|value| Bytes::copy_from_slice(value.get().as_bytes()));
+        Ok(Self {
+            values: values.collect(),
+            key,
+            wait: query.flag("wait", true)?,
+            timeout_ms: query.parse("timeout_ms")?,
+            is_list,
+        })
+    }
+}
+
+/// The text of the caller's `Idempotency-Key`. It may be a quoted string as in RFC 8941:
+/// `"order-1"` is the same key as `order-1`.
+pub(in crate::api) fn key_of(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
+    let Some(header) = headers.get(KEY) else { return Ok(None) };
+    let wrong = |why: String| Problem::bad_request("Bad Idempotency-Key").detail(why);
+    let key = match header.as_bytes() {
+        [b'"', quoted @ ..] => Cow::Owned(unquoted(quoted).ok_or_else(|| {
+            wrong("the key begins with a quote but is not a valid quoted string".to_owned())
+                .hint("write \"order-1\" or order-1; in quotes, put \\ before each \" and \\")
+        })?),
+        plain => Cow::Borrowed(plain),
+    };
+    if (1..=KEY_BYTES_MAX).contains(&key.len()) {
+        return Ok(Some(key));
+    }
+    Err(wrong(format!("a key has 1 to {KEY_BYTES_MAX} bytes")))
+}
+
+/// The text of a quoted string. `quoted` is everything after the first quote.
+fn unquoted(quoted: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = quoted.strip_suffix(b"\"")?.iter();
+    let mut text = Vec::with_capacity(quoted.len());
+    while let Some(&byte) = bytes.next() {
+        text.push(match byte {
+            b'"' => return None,
+            b'\\' => *bytes.next().filter(|byte| matches!(byte, b'"' | b'\\'))?,
+            plain => plain,
+        });
+    }
+    Some(text)
+}
+
+/// Checks the length of one value.
+pub(in crate::api) fn check_value(limits: &Limits, value: &RawValue) -> Result<(), Problem> {
+    let bytes = value.get().len();
+    if bytes <= limits.value_bytes {
+        return Ok(());
+    }
+    Err(value_too_large(limits, bytes))
+}
+
+/// The values of a batch: one as it is, several as a list, `None` for a no-op.
+pub(in crate::api) fn render_values(batch: &Batch) -> Option<Box<RawValue>> {
+    let mut values: Vec<Box<RawValue>> = Vec::new();
+    for command in batch.commands() {
+        let Ok(command) = command else { break };
+        if let Operation::Write { values: written, .. } = command.operation {
+            values.extend(written.iter().filter_map(|it| serde_json::from_slice(it).ok()));
+        }
+    }
+    if values.len() > 1 { to_raw_value(&values).ok() } else { values.pop() }
+}
+
+/// The error for a write with `count` values, which is more than `limits` allow.
+fn too_many_values(limits: &Limits, count: usize) -> Problem {
+    let most = limits.request_values;
+    // Released programs read the two numbers from `limit_bytes` and `size_bytes`, so these stay.
+    too_large("limits.request_values", most, Some(count))
+        .detail(format!("the request has {count} values; limits.request_values allows {most}"))
+        .member("limit_values", most)
+        .member("size_values", count)
+        .hint("send the values in several requests, or as a stream of lines")
+}
+
+/// The error for a value of `bytes` bytes, which is more than `limits` allow.
+fn value_too_large(limits: &Limits, bytes: usize) -> Problem {
+    let most = limits.value_bytes;
+    too_large("limits.value_bytes", most, Some(bytes))
+        .detail(format!("a value has {bytes} bytes; limits.value_bytes allows {most}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_the_same_with_quotes_and_without() {
+        let read = |key: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert("idempotency-key", key.parse().unwrap());
+            let key = key_of(&headers).map(|key| String::from_utf8(key.unwrap().into()).unwrap());
+            key.map_err(|problem| problem.status().as_u16())
+        };
+        for (written, key) in [
+            ("order-1", "order-1"),
+            (r#""order-1""#, "order-1"),
+            (r#""a \"b\" \\ c""#, r#"a "b" \ c"#),
+            (r#"a "b" \ c"#, r#"a "b" \ c"#),
+            ("\"größer\"", "größer"),
+        ] {
+            assert_eq!(read(written).unwrap(), key, "{written}");
+        }
+        for written in [r#"""#, r#""a"#, r#""a"b""#, r#""a\""#, r#""a\b""#, r#""a";b"#, r#""""#] {
+            assert_eq!(read(written), Err(400), "{written}");
+        }
+        let longest = "x".repeat(KEY_BYTES_MAX);
+        assert_eq!(read(&format!("\"{longest}\"")).unwrap(), longest);
+        assert_eq!(read(&format!("{longest}x")), Err(400));
+    }
+}

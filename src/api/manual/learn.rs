@@ -1,0 +1,51 @@
+//! `/learn`: a person tells a learner that an acceptor has voted.
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::check_protocol_calls;
+use crate::api::problem::stopping;
+use crate::api::request::{json_body, missing_information, parse_object};
+use crate::api::response::HttpResult;
+use crate::http::Problem;
+use crate::http::body::json as json_answer;
+use crate::node::Shared;
+use crate::node::client::LocalLearner;
+use crate::node::inbox::Input;
+use crate::node::learner::Call;
+use crate::types::{AcceptorId, NodeId};
+
+#[derive(Deserialize)]
+struct LearnBody<'a> {
+    acceptor_id: Option<u64>,
+    proposal_number: Option<u64>,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+}
+
+/// The learner believes nothing: it asks that acceptor for its votes.
+pub(in crate::api) async fn learn(
+    shared: &Shared,
+    learner: &LocalLearner,
+    request: &mut Request<Incoming>,
+) -> HttpResult {
+    check_protocol_calls(shared)?;
+    let body = json_body(shared, request).await?;
+    let fields: LearnBody<'_> = parse_object(&body)?;
+    let acceptor = fields.acceptor_id.ok_or_else(|| missing_information("acceptor_id"))?;
+    fields.proposal_number.ok_or_else(|| missing_information("proposal_number"))?;
+    fields.value.ok_or_else(|| missing_information("value"))?;
+    let is_acceptor = |id: &AcceptorId| shared.config().acceptors().contains(id);
+    let acceptor = NodeId::new(acceptor).ok().map(AcceptorId).filter(is_acceptor);
+    let acceptor = acceptor
+        .ok_or_else(|| Problem::bad_request("Bad acceptor_id").detail("no acceptor has this id"))?;
+    let learner = learner.serving()?;
+    let hint = Call::Hint(acceptor);
+    if learner.inbox.send(Input::Call(hint)).await.is_err() {
+        return Err(stopping());
+    }
+    Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))
+}

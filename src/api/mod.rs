@@ -1,0 +1,59 @@
+//! What callers see: the routes of each role, and a service for each group of them.
+//!
+//! A service reads a request, calls a client of [`crate::node::client`], and writes the response.
+//!
+//! - `ports` serves the two ports of a node, `routes` has the table, and `services` picks the
+//!   handler.
+//! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
+//!   keys with etcd's API.
+//! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
+//!   ballots by hand.
+//! - `request`, `response` and `problem` have what all services share.
+
+pub mod admin;
+mod elsewhere;
+mod etcd;
+pub mod files;
+mod kv;
+pub mod list;
+mod manual;
+pub mod page;
+mod ports;
+mod problem;
+mod request;
+mod response;
+mod routes;
+mod services;
+
+use std::sync::Arc;
+
+use self::admin::LiveCluster;
+pub use self::ports::{Listeners, bind, start};
+use crate::http::link::InboundLinks;
+use crate::node::client::Feed;
+use crate::node::gossip::GossipHandle;
+use crate::node::inbox::Inboxes;
+use crate::node::{Roles, Shared};
+
+/// The parts of a running node, from which [`start`] makes its services.
+#[derive(Clone)]
+pub struct App {
+    /// The node.
+    pub shared: Arc<Shared>,
+    /// Its roles.
+    pub roles: Roles,
+    /// Gossip.
+    pub gossip: GossipHandle,
+    /// Accepts the links of other nodes.
+    pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
+    /// Surveys of the cluster.
+    pub live: LiveCluster,
+    /// Changes of keys, for all watches of this node.
+    pub feed: Feed,
+}
+
+impl std::fmt::Debug for App {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("App").field("node", &self.shared.me.name).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,78 @@
+//! The page that shows the cluster in a browser. Its files are part of the program.
+
+use bytes::Bytes;
+use hyper::Response;
+use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
+
+use crate::http::{Body, Problem};
+
+/// Nothing is loaded from anywhere else, and no other page can show this one.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+                      img-src 'self' data:; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'";
+
+const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";
+
+/// What `GET /page/{file}` serves: its name, its type and its text.
+const FILES: &[(&str, &str, &str)] = &[
+    ("dom.js", SCRIPT, include_str!("dom.js")),
+    ("figures.js", SCRIPT, include_str!("figures.js")),
+    ("flight.js", SCRIPT, include_str!("flight.js")),
+    ("history.js", SCRIPT, include_str!("history.js")),
+    ("lanes.js", SCRIPT, include_str!("lanes.js")),
+    ("leaders.js", SCRIPT, include_str!("leaders.js")),
+    ("news.js", SCRIPT, include_str!("news.js")),
+    ("page.css", STYLE, include_str!("page.css")),
+    ("page.js", SCRIPT, include_str!("page.js")),
+    ("portuguese.js", SCRIPT, include_str!("portuguese.js")),
+    ("sheet.js", SCRIPT, include_str!("sheet.js")),
+    ("slots.js", SCRIPT, include_str!("slots.js")),
+    ("source.js", SCRIPT, include_str!("source.js")),
+    ("values.js", SCRIPT, include_str!("values.js")),
+    ("ways.js", SCRIPT, include_str!("ways.js")),
+    ("words.js", SCRIPT, include_str!("words.js")),
+];
+
+/// The page itself.
+#[must_use]
+pub fn index() -> Response<Body> {
+    answer(HTML, include_str!("index.html"))
+}
+
+/// A file that the page needs.
+///
+/// # Errors
+/// 404 when there is no such file.
+pub fn file(name: &str) -> Result<Response<Body>, Problem> {
+    let found = FILES.iter().find(|(known, ..)| *known == name);
+    let (_, kind, text) = found.ok_or_else(|| Problem::not_found(&format!("/page/{name}")))?;
+    Ok(answer(kind, text))
+}
+
+fn answer(kind: &'static str, text: &'static str) -> Response<Body> {
+    let mut response = Response::new(Body::full(Bytes::from_static(text.as_bytes())));
+    for (name, value) in
+        [(CONTENT_TYPE, kind), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")]
+    {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_file_in_the_folder_is_served() {
+        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/page");
+        for entry in std::fs::read_dir(folder).unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            assert!(name == "index.html" || file(&name).is_ok(), "{name} is missing in FILES");
+        }
+        assert_eq!(file("../page.rs").unwrap_err().status(), 404);
+        assert_eq!(index().headers()[CONTENT_SECURITY_POLICY], POLICY);
+    }
+}

@@ -1,0 +1,216 @@
+//! Serves the two ports of a node: finds the route of a request, checks its caller, and calls the
+//! service.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tokio::net::TcpListener;
+use tokio_util::task::TaskTracker;
+use tracing::{Instrument as _, info};
+
+use super::files::Port;
+use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
+use super::services::Services;
+use super::{App, elsewhere, etcd, files};
+use crate::etcd::route_of;
+use crate::http;
+use crate::http::body::{pretty, within_room};
+use crate::http::{
+    Address, BindError, Body, Caller, Needs, OfCluster, Problem, Query, Router, ServerLimits,
+    Service, Tls, link, serve,
+};
+use crate::node::Shared;
+use crate::types::Role;
+
+/// How long an idle connection stays open. A request that arrives while we close gets no response,
+/// so callers and proxies must close first: nginx and most load balancers do after 60 s, Go and
+/// Rust after 90 s, others after 120 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(125);
+
+/// The two listeners of a node.
+#[derive(Debug)]
+pub struct Listeners {
+    api: TcpListener,
+    monitor: TcpListener,
+}
+
+/// Opens both ports, before anything else is started.
+///
+/// # Errors
+/// When one is taken by another process.
+pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
+    let listen = |port| listen(shared, port);
+    Ok(Listeners {
+        api: listen(shared.me.api_port).await.context("open the api port")?,
+        monitor: listen(shared.me.monitor_port).await.context("open the monitor port")?,
+    })
+}
+
+/// Logs once that everybody on the network can use this node, if that is so.
+fn tell_if_open(shared: &Shared) {
+    let config = shared.config();
+    let listens_at = config.listen_host(&shared.me);
+    let is_local = listens_at.is_some_and(|host| {
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    });
+    if !is_local && !shared.access.guard().is_on() {
+        info!("everybody who reaches the ports can read and write; tokens and TLS change that");
+    }
+}
+
+/// Listens on `port`, on the host that the configuration gives for this node.
+async fn listen(shared: &Shared, port: u16) -> Result<TcpListener, BindError> {
+    match shared.config().listen_host(&shared.me) {
+        Some(host) => http::bind(&Address::new(host, port)).await,
+        None => http::bind_all(port).await,
+    }
+}
+
+/// Serves both ports until the node closes.
+///
+/// # Errors
+/// When the table of routes contradicts itself, which a test excludes.
+pub fn start(app: App, listeners: Listeners, tracker: &TaskTracker) -> anyhow::Result<()> {
+    let shared = app.shared.clone();
+    let role = shared.me.role;
+    tell_if_open(&shared);
+    let services = Arc::new(Services::start(app));
+    let send = match role {
+        Role::Client => Some("send"),
+        Role::Proposer => Some("propose"),
+        Role::Acceptor | Role::Learner => None,
+    };
+    let ports = [
+        (Port::Api, listeners.api, api_routes(role)?, send),
+        (Port::Monitor, listeners.monitor, table(MONITOR.iter())?, None),
+    ];
+    for (port, listener, router, send) in ports {
+        let service =
+            PortService { shared: shared.clone(), services: services.clone(), router, send };
+        let service = Arc::new(OfCluster::new(shared.cluster.clone(), service));
+        let node = shared.clone();
+        let limits = move || limits(&node, port);
+        let served = serve(listener, limits, service, shared.closing.clone(), tracker.clone());
+        tracker.spawn(served.in_current_span());
+    }
+    Ok(())
+}
+
+/// The limits of `port`, by the current configuration.
+fn limits(shared: &Shared, port: Port) -> ServerLimits {
+    let peers = shared.peers.known().0.len();
+    let most = files::connections_max(port, shared.me.role, peers, shared.neighbours.count());
+    ServerLimits {
+        connections_max: shared.config().limits.connections_max.min(most),
+        header_read_timeout: IDLE_TIMEOUT,
+        stall_timeout: Duration::from_secs(30),
+        drain_timeout: Duration::from_secs(3),
+    }
+}
+
+/// Answers the requests of one port.
+struct PortService {
+    shared: Arc<Shared>,
+    services: Arc<Services>,
+    router: Router<(Needs, Endpoint)>,
+    /// The path that takes values on this port. The page sends its values there.
+    send: Option<&'static str>,
+}
+
+impl Service for PortService {
+    async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
+        let method = request.method().clone();
+        let uri = request.uri().clone();
+        let path = route_of(uri.path());
+        let is_pretty = Query::of(request.uri()).flag("pretty", false).unwrap_or(true);
+        let (route, answer) = match self.router.find(&method, &path) {
+            Err(missed) => {
+                let shared = &self.shared;
+                let me = &shared.me;
+                ("none", Err(elsewhere::problem(missed, &shared.config(), me, &method, &path)))
+            }
+            Ok(found) => {
+                let (needs, endpoint) = *found.endpoint;
+                let param =
+                    ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
+                let is_etcd = matches!(endpoint, Endpoint::Etcd(_));
+                if is_etcd {
+                    etcd::take_token(request.headers_mut());
+                }
+                let answer = match self.admit(needs, &request) {
+                    Ok(caller) => {
+                        // Only where it is needed, because it allocates a map.
+                        if needs == ADMINISTER {
+                            request.extensions_mut().insert(caller);
+                        }
+
+                        self.services.call(endpoint, param.unwrap_or(""), self.send, request).await
+                    }
+                    Err(problem) if is_etcd => Ok(etcd::refused(request.headers(), &problem)),
+                    Err(problem) => Err(problem),
+                };
+                (endpoint.label(), answer)
+            }
+        };
+        let mut response = answer.unwrap_or_else(Problem::into_response);
+        if is_pretty {
+            response = pretty(response);
+        }
+        let response = within_room(response);
+        self.shared.metrics.request(route, response.status().as_u16());
+        response
+    }
+
+    fn tls(&self) -> Tls {
+        self.shared.access.tls()
+    }
+}
+
+impl PortService {
+    /// Checks that the caller may make this call.
+    fn admit(&self, needs: Needs, request: &Request<Incoming>) -> Result<Caller, Problem> {
+        let admitted = self.shared.access.guard().admit(needs, request);
+        if let Err(problem) = &admitted
+            && needs == Needs::Node
+        {
+            self.tell_refused(request, problem);
+        }
+        let caller = admitted?;
+        if needs == ADMINISTER {
+            let token = match &caller {
+                Caller::Anybody => return Ok(caller),
+                Caller::Node => "(the key of the nodes)",
+                Caller::Named(name) => name,
+            };
+            info!(token, method = %request.method(), uri = %request.uri(), "administrative call");
+        }
+        Ok(caller)
+    }
+
+    /// Logs that a node may not link to this one. Without TLS, the other node's log is enough.
+    fn tell_refused(&self, request: &Request<Incoming>, problem: &Problem) {
+        let Some(certificates) = self.shared.access.tls().now() else { return };
+        if let Some(node) = link::caller(request.headers()) {
+            let name = self.shared.name_of(node);
+            certificates.warn(&format!("refused a link of {name}: {problem}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn our_own_client_closes_idle_connections_first() {
+        let shipped = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("config/cluster.yaml");
+        let config = crate::config::Config::load(&shipped, &crate::config::Env::new()).unwrap();
+        let ours = crate::node::start::client_limits(&config).idle_timeout;
+        // An older node closes after 60 s.
+        assert!(ours < Duration::from_secs(60) && ours < IDLE_TIMEOUT);
+    }
+}

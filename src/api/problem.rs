@@ -1,0 +1,154 @@
+//! Turns a [`CallError`] into an HTTP problem document.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+
+use crate::http::Problem;
+use crate::kv::Refusal;
+use crate::node::client::{CallError, Rejection};
+use crate::paxos::state_machine::Outcome;
+
+/// How long a caller should wait before it retries.
+pub(super) const RETRY: Duration = Duration::from_secs(1);
+
+/// The same if a person must repair the node first.
+pub(super) const FAULT_RETRY: Duration = Duration::from_secs(60);
+
+impl From<CallError> for Problem {
+    fn from(error: CallError) -> Self {
+        let detail = error.to_string();
+        problem(error).detail(detail)
+    }
+}
+
+/// The problem without its detail.
+fn problem(error: CallError) -> Problem {
+    match error {
+        CallError::Stopping => stopping(),
+        CallError::TooManyInFlight(_) => {
+            Problem::too_many_requests("Too many requests in flight", RETRY)
+        }
+        CallError::TooLarge { bytes, bytes_max } => {
+            too_large("limits.frame_bytes_max", bytes_max, Some(bytes))
+                .hint("use shorter keys and values, or fewer of them; a condition repeats its key")
+        }
+        CallError::Refused(refusal) => refused(refusal),
+        CallError::KeyReused(id) => Problem::unprocessable(error.to_string())
+            .outcome(Outcome::KeyReused)
+            .request_id(id.to_string())
+            .hint("a key always stands for the same request: use a new key for a new value"),
+        CallError::NotApplied { id, why } => not_applied(rejected(why)).request_id(id.to_string()),
+        CallError::Unknown { id, quorum } => {
+            let problem = Problem::gateway_timeout("The outcome is unknown")
+                .request_id(id.to_string())
+                .hint(format!("GET /requests/{id} gives the outcome once a quorum answers again"));
+            quorum.into_iter().fold(problem, Problem::quorum)
+        }
+        CallError::RepeatedWithoutDetails(_) => Problem::gateway_timeout("No learner available")
+            .hint("retry with the same Idempotency-Key"),
+        CallError::NeverSent(id) | CallError::NotRemembered(id) => {
+            Problem::not_found(&format!("request {id}"))
+        }
+        CallError::NoLearners => Problem::unavailable("No learners available", RETRY).hint(
+            "start a learner; writes go on without one only until the acceptors' journals fill",
+        ),
+        CallError::OtherCluster(_) => Problem::unavailable("No learners available", RETRY)
+            .hint("correct the addresses of the learners in this node's configuration"),
+        CallError::LookupFailed(_) => Problem::unavailable("No learner could answer", RETRY),
+        CallError::UnreadableAnswer => Problem::unavailable(error.to_string(), RETRY)
+            .hint("run the same version of paxosd on all nodes"),
+        CallError::CutOff(quorum) => {
+            let problem =
+                read_too_late().hint("read through another node, or start the missing acceptors");
+            quorum.into_iter().fold(problem, |problem, quorum| problem.member("quorum", quorum))
+        }
+        CallError::NotServing(_) => {
+            Problem::unavailable("This learner does not serve", FAULT_RETRY)
+                .hint("read from another learner")
+        }
+        CallError::NotCaughtUp => Problem::unavailable("This learner does not serve yet", RETRY)
+            .hint("read from another learner, or wait until this one is healthy"),
+        CallError::TooManyReads => Problem::too_many_requests("Too many reads wait", RETRY),
+        CallError::ReadTimedOut(quorum) => read_too_late()
+            .quorum(quorum)
+            .hint("?consistency=stale reads what this learner has, without a quorum"),
+        CallError::NotDelivered { quorum, .. } => {
+            read_too_late().quorum(quorum).hint("wait longer with timeout_ms, or leave out `after`")
+        }
+        CallError::Deleted { oldest, .. } => Problem::gone("Value deleted")
+            .hint(format!("read from index {oldest} on"))
+            .member("oldest_index", oldest.get()),
+        CallError::LogUnreadable(_) => {
+            Problem::unavailable("The log cannot be read back", FAULT_RETRY)
+                .hint("read from another learner; delete this one's directory and start it again")
+        }
+    }
+}
+
+fn rejected(why: Rejection) -> Problem {
+    match why {
+        Rejection::Busy => Problem::too_many_requests(why.to_string(), RETRY),
+        Rejection::OldPrograms => Problem::unavailable("Not all nodes know keys yet", RETRY)
+            .hint("upgrade all nodes, and check cluster.format_max"),
+        Rejection::JournalFull(_) => {
+            Problem::unavailable("The acceptors' journals are full", RETRY)
+                .hint("start these learners; the journals then shrink by themselves")
+        }
+        Rejection::NoQuorum(quorum) => Problem::unavailable("No quorum of acceptors", RETRY)
+            .quorum(quorum)
+            .hint("start the missing acceptors; writes then continue by themselves"),
+        Rejection::NoLeader(leader) => {
+            Problem::unavailable("No leader", RETRY).leader(leader.map(|it| it.get().into()))
+        }
+        Rejection::TooLarge(bytes_max) => too_large("limits.frame_bytes_max", bytes_max, None)
+            .hint("send less, or give all nodes the same limits.frame_bytes_max"),
+        Rejection::NoProposer => Problem::unavailable("No proposer available", RETRY)
+            .leader(None)
+            .hint("start a proposer, or check the network to it"),
+    }
+}
+
+fn read_too_late() -> Problem {
+    Problem::unavailable("The read was not served in time", RETRY)
+}
+
+/// The error for a request that the store refuses.
+pub(super) fn refused(refusal: Refusal) -> Problem {
+    match refusal {
+        Refusal::Compacted => Problem::gone("Revision compacted").detail(refusal.to_string()),
+        Refusal::NoSpace => Problem::new(
+            StatusCode::INSUFFICIENT_STORAGE,
+            "store-full",
+            "The store is full",
+            "The store is full",
+        )
+        .detail(refusal.to_string()),
+        Refusal::LeaseExists | Refusal::LeaseNotFound | Refusal::KeyNotFound => {
+            Problem::conflict("Not possible").detail(refusal.to_string())
+        }
+        Refusal::EmptyKey
+        | Refusal::TooManyOperations
+        | Refusal::DuplicateKey
+        | Refusal::FutureRevision
+        | Refusal::TtlTooLarge
+        | Refusal::AnswerTooLarge
+        | Refusal::Malformed => Problem::bad_request("Bad request").detail(refusal.to_string()),
+    }
+}
+
+/// The error of a call while the node stops.
+pub(super) fn stopping() -> Problem {
+    Problem::unavailable(CallError::Stopping.to_string(), RETRY)
+}
+
+/// The error for a `size` above `most`, which the setting `limit` allows.
+pub(super) fn too_large(limit: &'static str, most: usize, size: Option<usize>) -> Problem {
+    let wide = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+    Problem::payload_too_large(limit, wide(most), size.map(wide))
+}
+
+/// Marks the error of a write that was certainly not applied.
+pub(super) fn not_applied(problem: Problem) -> Problem {
+    problem.outcome(Outcome::NotApplied)
+}

@@ -1,0 +1,139 @@
+//! Reads what the requests of all services have in common: bodies, options and ids.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_ENCODING, HeaderMap};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::http::body::{parse_json, read, read_json};
+use crate::http::{BodyLimit, Problem, Query};
+use crate::node::Shared;
+use crate::node::client::node_call_bytes_max;
+use crate::types::{CommandId, ParseCommandIdError};
+
+/// How long a body may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest timeout that a caller can ask for. A longer one is a mistake of units.
+const TIMEOUT_MS_MAX: u64 = 3_600_000;
+
+/// The body of a request that carries JSON.
+pub(super) async fn json_body(
+    shared: &Shared,
+    request: &mut Request<Incoming>,
+) -> Result<Bytes, Problem> {
+    check_coding(request.headers())?;
+    read_json(request, &body_limit(shared)).await
+}
+
+/// The body of a request that carries any bytes.
+pub(super) async fn any_body(
+    shared: &Shared,
+    request: &mut Request<Incoming>,
+) -> Result<Bytes, Problem> {
+    check_coding(request.headers())?;
+    read(request, &body_limit(shared)).await
+}
+
+/// The body of a call from another node.
+pub(super) async fn node_body(
+    shared: &Shared,
+    request: &mut Request<Incoming>,
+) -> Result<Bytes, Problem> {
+    check_coding(request.headers())?;
+    let limit = BodyLimit {
+        name: "limits.frame_bytes_max",
+        bytes_max: node_call_bytes_max(&shared.config()),
+        read_timeout: BODY_TIMEOUT,
+    };
+    read(request, &limit).await
+}
+
+fn body_limit(shared: &Shared) -> BodyLimit {
+    BodyLimit {
+        name: "limits.request_bytes",
+        bytes_max: shared.config().limits.request_bytes,
+        read_timeout: BODY_TIMEOUT,
+    }
+}
+
+/// Refuses a compressed body. It would otherwise look like malformed JSON.
+pub(super) fn check_coding(headers: &HeaderMap) -> Result<(), Problem> {
+    for coding in headers.get_all(CONTENT_ENCODING) {
+        let text = String::from_utf8_lossy(coding.as_bytes());
+        if text.split(',').any(|it| !it.trim().eq_ignore_ascii_case("identity")) {
+            return Err(Problem::unsupported_coding(&text));
+        }
+    }
+    Ok(())
+}
+
+/// Parses a body that must be an object. Without this check, serde would also accept an array and
+/// read it field by field.
+pub(super) fn parse_object<'de, T: Deserialize<'de>>(body: &'de Bytes) -> Result<T, Problem> {
+    let first = body.iter().find(|byte| !byte.is_ascii_whitespace());
+    if first.is_none_or(|&byte| byte == b'{') {
+        return parse_json(body);
+    }
+    // Malformed JSON is reported first.
+    let _any: &RawValue = parse_json(body)?;
+    Err(Problem::bad_request("Unexpected JSON").detail("the body must be a JSON object"))
+}
+
+/// The id of the command that a caller knows by this request id.
+pub(super) fn parse_request_id(id: &str) -> Result<CommandId, Problem> {
+    let name: CommandId = id.parse().map_err(|error: ParseCommandIdError| {
+        Problem::not_found(&format!("request {id}")).detail(error.to_string())
+    })?;
+    Ok(name.request_id())
+}
+
+/// The error for a request without a required field. Older callers compare the `error` text.
+pub(super) fn missing_information(what: &str) -> Problem {
+    Problem::bad_request("Missing required information").detail(format!("`{what}` is missing"))
+}
+
+/// Whether a read must see every write that was answered before it.
+///
+/// # Errors
+/// 400 for an unknown consistency.
+pub(super) fn is_linearizable(query: Query<'_>) -> Result<bool, Problem> {
+    match query.get("consistency") {
+        None | Some("linearizable") => Ok(true),
+        Some("stale") => Ok(false),
+        Some(other) => Err(Problem::bad_request("Bad query")
+            .detail(format!("consistency={other}"))
+            .hint("write linearizable or stale")),
+    }
+}
+
+/// The value of `?timeout_ms=`, or `client.timeout_ms`.
+pub(super) fn timeout_of(shared: &Shared, query: Query<'_>) -> Result<Duration, Problem> {
+    Ok(timeout_or(query.parse("timeout_ms")?, shared.config().client.timeout_ms))
+}
+
+/// The timeout that a caller has `asked` for, or the default.
+pub(super) fn timeout_or(asked_ms: Option<u64>, default_ms: u64) -> Duration {
+    Duration::from_millis(asked_ms.unwrap_or(default_ms).clamp(1, TIMEOUT_MS_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_body_without_a_coding_is_read() {
+        let refused = |coding: &'static str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(CONTENT_ENCODING, coding.parse().unwrap());
+            check_coding(&headers).err().map(|problem| problem.status().as_u16())
+        };
+        assert!(check_coding(&HeaderMap::new()).is_ok());
+        assert_eq!((refused("identity"), refused("Identity")), (None, None));
+        assert_eq!((refused("gzip"), refused("identity, br")), (Some(415), Some(415)));
+    }
+}

@@ -1,0 +1,61 @@
+//! What the responses of all services have in common.
+
+use std::collections::BTreeMap;
+
+use hyper::Response;
+use hyper::header::{HeaderName, HeaderValue};
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::http::body::{BodyError, BodySender};
+use crate::http::{Body, Problem};
+use crate::node::Shared;
+use crate::types::LearnerId;
+
+/// The header with the name of the learner that served a read.
+const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");
+
+/// What a handler returns.
+pub(super) type HttpResult = Result<Response<Body>, Problem>;
+
+/// The fields of an answer. Values from callers keep every digit; [`Value`] would round long
+/// numbers.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub(super) struct Fields(BTreeMap<String, Box<RawValue>>);
+
+impl Fields {
+    /// The fields of an object that `json!` made.
+    pub(super) fn of(object: Value) -> Self {
+        let Value::Object(fields) = object else { unreachable!("written as an object") };
+        let none = Self(BTreeMap::new());
+        fields.iter().fold(none, |fields, (name, value)| fields.with(name, value))
+    }
+
+    /// Adds a field.
+    pub(super) fn with(mut self, name: &str, value: &impl Serialize) -> Self {
+        let value = to_raw_value(value).expect("an answer holds nothing without a JSON form");
+        self.0.insert(name.to_owned(), value);
+        self
+    }
+}
+
+/// Adds the header that names the learner.
+pub(super) fn served_by(
+    shared: &Shared,
+    learner: LearnerId,
+    mut response: Response<Body>,
+) -> Response<Body> {
+    if let Ok(name) = HeaderValue::try_from(shared.name_of(learner.node())) {
+        response.headers_mut().insert(SERVED_BY, name);
+    }
+    response
+}
+
+/// Ends a streamed body. An incomplete one is aborted, so that its caller notices.
+pub(super) fn abort_unless(is_complete: bool, to: BodySender) {
+    if !is_complete {
+        to.abort(BodyError::Abandoned("the learner could not go on".to_owned()));
+    }
+}

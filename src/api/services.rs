@@ -1,0 +1,183 @@
+//! The services of a node, and which of them handles an endpoint.
+
+use std::future::ready;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use hyper::Request;
+use hyper::body::Incoming;
+
+use super::admin::{AdminService, LiveCluster, MembersService};
+use super::etcd::EtcdService;
+use super::kv::{KvService, StoreService};
+use super::list::{ListService, ValuesService};
+use super::manual::BallotService;
+use super::response::HttpResult;
+use super::routes::Endpoint;
+use super::{App, admin, etcd, manual, page};
+use crate::http::link::InboundLinks;
+use crate::node::Shared;
+use crate::node::client::{KvClient, LearnerClient, ListClient, LocalLearner};
+use crate::node::inbox::Inboxes;
+use crate::types::Role;
+
+/// The services of a node. Those of other roles are `None`.
+pub(super) struct Services {
+    shared: Arc<Shared>,
+    inbound: Arc<InboundLinks<Arc<Inboxes>>>,
+    live: LiveCluster,
+    admin: AdminService,
+    members: Option<MembersService>,
+    ballots: Option<BallotService>,
+    list: Option<ListService>,
+    kv: Option<KvService>,
+    etcd: Option<Arc<EtcdService>>,
+    learner: Option<LocalLearner>,
+    values: Option<ValuesService>,
+    store: Option<StoreService>,
+}
+
+impl Services {
+    /// Gives each service the clients that it needs.
+    pub(super) fn start(App { shared, roles, gossip, inbound, live, feed }: App) -> Self {
+        let node = || shared.clone();
+        let learner = roles.learner.clone().map(|handle| LocalLearner::new(node(), handle));
+        let (mut list, mut kv, mut etcd) = (None, None, None);
+        if let Some(gateway) = &roles.gateway {
+            let learners = LearnerClient::new(node(), gateway.clone());
+            let client = ListClient::new(node(), gateway.clone());
+            if shared.me.role == Role::Client {
+                client.restore_responses();
+                let client = KvClient::new(node(), gateway.clone(), feed);
+                kv = Some(KvService::new(node(), client.clone(), learners.clone()));
+                etcd = Some(Arc::new(EtcdService::new(node(), client)));
+            }
+            list = Some(ListService::new(node(), client, learners, roles.proposer.clone()));
+        }
+        Self {
+            members: roles
+                .proposer
+                .clone()
+                .map(|it| MembersService::new(node(), it, gossip.clone())),
+            ballots: roles.acceptor.clone().map(|it| BallotService::new(node(), it)),
+            values: learner.clone().map(|it| ValuesService::new(node(), it)),
+            store: learner.clone().map(|it| StoreService::new(node(), it)),
+            admin: AdminService::new(node(), roles, gossip),
+            shared,
+            inbound,
+            live,
+            list,
+            kv,
+            etcd,
+            learner,
+        }
+    }
+
+    /// Calls the handler of `endpoint`. `send` is the path that takes values on the port of the
+    /// request.
+    ///
+    /// Each future is in a box of its own size. One future for all would be as large as the
+    /// largest, and each request would copy it.
+    pub(super) fn call<'a>(
+        &'a self,
+        endpoint: Endpoint,
+        param: &'a str,
+        send: Option<&'static str>,
+        mut request: Request<Incoming>,
+    ) -> Pin<Box<dyn Future<Output = HttpResult> + Send + 'a>> {
+        match endpoint {
+            Endpoint::Health => Box::pin(async move { Ok(self.admin.health().await) }),
+            Endpoint::Livez => Box::pin(async move { self.admin.livez(&request).await }),
+            Endpoint::Readyz => Box::pin(async move { self.admin.readyz(&request).await }),
+            Endpoint::Metrics => Box::pin(async move { Ok(self.admin.metrics().await) }),
+            Endpoint::ViewLogs => Box::pin(async move { self.admin.view_logs(&request).await }),
+            Endpoint::Cluster => {
+                Box::pin(async move { admin::cluster(&self.live, send, &request).await })
+            }
+            Endpoint::ClusterEvents => {
+                Box::pin(ready(Ok(admin::cluster_events(&self.live, send, &request))))
+            }
+            Endpoint::Page => Box::pin(ready(Ok(page::index()))),
+            Endpoint::PageFile => Box::pin(ready(page::file(param))),
+            Endpoint::Gossip => Box::pin(async move { self.admin.gossip(&mut request).await }),
+            Endpoint::GossipNodes => Box::pin(self.admin.gossip_nodes()),
+            Endpoint::Peer => Box::pin(ready(Ok(self.inbound.accept(&mut request)))),
+            Endpoint::Propose => Box::pin(of(self.list.as_ref()).propose(request)),
+            Endpoint::Heartbeat => {
+                Box::pin(async move { of(self.list.as_ref()).heartbeat(&mut request).await })
+            }
+            Endpoint::Members => Box::pin(of(self.members.as_ref()).members()),
+            Endpoint::ChangeMembers => Box::pin(of(self.members.as_ref()).change_members(request)),
+            Endpoint::Prepare => {
+                Box::pin(async move { of(self.ballots.as_ref()).prepare(&mut request).await })
+            }
+            Endpoint::Accept => {
+                Box::pin(async move { of(self.ballots.as_ref()).accept(&mut request).await })
+            }
+            Endpoint::Learn => Box::pin(async move {
+                manual::learn(&self.shared, of(self.learner.as_ref()), &mut request).await
+            }),
+            Endpoint::GetValues => {
+                Box::pin(async move { of(self.values.as_ref()).get_values(&request).await })
+            }
+            Endpoint::Value => Box::pin(of(self.values.as_ref()).value(param)),
+            Endpoint::Watch => {
+                Box::pin(async move { of(self.values.as_ref()).watch(&request).await })
+            }
+            Endpoint::Outcome => Box::pin(of(self.values.as_ref()).outcome(param)),
+            Endpoint::Deliveries => {
+                Box::pin(async move { of(self.values.as_ref()).deliveries(param, &request).await })
+            }
+            Endpoint::Backup => Box::pin(async move {
+                admin::backup(&self.shared, of(self.learner.as_ref()), &request).await
+            }),
+            Endpoint::Send => Box::pin(of(self.list.as_ref()).send(request)),
+            Endpoint::Request => Box::pin(of(self.list.as_ref()).request(param)),
+            Endpoint::Notify => {
+                Box::pin(async move { of(self.list.as_ref()).notify(&mut request).await })
+            }
+            Endpoint::Read => Box::pin(of(self.list.as_ref()).read(request)),
+            Endpoint::GetResponses => Box::pin(of(self.list.as_ref()).get_responses()),
+            Endpoint::Keys => Box::pin(async move { of(self.store.as_ref()).keys(&request).await }),
+            Endpoint::Key => Box::pin(async move { of(self.store.as_ref()).key(&request).await }),
+            Endpoint::ReadKeys => {
+                Box::pin(async move { of(self.kv.as_ref()).read_keys(&request).await })
+            }
+            Endpoint::PutKey => Box::pin(of(self.kv.as_ref()).put_key(request)),
+            Endpoint::DeleteKey => Box::pin(of(self.kv.as_ref()).delete_key(request)),
+            Endpoint::LookUpKeys => Box::pin(of(self.store.as_ref()).look_up_keys(request)),
+            Endpoint::RecallAnswer => Box::pin(of(self.store.as_ref()).recall_answer(request)),
+            Endpoint::WatchKeys => Box::pin(of(self.store.as_ref()).watch_keys(request)),
+            Endpoint::SaveKeys => {
+                Box::pin(async move { of(self.store.as_ref()).save_keys(&request).await })
+            }
+            Endpoint::Txn => Box::pin(of(self.kv.as_ref()).txn(request)),
+            Endpoint::RaiseRevision => Box::pin(of(self.kv.as_ref()).raise_revision(request)),
+            Endpoint::KeyEvents => {
+                Box::pin(async move { of(self.kv.as_ref()).key_events(&request).await })
+            }
+            Endpoint::Leases => {
+                Box::pin(async move { of(self.kv.as_ref()).leases(&request).await })
+            }
+            Endpoint::Lease => {
+                Box::pin(async move { of(self.kv.as_ref()).lease(param, &request).await })
+            }
+            Endpoint::GrantLease => Box::pin(of(self.kv.as_ref()).grant_lease(request)),
+            Endpoint::RenewLease => {
+                Box::pin(async move { of(self.kv.as_ref()).renew_lease(param, &request).await })
+            }
+            Endpoint::RevokeLease => {
+                Box::pin(async move { of(self.kv.as_ref()).revoke_lease(param, &request).await })
+            }
+            Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version()))),
+            Endpoint::Etcd(rpc) => {
+                Box::pin(async move { Ok(of(self.etcd.as_ref()).call(rpc, request).await) })
+            }
+        }
+    }
+}
+
+/// A service of this node's role.
+fn of<T>(service: Option<&T>) -> &T {
+    service.expect("the routes of a role lead only to its own services")
+}

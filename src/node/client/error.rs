@@ -1,0 +1,189 @@
+//! Why a call to the cluster failed. Each API turns this into its own form of error.
+
+use serde_json::Value;
+
+use crate::http::QuorumState;
+use crate::kv::Refusal;
+use crate::node::Shared;
+use crate::node::gateway::TooManyInFlight;
+use crate::paxos::message::RejectReason;
+use crate::paxos::state_machine::Outcome;
+use crate::types::{AcceptorId, CommandId, Index, NodeId, ProposerId};
+
+/// Why a call failed. A write was certainly not applied, unless the variant says otherwise.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// The node is stopping.
+    #[error("The node is stopping")]
+    Stopping,
+    /// The gateway has too many writes in flight.
+    #[error(transparent)]
+    TooManyInFlight(#[from] TooManyInFlight),
+    /// The encoded request does not fit into a message between nodes.
+    #[error(
+        "the request has {bytes} bytes after encoding; limits.frame_bytes_max allows {bytes_max}"
+    )]
+    TooLarge {
+        /// Its length.
+        bytes: usize,
+        /// The limit.
+        bytes_max: usize,
+    },
+    /// The key-value store refuses the request.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// The idempotency key of this write belongs to a write of other values.
+    #[error("Idempotency-Key used with another value")]
+    KeyReused(CommandId),
+    /// No leader took the write.
+    #[error("{why}")]
+    NotApplied {
+        /// The write.
+        id: CommandId,
+        /// The last reason.
+        why: Rejection,
+    },
+    /// The write may be applied, now or later.
+    #[error("the timeout passed, but an attempt may have reached an acceptor")]
+    Unknown {
+        /// The write.
+        id: CommandId,
+        /// The acceptors, if too few of them answer.
+        quorum: Option<QuorumState>,
+    },
+    /// The write repeats one that was applied at this index, and no learner tells its details.
+    #[error("the first request under this key was applied at index {0}")]
+    RepeatedWithoutDetails(Index),
+    /// This gateway has not given out this request id.
+    #[error("this gateway never gave this id to a request")]
+    NeverSent(CommandId),
+    /// No learner knows this request id.
+    #[error("no learner remembers this request: it never existed, or it is too old")]
+    NotRemembered(CommandId),
+    /// No learner answered a forwarded read.
+    #[error("no learner answered")]
+    NoLearners,
+    /// Nodes of another cluster answered at these addresses of learners.
+    #[error("{}", .0.join("; "))]
+    OtherCluster(Vec<String>),
+    /// No learner could answer a lookup. The last one may have said why.
+    #[error("{}", .0.as_deref().unwrap_or("no learner answered"))]
+    LookupFailed(Option<String>),
+    /// A learner's answer cannot be decoded.
+    #[error("A learner's answer cannot be read")]
+    UnreadableAnswer,
+    /// This node cannot serve a linearizable read. A learner may have described the quorum.
+    #[error("this node is cut off from the leader and from a quorum of acceptors")]
+    CutOff(Option<Value>),
+    /// This learner has a fault, and must not serve.
+    #[error("{0}")]
+    NotServing(String),
+    /// This learner is new, and serves no stale reads yet.
+    #[error("{}", super::NOT_CAUGHT_UP)]
+    NotCaughtUp,
+    /// Too many reads wait at this learner.
+    #[error("learner.read_waiters_max reads wait already")]
+    TooManyReads,
+    /// This learner did not serve the read in time.
+    #[error("a quorum of acceptors did not answer, or this learner is behind it")]
+    ReadTimedOut(QuorumState),
+    /// The index that the read waits for was not delivered in time.
+    #[error("index {after} is not delivered yet; the highest is {highest}")]
+    NotDelivered {
+        /// The index that it waits for.
+        after: Index,
+        /// The highest delivered index.
+        highest: Index,
+        /// The acceptors that this learner reaches.
+        quorum: QuorumState,
+    },
+    /// The read begins at a deleted value.
+    #[error("index {from} is deleted; the oldest index is {oldest}")]
+    Deleted {
+        /// Where it begins.
+        from: Index,
+        /// The next index that is kept.
+        oldest: Index,
+    },
+    /// This learner cannot read its own log.
+    #[error("{0}")]
+    LogUnreadable(String),
+}
+
+/// Why no leader took a write.
+#[derive(Debug, thiserror::Error)]
+pub enum Rejection {
+    /// The leader's queue is full.
+    #[error("The leader's queue is full")]
+    Busy,
+    /// The format version in force has no keys.
+    #[error("some nodes run an older version of paxosd")]
+    OldPrograms,
+    /// The journals are full, because these learners lag.
+    #[error("they wait for learners to catch up: {}", .0.join(", "))]
+    JournalFull(Vec<String>),
+    /// The leader reaches too few acceptors.
+    #[error("too few acceptors can be reached to choose a value")]
+    NoQuorum(QuorumState),
+    /// The proposer that was asked last does not lead. It may have named the leader.
+    #[error("there was no leader in time; an election may be in progress")]
+    NoLeader(Option<NodeId>),
+    /// The command fits this limit of this node, but not the leader's.
+    #[error("after encoding, the request is longer than the leader's limit allows")]
+    TooLarge(usize),
+    /// No proposer could be reached.
+    #[error("no proposer could be reached")]
+    NoProposer,
+}
+
+impl CallError {
+    /// Whether a queue was full. The same write may succeed a moment later.
+    #[must_use]
+    pub const fn is_queue_full(&self) -> bool {
+        matches!(self, Self::TooManyInFlight(_) | Self::NotApplied { why: Rejection::Busy, .. })
+    }
+
+    /// The error of the write `id`, whose `outcome` is not the one that its caller wants.
+    pub(super) fn not_written(
+        shared: &Shared,
+        id: CommandId,
+        outcome: Outcome,
+        reason: Option<RejectReason>,
+    ) -> Self {
+        let why = Rejection::of(shared, reason);
+        if outcome == Outcome::KeyReused {
+            Self::KeyReused(id)
+        } else if outcome == Outcome::NotApplied {
+            Self::NotApplied { id, why }
+        } else {
+            let quorum = if let Rejection::NoQuorum(quorum) = why { Some(quorum) } else { None };
+            Self::Unknown { id, quorum }
+        }
+    }
+}
+
+impl Rejection {
+    /// A proposer's `reason`, with the names of the nodes in place of their ids.
+    fn of(shared: &Shared, reason: Option<RejectReason>) -> Self {
+        match reason {
+            Some(RejectReason::Busy) => Self::Busy,
+            Some(RejectReason::OldPrograms) => Self::OldPrograms,
+            Some(RejectReason::JournalFull { lagging }) => {
+                Self::JournalFull(lagging.iter().map(|it| shared.name_of(it.node())).collect())
+            }
+            Some(RejectReason::NoQuorum { need, have, missing }) => {
+                let name = |acceptor: &AcceptorId| shared.name_of(acceptor.node());
+                Self::NoQuorum(QuorumState {
+                    need,
+                    have,
+                    missing: missing.iter().map(name).collect(),
+                })
+            }
+            Some(RejectReason::NotLeader { leader }) => {
+                Self::NoLeader(leader.map(ProposerId::node))
+            }
+            Some(RejectReason::TooLarge) => Self::TooLarge(shared.config().command_bytes_max()),
+            None => Self::NoProposer,
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Sends changes of keys to the leader, and reads of keys to a learner. Both APIs for keys are
+//! built on this.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::{Response, StatusCode};
+use tokio::time::timeout;
+
+use super::learners::{GRACE, Unanswered, post};
+use super::sizes::{check_change, check_lookup};
+use super::watching::STREAM;
+use super::{CallError, Feed, LearnerClient};
+use crate::http::{Body, Reply};
+use crate::kv::{Answer, Lookup, LookupContent, LookupResult, Request as Change};
+use crate::node::Shared;
+use crate::node::gateway::{Call, GatewayHandle, WriteReply};
+use crate::paxos::state_machine::Outcome;
+use crate::types::{LearnerId, Revision};
+
+/// How long a learner may take to begin a file of its keys. It reads all of them first.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The longest message of a learner: 64 MiB of keys and values, and their encoding.
+pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
+
+/// Changes, reads and watches keys for the callers of a client node.
+#[derive(Debug, Clone)]
+pub struct KvClient {
+    pub(super) shared: Arc<Shared>,
+    gateway: GatewayHandle,
+    pub(super) learners: LearnerClient,
+    pub(super) feed: Feed,
+}
+
+/// A change that was applied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Changed {
+    /// The answer. Absent if it was lost: then the change was applied, but nobody knows more.
+    pub answer: Option<Answer>,
+    /// The revision before it.
+    pub before: Revision,
+    /// The revision after it. The same as before if it changed no key.
+    pub after: Revision,
+}
+
+impl KvClient {
+    /// A client that writes through `gateway`. Its watches share `feed`.
+    #[must_use]
+    pub fn new(shared: Arc<Shared>, gateway: GatewayHandle, feed: Feed) -> Self {
+        let learners = LearnerClient::new(shared.clone(), gateway.clone());
+        Self { shared, gateway, learners, feed }
+    }
+
+    /// Sends `change` through the log, and waits until it is applied.
+    ///
+    /// # Errors
+    /// When it was refused or not applied, or its outcome is unknown after `timeout`.
+    pub async fn change(&self, change: Change, timeout: Duration) -> Result<Changed, CallError> {
+        let request = encoded(change)?;
+        check_change(&self.shared.config(), &request)?;
+        let asked =
+            self.gateway.ask(|reply| Call::Keys { request: request.clone(), timeout, reply });
+        let WriteReply { id, answer } = asked.await.ok_or(CallError::Stopping)??;
+        let result = answer.ok_or(CallError::Stopping)?;
+        if let Outcome::KeysRefused(refusal) = result.outcome {
+            return Err(CallError::Refused(refusal));
+        }
+        let Outcome::Keys { before, after } = result.outcome else {
+            return Err(CallError::not_written(&self.shared, id, result.outcome, result.reason));
+        };
+        let answer = match Answer::decode(result.keys) {
+            Ok(answer) => Some(answer),
+            // In a box, so that other writes need not carry its memory.
+            Err(_) => Box::pin(self.fetch_answer(request, before, timeout)).await,
+        };
+        Ok(Changed { answer, before, after })
+    }
+
+    /// Asks a learner about the keys. A linearizable answer contains every change that was
+    /// confirmed before.
+    ///
+    /// # Errors
+    /// When the store refuses the lookup, or no learner answers within `timeout`.
+    pub async fn look_up(
+        &self,
+        lookup: &Lookup,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<LookupResult, CallError> {
+        let body = lookup.to_bytes();
+        check_lookup(&self.shared.config(), &body)?;
+        let mut slow = None;
+        if lookup.is_quick() {
+            match self.learners.look_up_over_link(body.clone(), is_linearizable, timeout).await {
+                Ok((_, found)) => return decoded(found),
+                Err(use_http) => slow = use_http.slow,
+            }
+        }
+        // In a box, so that short lookups need not carry its memory.
+        Box::pin(self.look_up_over_http(body, slow, is_linearizable, timeout)).await
+    }
+
+    /// The keys as a file that etcd can restore, with every change that was confirmed before.
+    ///
+    /// # Errors
+    /// When no learner begins the file in time.
+    pub async fn saved_keys(&self) -> Result<Response<Body>, CallError> {
+        let asked = self.learners.ask(
+            None,
+            |http, _, address| async move {
+                http.proxy(&address, "/saved-keys", post(&Bytes::new()), STREAM).await
+            },
+            |response: &Response<Body>| response.status() == StatusCode::OK,
+        );
+        match timeout(SAVE_TIMEOUT, asked).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(_)) | Err(_) => Err(CallError::LookupFailed(None)),
+        }
+    }
+
+    /// Asks a learner for the answer to an encoded request that was applied after the revision
+    /// `before`. The notice lacks the answer if it is too long for a message between nodes.
+    async fn fetch_answer(
+        &self,
+        request: Bytes,
+        before: Revision,
+        timeout: Duration,
+    ) -> Option<Answer> {
+        let path = format!("/answers?before={before}&timeout_ms={}", timeout.as_millis());
+        let reply = self.post_to_learners(None, &path, request, timeout).await.ok()?;
+        Answer::decode(reply.body).ok()
+    }
+
+    async fn look_up_over_http(
+        &self,
+        body: Bytes,
+        slow: Option<LearnerId>,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<LookupResult, CallError> {
+        let consistency = if is_linearizable { "linearizable" } else { "stale" };
+        let path = format!("/keys?consistency={consistency}&timeout_ms={}", timeout.as_millis());
+        let asked = self.post_to_learners(slow, &path, body, timeout);
+        let asked = self.learners.unless_without_quorum(is_linearizable, timeout, asked);
+        match asked.await? {
+            Ok(reply) => decoded(reply.body),
+            Err(Unanswered { last, .. }) => {
+                Err(CallError::LookupFailed(last.as_ref().and_then(reason)))
+            }
+        }
+    }
+
+    /// Posts `body` to one learner after the other, until one answers with 200.
+    async fn post_to_learners(
+        &self,
+        slow: Option<LearnerId>,
+        path: &str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, Unanswered<Reply>> {
+        let asked = self.learners.ask(
+            slow,
+            |http, _, address| {
+                let (path, request) = (path.to_owned(), post(&body));
+                async move {
+                    http.reading(MESSAGE_BYTES_MAX)
+                        .call(&address, &path, request, timeout + GRACE)
+                        .await
+                }
+            },
+            |reply: &Reply| reply.status == StatusCode::OK,
+        );
+        asked.await
+    }
+}
+
+/// Checks and encodes a request. The memory of its values is freed now, because the outcome may
+/// take long.
+fn encoded(request: Change) -> Result<Bytes, CallError> {
+    request.check().map_err(CallError::Refused)?;
+    let bytes = request.to_bytes();
+    drop(request);
+    Ok(bytes)
+}
+
+/// Decodes what a learner has found.
+fn decoded(answer: Bytes) -> Result<LookupResult, CallError> {
+    let found = LookupResult::decode(answer).map_err(|_| CallError::UnreadableAnswer)?;
+    if let LookupContent::Refused(refusal) = found.content {
+        return Err(CallError::Refused(refusal));
+    }
+    Ok(found)
+}
+
+/// The reason that a learner gives in an error response.
+fn reason(reply: &Reply) -> Option<String> {
+    let body: serde_json::Value = serde_json::from_slice(&reply.body).ok()?;
+    Some(body.get("detail").or_else(|| body.get("error"))?.as_str()?.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::{Op, Put, Txn};
+
+    #[test]
+    fn an_encoded_request_does_not_hold_the_value() {
+        let value = Bytes::from(vec![7; 100]);
+        let put = Op::Put(Put::new("a", value.clone()));
+        let encoded = encoded(Change::Txn(Txn::of(vec![put]))).unwrap();
+        assert!(value.is_unique() && encoded.len() > value.len());
+    }
+}

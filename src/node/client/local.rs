@@ -1,0 +1,214 @@
+//! Reads from the learner of this node, as long as it may serve.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tracing::error;
+
+use super::CallError;
+use crate::http::QuorumState;
+use crate::kv::Store;
+use crate::node::Shared;
+use crate::node::learner::{
+    Asker, Call, Caller, FoundCommand, Known, LearnerHandle, Missing, Place, Plan, Text,
+    TooManyReads, Wanted,
+};
+use crate::paxos::journal::JournalError;
+use crate::paxos::log_file::ValueAt;
+use crate::paxos::message::Reading;
+use crate::types::{AcceptorId, CommandId, Index};
+
+/// Why a new learner does not serve.
+pub const NOT_CAUGHT_UP: &str =
+    "it began with an empty directory, and has not caught up with a majority of the acceptors yet";
+
+/// Reads values and keys for the callers of a learner.
+#[derive(Debug, Clone)]
+pub struct LocalLearner {
+    shared: Arc<Shared>,
+    handle: LearnerHandle,
+}
+
+impl LocalLearner {
+    /// A client of the learner's task.
+    #[must_use]
+    pub const fn new(shared: Arc<Shared>, handle: LearnerHandle) -> Self {
+        Self { shared, handle }
+    }
+
+    /// The learner's handle.
+    ///
+    /// # Errors
+    /// When the learner has a fault.
+    pub fn serving(&self) -> Result<&LearnerHandle, CallError> {
+        match self.handle.fault.borrow().clone() {
+            None => Ok(&self.handle),
+            Some(why) => Err(CallError::NotServing(why)),
+        }
+    }
+
+    /// The learner's handle, if it may answer this kind of read. A linearizable read can always
+    /// wait, because it gets its answer only when the learner has caught up.
+    ///
+    /// # Errors
+    /// When the learner has a fault, or has never caught up and the read is stale.
+    pub fn serving_for(&self, is_linearizable: bool) -> Result<&LearnerHandle, CallError> {
+        let learner = self.serving()?;
+        if is_linearizable || learner.has_caught_up() {
+            Ok(learner)
+        } else {
+            Err(CallError::NotCaughtUp)
+        }
+    }
+
+    /// Waits until `reading` may be served, and says where its values are.
+    ///
+    /// # Errors
+    /// When the learner does not serve it within `timeout`, or its first value is deleted.
+    pub async fn plan(&self, reading: Reading, timeout: Duration) -> Result<Plan, CallError> {
+        let (learner, after) = (self.serving_for(reading.linearizable)?, reading.after);
+        let asked = learner.ask(|reply| Call::Read(reading, Asker::Handler(reply)));
+        let planned = self.within(timeout, asked).await;
+        let highest = *learner.delivered.borrow();
+        let plan = match planned {
+            Err(CallError::ReadTimedOut(quorum)) if highest < after => {
+                return Err(CallError::NotDelivered { after, highest, quorum });
+            }
+            planned => planned??,
+        };
+        // The learner may have found a fault while the read waited.
+        self.serving()?;
+        unless_deleted(plan)
+    }
+
+    /// Checks that the values from index `from` on are still kept.
+    ///
+    /// # Errors
+    /// When that value is deleted, or the node stops.
+    pub async fn check_kept(&self, from: Index) -> Result<(), CallError> {
+        let plan = self.handle.ask(|reply| Call::Find(from, from.next(), reply)).await;
+        match plan.ok_or(CallError::Stopping)?.place {
+            Place::Deleted(oldest) => Err(CallError::Deleted { from, oldest }),
+            Place::Memory(_) | Place::Disk(..) => Ok(()),
+        }
+    }
+
+    /// The next piece of `text`.
+    ///
+    /// # Errors
+    /// When the learner has a fault by now, or the next value is deleted or cannot be read.
+    pub async fn piece(&self, caller: &Caller, text: &mut Text) -> Result<Bytes, CallError> {
+        let piece = self.serving()?.piece(caller, text).await.ok_or(CallError::Stopping)?;
+        piece.map_err(|missing| match missing {
+            Missing::Deleted { from, oldest } => CallError::Deleted { from, oldest },
+            Missing::Unreadable(error) => unreadable(&error),
+        })
+    }
+
+    /// The newest values that are `wanted`.
+    ///
+    /// # Errors
+    /// When the log cannot be read in time.
+    pub async fn newest(&self, wanted: Wanted) -> Result<Vec<ValueAt>, CallError> {
+        let values = self.within(self.shared.client_timeout(), self.handle.newest(wanted)).await?;
+        values.map_err(|error| unreadable(&error))
+    }
+
+    /// What the replicated state knows of a command, after every write that was confirmed before.
+    ///
+    /// # Errors
+    /// When the learner does not serve in time.
+    pub async fn known(&self, id: CommandId) -> Result<Known, CallError> {
+        let asked = self.serving()?.ask(|reply| Call::LookUp(id, reply));
+        Ok(self.within(self.shared.client_timeout(), asked).await??)
+    }
+
+    /// Searches the log for a command that the replicated state has forgotten.
+    ///
+    /// # Errors
+    /// When the log cannot be read in time.
+    pub async fn search(&self, id: CommandId) -> Result<Option<FoundCommand>, CallError> {
+        let found = self.within(self.shared.client_timeout(), self.handle.search(id)).await?;
+        found.map_err(|error| unreadable(&error))
+    }
+
+    /// A copy of the key-value store, which shares its memory. A linearizable copy has every change
+    /// that was confirmed before.
+    ///
+    /// # Errors
+    /// When the learner does not serve it within `timeout`.
+    pub async fn store(
+        &self,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<Store, CallError> {
+        let learner = self.serving_for(is_linearizable)?;
+        let asked = learner.ask(|reply| Call::Keys(is_linearizable, reply));
+        Ok(self.within(timeout, asked).await??)
+    }
+
+    /// Runs `read`, which looks at many keys, on a thread that may block.
+    ///
+    /// # Errors
+    /// When the learner has a fault, or the read takes longer than `timeout`.
+    pub async fn read_blocking<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, CallError> {
+        let reading = self.serving()?.reading.clone();
+        let read = async {
+            let permit = reading.acquire_owned().await.ok()?;
+            let read = tokio::task::spawn_blocking(move || {
+                // Held to the end, even if the caller has gone.
+                let _permit = permit;
+                read()
+            });
+            read.await.ok()
+        };
+        self.within(timeout, read).await
+    }
+
+    /// Waits for an answer of the learner's task. It gives `None` when the node stops.
+    async fn within<T>(
+        &self,
+        timeout: Duration,
+        asked: impl Future<Output = Option<T>>,
+    ) -> Result<T, CallError> {
+        let answer = tokio::time::timeout(timeout, asked).await;
+        answer.map_err(|_| CallError::ReadTimedOut(self.quorum()))?.ok_or(CallError::Stopping)
+    }
+
+    /// Which acceptors this node reaches.
+    fn quorum(&self) -> QuorumState {
+        let shared = &self.shared;
+        let acceptors = shared.config().acceptors();
+        let is_missing = |id: &&AcceptorId| !shared.peers.is_up(id.node());
+        let missing: Vec<String> =
+            acceptors.iter().filter(is_missing).map(|id| shared.name_of(id.node())).collect();
+        QuorumState {
+            need: acceptors.len() / 2 + 1,
+            have: acceptors.len() - missing.len(),
+            missing,
+        }
+    }
+}
+
+impl From<TooManyReads> for CallError {
+    fn from(TooManyReads: TooManyReads) -> Self {
+        Self::TooManyReads
+    }
+}
+
+fn unless_deleted(plan: Plan) -> Result<Plan, CallError> {
+    match plan.place {
+        Place::Deleted(oldest) => Err(CallError::Deleted { from: plan.from, oldest }),
+        Place::Memory(_) | Place::Disk(..) => Ok(plan),
+    }
+}
+
+fn unreadable(error: &JournalError) -> CallError {
+    error!(%error, "the log cannot be read back");
+    CallError::LogUnreadable(error.to_string())
+}

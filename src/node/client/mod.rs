@@ -1,0 +1,27 @@
+//! What the API may ask of a node: a small client for each purpose, with one error, [`CallError`].
+//!
+//! - [`ListClient`] writes values to the list, and finds out what became of a write.
+//! - [`KvClient`] changes, reads and watches keys.
+//! - [`LearnerClient`] finds a learner that answers. The first two read through it.
+//! - [`LocalLearner`] reads from the learner of this node.
+
+mod error;
+mod feed;
+mod kv;
+mod learners;
+mod list;
+mod local;
+mod responses;
+mod sizes;
+mod watching;
+
+pub use self::error::{CallError, Rejection};
+pub use self::feed::Feed;
+pub use self::kv::{Changed, KvClient};
+pub use self::learners::{LearnerClient, OverLink, UseHttp};
+#[cfg(test)]
+pub(crate) use self::list::Described;
+pub use self::list::{Delivery, ListClient, Settled, Submitted};
+pub use self::local::{LocalLearner, NOT_CAUGHT_UP};
+pub(crate) use self::sizes::node_call_bytes_max;
+pub(crate) use self::watching::{EVENTS, Forgotten, Watched, Watching};

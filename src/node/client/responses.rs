@@ -1,0 +1,97 @@
+//! Gets a gateway's newest values from the learners, after its node has restarted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::learners::learners;
+use super::list::SEARCH_TIMEOUT;
+use crate::http::{Address, ClientError};
+use crate::node::Shared;
+use crate::node::gateway::{self, Call, GatewayHandle};
+use crate::types::{Index, LearnerId, NodeId};
+
+#[derive(Deserialize)]
+struct DeliveriesBody<'a> {
+    learner_id: u64,
+    #[serde(borrow)]
+    deliveries: Vec<DeliveryBody<'a>>,
+}
+
+#[derive(Deserialize)]
+struct DeliveryBody<'a> {
+    index: u64,
+    #[serde(borrow)]
+    value: &'a RawValue,
+    proposal_number: u64,
+    request_id: String,
+    learned_at_ms: u64,
+}
+
+/// Asks the learners for this gateway's values from before its start, so that `/get-responses`
+/// still has them after a restart.
+pub(super) async fn restore_responses(shared: Arc<Shared>, gateway: GatewayHandle) {
+    for attempt in 0..60_u32 {
+        // Some learners may lag, but at least one has delivered every value that was acknowledged.
+        let mut furthest: Option<Vec<gateway::Response>> = None;
+        for (_, address) in learners(&shared, None) {
+            let Some(older) = deliveries(&shared, &address).await else { continue };
+            let newest = |it: &Vec<gateway::Response>| it.last().map(|response| response.index);
+            if furthest.as_ref().is_none_or(|known| newest(&older) > newest(known)) {
+                furthest = Some(older);
+            }
+        }
+        if let Some(older) = furthest {
+            if !gateway.tell(Call::Restore(older)).await {
+                debug!("the gateway has stopped");
+            }
+            return;
+        }
+        let pause = Duration::from_millis(200 * u64::from(attempt.min(10) + 1));
+        if shared.stop.run_until_cancelled(sleep(pause)).await.is_none() {
+            return;
+        }
+    }
+}
+
+/// This gateway's newest values, from the learner at `address`.
+async fn deliveries(shared: &Shared, address: &Address) -> Option<Vec<gateway::Response>> {
+    let mut limit = shared.config().client.responses_kept;
+    loop {
+        let path = format!("/deliveries/{}?limit={limit}", shared.me.id);
+        match shared.http.get(address, &path, SEARCH_TIMEOUT).await {
+            Ok(reply) if reply.status == StatusCode::OK => {
+                return read_deliveries(&reply.body, shared.clock.unix_ms());
+            }
+            // An older version returns as many values as it is asked for, however long they are.
+            Err(ClientError::TooLarge { .. }) if limit > 1 => limit /= 4,
+            Ok(_) | Err(_) => return None,
+        }
+        limit = limit.max(1);
+    }
+}
+
+fn read_deliveries(body: &[u8], now_ms: u64) -> Option<Vec<gateway::Response>> {
+    let body: DeliveriesBody<'_> = serde_json::from_slice(body).ok()?;
+    let learner = LearnerId(NodeId::new(body.learner_id).ok()?);
+    body.deliveries
+        .iter()
+        .map(|delivery| {
+            Some(gateway::Response {
+                learner,
+                proposal_number: delivery.proposal_number,
+                value: Bytes::copy_from_slice(delivery.value.get().as_bytes()),
+                learned_at_ms: delivery.learned_at_ms,
+                received_at_ms: now_ms,
+                index: Index::new(delivery.index),
+                request: delivery.request_id.parse().ok()?,
+            })
+        })
+        .collect()
+}

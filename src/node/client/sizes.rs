@@ -1,0 +1,66 @@
+//! Measures requests after encoding, and refuses those that are too large.
+//!
+//! The length of a body says little about its command. A key stands in the URL, or a transaction
+//! names it once and compares it five times.
+
+use bytes::Bytes;
+
+use super::CallError;
+use crate::config::Config;
+
+/// The most bytes that a command needs besides its values or its request to the keys.
+const HEAD_BYTES: usize = 64;
+
+/// Bytes that a command needs for the length of each value.
+const LENGTH_BYTES: usize = 4;
+
+/// Calls between nodes may always be this long. They use HTTP, so they need not fit into a frame,
+/// and every gossip message and every watch is shorter.
+const NODE_CALL_BYTES_MIN: usize = 4 << 20;
+
+/// The longest body of a call from another node. The limit for callers does not apply: an encoded
+/// read can be longer than the request that it came from.
+pub(crate) fn node_call_bytes_max(config: &Config) -> usize {
+    config.command_bytes_max().max(NODE_CALL_BYTES_MIN)
+}
+
+/// Checks that the command for these values fits into a message and a segment.
+pub(super) fn check_values(config: &Config, values: &[Bytes]) -> Result<(), CallError> {
+    let bytes: usize = values.iter().map(|value| LENGTH_BYTES + value.len()).sum();
+    check(HEAD_BYTES + bytes, config.command_bytes_max())
+}
+
+/// The same for an encoded request to the keys.
+pub(super) fn check_change(config: &Config, request: &[u8]) -> Result<(), CallError> {
+    check(HEAD_BYTES + request.len(), config.command_bytes_max())
+}
+
+/// Checks that a learner takes this encoded read.
+pub(super) fn check_lookup(config: &Config, lookup: &[u8]) -> Result<(), CallError> {
+    check(lookup.len(), node_call_bytes_max(config))
+}
+
+fn check(bytes: usize, bytes_max: usize) -> Result<(), CallError> {
+    if bytes <= bytes_max { Ok(()) } else { Err(CallError::TooLarge { bytes, bytes_max }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{
+        Command, CommandId, IdempotencyKey, NodeId, Operation, Sequence, SessionId,
+    };
+
+    #[test]
+    fn no_command_is_longer_than_it_is_measured() {
+        let length = |operation| {
+            let id = CommandId { session: SessionId::by_hand(1), sequence: Sequence(1) };
+            let origin = NodeId::new(1).unwrap();
+            Command { id, lowest_open: Sequence(1), origin, operation }.to_bytes().len()
+        };
+        let key = Some(IdempotencyKey::of(b"key"));
+        let write = length(Operation::Write { key, values: vec![Bytes::new(); 100] });
+        assert!(write <= HEAD_BYTES + 100 * LENGTH_BYTES, "{write}");
+        assert!(length(Operation::Keys { request: Bytes::new() }) <= HEAD_BYTES);
+    }
+}

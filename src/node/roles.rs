@@ -1,0 +1,103 @@
+//! Starts the tasks of a node's roles, and asks them for their state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::Shared;
+use super::acceptor::{self, AcceptorHandle};
+use super::gateway::{self, GatewayHandle};
+use super::inbox::Inboxes;
+use super::learner::{self, LearnerHandle};
+use super::proposer::{self, ProposerHandle};
+use super::shared::Local;
+use crate::paxos::learner::LearnerStatus;
+use crate::paxos::proposer::ProposerStatus;
+use crate::types::Role;
+
+/// Inputs that may wait for a role.
+const INPUTS_WAITING_MAX: usize = 4096;
+
+/// How long a role may take to report its state. After that, its event loop counts as stuck.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The roles of this node. Those that it does not have are `None`.
+#[derive(Debug, Clone, Default)]
+pub struct Roles {
+    /// Present in an acceptor.
+    pub acceptor: Option<AcceptorHandle>,
+    /// Present in a proposer.
+    pub proposer: Option<ProposerHandle>,
+    /// Present in a learner.
+    pub learner: Option<LearnerHandle>,
+    /// Present in a client and in a proposer.
+    pub gateway: Option<GatewayHandle>,
+}
+
+impl Roles {
+    /// The proposer's state. `None` if there is none, or it does not answer in time.
+    pub async fn proposer_status(&self) -> Option<ProposerStatus> {
+        proposer_status(self.proposer.as_ref()).await
+    }
+
+    /// The learner's state. `None` if there is none, or it does not answer in time.
+    pub async fn learner_status(&self) -> Option<LearnerStatus> {
+        timeout(ASK_TIMEOUT, self.learner.as_ref()?.ask(learner::Call::Status)).await.ok()?
+    }
+
+    /// The gateway's state. `None` if there is none, or it does not answer in time.
+    pub async fn gateway_status(&self) -> Option<gateway::TaskStatus> {
+        timeout(ASK_TIMEOUT, self.gateway.as_ref()?.ask(gateway::Call::Status)).await.ok()?
+    }
+}
+
+/// The state of `proposer`. `None` if there is none, or it does not answer in time.
+pub(crate) async fn proposer_status(proposer: Option<&ProposerHandle>) -> Option<ProposerStatus> {
+    timeout(ASK_TIMEOUT, proposer?.status()).await.ok()?
+}
+
+/// Starts the roles of this node. It reads their logs, so it may block for long.
+pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxes)> {
+    let mut roles = Roles::default();
+    let mut inboxes = Inboxes::of_node(shared);
+    let inputs_max = match shared.neighbours.count() {
+        1 => INPUTS_WAITING_MAX,
+        // What a link would hold back waits here.
+        _ => INPUTS_WAITING_MAX + shared.config().limits.peer_queue_frames,
+    };
+    match shared.me.role {
+        Role::Acceptor => {
+            let (witness, inbox) = mpsc::channel(inputs_max);
+            let acceptor = acceptor::start(shared, inbox)?;
+            inboxes.witness = Some(witness);
+            inboxes.acceptor = Some(acceptor.inbox());
+            roles.acceptor = Some(acceptor);
+        }
+        Role::Proposer => {
+            let (sender, inbox) = mpsc::channel(inputs_max);
+            proposer::start(shared, inbox);
+            inboxes.proposer = Some(sender.clone());
+            roles.proposer = Some(ProposerHandle(sender));
+        }
+        Role::Learner => {
+            let (sender, inbox) = mpsc::channel(inputs_max);
+            let learner = learner::start(shared, &sender, inbox)?;
+            inboxes.learner = Some(sender);
+            roles.learner = Some(learner);
+        }
+        Role::Client => {}
+    }
+    if matches!(shared.me.role, Role::Client | Role::Proposer) {
+        let (sender, inbox) = mpsc::channel(inputs_max);
+        gateway::start(shared, inbox);
+        inboxes.gateway = Some(sender.clone());
+        roles.gateway = Some(GatewayHandle(sender));
+    }
+    let local = Local { proposer: inboxes.proposer.clone(), gateway: inboxes.gateway.clone() };
+    if shared.local.set(local).is_err() {
+        unreachable!("the roles are started once");
+    }
+    Ok((roles, inboxes))
+}

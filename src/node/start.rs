@@ -1,0 +1,242 @@
+//! Starts and stops one node, without its ports: its roles, gossip and links.
+
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use rand_chacha::ChaCha20Rng;
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use tokio::sync::{Barrier, mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{Instrument as _, Span, info};
+
+use super::access::{self, Access};
+use super::clock::Clock;
+use super::gossip::{GossipHandle, Prepared};
+use super::inbox::{Inboxes, watch_links};
+use super::metrics::Metrics;
+use super::neighbours::Neighbours;
+use super::peers::relay::{self, Relay};
+use super::peers::{Directory, Peers};
+use super::proposer::{self};
+use super::ring::Ring;
+use super::roles::start_roles;
+use super::shared::name_of;
+use super::tasks::Tasks;
+use super::{Failure, Roles, Shared, gossip};
+use crate::config::{Config, NodeConfig};
+use crate::http::link::{
+    Identity, InboundConfig, InboundLinks, LinkEvent, Links, LinksConfig, Listed, NodeNames,
+};
+use crate::http::{ClientLimits, ClusterId, HttpClient};
+use crate::paxos::codec::frame;
+use crate::types::{FormatVersion, Incarnation};
+
+/// How long each step of stopping a node may take.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A node that has read its credentials, and has not opened its directory yet.
+pub(crate) struct PreparedNode {
+    pub(crate) shared: Arc<Shared>,
+    gossip: (Prepared, GossipHandle),
+    inbound: InboundConfig,
+    link_events: (mpsc::Sender<LinkEvent>, mpsc::Receiver<LinkEvent>),
+}
+
+/// A node whose tasks run.
+pub(crate) struct RunningNode {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) roles: Roles,
+    pub(crate) gossip: GossipHandle,
+    /// Accepts the links of other nodes.
+    pub(crate) inbound: Arc<InboundLinks<Arc<Inboxes>>>,
+    /// The tasks that serve its ports.
+    pub(crate) serving: TaskTracker,
+    /// What its log lines carry.
+    pub(crate) span: Span,
+    watcher: JoinHandle<()>,
+}
+
+impl PreparedNode {
+    /// Prepares the node `me`. The nodes of a process have the same `incarnation`.
+    pub(crate) fn new(
+        config: Config,
+        me: NodeConfig,
+        incarnation: Incarnation,
+        neighbours: Arc<Neighbours>,
+        failed: Failure,
+    ) -> anyhow::Result<Self> {
+        let clock = Clock::start();
+        let mut rng = rng();
+        let stop = CancellationToken::new();
+        let tracker = Tasks::new();
+        let (link_events, events) = mpsc::channel(256);
+        let mut gossip_seed = [0; 32];
+        rng.fill_bytes(&mut gossip_seed);
+        let (prepared, gossip, directory) =
+            gossip::prepare(&config, &me, clock, rng.next_u64(), gossip_seed)?;
+        let access = Access::new(access::read(&config, Some(&me)).map_err(anyhow::Error::msg)?);
+        let config = Arc::new(config);
+        let settings = watch::Sender::new(config.clone());
+        let names = names(settings.subscribe(), directory.clone());
+        let listed = listed(settings.subscribe());
+        let identity = identity(&config, &me, incarnation);
+        let links = Arc::new(Links::new(
+            LinksConfig {
+                me: identity.clone(),
+                bearer: access.bearer(),
+                tls: access.tls(),
+                listed: listed.clone(),
+                names: names.clone(),
+                queue_frames_max: config.limits.peer_queue_frames,
+                frame_bytes_max: config.limits.frame_bytes_max,
+                connect_timeout: Duration::from_secs(2),
+                retry_min: Duration::from_millis(20),
+                retry_max: Duration::from_millis(500),
+                seed: rng.next_u64(),
+            },
+            link_events.clone(),
+            &stop,
+            (*tracker).clone(),
+        ));
+        let cluster = ClusterId::new(&config.cluster.name).with_twins(links.twins().clone());
+        let shared = Arc::new(Shared {
+            ring: Ring::new(clock, config.events.ring, config.events.slots_per_s_max),
+            metrics: Metrics::new(&me),
+            peers: Peers::new(me.id, links.clone(), neighbours.clone(), directory)
+                .with_relay(Relay::new(&me, &config, clock)),
+            links,
+            http: HttpClient::with_tls(&client_limits(&config), access.tls())
+                .showing(access.bearer())
+                .strictly_within(cluster.clone()),
+            access,
+            cluster,
+            settings,
+            me,
+            neighbours,
+            clock,
+            closing: CancellationToken::new(),
+            stop,
+            tracker,
+            failed,
+            local: OnceLock::new(),
+            leader: watch::Sender::new(None),
+            cut_off: watch::Sender::new(false),
+            epoch: watch::Sender::new(None),
+            rng: Mutex::new(rng),
+        });
+        shared.ring.name_nodes(&shared.config());
+        let (tls, frame_bytes_max) = (shared.access.tls(), config.limits.frame_bytes_max);
+        let inbound = InboundConfig { me: identity, names, listed, tls, frame_bytes_max };
+        Ok(Self { shared, gossip: (prepared, gossip), inbound, link_events: (link_events, events) })
+    }
+
+    /// Reads the node's directory, and starts its tasks.
+    pub(crate) async fn start(self) -> anyhow::Result<RunningNode> {
+        let Self {
+            shared,
+            gossip: (prepared, gossip),
+            inbound,
+            link_events: (link_events, events),
+        } = self;
+        // This reads the whole log. It runs on a thread of its own, so that signals are still handled.
+        let starting = shared.clone();
+        let starting = shared.tracker.spawn_blocking(move || start_roles(&starting));
+        let (roles, inboxes) = starting.await.context("start the roles")??;
+        let inboxes = Arc::new(inboxes);
+        let watcher = watch_links(shared.clone(), inboxes.clone(), events).in_current_span();
+        let watcher = tokio::spawn(watcher);
+        let inbound = InboundLinks::with_twins(
+            inbound,
+            shared.links.twins().clone(),
+            inboxes.clone(),
+            link_events.clone(),
+            shared.stop.clone(),
+            (*shared.tracker).clone(),
+        );
+        shared.neighbours.start(shared.me.id, inboxes, link_events).await;
+        relay::start(&shared);
+        access::start(&shared);
+        gossip::start(&shared, prepared);
+        gossip::start_publishing(&shared, &roles, &gossip);
+        proposer::file::start(&shared, &roles, &gossip);
+        let (serving, span) = (TaskTracker::new(), Span::current());
+        Ok(RunningNode { shared, roles, gossip, inbound, serving, span, watcher })
+    }
+}
+
+impl RunningNode {
+    /// Hands over leadership, lets running requests finish, and then ends all tasks. The nodes of a
+    /// process take these steps `together`: a leader that hands over still needs the acceptor
+    /// beside it, and the last requests need the learner.
+    pub(crate) async fn stop(self, together: Arc<Barrier>) {
+        if let Some(proposer) = &self.roles.proposer {
+            let drain = Duration::from_millis(self.shared.config().proposer.drain_ms);
+            if timeout(drain + STOP_TIMEOUT, proposer.leave()).await.is_err() {
+                info!("the proposer did not hand over leadership in time");
+            }
+        }
+        together.wait().await;
+        self.shared.closing.cancel();
+        self.serving.close();
+        if timeout(STOP_TIMEOUT, self.serving.wait()).await.is_err() {
+            info!("some requests did not finish in time");
+        }
+        together.wait().await;
+        self.shared.stop.cancel();
+        self.shared.tracker.close();
+        if timeout(STOP_TIMEOUT, self.shared.tracker.wait()).await.is_err() {
+            info!("some tasks did not end in time");
+        }
+        // Links wait until their last events are received, so the receiver ends after them.
+        self.watcher.abort();
+        if self.watcher.await.is_err_and(|error| error.is_panic()) {
+            info!("the watcher of links had panicked");
+        }
+    }
+}
+
+/// What `me` says about itself to other nodes.
+fn identity(config: &Config, me: &NodeConfig, incarnation: Incarnation) -> Identity {
+    Identity {
+        cluster: config.cluster.name.clone(),
+        node: me.id,
+        role: me.role,
+        incarnation,
+        version: u32::from(frame::FORMAT_VERSION),
+        format: FormatVersion::NEWEST,
+    }
+}
+
+/// The names of all nodes, for people.
+fn names(current: watch::Receiver<Arc<Config>>, known: watch::Receiver<Directory>) -> NodeNames {
+    NodeNames::new(move |node| name_of(&current.borrow(), &known.borrow(), node))
+}
+
+/// The names of the nodes that the current configuration lists.
+fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
+    Listed::new(move || {
+        current.borrow().nodes.iter().map(|node| (node.id, node.name.clone())).collect()
+    })
+}
+
+/// A random generator with a seed from the operating system.
+pub(crate) fn rng() -> ChaCha20Rng {
+    let mut seed = [0; 32];
+    for half in seed.chunks_mut(16) {
+        half.copy_from_slice(uuid::Uuid::new_v4().as_bytes());
+    }
+    ChaCha20Rng::from_seed(seed)
+}
+
+pub(crate) fn client_limits(config: &Config) -> ClientLimits {
+    ClientLimits {
+        connect_timeout: Duration::from_secs(1),
+        idle_timeout: Duration::from_secs(20),
+        idle_per_node_max: 256,
+        answer_bytes_max: config.limits.frame_bytes_max,
+    }
+}
