@@ -231,7 +231,7 @@ impl World {
         let Group { acceptors, proposer, learner, client } = group;
         let is_in =
             |id: &NodeId| acceptors.contains(id) || [proposer, learner, client].contains(&id);
-        let pattern = rng.random_range(0..7_u32);
+        let pattern = rng.random_range(0..8_u32);
         let draws =
             |one: u8, other: u8| rng.fork(u64::from(one) << 8 | u64::from(other)).random_bool(0.5);
         let is_cut = |&Route { from, to }: &Route| {
@@ -243,9 +243,12 @@ impl World {
                 1 => peer == Some(Role::Learner),
                 2 => peer.is_some_and(|role| role != Role::Acceptor),
                 3 => to == leader && role_of(from) != Role::Acceptor,
+                // The leader and the learners reach different quorums.
+                4 if peer.is_some() => [from, to].iter().any(|it| acceptors.first() == Some(it)),
+                4 => [from, to].iter().any(|it| role_of(*it) == Role::Learner),
                 // Some pairs of roles, some pairs of nodes, and some single ways.
-                4 => draws(low / 10, high / 10),
-                5 => draws(low, high),
+                5 => draws(low / 10, high / 10),
+                6 => draws(low, high),
                 _ => draws(from.get(), to.get()),
             }
         };

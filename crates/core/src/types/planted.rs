@@ -223,6 +223,8 @@ bugs! {
     AskOnlyProposers,
     /// A node that hears the leader needs no detour, even if it has no link to the leader.
     TrustOneWay,
+    /// A leader does not tell a learner what is chosen, although the learner sees too few votes.
+    LeaveLearnerStuck,
     /// A leader proposes a command that is too large for a message or a segment.
     ProposeTooLarge,
     /// A leader fills a batch beyond what a message or a segment can take.

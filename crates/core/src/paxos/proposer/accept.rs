@@ -513,7 +513,8 @@ impl Proposer {
         proposal.voters += 1;
         let is_chosen = membership.quorum().is_phase2(&proposal.votes);
         if is_chosen || planted(Bug::TellBeforeChosen) {
-            let others = self.peers.learners.iter().copied().filter(|&it| !proposal.counts(it));
+            let must_hear = |&it: &LearnerId| !proposal.counts(it) || self.stuck.contains(now, it);
+            let others = self.peers.learners.iter().copied().filter(must_hear);
             proposal.tell(others, ToLearner::Chosen, vote.ballot, vote.slot, out);
         }
         if !is_chosen {

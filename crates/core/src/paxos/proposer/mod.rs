@@ -2,7 +2,8 @@
 //!
 //! `formation` forms the cluster or finds its epoch. `change` replaces the members. `election`
 //! decides when to try to lead. `prepare` is phase 1 and `accept` is phase 2 of Paxos Made Simple.
-//! `spares` are the acceptors that get phase-2 requests a little later.
+//! `spares` are the acceptors that get phase-2 requests a little later. `stuck` tells learners
+//! what is chosen if they do not see the votes.
 
 mod accept;
 mod change;
@@ -12,6 +13,7 @@ mod formation;
 mod prepare;
 mod queue;
 mod spares;
+mod stuck;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +35,7 @@ use self::format::Formats;
 use self::formation::Formation;
 use self::prepare::Preparing;
 use self::queue::Queue;
+use self::stuck::StuckLearners;
 use super::epochs::{Herald, tell};
 use super::event::{Event, StepDown};
 use super::message::{
@@ -217,6 +220,7 @@ pub struct Proposer {
     /// The first slot that the next phase 1 must cover, because a learner could not find out its
     /// value.
     settle_from: Option<Slot>,
+    stuck: StuckLearners,
     /// The highest ballot of another leader, and the time of its last heartbeat.
     followed: Option<(Ballot, Instant)>,
     deposed_at: Option<Instant>,
@@ -318,6 +322,7 @@ impl Proposer {
             highest_round: 0,
             chosen_through: Slot::ZERO,
             settle_from: None,
+            stuck: StuckLearners::default(),
             followed: None,
             deposed_at: None,
             heard: BTreeMap::new(),
@@ -520,6 +525,7 @@ impl Proposer {
             ToProposer::Heartbeat { ballot } => self.on_heartbeat(now, ballot, out),
             ToProposer::Resign { ballot } => self.on_resign(now, ballot, out),
             ToProposer::ResolveSlots { from_slot, through } => {
+                self.stuck.insert(now, LearnerId(from), self.config.settings.timeout);
                 self.on_fill(now, from_slot, through, out);
             }
             ToProposer::Delivered { slot, format, .. } => {

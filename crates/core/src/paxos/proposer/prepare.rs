@@ -122,14 +122,16 @@ impl Preparing {
         let last = seal.as_ref().map(|(slot, _)| slot).or(highest);
         let next_slot = last.map_or(first, |&last| first.max(last.next()));
         let mut open = BTreeMap::new();
+        let mut chosen = Vec::new();
         let mut best = self.best;
         let mut begins = None;
         let mut slot = first;
         while slot < next_slot {
             let is_seal = seal.as_ref().is_some_and(|(at, _)| *at == slot);
             match best.remove(&slot) {
-                Some((_, voters)) if quorum.is_phase2(&voters) => {
+                Some((accepted, voters)) if quorum.is_phase2(&voters) => {
                     begins = seal.as_ref().filter(|_| is_seal).map(|(_, epoch)| epoch.clone());
+                    chosen.push(accepted);
                 }
                 Some((accepted, _))
                     if (is_seal || accepted.batch.sealed().is_none())
@@ -143,7 +145,7 @@ impl Preparing {
             }
             slot = slot.next();
         }
-        Settled { open, next_slot, is_sealed: seal.is_some(), begins }
+        Settled { open, chosen, next_slot, is_sealed: seal.is_some(), begins }
     }
 
     /// The seal that was accepted in a slot from `first` on, and may be chosen. It is void if a
@@ -164,6 +166,8 @@ impl Preparing {
 struct Settled {
     /// What to propose again.
     open: BTreeMap<Slot, Batch>,
+    /// What a whole quorum has accepted already, in the order of the slots.
+    chosen: Vec<Accepted>,
     /// The first slot for new commands.
     next_slot: Slot,
     /// Whether the last slot before that one has a seal: there are no new commands.
@@ -293,8 +297,9 @@ impl Proposer {
         self.chosen_through = self.chosen_through.max(first.previous());
         let promised = preparing.complete;
         let quorum = membership.quorum();
-        let Settled { open, next_slot, is_sealed, begins } = preparing.settle(quorum);
+        let Settled { open, chosen, next_slot, is_sealed, begins } = preparing.settle(quorum);
         out.push(Effect::Event(Event::Elected { ballot, next_slot }));
+        self.stuck.tell(now, chosen, out);
         let near = &self.peers.near;
         let mut leading = Leading::new(now, ballot, open, next_slot, quorum, &promised, near);
         leading.is_sealed = is_sealed;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::accept::IN_FLIGHT_BYTES_MAX;
+use super::stuck::{FOUND_SLOTS_MAX, STUCK_TIMEOUTS};
 use super::{Effect, Input, Peers, Proposer, ProposerConfig, ProposerSettings};
 use crate::kv::{Request as KeysRequest, Tick};
 use crate::paxos::acceptor::{AcceptorConfig, EpochReply, Request};
@@ -1141,6 +1142,44 @@ fn a_slot_whose_votes_are_lost_is_decided_again() {
 }
 
 #[test]
+fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
+    let large = "x".repeat(IN_FLIGHT_BYTES_MAX / 2);
+    let many = u64::try_from(FOUND_SLOTS_MAX).unwrap();
+    for (value, found, told) in [("x", 2, 2), ("x", many + 1, many), (large.as_str(), 3, 2)] {
+        let mut lab = Lab::following();
+        lab.tell(ToProposer::Delivered { learner: learner(8), slot: slot(found), format: None });
+        lab.promised();
+        lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(found) });
+        let ballot = lab.prepared().unwrap();
+        let mut votes: Vec<_> = (1..=found).map(|it| (it, ballot_of_old(), value)).collect();
+        lab.tell(page(4, ballot, 1, &votes, None));
+        // One vote does not make a value chosen.
+        votes.push((found + 1, ballot_of_old(), "y"));
+        let effects = lab.tell(page(5, ballot, 1, &votes, None));
+        let expected: Vec<_> = (1..=told).map(|it| (7, slot(it), ballot_of_old())).collect();
+        assert_eq!(told_chosen(&effects), expected);
+    }
+}
+
+#[test]
+fn a_learner_that_sees_too_few_votes_is_told_what_is_chosen_for_a_while() {
+    let mut lab = Lab::leading();
+    // Without a link to each learner, the leader lets all of them count the votes.
+    lab.link_down(8);
+    lab.submit(1, &[write(1, 1, &["a"])]);
+    assert_eq!(told_chosen(&lab.choose(1)), []);
+    lab.submit(2, &[write(1, 2, &["b"])]);
+    lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(2), through: slot(2) });
+    assert_eq!(told_chosen(&lab.choose(2)), [(7, slot(2), lab.ballot())]);
+
+    lab.submit(3, &[write(1, 3, &["c"])]);
+    lab.now += TIMEOUT * u64::from(STUCK_TIMEOUTS);
+    let effects = lab.choose(3);
+    assert!(events(&effects).contains(&Event::Chosen { ballot: lab.ballot(), slot: slot(3) }));
+    assert_eq!(told_chosen(&effects), []);
+}
+
+#[test]
 fn a_slot_to_decide_is_remembered_when_a_rival_interferes() {
     let mut lab = Lab::following();
     lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(13), format: None });
@@ -1790,6 +1829,15 @@ fn to_learners(effects: &[Effect]) -> Vec<(u64, ToLearner)> {
         }
     };
     effects.iter().filter_map(sent).collect()
+}
+
+/// The learners that are told that a slot is chosen, with the slot and its ballot.
+fn told_chosen(effects: &[Effect]) -> Vec<(u64, Slot, Ballot)> {
+    let chosen = |(to, message)| {
+        let ToLearner::Chosen(Accepted { slot, ballot, .. }) = message else { return None };
+        Some((to, slot, ballot))
+    };
+    to_learners(effects).into_iter().filter_map(chosen).collect()
 }
 
 fn to_client(effects: &[Effect]) -> Vec<ToGateway> {

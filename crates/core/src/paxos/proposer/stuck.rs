@@ -1,0 +1,53 @@
+//! Remembers the learners that could not find out what was chosen, and tells them.
+//!
+//! A learner and the leader may each reach a quorum of the acceptors, but not the same one. Then
+//! the learner never sees enough votes, however often the leader proposes a slot again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::types::{Bug, Instant, LearnerId, planted};
+
+use super::Effect;
+use super::accept::IN_FLIGHT_BYTES_MAX;
+use crate::paxos::message::{Accepted, Outbound, ToLearner};
+
+/// A learner counts as stuck for this many election timeouts after it has asked. Meanwhile it may
+/// get each value twice. If its links are still cut after that, it asks again.
+pub(super) const STUCK_TIMEOUTS: u32 = 100;
+
+/// How many chosen slots a learner gets after one phase 1, so that they fit into the queue of its
+/// link. It asks again for the rest.
+pub(super) const FOUND_SLOTS_MAX: usize = 256;
+
+/// The learners that have asked to decide a slot, each with the time when its request expires.
+#[derive(Debug, Default)]
+pub(super) struct StuckLearners(BTreeMap<LearnerId, Instant>);
+
+impl StuckLearners {
+    /// `learner` has asked to decide a slot. `timeout` is the election timeout.
+    pub(super) fn insert(&mut self, now: Instant, learner: LearnerId, timeout: Duration) {
+        if !planted(Bug::LeaveLearnerStuck) {
+            self.0.insert(learner, now + timeout * STUCK_TIMEOUTS);
+        }
+    }
+
+    pub(super) fn contains(&self, now: Instant, learner: LearnerId) -> bool {
+        self.0.get(&learner).is_some_and(|&expires| now < expires)
+    }
+
+    /// Sends them the first of the slots that phase 1 has found to be `chosen`.
+    pub(super) fn tell(&self, now: Instant, chosen: Vec<Accepted>, out: &mut Vec<Effect>) {
+        let mut bytes = 0;
+        for accepted in chosen.into_iter().take(FOUND_SLOTS_MAX) {
+            for &learner in self.0.keys().filter(|&&it| self.contains(now, it)) {
+                let message = ToLearner::Chosen(accepted.clone());
+                out.push(Effect::Send(Outbound::Learner(learner, message)));
+            }
+            bytes += accepted.batch.len();
+            if bytes >= IN_FLIGHT_BYTES_MAX {
+                return;
+            }
+        }
+    }
+}
