@@ -197,6 +197,11 @@ impl World {
                 keys.judge.on_given_up(*lease);
             }
             (Asked::Lease(lease), Some(Answer::Lease(ttl))) => {
+                // Some gateways stall before they answer. A cut link rarely delays only the answer,
+                // because the gateway takes a detour.
+                let mut rng = self.rngs.of(Of::Operation(id.0)).fork(1);
+                let stalls = rng.random_bool(0.05);
+                let now = if stalls { now + rng.millis(0..=1_500) } else { now };
                 if let Some(told) = told_ttl(ttl, now.since(sent)) {
                     let told = Duration::from_secs(told);
                     // The answer takes its time to the holder.
@@ -204,7 +209,7 @@ impl World {
                     keys.judge.on_held(*lease, arrives + told + NOTICED, sent + told);
                     keys.held.insert(gateway, *lease);
                     // Some holders go on without another renewal, until the lease ends.
-                    if id.0.is_multiple_of(6) {
+                    if stalls || id.0.is_multiple_of(6) {
                         keys.held.remove(&gateway);
                     }
                 }

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd_core::kv::told_ttl;
 use paxosd_core::paxos::acceptor::{Reply, Request};
 use paxosd_core::paxos::durable::Durable;
 use paxosd_core::paxos::event::Event;
@@ -57,7 +56,6 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::FormWithoutLearners, play: a_cluster_is_formed_after_the_learners_answered },
     Case { bug: Bug::FormBesideRestored, play: a_restored_log_is_not_left_out },
     Case { bug: Bug::ReportReceived, play: a_snapshot_counts_when_it_is_on_disk },
-    Case { bug: Bug::TellFullTime, play: a_late_grant_tells_a_shorter_time },
 ];
 
 /// The bytes of a segment in which two large values have no room together.
@@ -424,15 +422,6 @@ fn a_snapshot_counts_when_it_is_on_disk() {
     assert!(reader.out.iter().any(|it| matches!(it, learner::Effect::Restore(_))), "it is taken");
     let durable = reader.learner.status().durable_slot;
     assert_eq!(durable, Slot::ZERO, "a learner reports a snapshot that is not on its disk");
-}
-
-/// A lease may begin as soon as it is asked for, but its holder counts from the answer.
-fn a_late_grant_tells_a_shorter_time() {
-    let ttl = 10;
-    for late in 1..=ttl {
-        let believed_until = late + told_ttl(ttl, Duration::from_secs(late)).unwrap_or(0);
-        assert!(believed_until <= ttl, "a holder believes in a lease that has expired");
-    }
 }
 
 /// A snapshot of a learner that has deleted the first slot.
