@@ -15,6 +15,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("kv", &["types"]),
     ("paxos", &["types", "kv"]),
+    ("watch", &["types", "kv", "paxos"]),
     ("backup", &["types", "kv", "paxos"]),
     ("gossip", &["types"]),
     ("config", &["types"]),
@@ -22,21 +23,16 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("etcd", &["types", "kv", "paxos"]),
     ("http", &["types", "paxos"]),
     ("survey", &["types", "config", "http"]),
-    (
-        "node",
-        &[
-            "types", "kv", "paxos", "backup", "gossip", "config", "storage", "etcd", "http",
-            "survey",
-        ],
-    ),
-    (
-        "cli",
-        &[
-            "types", "kv", "paxos", "backup", "gossip", "config", "storage", "etcd", "http",
-            "survey", "node",
-        ],
-    ),
+    ("node", ALL_BELOW),
+    ("api", ALL_BELOW),
+    ("daemon", ALL_BELOW),
+    ("cli", ALL_BELOW),
+    // Only former paths. Other modules may export them again, and do nothing else with them.
+    ("former", ALL_BELOW),
 ];
+
+/// Stands for every floor that comes earlier in [`FLOORS`].
+const ALL_BELOW: &[&str] = &["all below"];
 
 /// The sources of the program: those of the core, and those of the daemon.
 const CORE: &str = "crates/core/src/";
@@ -62,13 +58,15 @@ fn no_arrow_points_upward() {
     let mut wrong = Vec::new();
     for file in rust().iter().filter(|file| file.floor().is_some()) {
         let floor = file.floor().unwrap_or_default();
-        let Some((_, below)) = FLOORS.iter().find(|(name, _)| *name == floor) else {
+        let Some(below) = floors_below(floor) else {
             wrong.push(format!("{}: `{floor}` is on no floor of tests/tidy.rs", file.name));
             continue;
         };
         for (line, module) in named_modules(&file.text) {
             let is_floor = module == "*" || FLOORS.iter().any(|(name, _)| *name == module);
-            if is_floor && module != floor && !below.contains(&module.as_str()) {
+            let text = file.text.lines().nth(line - 1).unwrap_or_default();
+            let is_export = text.starts_with("pub use crate::former::");
+            if is_floor && module != floor && !below.contains(&module.as_str()) && !is_export {
                 wrong.push(format!("{}:{line}: {floor} must not name {module}", file.name));
             }
         }
@@ -77,6 +75,19 @@ fn no_arrow_points_upward() {
         }
     }
     none(&wrong);
+}
+
+#[test]
+fn no_folders_of_node_or_api_import_each_other() {
+    for floor in ["node", "api"] {
+        let imports = imports_between_folders(floor, &rust());
+        assert!(!imports.is_empty(), "no import between the folders of {floor} was found");
+        let cycles = imports.iter().filter(|(from, to)| leads(&imports, to, from));
+        let wrong: Vec<String> = cycles
+            .map(|(from, to)| format!("{floor}/{from} imports {to}, which leads back"))
+            .collect();
+        none(&wrong);
+    }
 }
 
 #[test]
@@ -283,6 +294,50 @@ impl File {
         }
         found
     }
+}
+
+/// The floors that `floor` may name.
+fn floors_below(floor: &str) -> Option<Vec<&'static str>> {
+    let height = FLOORS.iter().position(|(name, _)| *name == floor)?;
+    let (lower, higher) = FLOORS.split_at(height);
+    let (_, named) = higher.first()?;
+    Some(if *named == ALL_BELOW {
+        lower.iter().map(|(name, _)| *name).collect()
+    } else {
+        named.to_vec()
+    })
+}
+
+/// Which folder of `src/{floor}` names which other one.
+fn imports_between_folders(floor: &str, files: &[File]) -> BTreeSet<(String, String)> {
+    let root = format!("src/{floor}/");
+    let inside = |file: &File| Some(file.name.strip_prefix(&root)?.split_once('/')?.0.to_owned());
+    let folders: BTreeSet<String> = files.iter().filter_map(inside).collect();
+    let mut imports = BTreeSet::new();
+    for file in files {
+        let Some(from) = inside(file) else { continue };
+        // Both ways to the floor become a path from the root of a crate.
+        let depth = file.name.trim_end_matches("/mod.rs").split('/').count() - 2;
+        let code = without_comments_and_texts(&file.text)
+            .replace(&format!("crate::{floor}::"), "paxosd::")
+            .replace("crate::", "")
+            .replace(&"super::".repeat(depth), "paxosd::");
+        let named = named_modules(&code).into_iter().map(|(_, to)| to);
+        let others = named.filter(|to| *to != from && folders.contains(to));
+        imports.extend(others.map(|to| (from.clone(), to)));
+    }
+    imports
+}
+
+/// Whether a chain of `imports` leads `from` one folder `to` another.
+fn leads(imports: &BTreeSet<(String, String)>, from: &str, to: &str) -> bool {
+    let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
+    while let Some(folder) = next.pop() {
+        if seen.insert(folder) {
+            next.extend(imports.iter().filter(|it| it.0 == folder).map(|it| it.1.as_str()));
+        }
+    }
+    seen.contains(to)
 }
 
 /// The line after the item that begins at `start` with its attributes.
@@ -561,6 +616,25 @@ mod tests {
             "use crate::{config::{A, B}, http, types::X};\nfoo(crate::node::run, $crate::cli::x)";
         let named: Vec<String> = named_modules(text).into_iter().map(|(_, it)| it).collect();
         assert_eq!(named, ["config", "http", "types", "node", "cli"]);
+    }
+
+    #[test]
+    fn folders_that_import_each_other_are_seen() {
+        let file = |name: &str, text: &str| File {
+            name: format!("src/api/{name}"),
+            text: text.to_owned(),
+            is_test: false,
+        };
+        let files = [
+            file("a/mod.rs", "use super::b::X;"),
+            file("b/x.rs", "use super::super::c; use super::a; use crate::a;"),
+            file("c/x.rs", "use crate::api::{a::Y, file};"),
+        ];
+        let imports = imports_between_folders("api", &files);
+        let pairs: Vec<String> = imports.iter().map(|(from, to)| format!("{from}{to}")).collect();
+        assert_eq!(pairs, ["ab", "bc", "ca"]);
+        assert!(leads(&imports, "b", "a"));
+        assert!(!leads(&imports_between_folders("api", &files[..2]), "b", "a"));
     }
 
     #[test]

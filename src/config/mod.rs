@@ -253,3 +253,7 @@ fn unseen(text: &str, at: Option<usize>) -> Option<(usize, &'static str)> {
 
 #[cfg(test)]
 mod tests;
+
+/// The former name of [`Location`].
+#[deprecated = "use `Location`"]
+pub type Place = Location;

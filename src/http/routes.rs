@@ -137,6 +137,10 @@ impl Missed {
     }
 }
 
+/// The former name of [`RouteMatch`].
+#[deprecated = "use `RouteMatch`"]
+pub type Found<'router, 'path, T> = RouteMatch<'router, 'path, T>;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -35,6 +35,7 @@ pub(crate) use self::own_host::own_host;
 pub use self::roles::Roles;
 pub(crate) use self::roles::proposer_status;
 pub use self::shared::Shared;
+pub use crate::former::node::*;
 
 /// An acceptor trims its log again when the learners have stored this many more slots than it has
 /// trimmed.

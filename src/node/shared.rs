@@ -284,6 +284,20 @@ impl Shared {
         self.rng.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut seed);
         seed
     }
+
+    /// The former name of [`random_u64`](Self::random_u64).
+    #[deprecated = "use `random_u64`"]
+    #[must_use]
+    pub fn chance_u64(&self) -> u64 {
+        self.random_u64()
+    }
+
+    /// The former name of [`random_seed`](Self::random_seed).
+    #[deprecated = "use `random_seed`"]
+    #[must_use]
+    pub fn chance_seed(&self) -> [u8; 32] {
+        self.random_seed()
+    }
 }
 
 /// The name of a node, for people. A node that the configuration does not list is called by its

@@ -126,3 +126,10 @@ impl Target {
         }
     }
 }
+
+/// The former name of [`health_problem`].
+#[deprecated = "use `health_problem`"]
+#[must_use]
+pub fn ailment(reply: &crate::http::Reply) -> Option<String> {
+    health_problem(reply)
+}

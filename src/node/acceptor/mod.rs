@@ -15,6 +15,7 @@ use tracing::{Span, error, info, warn};
 use self::idle::Idle;
 use super::Shared;
 use super::inbox::{Input, Received};
+pub use crate::former::handlers::*;
 use crate::paxos::acceptor::{AcceptorConfig, Reply, Request, Standing};
 use crate::paxos::durable::Durable;
 use crate::paxos::event::Event;

@@ -197,6 +197,10 @@ fn note(shared: &Shared, text: &str) {
     shared.ring.note("access-changed", None, text.to_owned());
 }
 
+/// The former name of [`Credentials`].
+#[deprecated = "use `Credentials`"]
+pub type Found = Credentials;
+
 #[cfg(test)]
 mod tests {
     use std::fs;

@@ -19,6 +19,7 @@ use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
+pub use crate::former::gateway::*;
 use crate::paxos::gateway::{
     self, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, WriteResult,
 };

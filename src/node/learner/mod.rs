@@ -36,6 +36,7 @@ use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
+pub use crate::former::handlers::*;
 use crate::kv::Store;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::learner::{self, Effect, Learner, ReadToken};
@@ -388,3 +389,7 @@ impl Task {
         ENTRIES_BYTES_MAX.min(self.shared.config().limits.frame_bytes_max / 2)
     }
 }
+
+/// The former name of [`FoundCommand`].
+#[deprecated = "use `FoundCommand`"]
+pub type Found = FoundCommand;

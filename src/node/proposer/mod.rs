@@ -12,6 +12,7 @@ use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 use crate::config::Config;
+pub use crate::former::handlers::*;
 use crate::paxos::message::ToProposer;
 use crate::paxos::proposer::{
     self, ChangeMembers, ChangeRefusal, Effect, Peers, Proposer, ProposerConfig, ProposerSettings,

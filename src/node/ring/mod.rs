@@ -255,6 +255,10 @@ impl State {
     }
 }
 
+/// The former name of [`EventLine`].
+#[deprecated = "use `EventLine`"]
+pub type Line<'a> = EventLine<'a>;
+
 #[cfg(test)]
 mod tests {
     use super::*;

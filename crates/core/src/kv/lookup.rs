@@ -100,6 +100,13 @@ impl Store {
         }
     }
 
+    /// The former name of [`events_from`](Self::events_from).
+    #[deprecated = "use `events_from`"]
+    #[must_use]
+    pub fn look_on(&self, watch: &Watch, from: Revision, bytes_max: usize) -> LookupResult {
+        self.events_from(watch, from, bytes_max)
+    }
+
     fn hash(&self, at: Option<Revision>) -> Result<u32, Refusal> {
         let all = KeyRange::From(vec![0].into());
         Ok(self.entries(&all, at)?.fold(0, |hash, entry| {
