@@ -42,6 +42,8 @@ pub use listen::{BindError, bind, bind_all};
 pub use poll_on_wake::{PollOnWake, PollOnWake as Seldom};
 pub use problem::{Problem, QuorumState};
 pub use query::Query;
+#[expect(deprecated, reason = "the former name stays")]
+pub use routes::Found;
 pub use routes::{Missed, RouteMatch, Router};
 pub use server::{REFUSALS_MAX, ServerLimits, Service, serve};
 pub use stream::Stream;

@@ -257,7 +257,7 @@ impl State {
 
 /// The former name of [`EventLine`].
 #[deprecated = "use `EventLine`"]
-pub type Line<'a> = EventLine<'a>;
+pub type Line = EventLine;
 
 #[cfg(test)]
 mod tests {

@@ -13,7 +13,7 @@ use crate::kv::{Refusal, Store};
 use crate::paxos::state_machine::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
 
 /// The file `checkpoint` of a learner, without its keys. Their pieces follow as the field 6, and at
-/// the end there is a digest of everything before it as the field 7. `store/checkpoint.rs` writes
+/// the end there is a digest of everything before it as the field 7. `log_file/checkpoint.rs` writes
 /// and reads both.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct CheckpointBytes {
