@@ -1,12 +1,10 @@
 //! Tests the documentation: the commands, links and settings that it shows exist.
 
-mod documents;
-
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use documents::{commands, path, read};
 use serde_yaml::Value;
+use testkit::documents::{commands, path, read};
 
 /// The pages that people read to use paxosd, beside those in [`FOLDERS`].
 const PAGES: [&str; 3] = ["README.md", "README.pt-BR.md", "CONTRIBUTING.md"];

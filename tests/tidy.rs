@@ -1,14 +1,12 @@
 //! Tests the style of the code: which layer may use which, and small rules that no other tool
 //! checks.
 
-mod documents;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-use documents::{commands, path, read};
+use testkit::documents::{commands, path, read};
 
 /// Who may name whom, from the ground up. A module may always name its own folder.
 const FLOORS: &[(&str, &[&str])] = &[

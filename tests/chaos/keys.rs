@@ -10,8 +10,8 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use sim::linearizable::recorded::register::{Content, Input, Output, Register};
 use sim::linearizable::{End, Operation, OperationOf, contradiction};
+use testkit::http::Caller;
 
-use super::http::Caller;
 use super::workload::ask;
 
 /// After so many calls and answers, all callers move on to a new key. Each write with an unknown

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use testkit::http::Caller;
 use tokio::time::sleep;
 
-use super::http::Caller;
 use super::workload::ask;
 
 const KEY: &str = "lock";

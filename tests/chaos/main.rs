@@ -11,29 +11,10 @@
     reason = "in a test a panic is the answer, in its helpers too"
 )]
 
-#[expect(dead_code, reason = "the end-to-end tests use more of it")]
-#[path = "../e2e/cluster.rs"]
-mod cluster;
-#[path = "../e2e/file.rs"]
-mod file;
-#[expect(dead_code, reason = "the end-to-end tests use more of it")]
-#[path = "../e2e/http.rs"]
-mod http;
 mod keys;
-#[expect(dead_code, reason = "the end-to-end tests use more of it")]
-#[path = "../e2e/layout.rs"]
-mod layout;
 mod lock;
 mod nemesis;
-#[path = "../e2e/ports.rs"]
-mod ports;
-mod proxy;
 mod record;
-#[expect(dead_code, reason = "the end-to-end tests use more of it")]
-#[path = "../e2e/secured.rs"]
-mod secured;
-#[path = "../e2e/turns.rs"]
-mod turns;
 mod workload;
 
 use std::fmt;
@@ -46,12 +27,16 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use sim::linearizable::check_file;
+use testkit::env_number;
+use testkit::layout;
+use testkit::network::Network;
 
-use cluster::{Cluster, write_config};
 use nemesis::{Deeds, Fault, Nemesis};
-use proxy::Network;
 use record::{Figures, Record};
 use workload::Workload;
+
+/// A cluster with the daemon's own type for its configuration.
+type Cluster = testkit::cluster::Cluster<Config>;
 
 /// The variables that steer a run.
 const SECONDS: &str = "PAXOSD_CHAOS_SECONDS";
@@ -84,17 +69,12 @@ fn the_same_is_true_with_one_process_for_each_machine() {
 }
 
 fn check(cluster: Cluster, processes: &[String]) {
-    let (seed, lasts) = (number(SEED).unwrap_or(1), number(SECONDS).unwrap_or(SECONDS_DEFAULT));
+    let (seed, lasts) = (env_number(SEED, 1), env_number(SECONDS, SECONDS_DEFAULT));
     eprintln!("to have it again: {SEED}={seed} {SECONDS}={lasts} cargo test --test chaos");
     let run = run(cluster, processes, seed, Duration::from_secs(lasts));
     eprintln!("{run}");
     let doubts = run.doubts();
     assert!(doubts.is_empty(), "unknown, as {}", doubts.join(", and "));
-}
-
-fn number(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|error| panic!("{variable}={text}: {error}")))
 }
 
 /// What a run that was judged linearizable came to.
@@ -113,16 +93,7 @@ struct Run {
 fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -> Run {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     cluster.deadline = Instant::now() + 2 * lasts + AROUND;
-    let (mut network, files) = Network::between(&cluster.config, processes, &cluster.runtime());
-    for (name, file) in files {
-        let path = cluster.data_dir().join(format!("{name}.yaml"));
-        write_config(&file, &path);
-        cluster.own_files.insert(name, path);
-    }
-    for name in processes {
-        cluster.start_node(name);
-    }
-    cluster.wait_serving();
+    let mut network = Network::start(&mut cluster, processes);
     let record = Arc::new(Record::default());
     let clients = cluster.names_of(Role::Client);
     let gateways = clients.iter().map(|name| cluster.node_caller(name)).collect();

@@ -10,11 +10,11 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::{Resource, Rlimit, prlimit};
+use testkit::layout::has;
+use testkit::network::{Direction, Harm, Network, Passage, Trouble};
 
-use super::cluster::Cluster;
-use super::layout::has;
-use super::proxy::{Direction, Harm, Network, Passage, Trouble};
 use super::record::Record;
+use crate::Cluster;
 
 /// Faults at work at once, at most.
 const AT_ONCE_MAX: usize = 2;
@@ -247,7 +247,7 @@ impl<'a> Nemesis<'a> {
                 self.trouble(fault, lines.into_iter().collect(), Passage::Broken);
             }
             Fault::Delay => {
-                let mut lines = self.network.lines();
+                let mut lines = self.network.directions();
                 lines.retain(|_| self.rng.random_bool(0.3));
                 let by = Duration::from_millis(self.rng.random_range(DELAY_MS));
                 self.trouble(fault, vec![lines], Passage::Delayed(by));
@@ -375,7 +375,7 @@ impl<'a> Nemesis<'a> {
             }
             Remedy::Continue(name) => self.cluster.resume(&name),
             Remedy::Mend { trouble, groups } => {
-                self.network.end(trouble);
+                self.network.heal(trouble);
                 let has_bitten =
                     |(before, lines): &(Harm, Vec<Direction>)| self.network.harm(lines) != *before;
                 if groups.iter().all(has_bitten) {
@@ -427,7 +427,7 @@ impl<'a> Nemesis<'a> {
 
     /// All lines from and to `node`.
     fn lines_of(&self, node: &str) -> Vec<Direction> {
-        let mut lines = self.network.lines();
+        let mut lines = self.network.directions();
         lines.retain(|line| line.from == node || line.to == node);
         lines
     }

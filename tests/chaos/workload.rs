@@ -9,11 +9,11 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use serde_json::{Value, json};
 use sim::linearizable::CallId;
+use testkit::http::{Caller, HttpResponse};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::http::{Caller, HttpResponse};
 use super::keys::KvHistory;
 use super::lock::Lock;
 use super::record::Record;

@@ -13,13 +13,14 @@ use paxosd::config::{Config, Env, NodeConfig};
 use paxosd::types::{NodeId, Role};
 use serde_json::Value;
 use tempfile::TempDir;
+use testkit::config::text_of;
+use testkit::http::{Caller, Http};
+use testkit::load::Target;
+use testkit::turns::Turn;
 use uuid::Uuid;
 
 use super::docker::{Engine, LABEL, docker, run, try_docker};
-use super::file::text_of;
-use super::http::{Caller, Http};
 use super::network::{Network, tear_down_wall, wall};
-use super::turns::Turn;
 
 pub(crate) const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -101,7 +102,7 @@ impl Cluster {
             config: Config::load(&shipped, &Env::new()).unwrap(),
             image: engine.image.clone(),
             addresses: BTreeMap::new(),
-            http: Http::new(),
+            http: Http::default(),
             deadline: Instant::now() + LIFETIME,
             network: Network::create(&tag),
             _objects: Objects(tag.clone()),
@@ -312,11 +313,6 @@ impl Cluster {
         self.names().iter().map(address).collect()
     }
 
-    /// The runtime of everything in the background.
-    pub(crate) fn runtime(&self) -> tokio::runtime::Handle {
-        self.http.runtime.handle().clone()
-    }
-
     /// A caller of the API of `name`, at its container's address.
     pub(crate) fn node_caller(&self, name: &str) -> Caller {
         let port = self.config.named(name).unwrap().api_port;
@@ -439,6 +435,16 @@ impl Cluster {
             assert!(Instant::now() < self.deadline, "in vain waited until {what}");
             thread::sleep(LOOK);
         }
+    }
+}
+
+impl Target for Cluster {
+    fn client(&self, number: u8) -> Caller {
+        Self::client(self, number)
+    }
+
+    fn poll<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T {
+        Self::poll(self, what, look)
     }
 }
 

@@ -10,11 +10,11 @@ use paxosd::config::{Config, Env};
 use paxosd::types::Role;
 use serde_yaml::Value as Yaml;
 use tempfile::TempDir;
+use testkit::documents;
+use testkit::turns::Turn;
 
 use super::cluster::{config_directory, new_tag};
 use super::docker::{Engine, docker, run};
-use super::documents;
-use super::turns::Turn;
 
 /// How long ten containers may take to serve.
 const TIMEOUT: Duration = Duration::from_secs(60);

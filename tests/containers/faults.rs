@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use paxosd::types::Role;
 use serde_json::{Value, json};
+use testkit::load::Load;
 
 use super::cluster::Cluster;
 use super::docker::{Engine, say};
-use super::load::Load;
 
 /// Writes after which a cluster counts as at work.
 const SOME: usize = 50;

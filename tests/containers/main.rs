@@ -13,23 +13,11 @@
 mod cluster;
 mod compose;
 mod docker;
-#[path = "../documents/mod.rs"]
-mod documents;
 mod faults;
-#[path = "../e2e/file.rs"]
-mod file;
-#[expect(dead_code, reason = "the end-to-end tests use more of it")]
-#[path = "../e2e/http.rs"]
-mod http;
 mod image;
-#[expect(dead_code, reason = "the end-to-end tests use more of it")]
-#[path = "../e2e/load.rs"]
-mod load;
 mod members;
 mod network;
 mod starts;
-#[path = "../e2e/turns.rs"]
-mod turns;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -37,9 +25,9 @@ use rand_chacha::rand_core::SeedableRng;
 /// The variable that chooses another seed than 1.
 const SEED: &str = "PAXOSD_CONTAINERS_SEED";
 
-/// Chance for a test, which tells its seed so that it can be had again.
+/// A random generator for a test. It prints its seed, so that the run can be repeated.
 fn rng(test: &str) -> ChaCha8Rng {
-    let seed = std::env::var(SEED).map_or(1, |seed| seed.parse().expect("the seed is a number"));
+    let seed = testkit::env_number(SEED, 1);
     docker::say(&format!("again: {SEED}={seed} cargo test --test containers {test} -- --ignored"));
     ChaCha8Rng::seed_from_u64(seed)
 }

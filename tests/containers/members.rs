@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use paxosd::types::{NodeId, Role};
 use serde_json::json;
+use testkit::load::Load;
 
 use super::cluster::Cluster;
 use super::docker::{Engine, say};
 use super::faults::finish;
-use super::load::Load;
 
 /// How many seconds lie between the first node that sees the edit and the last one.
 const SPREAD: &str = "PAXOSD_EDIT_SPREAD_S";

@@ -7,10 +7,10 @@ use paxosd::types::Role;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use serde_json::{Value, json};
+use testkit::load::Load;
 
 use super::cluster::{Cluster, log};
 use super::docker::{Engine, docker, say};
-use super::load::Load;
 use super::rng;
 
 /// Cold starts of the ten.

@@ -6,11 +6,12 @@ use std::process::{Command, Output};
 use paxosd::http::Right;
 use paxosd::http::access::Tokens;
 use serde_json::json;
+use testkit::config::write_config;
+use testkit::http::TOKEN;
+use testkit::secured::{READER, WRITER, ask_for_tokens, without_tls};
 
-use super::cluster::{Cluster, write_config};
-use super::http::TOKEN;
 use super::raw;
-use super::secured::{READER, WRITER, ask_for_tokens, without_tls};
+use crate::Cluster;
 
 /// The status that a caller with `token` gets for a request.
 fn status(port: u16, method: &str, path: &str, token: &str) -> u16 {

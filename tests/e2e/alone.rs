@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use super::ports::Ports;
+use testkit::ports::Ports;
 
 /// One node of each role at an address that is IPv6 alone and not the loopback's.
 const SIX: &str = "\

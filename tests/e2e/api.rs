@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
+use testkit::layout::apart;
+use testkit::secured::without_tls;
 
-use super::cluster::Cluster;
-use super::layout::apart;
 use super::raw::{self, Raw};
-use super::secured::without_tls;
+use crate::Cluster;
 
 /// One node of each role.
 const ROLES: [&str; 4] = ["proposer1", "acceptor1", "learner1", "client1"];
@@ -206,13 +206,13 @@ fn events_page_forward_without_a_gap_and_follow_as_a_stream() {
     assert_eq!(newest["events"].as_array().unwrap().len(), 1);
     assert!(newest["events"][0]["seq"].as_u64() >= Some(since), "{newest}");
     let mut stream = caller.stream("/view-logs?follow=true&since=3", None);
-    assert_eq!(stream.next().1["seq"], 4);
-    let (id, event) = stream.next();
+    assert_eq!(stream.next_event().1["seq"], 4);
+    let (id, event) = stream.next_event();
     assert_eq!(event["seq"], 5);
     // Both the id and the number say where a reader left off.
     for last in [id, 5] {
         let mut resumed = caller.stream("/view-logs?follow=true", Some(last));
-        assert_eq!(resumed.next().1["seq"], 6);
+        assert_eq!(resumed.next_event().1["seq"], 6);
     }
     raw::get(cluster.node("learner1").api_port, "/view-logs?since=x").problem(400, "Bad query");
 }
@@ -537,11 +537,11 @@ fn values_are_paged_waited_for_and_watched() {
     raw::get(port, "/values/0").problem(400, "Bad index");
     let mut watch = caller.stream("/watch?from=9", None);
     let mut resumed = caller.stream("/watch?from=1", Some(9));
-    assert_eq!(watch.next().0, 9);
-    assert_eq!(watch.next().1["value"], "10");
-    assert_eq!(resumed.next().0, 10);
+    assert_eq!(watch.next_event().0, 9);
+    assert_eq!(watch.next_event().1["value"], "10");
+    assert_eq!(resumed.next_event().0, 10);
     assert_eq!(cluster.client(2).send("new").unwrap().status, 200);
-    let (id, data) = watch.next();
+    let (id, data) = watch.next_event();
     assert_eq!((id, &data["value"], &data["index"]), (11, &json!("new"), &json!(11)));
     // A reader of a stream does not hold up the stop.
     let asked = Instant::now();

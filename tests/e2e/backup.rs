@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use paxosd::types::Role;
 use serde_json::json;
 
-use super::cluster::Cluster;
+use crate::Cluster;
 
 /// Where a restored cluster continues.
 const SKIP_TO: u64 = 5000;
@@ -73,10 +73,7 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
     let skip = SKIP_TO.to_string();
     let restored = paxosd(&cluster, "restore", &file, &["--name", "learner1", "--skip-to", &skip]);
     assert!(done(&restored).contains("the next value gets index 5000"));
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     let next = cluster.client(1).send("after the restore").unwrap();
     assert_eq!((next.status, &next.json["index"]), (200, &json!(SKIP_TO)));
     for learner in cluster.names_of(Role::Learner) {
@@ -96,10 +93,7 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
 
     // It goes on like any cluster.
     cluster.kill9_all();
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     let next = cluster.client(2).send("after a restart").unwrap();
     assert_eq!((next.status, &next.json["index"]), (200, &json!(SKIP_TO + 1)));
     let refused = paxosd(&cluster, "restore", &file, &["--name", "learner1"]);

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
+use testkit::layout::apart;
+use testkit::secured::without_tls;
 
-use super::cluster::Cluster;
-use super::layout::apart;
 use super::raw;
-use super::secured::without_tls;
 use super::segment::written;
+use crate::Cluster;
 
 /// Settings under which segments are small, so that little data fills them.
 const SEGMENT_BYTES: u64 = 2 << 20;
@@ -178,7 +178,7 @@ fn a_peer_that_speaks_garbage_loses_its_link_and_nobody_else_does() {
     send_ten(&cluster, "before");
     for name in ["acceptor1", "learner1", "proposer1", "client1"] {
         let node = cluster.node(name);
-        let name_of_cluster = cluster.cluster_name();
+        let name_of_cluster = &cluster.config.cluster.name;
         let upgrade = |cluster: &str, from: u8, role: &str| {
             format!(
                 "GET /peer HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: paxosd/1\r\n\
@@ -257,7 +257,7 @@ fn a_false_acceptor_in_gossip_counts_for_nothing() {
 fn a_port_that_is_taken_ends_the_process_with_its_number() {
     let mut cluster = Cluster::start();
     assert!(cluster.terminate("learner2").success());
-    let node = cluster.node("learner2").clone();
+    let node = cluster.node("learner2");
     for port in [node.api_port, node.monitor_port] {
         let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
         cluster.start_node("learner2");
@@ -278,7 +278,7 @@ fn a_directory_serves_one_process_and_only_the_node_it_belongs_to() {
     send_ten(&cluster, "before");
     // The same node again, on ports of its own.
     let text = fs::read_to_string(cluster.config_file()).unwrap();
-    let node = cluster.node("acceptor1").clone();
+    let node = cluster.node("acceptor1");
     let free = |_| TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let [api, monitor] = [0, 1].map(free);
     let moved = text
@@ -315,10 +315,11 @@ fn a_directory_serves_one_process_and_only_the_node_it_belongs_to() {
     assert!(text.contains("belongs to learner 8") && text.contains("acceptor 4"), "{text}");
     fs::rename(&home, cluster.data_dir().join("learner2")).unwrap();
     fs::rename(&aside, &home).unwrap();
-    fs::write(&second, moved.replace(cluster.cluster_name(), "another")).unwrap();
+    fs::write(&second, moved.replace(&cluster.config.cluster.name, "another")).unwrap();
     fs::create_dir_all(cluster.data_dir()).unwrap();
     let renamed = fs::read_to_string(&second).unwrap();
-    let data_dir = cluster.data_dir().to_str().unwrap().replace(cluster.cluster_name(), "another");
+    let data_dir =
+        cluster.data_dir().to_str().unwrap().replace(&cluster.config.cluster.name, "another");
     fs::write(&second, renamed.replace(&data_dir, cluster.data_dir().to_str().unwrap())).unwrap();
     let refused = run("acceptor1");
     let text = String::from_utf8(refused.stderr).unwrap();
@@ -346,10 +347,7 @@ fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
     let home = cluster.data_dir().join("acceptor1");
     fs::create_dir(&home).unwrap();
     let disk = SmallDisk::mount(&home);
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     let value = "x".repeat(100 << 10);
     for number in 0..100 {
         let answer = cluster.client(1).send(&format!("{number} {value}")).unwrap();

@@ -3,9 +3,9 @@
 use std::process::{Command, Output};
 
 use serde_json::{Value, json};
+use testkit::secured::without_tls;
 
-use super::cluster::Cluster;
-use super::secured::without_tls;
+use crate::Cluster;
 
 #[test]
 fn a_load_of_so_many_writes_leaves_so_many_values_and_says_so() {

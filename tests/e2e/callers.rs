@@ -10,11 +10,11 @@ use paxosd::types::Role;
 use rustix::fs::{CWD, FileType, Mode, OFlags, fcntl_getfl, fcntl_setfl, mknodat};
 use rustix::process::{Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
+use testkit::layout::apart;
 
-use super::cluster::Cluster;
-use super::layout::apart;
 use super::raw;
 use super::segment::with_segments_of;
+use crate::Cluster;
 
 /// Open files of a node whose limit somebody lowers.
 const FILES: u64 = 256;
@@ -130,15 +130,15 @@ fn a_reader_of_events_that_comes_back_after_a_restart_sees_the_new_ones() {
     let follow = |cluster: &Cluster, last| {
         cluster.node_caller("acceptor1").stream("/view-logs?follow=true&since=0", last)
     };
-    let (first_id, first) = follow(&cluster, None).next();
+    let (first_id, first) = follow(&cluster, None).next_event();
     assert_eq!(first["seq"], 1);
     cluster.kill9("acceptor1");
     cluster.start_node("acceptor1");
     cluster.wait_healthy("acceptor1");
-    let (id, event) = follow(&cluster, Some(first_id)).next();
+    let (id, event) = follow(&cluster, Some(first_id)).next_event();
     assert_eq!(event["seq"], 1, "{event}");
     assert_ne!(event["at"], first["at"]);
-    let (_, next) = follow(&cluster, Some(id)).next();
+    let (_, next) = follow(&cluster, Some(id)).next_event();
     assert_eq!(next["seq"], 2, "{next}");
     // So does one who asks for pages.
     let page = cluster.node_caller("acceptor1").get("/view-logs?since=1000000&limit=1").unwrap();

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use paxosd::types::Role;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use testkit::http::Caller;
+use testkit::layout::apart;
+use testkit::load::{Fate, Load, fate};
 
-use super::cluster::Cluster;
-use super::http::Caller;
-use super::layout::apart;
-use super::load::{Fate, Load, fate};
 use super::rng;
+use crate::Cluster;
 
 /// How long nodes are hurt.
 const TROUBLE: Duration = Duration::from_secs(20);

@@ -6,11 +6,11 @@ use paxosd::config::Config;
 use paxosd::types::Role;
 use rand::seq::SliceRandom;
 use serde_json::Value;
+use testkit::layout::apart;
+use testkit::load::{Fate, Load};
 
-use super::cluster::Cluster;
-use super::layout::apart;
-use super::load::{Fate, Load};
 use super::rng;
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -219,10 +219,7 @@ fn all_ten_killed_at_once_come_back_in_any_order() {
     let mut names = cluster.names();
     names.shuffle(&mut rng);
     eprintln!("order of the restart: {names:?}");
-    for name in &names {
-        cluster.start_node(name);
-    }
-    cluster.wait_serving();
+    cluster.start_processes(&names);
     let load = Load::start(&cluster, "after", 4);
     load.wait_for(&cluster, 50);
     let after = load.finish();

@@ -8,9 +8,10 @@ use std::time::{Duration, SystemTime};
 use paxosd::config::TlsMode;
 use paxosd::http::tls::pem::alternative_names;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use testkit::config::write_config;
+use testkit::secured::{ask_for_tokens, certify, settings, without_tls};
 
-use super::cluster::{Cluster, write_config};
-use super::secured::{ask_for_tokens, certify, settings, without_tls};
+use crate::Cluster;
 
 const DAY_S: i64 = 24 * 60 * 60;
 

@@ -8,14 +8,15 @@ use paxosd::cli::args::Cli;
 use paxosd::config::{Config, NodeConfig, TlsMode};
 use paxosd::types::{NodeId, Role};
 use serde_json::Value;
+use testkit::config::write_config;
+use testkit::http::TOKEN;
+use testkit::layout::machines;
+use testkit::network::Network;
+use testkit::secured::{ask_for_tokens, settings, without_tls};
 
-use crate::cluster::{Cluster, write_config};
+use crate::Cluster;
 use crate::credentials::write_chain;
-use crate::http::TOKEN;
-use crate::layout::machines;
-use crate::partitions::network::Network;
 use crate::released;
-use crate::secured::{ask_for_tokens, settings, without_tls};
 use crate::twins::with_old_machine;
 
 /// Makes a test of each row: a function that puts a cluster into a state, the exit code of
@@ -227,7 +228,7 @@ fn members_does_not_advise_deleting_an_acceptor_that_is_joining() {
         id: NodeId::new(13).unwrap(),
         api_port: cluster.free_port(),
         monitor_port: cluster.free_port(),
-        ..cluster.node("acceptor1").clone()
+        ..cluster.config.named("acceptor1").unwrap().clone()
     };
     cluster.config.nodes.push(new);
     write_config(&cluster.config, &cluster.config_file());
@@ -269,7 +270,7 @@ fn status_and_logs_ask_for_a_token_too() {
 fn every_command_asks_the_cluster_at_the_urls() {
     let mut stage = a_healthy_cluster();
     let backup = stage.cluster.data_dir().join("backup").display().to_string();
-    let name = stage.cluster.cluster_name().to_owned();
+    let name = stage.cluster.config.cluster.name.clone();
     let commands = [
         (&["status"][..], "12 of 12 nodes healthy"),
         (&["why"], "All is well."),
@@ -438,7 +439,7 @@ impl Stage {
         let mut stage = Self::prepare(|config| config.cluster.format_max = 6);
         if release == released::FIRST {
             let text = fs::read_to_string(&stage.file).unwrap();
-            fs::write(&stage.file, crate::cluster::as_released(&text)).unwrap();
+            fs::write(&stage.file, testkit::config::as_released(&text)).unwrap();
             // It cannot run several nodes in one process.
             for name in stage.cluster.names() {
                 stage.cluster.programs.insert(name.clone(), released::program(release));

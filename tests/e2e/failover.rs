@@ -6,13 +6,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use hyper::Method;
+use testkit::http::TOKEN;
+use testkit::layout::apart;
+use testkit::network::Network;
+use testkit::secured::without_tls;
 
-use super::cluster::Cluster;
-use super::http::TOKEN;
-use super::layout::apart;
-use super::partitions::network::Network;
 use super::released;
-use super::secured::without_tls;
+use crate::Cluster;
 
 /// Far more than a move takes on a slow machine, and far less than three missed heartbeats.
 const MOVED_WITHIN: Duration = Duration::from_secs(15);
@@ -53,10 +53,7 @@ fn quiet_streams_stay_at_a_released_node_until_it_hangs() {
     without_tls("the released program has its own rules for both");
     let mut cluster = Cluster::prepare(|config| config.cluster.format_max = 6);
     cluster.programs.insert("client1".to_owned(), released::program(released::SECOND));
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     change(&cluster, &Method::PUT, "/keys/a");
     let streams = Streams::start(&cluster);
     // Longer than a node may be silent that promises frequent events.

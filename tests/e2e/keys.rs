@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 use serde_json::{Value, json};
+use testkit::http::{Stream, TOKEN};
+use testkit::layout::apart;
 
-use super::cluster::Cluster;
-use super::http::{Stream, TOKEN};
-use super::layout::apart;
+use crate::Cluster;
 
 #[test]
 fn a_key_is_written_read_changed_and_deleted() {
@@ -147,7 +147,9 @@ fn a_transaction_is_applied_only_if_its_conditions_hold() {
 
 /// The next change; the stream also says how far it is.
 fn change(events: &mut Stream) -> (u64, Value) {
-    std::iter::repeat_with(|| events.next()).find(|(_, data)| !data["changes"].is_null()).unwrap()
+    std::iter::repeat_with(|| events.next_event())
+        .find(|(_, data)| !data["changes"].is_null())
+        .unwrap()
 }
 
 #[test]

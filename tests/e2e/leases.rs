@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 use serde_json::{Value, json};
+use testkit::http::Caller;
 
-use super::cluster::Cluster;
-use super::http::Caller;
+use crate::Cluster;
 
 /// A lease of so many seconds, with a key.
 fn lease_with_key(client: &Caller, ttl: u64, key: &str) -> u64 {

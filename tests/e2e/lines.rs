@@ -8,10 +8,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use testkit::layout::apart;
+use testkit::secured;
 
-use super::cluster::Cluster;
-use super::layout::apart;
-use super::{raw, secured};
+use super::raw;
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use hyper::Method;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
+use testkit::http::TOKEN;
 
-use super::cluster::Cluster;
-use super::http::TOKEN;
+use crate::Cluster;
 
 const PAXOSD: &str = env!("CARGO_BIN_EXE_paxosd");
 

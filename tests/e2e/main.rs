@@ -14,31 +14,20 @@ mod bad_input;
 mod bench;
 mod callers;
 mod chaos;
-mod cluster;
 mod connections;
 mod crashes;
 mod credentials;
 mod diagnosis;
-#[expect(dead_code, reason = "the tests of documents use more of it")]
-#[path = "../documents/mod.rs"]
-mod documents;
 mod etcd;
 mod failover;
-mod file;
-mod http;
 mod keys;
-mod layout;
 mod leases;
 mod lines;
-mod load;
 mod locks;
 mod members;
 mod memory;
 mod monitoring;
 mod partitions;
-mod ports;
-#[path = "../manifests/queries.rs"]
-mod queries;
 mod quorum;
 mod raw;
 mod readiness;
@@ -48,7 +37,6 @@ mod reload;
 mod retention;
 mod retries;
 mod revisions;
-mod secured;
 mod security;
 mod segment;
 mod sizes;
@@ -59,7 +47,6 @@ mod strangers;
 mod survey;
 mod tls;
 mod together;
-mod turns;
 mod twins;
 mod upgrade;
 mod wiped;
@@ -68,12 +55,15 @@ mod writes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
+/// A cluster with the daemon's own type for its configuration.
+type Cluster = testkit::cluster::Cluster<paxosd::config::Config>;
+
 /// The variable that chooses another seed than 1.
 const SEED: &str = "PAXOSD_E2E_SEED";
 
-/// Chance for a test, which prints its seed so that it can be had again.
+/// A random generator for a test. It prints its seed, so that the run can be repeated.
 fn rng(test: &str) -> ChaCha8Rng {
-    let seed = std::env::var(SEED).map_or(1, |seed| seed.parse().expect("the seed is a number"));
+    let seed = testkit::env_number(SEED, 1);
     eprintln!("to have it again: {SEED}={seed} cargo test --test e2e {test}");
     ChaCha8Rng::seed_from_u64(seed)
 }

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use paxosd::config::{Config, NodeConfig};
 use paxosd::types::{NodeId, Role};
 use serde_json::{Value, json};
+use testkit::config::write_config;
+use testkit::load::Load;
 
-use crate::cluster::{Cluster, write_config};
-use crate::load::Load;
+use crate::Cluster;
 use crate::raw;
 
 /// Lets only `acceptors` vote, of which `renewed` have a new directory. Repeats the request until
@@ -163,10 +164,7 @@ fn an_edit_that_reaches_the_proposers_one_by_one_ends_in_one_change() {
         fs::copy(cluster.config_file(), &own).unwrap();
         cluster.own_files.insert(name.clone(), own);
     }
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     cluster.wait_for_format();
     let load = Load::start(&cluster, "value", 2);
     load.wait_for(&cluster, 10);

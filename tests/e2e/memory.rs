@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::cluster::Cluster;
+use crate::Cluster;
 
 /// The indices that `/get-responses` of client1 shows.
 fn responses(cluster: &Cluster) -> Option<Vec<u64>> {

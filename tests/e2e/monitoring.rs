@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxosd::types::Role;
+use testkit::queries::{alerts, panels};
 
-use super::cluster::Cluster;
-use super::queries::{alerts, panels};
+use crate::Cluster;
 
 /// Labels that Prometheus gives to whatever it scrapes, or that its owner gives.
 const OF_TARGETS: [&str; 4] = ["cluster", "namespace", "job", "instance"];

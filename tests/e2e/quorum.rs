@@ -2,11 +2,11 @@
 //! everything continues by itself.
 
 use serde_json::{Value, json};
+use testkit::http::Caller;
+use testkit::layout::apart;
+use testkit::load::Load;
 
-use super::cluster::Cluster;
-use super::http::Caller;
-use super::layout::apart;
-use super::load::Load;
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 

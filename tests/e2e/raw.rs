@@ -4,8 +4,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::time::Duration;
 
 use serde_json::Value;
-
-use super::secured;
+use testkit::secured;
 
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(15);

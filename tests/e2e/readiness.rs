@@ -2,10 +2,10 @@
 
 use paxosd::types::Role;
 use serde_json::{Value, json};
+use testkit::layout::apart;
 
-use super::cluster::Cluster;
-use super::layout::apart;
 use super::{raw, released};
+use crate::Cluster;
 
 const PROPOSERS: [&str; 3] = ["proposer1", "proposer2", "proposer3"];
 
@@ -109,7 +109,7 @@ fn a_learner_reads_no_slot_from_its_disk_that_it_has_not_written() {
 fn a_client_that_is_cut_off_tells_etcd_clients_and_load_balancers() {
     apart("the client must outlive the other nodes of its machine");
     let mut cluster = start_with_data(Cluster::prepare(|_| {}));
-    let client = cluster.node("client1").clone();
+    let client = cluster.node("client1");
     let wait_for = |cluster: &Cluster, status: u16| {
         cluster.poll(&format!("the check for load balancers gives {status}"), || {
             Some(raw::get(client.api_port, "/readyz?connected&verbose"))
@@ -216,10 +216,7 @@ fn an_acceptor_that_joins_is_added_while_it_is_not_healthy_yet() {
 
 /// Starts `cluster`, and gives both learners the key `a` and one value.
 fn start_with_data(mut cluster: Cluster) -> Cluster {
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     cluster.wait_for_format();
     let port = cluster.node("client1").api_port;
     cluster.poll("the key is written", || {

@@ -6,10 +6,11 @@ use std::process::{Command, Output};
 
 use paxosd::types::Role;
 use serde_json::json;
+use testkit::config::write_config;
+use testkit::layout::apart;
 
 use super::backup::{done, paxosd};
-use super::cluster::{Cluster, write_config};
-use super::layout::apart;
+use crate::Cluster;
 
 /// What a command that failed has said.
 fn refused(output: &Output) -> String {
@@ -85,10 +86,7 @@ fn a_new_cluster_gets_everything_that_a_learner_had() {
     assert!(cluster.log("learner2").contains("belongs to learner"), "{}", cluster.log("learner2"));
     cluster.wipe("learner2");
 
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     let next = cluster.client(1).send("after the loss").unwrap();
     assert_eq!((next.status, &next.json["index"]), (200, &json!(302)));
     let again = cluster.client(2).send_as("order-1", "first").unwrap();
@@ -143,10 +141,7 @@ fn a_value_that_only_an_acceptor_has_gets_a_new_index() {
     let said = done(&recover(&old(acceptor), &["--skip-to", "5000", "--yes"]));
     assert!(said.contains("only acceptors have, as index 5000 to 5000"), "{said}");
 
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     let next = cluster.client(1).send("after the loss").unwrap();
     assert_eq!((next.status, &next.json["index"]), (200, &json!(5001)));
     for learner in cluster.names_of(Role::Learner) {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use paxosd::config::Config;
 
-use super::cluster::Cluster;
+use crate::Cluster;
 
 /// The first release. It has format 1: no keys, no TLS and no tokens.
 pub(crate) const FIRST: &str = "6700370";

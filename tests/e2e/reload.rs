@@ -8,9 +8,10 @@ use paxosd::config::{Config, NodeConfig};
 use paxosd::types::{NodeId, Role};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use testkit::config::write_config;
+use testkit::load::Load;
 
-use super::cluster::{Cluster, write_config};
-use super::load::Load;
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 

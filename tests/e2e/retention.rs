@@ -4,8 +4,8 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
 use super::segment::with_segments_of;
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 const KEPT: u64 = 300;

@@ -1,9 +1,9 @@
 //! The same request more than once: one effect.
 
 use serde_json::json;
+use testkit::layout::apart;
 
-use super::cluster::Cluster;
-use super::layout::apart;
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -22,10 +22,7 @@ fn a_key_names_one_write_at_every_client_and_across_restarts() {
     assert_eq!(other.status, 422, "{}", other.json);
     assert_eq!(other.json["outcome"], "not_applied");
     cluster.kill9_all();
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     let again = cluster.client(2).send_as("order 1", "one pizza").unwrap();
     assert_eq!((again.status, &again.json["index"]), (200, &json!(1)), "{}", again.json);
     assert_eq!(cluster.agreed_values(&LEARNERS), ["one pizza"]);

@@ -12,14 +12,15 @@ use paxosd::etcd::Snapshot;
 use paxosd::kv::{Grant, LeaseId, Op, Put, Request, Store, Txn};
 use paxosd::types::{Revision, Role};
 use serde_json::json;
+use testkit::config::write_config;
+use testkit::etcd::server::Etcd;
+use testkit::http::TOKEN;
+use testkit::layout::{apart, processes};
+use testkit::secured::{READER, WRITER, ask_for_tokens, without_tls};
 
 use super::backup::{done, paxosd};
-use super::cluster::{Cluster, write_config};
-use super::etcd::server::Etcd;
-use super::http::TOKEN;
-use super::layout::{apart, processes};
-use super::secured::{READER, WRITER, ask_for_tokens, without_tls};
 use super::{raw, released};
+use crate::Cluster;
 
 /// Revisions rise by at least so many.
 const FAR: u64 = 1_000_000_000;
@@ -48,7 +49,7 @@ fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
             assert!(said.contains(&contents) && said.contains("far higher revision"), "{said}");
             assert_eq!(fs::metadata(cluster.data_dir().join(learner)).unwrap().mode() & 0o077, 0);
         }
-        start_all(&mut cluster);
+        cluster.start_processes(&processes(cluster.names()));
         // Nothing was written yet.
         let first = revision(&cluster);
         assert!(first > seen.max(saved + FAR) && first < 1 << 53, "{first} after {seen}");
@@ -60,12 +61,12 @@ fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
 
     // The cluster has chosen its jump once.
     cluster.kill9_all();
-    start_all(&mut cluster);
+    cluster.start_processes(&processes(cluster.names()));
     assert_eq!(put(&cluster, "later"), seen + 1);
 
     lose_everything(&mut cluster);
     done(&paxosd(&cluster, "restore", &file, &["--name", "learner1", "--keep-revisions"]));
-    start_all(&mut cluster);
+    cluster.start_processes(&processes(cluster.names()));
     assert_eq!(put(&cluster, "kept"), saved + 1);
     assert_eq!(
         cluster.client(1).get(&format!("/keys/saved?revision={saved}")).unwrap().status,
@@ -98,7 +99,7 @@ fn a_recovered_cluster_continues_above_all_earlier_revisions() {
             said.contains(&format!("It gets 1 key and 0 leases at revision {saved}")),
             "{said}"
         );
-        start_all(&mut cluster);
+        cluster.start_processes(&processes(cluster.names()));
         if options.is_empty() {
             assert!(revision(&cluster) > seen + FAR);
             assert_compacted(&cluster, seen + 1);
@@ -119,7 +120,7 @@ fn released_nodes_follow_the_jump_after_a_backup_of_theirs() {
     done(&paxosd(&cluster, "backup", &file, &["--name", "learner2"]));
     lose_everything(&mut cluster);
     done(&paxosd(&cluster, "restore", &file, &["--name", "learner2"]));
-    start_all(&mut cluster);
+    cluster.start_processes(&processes(cluster.names()));
     let next = put(&cluster, "later");
     assert!(next > saved + 2 * FAR, "{next}");
     for learner in cluster.names_of(Role::Learner) {
@@ -318,13 +319,6 @@ fn lose_everything(cluster: &mut Cluster) {
     }
 }
 
-fn start_all(cluster: &mut Cluster) {
-    for name in processes(cluster.names()) {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
-}
-
 /// A cluster in which the nodes `old` run the second release.
 fn beside_released(old: &[&str]) -> Cluster {
     apart("the nodes of a machine run different programs");
@@ -336,7 +330,7 @@ fn beside_released(old: &[&str]) -> Cluster {
     for name in old {
         cluster.programs.insert((*name).to_owned(), released::program(released::SECOND));
     }
-    start_all(&mut cluster);
+    cluster.start_processes(&processes(cluster.names()));
     cluster
 }
 

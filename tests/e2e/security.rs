@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_yaml::{Mapping, Value};
+use testkit::documents::read;
+use testkit::layout::apart;
+use testkit::secured::without_tls;
 
-use super::cluster::Cluster;
-use super::documents::read;
-use super::layout::apart;
 use super::raw;
-use super::secured::without_tls;
+use crate::Cluster;
 
 /// A Python with `requests`. Default: python3.
 const PYTHON: &str = "PAXOSD_PYTHON";

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use testkit::layout::apart;
+use testkit::secured;
 
-use super::cluster::Cluster;
-use super::layout::apart;
-use super::secured;
+use crate::Cluster;
 
 /// Values written, each of a megabyte, and requests for all of them at once.
 const VALUES: usize = 20;

@@ -5,11 +5,11 @@ use std::time::Instant;
 use paxosd::types::Role;
 use rand::seq::SliceRandom;
 use serde_json::json;
+use testkit::layout::apart;
+use testkit::load::Load;
 
-use super::cluster::Cluster;
-use super::layout::apart;
-use super::load::Load;
 use super::rng;
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -34,10 +34,7 @@ fn a_cold_start_succeeds_in_any_order() {
     let mut names = cluster.names();
     names.shuffle(&mut rng);
     eprintln!("order of the start: {names:?}");
-    for name in &names {
-        cluster.start_node(name);
-    }
-    cluster.wait_serving();
+    cluster.start_processes(&names);
     assert_eq!(cluster.client(1).send("one").unwrap().status, 200);
     assert_eq!(cluster.client(2).send("two").unwrap().status, 200);
     assert_eq!(cluster.agreed_values(&LEARNERS), ["one", "two"]);
@@ -108,10 +105,7 @@ fn every_node_stops_in_good_order_when_told_and_loses_nothing() {
         let log = cluster.log(&name);
         assert!(log.contains("stopped") && !log.contains("in time"), "{name}: {log}");
     }
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     books.check(&cluster.agreed_values(&LEARNERS));
 }
 

@@ -13,12 +13,13 @@ use hyper::Method;
 use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::{Value, json};
+use testkit::config::as_released;
+use testkit::secured::without_tls;
 
 use super::backup::{done, paxosd};
-use super::cluster::{Cluster, as_released};
 use super::released;
-use super::secured::without_tls;
 use super::segment::with_segments_of;
+use crate::Cluster;
 
 /// The name of the cluster that stored it.
 const CLUSTER: &str = "stored-by-the-first-release";
@@ -124,18 +125,11 @@ fn unpack(cluster: &Cluster, name: &str) -> Value {
     serde_json::from_slice(&fs::read(cluster.data_dir().join(ANSWERS)).unwrap()).unwrap()
 }
 
-fn start_all(cluster: &mut Cluster) {
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
-}
-
 #[test]
 fn what_the_first_release_stored_opens_whole() {
     let mut cluster = Cluster::prepare(configure);
     let expected = unpack(&cluster, "stored");
-    start_all(&mut cluster);
+    cluster.start_all();
     let ids = expected["ids"].as_array().unwrap();
     let ids: Vec<String> = ids.iter().map(|id| id.as_str().unwrap().to_owned()).collect();
     assert_eq!(answers(&cluster, &ids), expected["answers"]);
@@ -164,7 +158,7 @@ fn the_keys_snapshots_and_backups_of_format_version_5_open_whole() {
     assert!(done(&paxosd(&cluster, "backup", &backup, &["--check"])).contains("to 100"));
     // One learner starts from its checkpoint, and the other one from a snapshot of the first.
     cluster.wipe("learner2");
-    start_all(&mut cluster);
+    cluster.start_all();
     cluster.wait_for_format();
     for learner in cluster.names_of(Role::Learner) {
         let get = |path| cluster.node_caller(&learner).get(path).unwrap().json;
@@ -214,7 +208,7 @@ fn make_the_stored_data_of_the_second_release() {
         config.cluster.format_max = 6;
     });
     cluster.programs.extend(cluster.names().into_iter().map(|name| (name, program.clone())));
-    start_all(&mut cluster);
+    cluster.start_all();
     cluster.wait_for_format();
     let client = cluster.client(1);
     let call = |method, path: &str, body: &str| {
@@ -242,7 +236,7 @@ fn what_the_second_release_stored_opens_whole() {
     let mut cluster = Cluster::prepare(configure_format_6);
     let expected = unpack(&cluster, "format-6");
     assert_eq!(expected["contents"]["keys"].as_array().unwrap().len(), 12);
-    start_all(&mut cluster);
+    cluster.start_all();
     cluster.wait_for_format();
     assert_eq!(json!({ "contents": contents(&cluster), "history": history(&cluster) }), expected);
 }
@@ -256,7 +250,7 @@ fn a_backup_of_the_second_release_is_restored_whole() {
     }
     let backup = cluster.data_dir().join(BACKUP);
     done(&paxosd(&cluster, "restore", &backup, &["--name", "learner1"]));
-    start_all(&mut cluster);
+    cluster.start_all();
     cluster.wait_for_format();
     assert_eq!(contents(&cluster), expected["contents"]);
 }

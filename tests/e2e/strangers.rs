@@ -6,9 +6,10 @@ use paxosd::config::Config;
 use paxosd::types::Role;
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use testkit::config::write_config;
+use testkit::layout::apart;
 
-use super::cluster::{Cluster, write_config};
-use super::layout::apart;
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -41,7 +42,7 @@ fn a_client_passes_on_nothing_of_another_cluster() {
         assert_eq!(read.status, 503, "{path}: {}", read.json);
         for learner in LEARNERS {
             let port = cluster.node(learner).api_port;
-            let name = cluster.cluster_name();
+            let name = &cluster.config.cluster.name;
             let why =
                 format!("{learner} at 127.0.0.1:{port} belongs to cluster `{name}`, not `orders`");
             assert!(read.json["detail"].as_str().unwrap().contains(&why), "{}", read.json);
@@ -62,7 +63,7 @@ fn a_client_passes_on_nothing_of_another_cluster() {
 fn the_verbs_write_and_count_nothing_in_another_cluster() {
     let cluster = Cluster::start();
     let file = orders(&cluster);
-    let name = cluster.cluster_name();
+    let name = &cluster.config.cluster.name;
     let other = format!("belongs to cluster `{name}`, not `orders`");
 
     // On a busy machine a node may say nothing in time.

@@ -5,10 +5,11 @@ use std::fs;
 
 use paxosd::types::Role;
 use serde_json::Value;
+use testkit::config::as_released;
+use testkit::secured::without_tls;
 
-use super::cluster::{Cluster, as_released};
 use super::released;
-use super::secured::without_tls;
+use crate::Cluster;
 
 /// The kinds of all findings of a survey.
 fn kinds(survey: &Value) -> Vec<&str> {
@@ -65,7 +66,7 @@ fn the_events_of_all_nodes_show_the_way_of_a_value() {
     ]
     .map(|(role, kind)| (role.to_string(), kind.to_owned()));
     while !wanted.iter().all(|step| way.contains(step)) {
-        let (_, event) = events.next();
+        let (_, event) = events.next_event();
         if event["slot"] == sent["slot"] {
             let text = |field: &str| event[field].as_str().unwrap().to_owned();
             way.insert((text("role"), text("kind")));
@@ -85,10 +86,7 @@ fn nodes_of_the_released_version_are_surveyed_too() {
     for name in old {
         cluster.programs.insert(name.to_owned(), released.clone());
     }
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     let survey = wait_found(&cluster, "client2", &["versions_differ"]);
     assert_eq!(survey["findings"][0]["nodes"], serde_json::json!(old));

@@ -9,10 +9,11 @@ use std::thread::JoinHandle;
 
 use paxosd::config::{Tls, TlsMode};
 use serde_json::json;
+use testkit::config::write_config;
+use testkit::secured::{certify, settings, without_tls};
 
-use super::cluster::{Cluster, write_config};
 use super::raw;
-use super::secured::{certify, settings, without_tls};
+use crate::Cluster;
 
 const FOLLOWED: &str = "the tokens, keys and certificates of the files are valid now";
 
@@ -25,10 +26,7 @@ fn encrypted() -> (Cluster, PathBuf) {
     cluster.config.tls = settings(&dir, TlsMode::Required);
     write_config(&cluster.config, &cluster.config_file());
     cluster.encrypt(&dir.join("ca.crt"));
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     (cluster, dir)
 }
 

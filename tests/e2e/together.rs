@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
+use testkit::config::write_config;
+use testkit::layout::has;
+use testkit::load::Load;
+use testkit::secured::without_tls;
 
-use super::cluster::{Cluster, write_config};
-use super::layout::has;
-use super::load::Load;
-use super::secured::without_tls;
+use crate::Cluster;
 
 const LEARNERS: [&str; 3] = ["learner1", "learner2", "learner3"];
 
@@ -64,7 +65,7 @@ fn three_processes_run_twelve_nodes() {
 fn a_machine_is_lost_under_load_and_comes_back() {
     let mut cluster = three();
     let clients: Vec<_> = (1..=3).map(|number| cluster.client(number)).collect();
-    let load = Load::through(&clients, &cluster, "value", 6);
+    let load = Load::through(&clients, "value", 6);
     for _ in 0..2 {
         load.wait_for(&cluster, 50);
         let lost = machine_of(&cluster.leader());

@@ -7,12 +7,13 @@ use std::time::Instant;
 use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::Value;
+use testkit::config::as_released;
+use testkit::config::text_of;
+use testkit::http::Http;
+use testkit::secured::without_tls;
 
-use super::cluster::{Cluster, as_released};
-use super::file::text_of;
-use super::http::Http;
 use super::released;
-use super::secured::without_tls;
+use crate::Cluster;
 
 /// The process of each machine.
 const FIRST: &str = "proposer1,acceptor1,learner1,client1";
@@ -93,7 +94,7 @@ fn the_calls_of_the_old_machine_are_refused() {
     move_third(&mut cluster);
     start_new(&mut cluster);
     wait_named(&cluster);
-    let http = Http::new();
+    let http = Http::default();
     let old = http.at(OLD_HOST, cluster.node("client3").api_port);
     // Its gossip is refused, and so are its other calls, which name its process.
     cluster.poll("the old machine hears nothing of the first", || {

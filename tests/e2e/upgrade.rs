@@ -8,12 +8,13 @@ use paxosd::types::{FormatVersion, Role};
 use rand::seq::SliceRandom;
 use serde_json::json;
 use serde_yaml::Value as Yaml;
+use testkit::config::as_released;
+use testkit::load::Load;
+use testkit::secured::without_tls;
 
-use super::cluster::{Cluster, as_released};
-use super::load::Load;
 use super::released;
 use super::rng;
-use super::secured::without_tls;
+use crate::Cluster;
 
 /// Writers at each client.
 const WRITERS: usize = 4;
@@ -34,7 +35,7 @@ struct Rollout {
     /// The writers of each client.
     loads: [Option<Load>; 2],
     failed: Vec<String>,
-    sent: Vec<super::load::Sent>,
+    sent: Vec<testkit::load::Sent>,
     /// How often [`Self::use_keys`] has written its key.
     key_version: u64,
 }
@@ -62,7 +63,7 @@ impl Rollout {
     fn write_through(&mut self, client: u8) {
         let label = format!("client{client}-{}", self.sent.len());
         let caller = self.cluster.client(client);
-        let load = Load::through(&[caller], &self.cluster, &label, WRITERS);
+        let load = Load::through(&[caller], &label, WRITERS);
         self.loads[usize::from(client) - 1] = Some(load);
     }
 
@@ -167,7 +168,7 @@ fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
     rollout.stop_writing_through(2);
     assert_eq!(rollout.failed, [""; 0], "no write fails");
     let values = rollout.cluster.agreed_values(&["learner1", "learner2"]);
-    super::load::Books(std::mem::take(&mut rollout.sent)).check(&values);
+    testkit::load::Books(std::mem::take(&mut rollout.sent)).check(&values);
 }
 
 #[test]
@@ -205,7 +206,7 @@ fn upgrade_and_go_back(release: &'static str) {
     rollout.stop_writing_through(2);
     assert_eq!(rollout.failed, [""; 0], "no write fails");
     let values = rollout.cluster.agreed_values(&["learner1", "learner2"]);
-    super::load::Books(std::mem::take(&mut rollout.sent)).check(&values);
+    testkit::load::Books(std::mem::take(&mut rollout.sent)).check(&values);
 
     // From here on there is no way back: the released program refuses the directories.
     for name in ["learner2", "acceptor3"] {

@@ -3,10 +3,10 @@
 use std::os::unix::fs::FileExt;
 
 use serde_json::json;
+use testkit::load::Load;
 
-use super::cluster::Cluster;
-use super::load::Load;
 use super::segment::{with_segments_of, written};
+use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 

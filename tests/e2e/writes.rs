@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
 use super::raw;
+use crate::Cluster;
 
 #[test]
 fn a_thousand_values_through_both_clients_are_one_list_on_both_learners() {
@@ -109,7 +109,7 @@ fn a_short_read_and_a_long_one_say_the_same_as_the_learner() {
 #[test]
 fn values_of_one_request_have_contiguous_indices() {
     let cluster = Cluster::start();
-    let load = super::load::Load::start(&cluster, "between", 4);
+    let load = testkit::load::Load::start(&cluster, "between", 4);
     load.wait_for(&cluster, 10);
     let mut lists = Vec::new();
     for request in 0..10_u64 {
@@ -179,13 +179,13 @@ fn a_watcher_sees_every_value_once_and_goes_on_where_it_stopped() {
     };
     (1..=5).for_each(write);
     let mut stream = cluster.node_caller("learner1").stream("/watch?from=1", None);
-    (1..=5).for_each(|number| expect(stream.next(), number));
+    (1..=5).for_each(|number| expect(stream.next_event(), number));
     write(6);
-    expect(stream.next(), 6);
+    expect(stream.next_event(), 6);
     drop(stream);
     (7..=9).for_each(write);
     let mut stream = cluster.node_caller("learner2").stream("/watch", Some(6));
-    (7..=9).for_each(|number| expect(stream.next(), number));
+    (7..=9).for_each(|number| expect(stream.next_event(), number));
     write(10);
-    expect(stream.next(), 10);
+    expect(stream.next_event(), 10);
 }

@@ -11,8 +11,7 @@ use paxosd::types::Revision;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-use super::json::without_details;
+use testkit::etcd::json::without_details;
 
 /// Answers a request as JSON, without what says who answered.
 pub(crate) fn answer(store: &mut Store, path: &str, body: &Value) -> Value {

@@ -16,18 +16,16 @@
 )]
 
 mod answers;
-mod generator;
-mod json;
-mod server;
 
 use std::io::Write as _;
 
 use paxosd::etcd::{Snapshot, event};
 use paxosd::kv::{KeyRange, Store, Watch};
 use serde_json::{Value, json};
-
-use generator::Generator;
-use server::Etcd;
+use testkit::env_number;
+use testkit::etcd::generator::{self, Generator};
+use testkit::etcd::json;
+use testkit::etcd::server::Etcd;
 
 const REQUESTS: u64 = 1_500;
 
@@ -36,7 +34,7 @@ const REQUESTS: u64 = 1_500;
 fn etcd_and_the_store_give_the_same_answers() {
     let etcd = Etcd::start();
     let (requests, seed) =
-        (number("PAXOSD_ETCD_REQUESTS", REQUESTS), number("PAXOSD_ETCD_SEED", 1));
+        (env_number("PAXOSD_ETCD_REQUESTS", REQUESTS), env_number("PAXOSD_ETCD_SEED", 1));
     let mut generator = Generator::of_seed(seed);
     let mut store = Store::default();
     let mut refused = 0;
@@ -99,8 +97,4 @@ fn compare_restored(store: &mut Store) {
     let put = json!({ "key": "YQ==" });
     let next = answers::answer(store, "/v3/kv/put", &put);
     assert_eq!(etcd.ask("/v3/kv/put", &put), next);
-}
-
-fn number(variable: &str, otherwise: u64) -> u64 {
-    std::env::var(variable).map_or(otherwise, |text| text.parse().unwrap())
 }

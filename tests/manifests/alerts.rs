@@ -9,10 +9,10 @@ use std::process::Command;
 use paxosd::config::{Config, Env, NodeConfig};
 use paxosd::types::Role;
 use serde_json::{Value, json};
+use testkit::documents::path;
+use testkit::queries::{alerts, panels};
 
 use super::configuration;
-use super::documents::path;
-use super::queries::{alerts, panels};
 use super::set::text;
 
 /// What is wrong from the tenth minute on, and what must be said of it.

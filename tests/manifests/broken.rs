@@ -2,8 +2,8 @@
 //! that never fails proves nothing.
 
 use serde_json::{Value, json};
+use testkit::documents::read;
 
-use super::documents::read;
 use super::rules::{Flavour, complaints};
 use super::set::{Set, container};
 use super::{base, configuration};

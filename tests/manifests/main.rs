@@ -10,18 +10,14 @@ mod alerts;
 mod broken;
 mod burden;
 mod containers;
-#[expect(dead_code, reason = "the tests of documents use more of it")]
-#[path = "../documents/mod.rs"]
-mod documents;
 mod overlays;
-mod queries;
 mod rules;
 mod set;
 
-use documents::{path, read};
 use paxosd::cli::args::{Cli, Verb};
 use rules::{Flavour, complaints};
 use set::Set;
+use testkit::documents::{path, read};
 
 /// The files of the base, in the order in which they are applied.
 const FILES: [&str; 10] = [

@@ -5,8 +5,8 @@ use std::env;
 use std::process::{Command, Output};
 
 use serde_json::Value;
+use testkit::documents::path;
 
-use super::documents::path;
 use super::rules::{Flavour, complaints};
 use super::set::{Set, text};
 use super::{base, configuration, none};

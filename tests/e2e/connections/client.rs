@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::cluster::Cluster;
+use crate::Cluster;
 
 /// Only a failing test waits this long for an answer.
 const TIMEOUT: Duration = Duration::from_secs(45);

@@ -5,16 +5,16 @@ use paxosd::etcd::messages::{
     HealthCheckResponse, LeaderRequest, LeaderResponse, LockRequest, RangeRequest, ServingStatus,
 };
 use paxosd::types::Role;
+use testkit::layout::apart;
+use testkit::secured::without_tls;
 
 use super::client::{Call, Connection};
 use super::{
     CAMPAIGN, CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, RENEWAL, WATCH_HEALTH, count, put,
     renewals, start_with, watch, when_writable,
 };
-use crate::cluster::Cluster;
-use crate::layout::apart;
+use crate::Cluster;
 use crate::released;
-use crate::secured::without_tls;
 
 #[test]
 fn calls_that_need_a_leader_end_while_their_node_is_cut_off() {
@@ -29,10 +29,7 @@ fn calls_that_need_a_leader_end_beside_released_nodes_too() {
     apart("only one node is new");
     without_tls("the client for gRPC does not encrypt");
     let mut cluster = released::all_but("client1", slow_timeouts);
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     cut_off_and_heal(&cluster, &when_writable(&cluster));
 }
 

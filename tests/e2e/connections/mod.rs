@@ -13,10 +13,10 @@ use paxosd::etcd::messages::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
     RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use testkit::secured::without_tls;
 
 use self::client::{Call, Connection, Status};
-use super::cluster::Cluster;
-use super::secured::without_tls;
+use crate::Cluster;
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";

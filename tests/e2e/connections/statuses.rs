@@ -9,14 +9,14 @@ use paxosd::etcd::messages::{
 use prost::Message as _;
 use rustix::process::Signal;
 use serde_json::json;
+use testkit::secured::{certify, settings, without_tls};
 
 use super::client::Connection;
 use super::{
     CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, WATCH_HEALTH, count, put, renewals, start_with,
     watch,
 };
-use crate::cluster::Cluster;
-use crate::secured::{certify, settings, without_tls};
+use crate::Cluster;
 
 #[test]
 fn a_call_at_the_wrong_path_node_or_port_is_unimplemented() {

@@ -6,11 +6,11 @@ use std::process::{Child, Command, Output, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use testkit::etcd::server::{Etcd, Server};
+use testkit::http::TOKEN;
+use testkit::secured::{ask_for_tokens, without_tls};
 
-use super::super::cluster::Cluster;
-use super::super::http::TOKEN;
-use super::super::secured::{ask_for_tokens, without_tls};
-use super::server::{Etcd, Server};
+use crate::Cluster;
 
 /// Runs commands against one client node.
 struct Etcdctl {
@@ -287,7 +287,7 @@ fn the_password_of_etcdctl_is_a_token() {
     refused(&etcdctl, "etcdserver: user name is empty");
     etcdctl.options = vec!["--user=anybody:wrong".to_owned()];
     refused(&etcdctl, "etcdserver: authentication failed, invalid user ID or password");
-    etcdctl.options = vec![format!("--user=anybody:{}", super::super::secured::READER)];
+    etcdctl.options = vec![format!("--user=anybody:{}", testkit::secured::READER)];
     refused(&etcdctl, "etcdserver: permission denied");
     etcdctl.options = vec![format!("--user=anybody:{TOKEN}")];
     assert_eq!(etcdctl.run(&["put", "a", "1"]), "OK\n");

@@ -7,13 +7,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use paxosd::etcd::messages::LeaderRequest;
 use serde_json::{Value, json};
+use testkit::etcd::server::Server;
+use testkit::http::Caller;
+use testkit::layout::apart;
+use testkit::secured::without_tls;
 
-use super::super::cluster::Cluster;
-use super::super::http::Caller;
-use super::super::layout::apart;
-use super::super::secured::without_tls;
 use super::grpc::Channel;
-use super::server::Server;
+use crate::Cluster;
 
 fn base64(text: &str) -> String {
     STANDARD.encode(text)

@@ -3,24 +3,19 @@
 //! `PAXOSD_ETCD_REQUESTS` sets how many requests are sent, and `PAXOSD_ETCD_SEED` which ones.
 
 mod ctl;
-#[path = "../../etcd/generator.rs"]
-mod generator;
 mod grpc;
-#[path = "../../etcd/json.rs"]
-mod json;
 mod line;
-#[path = "../../etcd/server.rs"]
-pub(super) mod server;
 
 use paxosd::kv::Store;
 use serde_json::{Value, json};
+use testkit::env_number;
+use testkit::etcd::generator::{self, Generator};
+use testkit::etcd::json::{self, without_details};
+use testkit::etcd::server::{Etcd, Server};
+use testkit::secured::without_tls;
 
-use self::generator::Generator;
 use self::grpc::Channel;
-use self::json::without_details;
-use self::server::{Etcd, Server};
-use super::cluster::Cluster;
-use super::secured::without_tls;
+use crate::Cluster;
 
 /// Enough to meet every kind of request, in a few seconds.
 const REQUESTS: u64 = 400;
@@ -33,7 +28,7 @@ fn etcd_and_a_cluster_give_the_same_answers() {
     let mut cluster = Cluster::start();
     cluster.wait_for_format();
     let (requests, seed) =
-        (number("PAXOSD_ETCD_REQUESTS", REQUESTS), number("PAXOSD_ETCD_SEED", 1));
+        (env_number("PAXOSD_ETCD_REQUESTS", REQUESTS), env_number("PAXOSD_ETCD_SEED", 1));
     cluster.deadline += std::time::Duration::from_millis(requests * 50);
     let mut channel = Channel::open(cluster.runtime(), cluster.node("client2").api_port);
     let mut to_etcd = Channel::open(cluster.runtime(), etcd.port());
@@ -102,8 +97,4 @@ fn compare_streams(etcd: &Server, client: &Server) {
         server.messages("/v3/lease/keepalive", r#"{"ID": 1}{"ID": 2}"#.to_owned()).collect()
     };
     assert_eq!(renewed(client), renewed(etcd));
-}
-
-fn number(variable: &str, otherwise: u64) -> u64 {
-    std::env::var(variable).map_or(otherwise, |text| text.parse().unwrap())
 }

@@ -1,17 +1,13 @@
 //! Cut links, and machines that are cut off from the others.
 
-pub(crate) mod network;
-#[expect(dead_code, reason = "the chaos tests use more of it")]
-#[path = "../../chaos/proxy.rs"]
-mod proxy;
-
 use hyper::Method;
 use serde_json::json;
+use testkit::layout;
+use testkit::network::Network;
+use testkit::secured::without_tls;
 
-use self::network::Network;
-use super::cluster::Cluster;
-use super::secured::without_tls;
-use super::{layout, released};
+use super::released;
+use crate::Cluster;
 
 #[test]
 fn a_machine_that_is_cut_off_refuses_writes_at_once_until_its_links_are_back() {

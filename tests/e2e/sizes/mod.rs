@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 use paxosd::config::Config;
 use rand::RngExt as _;
 use serde_json::{Value, json};
+use testkit::layout::machines;
+use testkit::secured::without_tls;
 
 use self::send::{Effect, Request, Verdict};
-use super::cluster::Cluster;
-use super::layout::machines;
-use super::secured::without_tls;
 use super::segment::with_segments_of;
 use super::{raw, released, rng};
+use crate::Cluster;
 
 /// The smallest frame that has room for the smallest batch.
 const FRAME_BYTES_MIN: usize = 66_688;
@@ -169,10 +169,7 @@ fn no_number_of_a_caller_ends_a_node() {
 fn a_large_write_is_refused_beside_released_nodes() {
     let mut cluster =
         released::all_but("client1", |config| with_segments_of(config, SMALL_FRAME_BYTES));
-    for name in cluster.names() {
-        cluster.start_node(&name);
-    }
-    cluster.wait_serving();
+    cluster.start_all();
     cluster.wait_for_format();
     let write =
         |bytes| raw::post(cluster.node("client1").api_port, "/txn", &repeating_txn(bytes, 0));
@@ -253,10 +250,7 @@ fn start(layout: Layout, change: impl FnOnce(&mut Config)) -> Cluster {
         (config.client.timeout_ms, config.election.timeout_ms) = (14_000, 1_500);
         change(config);
     });
-    for process in layout(cluster.names()) {
-        cluster.start_node(&process);
-    }
-    cluster.wait_serving();
+    cluster.start_processes(&layout(cluster.names()));
     cluster.wait_for_format();
     cluster
 }

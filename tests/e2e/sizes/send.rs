@@ -11,10 +11,11 @@ use paxosd::etcd::frame;
 use prost::Message;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use testkit::secured;
 use tokio::net::TcpStream;
 
-use crate::cluster::Cluster;
-use crate::{raw, secured};
+use crate::Cluster;
+use crate::raw;
 
 /// The status codes of gRPC that leave the outcome open: the deadline has passed, an internal
 /// error, and "unavailable".

@@ -1,9 +1,9 @@
 //! The alert rules and the dashboard, as the Prometheus Operator and Grafana find them.
 
 use serde_json::{Value, json};
+use testkit::documents::read;
 
 use super::Rules;
-use crate::documents::read;
 
 impl Rules<'_> {
     /// The operator gets the rules that a Prometheus without Kubernetes reads. No schema of this

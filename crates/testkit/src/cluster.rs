@@ -5,33 +5,33 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use paxosd::config::{Config, Env, NodeConfig};
-use paxosd::http::tls::Pem;
-use paxosd::http::{Certificates, TlsMode};
-use paxosd::types::Role;
+use paxosd_core::types::{NodeId, Role};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::file::text_of;
-use super::http::{Caller, Http};
-use super::layout::{has, processes};
-use super::ports::Ports;
-use super::secured::{Protection, certify, protect};
-use super::turns::Turn;
+use crate::config::{Node, Schema, edited, entries, nodes, write_config};
+use crate::http::{Caller, Http};
+use crate::layout::{has, processes};
+use crate::load::Target;
+use crate::ports::Ports;
+use crate::secured::{Protection, certify, protect};
+use crate::turns::Turn;
+use crate::{documents, program};
 
-/// From its start, a cluster waits no longer than this for anything, unless its deadline is moved;
-/// so a test ends within a minute whatever happens.
+/// How long after its start a cluster stops waiting, unless a test moves its deadline.
 const LIFETIME: Duration = Duration::from_secs(55);
 
-/// Between two looks at what is waited for.
-const LOOK: Duration = Duration::from_millis(10);
+/// The pause between two polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Lines of each log that a failed test prints.
 const LAST_LINES: usize = 25;
+
+/// Where all nodes listen.
+const HOST: &str = "127.0.0.1";
 
 /// The directory of the certificates, if the whole suite runs with TLS.
 const TLS: &str = "tls";
@@ -39,83 +39,88 @@ const TLS: &str = "tls";
 /// Variables that would tell a node who it is.
 const IDENTITY: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NODES"];
 
-/// Ten processes, their directories and ports. When it is dropped they are killed, and the
-/// directory is removed, unless the test failed: then it stays and is named.
-pub(crate) struct Cluster {
+/// Ten processes with their directories and ports. Dropping it kills them and removes the
+/// directory. A failed test keeps the directory and prints its path.
+#[derive(Debug)]
+pub struct Cluster<C> {
     dir: TempDir,
-    pub(crate) config: Config,
-    /// The files of those that read one of their own.
-    pub(crate) own_files: BTreeMap<String, PathBuf>,
-    /// The programs of those that do not run the one under test.
-    pub(crate) programs: BTreeMap<String, PathBuf>,
+    /// The configuration. The nodes see a change only after [`write_config`].
+    pub config: C,
+    /// The configuration files of the processes that do not read the common one.
+    pub own_files: BTreeMap<String, PathBuf>,
+    /// The programs of the processes that do not run the one under test.
+    pub programs: BTreeMap<String, PathBuf>,
     /// Declared before the ports: they are free only after their callers have ended.
     http: Http,
     ports: Ports,
     /// If the whole suite runs with TLS.
     protection: Option<Protection>,
-    pub(crate) running: BTreeMap<String, Child>,
+    /// The processes that run, by the names that [`Cluster::start_node`] got.
+    pub running: BTreeMap<String, Child>,
     joined: BTreeMap<String, Joined>,
-    /// Until when anything is waited for.
-    pub(crate) deadline: Instant,
+    /// When [`Cluster::poll`] gives up.
+    pub deadline: Instant,
     _turn: Turn,
 }
 
 /// A node that no file lists.
+#[derive(Debug)]
 struct Joined {
-    node: NodeConfig,
+    node: Node,
     /// What its environment tells it.
     environment: Vec<(&'static str, String)>,
 }
 
-impl Cluster {
+impl<C: Schema> Cluster<C> {
     /// Ten processes of the shipped configuration, serving.
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         Self::start_with(|_| {})
     }
 
     /// Likewise, with some settings changed first.
-    pub(crate) fn start_with(change: impl FnOnce(&mut Config)) -> Self {
+    pub fn start_with(change: impl FnOnce(&mut C)) -> Self {
         let mut cluster = Self::prepare(change);
-        for name in processes(cluster.names()) {
-            cluster.start_node(&name);
-        }
-        cluster.wait_serving();
+        cluster.start_processes(&processes(cluster.names()));
         cluster.wait_for_agreed_leader();
         cluster
     }
 
     /// Likewise, with acceptors that vote again soon after they lost their directory.
-    pub(crate) fn start_healing() -> Self {
+    pub fn start_healing() -> Self {
         let cluster = Self::start_with(|config| {
-            config.acceptor.replace_after_ms = 500;
-            config.acceptor.replace_on_root_disk = true;
+            *config = edited(config, |document| {
+                document["acceptor"]["replace_after_ms"] = 500.into();
+                document["acceptor"]["replace_on_root_disk"] = true.into();
+            });
         });
         cluster.wait_for_format();
         cluster
     }
 
     /// A cluster of which nothing runs yet.
-    pub(crate) fn prepare(change: impl FnOnce(&mut Config)) -> Self {
+    pub fn prepare(change: impl FnOnce(&mut C)) -> Self {
         Self::prepare_from("config/cluster.yaml", change)
     }
 
     /// Likewise, with the nodes of another shipped file.
-    pub(crate) fn prepare_from(file: &str, change: impl FnOnce(&mut Config)) -> Self {
+    pub fn prepare_from(file: &str, change: impl FnOnce(&mut C)) -> Self {
         let turn = Turn::take();
         let dir = tempfile::Builder::new().prefix("paxosd-e2e-").tempdir().unwrap();
         let mut ports = Ports::reserve();
         let block = ports.block();
-        let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
-        let mut config = Config::load(&shipped, &Env::new()).unwrap();
-        dir.path().clone_into(&mut config.data_dir);
-        config.cluster.name = dir.path().file_name().unwrap().to_str().unwrap().to_lowercase();
-        for node in &mut config.nodes {
-            "127.0.0.1".clone_into(&mut node.host);
-            node.api_port = ports.take();
-            node.monitor_port = ports.take();
-        }
-        let http = Http::new();
-        let protection = Protection::of(block, &http.tls);
+        let name = dir.path().file_name().unwrap().to_str().unwrap().to_lowercase();
+        let shipped: C = serde_yaml::from_str(&documents::read(file)).unwrap();
+        let mut config = edited(&shipped, |document| {
+            document["data_dir"] = dir.path().to_str().into();
+            document["cluster"]["name"] = name.into();
+            for node in entries(document) {
+                node["host"] = HOST.into();
+                node["api_port"] = ports.take().into();
+                node["monitor_port"] = ports.take().into();
+            }
+        });
+        let http = Http::default();
+        let protection = Protection::of(block, &http.client);
         if protection.is_some() {
             protect(&mut config, &dir.path().join(TLS));
         }
@@ -136,8 +141,10 @@ impl Cluster {
         };
         write_config(&cluster.config, &cluster.config_file());
         // What a node that joins knows: the acceptors, and one of each other role.
-        let mut few = cluster.config.clone();
-        few.nodes.retain(|node| node.name.ends_with('1') || node.role == Role::Acceptor);
+        let is_known = |node: Node| node.name.ends_with('1') || node.role == Role::Acceptor;
+        let few = edited(&cluster.config, |document| {
+            entries(document).retain(|entry| is_known(Node::of(entry)));
+        });
         write_config(&few, &cluster.joining_config_file());
         if cluster.protection.is_some() {
             certify(&cluster.config_file(), &cluster.dir.path().join(TLS), None);
@@ -146,46 +153,53 @@ impl Cluster {
         cluster
     }
 
-    /// The names of the ten, in the order of the file.
-    pub(crate) fn names(&self) -> Vec<String> {
-        self.config.nodes.iter().map(|node| node.name.clone()).collect()
+    /// The names of the nodes, in the order of the file.
+    pub fn names(&self) -> Vec<String> {
+        nodes(&self.config).into_iter().map(|node| node.name).collect()
     }
 
-    /// The names of those of `role`.
-    pub(crate) fn names_of(&self, role: Role) -> Vec<String> {
-        self.config.with_role(role).map(|node| node.name.clone()).collect()
+    /// The names of the nodes of `role`.
+    pub fn names_of(&self, role: Role) -> Vec<String> {
+        let nodes = nodes(&self.config).into_iter();
+        nodes.filter(|node| node.role == role).map(|node| node.name).collect()
     }
 
     /// A port for a node that is listed later.
-    pub(crate) fn free_port(&mut self) -> u16 {
+    pub fn free_port(&mut self) -> u16 {
         self.ports.take()
     }
 
     /// The runtime of everything in the background.
-    pub(crate) fn runtime(&self) -> tokio::runtime::Handle {
+    pub fn runtime(&self) -> tokio::runtime::Handle {
         self.http.runtime.handle().clone()
     }
 
     /// Makes all callers encrypt, and trust the CA whose certificate is in `file`.
-    pub(crate) fn encrypt(&self, file: &Path) {
-        let authorities = fs::read_to_string(file).unwrap();
-        let pem = Pem { mode: TlsMode::Required, authorities, own: None };
-        self.http.tls.set(Some(Arc::new(Certificates::read(pem).unwrap())));
-    }
-
-    /// The name that the nodes of this cluster carry.
-    pub(crate) fn cluster_name(&self) -> &str {
-        &self.config.cluster.name
+    pub fn encrypt(&self, file: &Path) {
+        self.http.client.encrypt(file);
     }
 
     /// Where this cluster keeps its data.
-    pub(crate) fn data_dir(&self) -> &Path {
+    pub fn data_dir(&self) -> &Path {
         self.dir.path()
+    }
+
+    /// Starts each node in a process of its own, and waits until the cluster serves.
+    pub fn start_all(&mut self) {
+        self.start_processes(&self.names());
+    }
+
+    /// Starts `processes`, and waits until the cluster serves.
+    pub fn start_processes(&mut self, processes: &[String]) {
+        for name in processes {
+            self.start_node(name);
+        }
+        self.wait_serving();
     }
 
     /// Starts a node that does not run, with what it has on disk; or several nodes in one process,
     /// whose name is theirs with commas between them.
-    pub(crate) fn start_node(&mut self, name: &str) {
+    pub fn start_node(&mut self, name: &str) {
         assert!(!self.running.contains_key(name), "{name} runs already");
         let tls = self.dir.path().join(TLS);
         for node in name.split(',') {
@@ -193,8 +207,7 @@ impl Cluster {
                 certify(&self.config_file(), &tls, Some(node));
             }
         }
-        let program = self.programs.get(name).map(PathBuf::as_path);
-        let mut command = Command::new(program.unwrap_or(env!("CARGO_BIN_EXE_paxosd").as_ref()));
+        let mut command = Command::new(self.programs.get(name).cloned().unwrap_or_else(program));
         for (variable, _) in std::env::vars_os() {
             let says_who = variable.to_str().is_some_and(|variable| {
                 variable.starts_with("PAXOSD_") || IDENTITY.contains(&variable)
@@ -225,24 +238,18 @@ impl Cluster {
 
     /// Starts a node that no file lists. Its own file lists the acceptors and one node of each
     /// other role; `seed` is in its `SEED_NODES`.
-    pub(crate) fn join(&mut self, id: u8, role: Role, seed: &str) -> String {
+    pub fn join(&mut self, id: u8, role: Role, seed: &str) -> String {
         let name = format!("{role}{id}");
         let (api_port, monitor_port) = (self.ports.take(), self.ports.take());
-        let node = NodeConfig {
-            name: name.clone(),
-            id: paxosd::types::NodeId::new(u64::from(id)).unwrap(),
-            role,
-            host: "127.0.0.1".to_owned(),
-            api_port,
-            monitor_port,
-        };
+        let id = NodeId::new(id.into()).unwrap();
+        let node = Node { name: name.clone(), id, role, api_port, monitor_port };
         let seed = self.node(seed);
-        let seed = format!("{}:{}:{}:{}", seed.id, seed.role, seed.host, seed.api_port);
+        let seed = format!("{}:{}:{HOST}:{}", seed.id, seed.role, seed.api_port);
         let environment = vec![
             ("NODE_ID", id.to_string()),
             ("NODE_ROLE", role.to_string()),
             ("PORT", api_port.to_string()),
-            ("PAXOSD_HOST", node.host.clone()),
+            ("PAXOSD_HOST", HOST.to_owned()),
             ("PAXOSD_MONITOR_PORT", monitor_port.to_string()),
             ("SEED_NODES", seed),
         ];
@@ -251,8 +258,8 @@ impl Cluster {
         name
     }
 
-    /// kill -9, and waits until the process is gone.
-    pub(crate) fn kill9(&mut self, name: &str) {
+    /// Kills a node with SIGKILL, and waits until its process is gone.
+    pub fn kill9(&mut self, name: &str) {
         let process = self.process_of(name);
         let mut child = self.running.remove(&process).unwrap();
         child.kill().unwrap();
@@ -271,8 +278,8 @@ impl Cluster {
         }
     }
 
-    /// kill -9 of all that run, before any is waited for.
-    pub(crate) fn kill9_all(&mut self) {
+    /// Kills all processes with SIGKILL, and only then waits for them.
+    pub fn kill9_all(&mut self) {
         let mut children = std::mem::take(&mut self.running);
         for child in children.values_mut() {
             child.kill().unwrap();
@@ -282,14 +289,14 @@ impl Cluster {
         }
     }
 
-    /// SIGTERM, and waits for the end of the process.
-    pub(crate) fn terminate(&mut self, name: &str) -> ExitStatus {
+    /// Sends SIGTERM, and waits until the process exits.
+    pub fn terminate(&mut self, name: &str) -> ExitStatus {
         self.signal(name, Signal::TERM);
         self.wait_ended(name)
     }
 
-    /// Waits for the end of a process that ends by itself.
-    pub(crate) fn wait_ended(&mut self, name: &str) -> ExitStatus {
+    /// Waits until a process exits by itself.
+    pub fn wait_ended(&mut self, name: &str) -> ExitStatus {
         let process = self.process_of(name);
         let mut child = self.running.remove(&process).unwrap();
         let status = self.poll(&format!("{name} has ended"), || child.try_wait().unwrap());
@@ -297,8 +304,8 @@ impl Cluster {
         status
     }
 
-    /// Stops a node in its tracks (SIGSTOP): its connections stay, and nobody answers.
-    pub(crate) fn pause(&self, name: &str) {
+    /// Pauses a node with SIGSTOP. Its connections stay open, and it does not answer.
+    pub fn pause(&self, name: &str) {
         self.signal(name, Signal::STOP);
         // On a busy machine its threads go on for a while.
         let tasks = format!("/proc/{}/task", self.running[name].id());
@@ -309,59 +316,59 @@ impl Cluster {
     }
 
     /// Lets a paused node go on.
-    pub(crate) fn resume(&self, name: &str) {
+    pub fn resume(&self, name: &str) {
         self.signal(name, Signal::CONT);
     }
 
     /// Deletes the directory of a node that does not run.
-    pub(crate) fn wipe(&self, name: &str) {
+    pub fn wipe(&self, name: &str) {
         assert!(!self.running.contains_key(name), "{name} runs");
         fs::remove_dir_all(self.dir.path().join(name)).unwrap();
     }
 
     /// A caller of the API of `name`.
-    pub(crate) fn node_caller(&self, name: &str) -> Caller {
+    pub fn node_caller(&self, name: &str) -> Caller {
         self.http.to(self.node(name).api_port)
     }
 
     /// A caller of client 1 or 2.
-    pub(crate) fn client(&self, number: u8) -> Caller {
+    pub fn client(&self, number: u8) -> Caller {
         self.node_caller(&format!("client{number}"))
     }
 
     /// The state of a node with its newest events, from its monitor port; `None` while nobody
     /// answers.
-    pub(crate) fn view_logs(&self, name: &str) -> Option<Value> {
+    pub fn view_logs(&self, name: &str) -> Option<Value> {
         let answer = self.http.to(self.node(name).monitor_port).get("/view-logs").ok()?;
         (answer.status == 200).then_some(answer.json)
     }
 
     /// A number in a node's state; `None` while nobody answers, or it has none.
-    pub(crate) fn number(&self, name: &str, field: &str) -> Option<u64> {
+    pub fn number(&self, name: &str, field: &str) -> Option<u64> {
         self.view_logs(name)?[field].as_u64()
     }
 
     /// The status and body of a node's `/health`, from its monitor port; `None` while nobody
     /// answers.
-    pub(crate) fn health(&self, name: &str) -> Option<(u16, Value)> {
+    pub fn health(&self, name: &str) -> Option<(u16, Value)> {
         let answer = self.http.to(self.node(name).monitor_port).get("/health").ok()?;
         Some((answer.status, answer.json))
     }
 
-    /// All that a node said on its outputs.
-    pub(crate) fn log(&self, name: &str) -> String {
+    /// Everything that a node has printed.
+    pub fn log(&self, name: &str) -> String {
         fs::read_to_string(self.log_file(&self.process_of(name))).unwrap()
     }
 
     /// Waits until a node has logged `text`. It answers before its log is written.
-    pub(crate) fn wait_logged(&self, name: &str, text: &str) {
+    pub fn wait_logged(&self, name: &str, text: &str) {
         self.poll(&format!("{name} has logged `{text}`"), || {
             self.log(name).contains(text).then_some(())
         });
     }
 
     /// The proposer that leads; `None` while none does, or two think so.
-    pub(crate) fn leader_now(&self) -> Option<String> {
+    pub fn leader_now(&self) -> Option<String> {
         let proposers = self.names_of(Role::Proposer);
         let mut leading = proposers.into_iter().filter(|name| {
             self.runs(name) && self.view_logs(name).is_some_and(|state| state["is_leader"] == true)
@@ -371,12 +378,12 @@ impl Cluster {
     }
 
     /// The proposer that leads, once there is one.
-    pub(crate) fn leader(&self) -> String {
+    pub fn leader(&self) -> String {
         self.poll("one proposer leads", || self.leader_now())
     }
 
     /// Waits until every node that runs is healthy and a proposer leads.
-    pub(crate) fn wait_serving(&self) {
+    pub fn wait_serving(&self) {
         for name in self.running.keys().flat_map(|process| process.split(',')) {
             self.wait_healthy(name);
         }
@@ -408,20 +415,20 @@ impl Cluster {
     }
 
     /// Waits until `name` is healthy.
-    pub(crate) fn wait_healthy(&self, name: &str) {
+    pub fn wait_healthy(&self, name: &str) {
         self.poll(&format!("{name} is healthy"), || {
             self.health(name).filter(|(status, _)| *status == 200)
         });
     }
 
     /// All values as `learner` delivers them, linearizable.
-    pub(crate) fn values(&self, learner: &str) -> Vec<Value> {
+    pub fn values(&self, learner: &str) -> Vec<Value> {
         self.values_by(learner, "linearizable")
     }
 
     /// All values as `learner` delivers them. Index 1 comes first, and every page joins the one
     /// before.
-    pub(crate) fn values_by(&self, learner: &str, consistency: &str) -> Vec<Value> {
+    pub fn values_by(&self, learner: &str, consistency: &str) -> Vec<Value> {
         let caller = self.node_caller(learner);
         let mut values = Vec::new();
         loop {
@@ -440,7 +447,7 @@ impl Cluster {
     }
 
     /// The values that all `learners` agree on, with the state hash that they agree on.
-    pub(crate) fn agreed_values(&self, learners: &[&str]) -> Vec<Value> {
+    pub fn agreed_values(&self, learners: &[&str]) -> Vec<Value> {
         let lists: Vec<Vec<Value>> = learners.iter().map(|learner| self.values(learner)).collect();
         for (learner, list) in learners.iter().zip(&lists) {
             let alike = list.iter().zip(&lists[0]).take_while(|(one, other)| one == other).count();
@@ -465,7 +472,7 @@ impl Cluster {
     }
 
     /// Waits until the newest format version is in force: its command takes a slot of its own.
-    pub(crate) fn wait_for_format(&self) {
+    pub fn wait_for_format(&self) {
         self.poll("the newest format version is in force", || {
             let health = self.health("learner1")?.1;
             (health["format_version"] == health["format_version_max"]).then_some(())
@@ -473,7 +480,7 @@ impl Cluster {
     }
 
     /// Waits until every acceptor holds what was written: those beyond a quorum are told later.
-    pub(crate) fn wait_for_spares(&self) {
+    pub fn wait_for_spares(&self) {
         self.poll("every acceptor has the newest slot on disk", || {
             let slot = |id| self.number(&format!("acceptor{id}"), "durable_slot");
             let slots = (1..=3).map(slot).collect::<Option<Vec<u64>>>()?;
@@ -481,20 +488,20 @@ impl Cluster {
         });
     }
 
-    /// Looks again and again until `look` finds what is waited for.
-    pub(crate) fn poll<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    /// Calls `look` until it returns something. Panics at the deadline, or if a node has exited.
+    pub fn poll<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
         loop {
             if let Some(found) = look() {
                 return found;
             }
             self.check_running(what);
-            assert!(Instant::now() < self.deadline, "in vain waited until {what}");
-            std::thread::sleep(LOOK);
+            assert!(Instant::now() < self.deadline, "timed out waiting until {what}");
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// That no node ended by itself, before `what` was.
-    pub(crate) fn check_running(&self, what: &str) {
+    /// Asserts that no node has exited by itself while the test waited until `what`.
+    pub fn check_running(&self, what: &str) {
         for (name, child) in &self.running {
             let process = PathBuf::from(format!("/proc/{}", child.id()));
             assert_ne!(state_of(&process), Some('Z'), "{name} ended before {what}");
@@ -502,20 +509,24 @@ impl Cluster {
     }
 
     /// Sends a signal to a node.
-    pub(crate) fn signal(&self, name: &str, signal: Signal) {
+    pub fn signal(&self, name: &str, signal: Signal) {
         kill_process(self.pid(name), signal).unwrap();
     }
 
     /// The process of a node that runs.
-    pub(crate) fn pid(&self, name: &str) -> Pid {
+    pub fn pid(&self, name: &str) -> Pid {
         Pid::from_raw(i32::try_from(self.running[&self.process_of(name)].id()).unwrap()).unwrap()
     }
 
-    pub(crate) fn node(&self, name: &str) -> &NodeConfig {
-        self.joined.get(name).map(|it| &it.node).or_else(|| self.config.named(name)).unwrap()
+    /// The node `name`, whether the configuration lists it or it has joined.
+    pub fn node(&self, name: &str) -> Node {
+        let joined = self.joined.get(name).map(|it| it.node.clone());
+        let listed = || nodes(&self.config).into_iter().find(|node| node.name == name);
+        joined.or_else(listed).unwrap_or_else(|| panic!("there is no node {name}"))
     }
 
-    pub(crate) fn config_file(&self) -> PathBuf {
+    /// The common configuration file.
+    pub fn config_file(&self) -> PathBuf {
         self.dir.path().join("cluster.yaml")
     }
 
@@ -523,12 +534,25 @@ impl Cluster {
         self.dir.path().join("joining.yaml")
     }
 
-    pub(crate) fn log_file(&self, name: &str) -> PathBuf {
+    /// The file with both outputs of the process `name`.
+    pub fn log_file(&self, name: &str) -> PathBuf {
         self.dir.path().join("logs").join(format!("{name}.log"))
     }
+}
 
-    /// What somebody who looks into a failure needs.
-    fn tell(&mut self) {
+impl<C: Schema> Target for Cluster<C> {
+    fn client(&self, number: u8) -> Caller {
+        Self::client(self, number)
+    }
+
+    fn poll<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T {
+        Self::poll(self, what, look)
+    }
+}
+
+impl<C> Cluster<C> {
+    /// Prints which processes have ended, and the end of each log.
+    fn report_failure(&mut self) {
         for (name, child) in &mut self.running {
             if let Ok(Some(status)) = child.try_wait() {
                 eprintln!("{name} had ended by itself: {status}");
@@ -547,11 +571,11 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl<C> Drop for Cluster<C> {
     fn drop(&mut self) {
         let has_failed = std::thread::panicking();
         if has_failed {
-            self.tell();
+            self.report_failure();
             self.dir.disable_cleanup(true);
         }
         for child in self.running.values_mut() {
@@ -566,33 +590,4 @@ impl Drop for Cluster {
 fn state_of(process: &Path) -> Option<char> {
     let stat = fs::read_to_string(process.join("stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()
-}
-
-/// The settings that the released program does not know. It refuses a file with them.
-pub(crate) const NEWER_SETTINGS: [&str; 14] = [
-    "format_max:",
-    "replace_after_ms:",
-    "replace_on_root_disk:",
-    "admin_calls:",
-    "tokens_file:",
-    "node_key_file:",
-    "retain_values:",
-    "retain_bytes:",
-    "retain_hours:",
-    "tls:",
-    "mode:",
-    "ca_file:",
-    "certificate_file:",
-    "key_file:",
-];
-
-/// The configuration file `text` without what the released program does not know.
-pub(crate) fn as_released(text: &str) -> String {
-    let is_newer = |line: &&str| NEWER_SETTINGS.iter().any(|it| line.trim_start().starts_with(it));
-    text.lines().filter(|line| !is_newer(line)).collect::<Vec<_>>().join("\n")
-}
-
-/// Writes `config` as the file that a node reads.
-pub(crate) fn write_config(config: &Config, path: &Path) {
-    fs::write(path, text_of(config)).unwrap();
 }

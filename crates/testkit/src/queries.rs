@@ -2,20 +2,20 @@
 
 use serde_json::Value;
 
-use super::documents::read;
+use crate::documents::read;
 
 /// What Grafana puts into the queries of the dashboard.
 const VARIABLES: [(&str, &str); 3] =
     [("$__rate_interval", "1m"), ("$cluster", ".*"), ("$namespace", ".*")];
 
 /// The alert rules, as Prometheus reads them.
-pub(crate) fn alerts() -> Vec<Value> {
+pub fn alerts() -> Vec<Value> {
     let file: Value = serde_yaml::from_str(&read("k8s/monitoring/alerts.yaml")).expect("YAML");
     all(&file, "/groups").flat_map(|group| all(group, "/rules")).cloned().collect()
 }
 
 /// The queries of the dashboard, each with the title of its panel.
-pub(crate) fn panels() -> Vec<(String, String)> {
+pub fn panels() -> Vec<(String, String)> {
     let file: Value = serde_json::from_str(&read("k8s/monitoring/dashboard.json")).expect("JSON");
     let of_panel = |panel| all(panel, "/targets").map(move |target| (panel, target));
     all(&file, "/panels")

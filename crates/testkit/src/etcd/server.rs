@@ -24,33 +24,34 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server on a port of the loopback.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct Server {
     port: u16,
     runtime: Runtime,
     client: Client<HttpConnector, Full<Bytes>>,
 }
 
 impl Server {
-    pub(crate) fn at(port: u16) -> Self {
+    /// The server that listens at `port`.
+    pub fn at(port: u16) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let client = Client::builder(TokioExecutor::new()).build_http();
         Self { port, runtime, client }
     }
 
-    #[allow(dead_code, reason = "only some of the tests need it")]
-    pub(crate) const fn port(&self) -> u16 {
+    /// Its port.
+    pub const fn port(&self) -> u16 {
         self.port
     }
 
     /// Its answer, without what says who answered.
-    pub(crate) fn ask(&self, path: &str, body: &Value) -> Value {
+    pub fn ask(&self, path: &str, body: &Value) -> Value {
         let answer = self.post(path, body.to_string()).expect("the server answers");
         let answer = self.runtime.block_on(answer.into_body().collect()).unwrap().to_bytes();
         without_details(serde_json::from_slice(&answer).unwrap())
     }
 
     /// The first events of a watch.
-    pub(crate) fn watch(&self, start: &Value, count: usize) -> Vec<Value> {
+    pub fn watch(&self, start: &Value, count: usize) -> Vec<Value> {
         let mut events = Vec::new();
         for mut message in self.messages("/v3/watch", start.to_string()) {
             if let Some(more) = message["result"]["events"].as_array_mut() {
@@ -64,7 +65,7 @@ impl Server {
     }
 
     /// The messages of a stream, each in its line. `body` may have several requests.
-    pub(crate) fn messages(&self, path: &str, body: String) -> impl Iterator<Item = Value> {
+    pub fn messages(&self, path: &str, body: String) -> impl Iterator<Item = Value> {
         let mut stream = self.post(path, body).expect("the server answers").into_body();
         let mut text = Vec::new();
         std::iter::from_fn(move || {
@@ -87,20 +88,22 @@ impl Server {
     }
 }
 
+/// A process of etcd. Dropping it kills the process.
 #[derive(Debug)]
-pub(crate) struct Etcd {
+pub struct Etcd {
     process: Child,
     _directory: TempDir,
     server: Server,
 }
 
 impl Etcd {
-    pub(crate) fn start() -> Self {
+    /// An etcd without keys.
+    pub fn start() -> Self {
         Self::start_with(None)
     }
 
     /// An etcd with what `etcdctl` restores from a snapshot.
-    pub(crate) fn restored(snapshot: &Path) -> Self {
+    pub fn restored(snapshot: &Path) -> Self {
         Self::start_with(Some(snapshot))
     }
 

@@ -3,6 +3,7 @@
 //! The nodes then take encrypted calls only, and ask for tokens. Callers have what they need.
 
 use std::cell::Cell;
+use std::fmt::Write as _;
 use std::fs;
 use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -11,26 +12,32 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use paxosd::config::{Config, Tls as TlsConfig, TlsMode};
-use paxosd::http::access::Tokens;
-use paxosd::http::{Right, Tls};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, sink, split};
 use tokio::runtime::Runtime;
 
-use super::http::TOKEN;
+use crate::config::{Schema, edited};
+use crate::connector::Client;
+use crate::http::TOKEN;
+use crate::{env_flag, program};
 
 /// Switches both on.
 const VARIABLE: &str = "PAXOSD_E2E_TLS";
 
-/// Callers who may only read, or only write.
-pub(crate) const READER: &str = "reader-0123456789abcdef";
-pub(crate) const WRITER: &str = "writer-0123456789abcdef";
+/// The token of a caller who may only read.
+pub const READER: &str = "reader-0123456789abcdef";
 
-/// The ports of the protected clusters, with the certificates of their callers.
-static PROTECTED: Mutex<Vec<(Range<u16>, Tls)>> = Mutex::new(Vec::new());
+/// The token of a caller who may only write.
+pub const WRITER: &str = "writer-0123456789abcdef";
 
-/// What may wait at each step on the way to a node.
+/// The ports of the protected clusters, with the clients that trust their CAs.
+static PROTECTED: Mutex<Vec<(Range<u16>, Client)>> = Mutex::new(Vec::new());
+
+/// The size of each buffer on the way to a node.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// Bytes of data in one packet of a usual network.
@@ -44,7 +51,7 @@ thread_local! {
 }
 
 /// Starts the clusters of this test without TLS and tokens in any case, because `_why`.
-pub(crate) fn without_tls(_why: &str) {
+pub fn without_tls(_why: &str) {
     IS_PLAIN.set(true);
 }
 
@@ -53,11 +60,11 @@ pub(crate) fn without_tls(_why: &str) {
 pub(crate) struct Protection(Range<u16>);
 
 impl Protection {
-    /// Lets the callers that send byte by byte use `tls` at these `ports`, if this run has TLS.
-    pub(crate) fn of(ports: Range<u16>, tls: &Tls) -> Option<Self> {
-        let is_on = std::env::var_os(VARIABLE).is_some_and(|it| !it.is_empty()) && !IS_PLAIN.get();
+    /// Makes [`connect`] encrypt as `client` does at these `ports`, if this run has TLS.
+    pub(crate) fn of(ports: Range<u16>, client: &Client) -> Option<Self> {
+        let is_on = env_flag(VARIABLE) && !IS_PLAIN.get();
         is_on.then(|| {
-            protected().push((ports.clone(), tls.clone()));
+            protected().push((ports.clone(), client.clone()));
             Self(ports)
         })
     }
@@ -69,44 +76,55 @@ impl Drop for Protection {
     }
 }
 
-fn protected() -> std::sync::MutexGuard<'static, Vec<(Range<u16>, Tls)>> {
+fn protected() -> std::sync::MutexGuard<'static, Vec<(Range<u16>, Client)>> {
     PROTECTED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Makes the nodes ask for tokens. The callers of all tests have one that allows everything.
-pub(crate) fn ask_for_tokens(config: &mut Config) {
-    let (tokens, key) = (config.data_dir.join("tokens.yaml"), config.data_dir.join("node.key"));
-    let all = [Right::Read, Right::Write, Right::Administer];
-    let text = Tokens::line("tests", TOKEN, &all)
-        + &Tokens::line("reader", READER, &[Right::Read])
-        + &Tokens::line("writer", WRITER, &[Right::Write]);
-    fs::write(&tokens, text).unwrap();
-    fs::write(&key, "0123456789abcdef0123456789abcdef\n").unwrap();
-    config.api.tokens_file = tokens.display().to_string();
-    config.api.node_key_file = key.display().to_string();
+pub fn ask_for_tokens<C: Schema>(config: &mut C) {
+    let text = token_entry("tests", TOKEN, "read, write, administer")
+        + &token_entry("reader", READER, "read")
+        + &token_entry("writer", WRITER, "write");
+    *config = edited(config, |document| {
+        let dir = Path::new(document["data_dir"].as_str().unwrap());
+        let (tokens, key) = (dir.join("tokens.yaml"), dir.join("node.key"));
+        fs::write(&tokens, text).unwrap();
+        fs::write(&key, "0123456789abcdef0123456789abcdef\n").unwrap();
+        document["api"]["tokens_file"] = tokens.to_str().into();
+        document["api"]["node_key_file"] = key.to_str().into();
+    });
+}
+
+/// One line of a file of tokens.
+fn token_entry(name: &str, secret: &str, rights: &str) -> String {
+    let mut hash = String::new();
+    for byte in Sha256::digest(secret) {
+        write!(hash, "{byte:02x}").unwrap();
+    }
+    format!("- {{name: \"{name}\", sha256: \"{hash}\", may: [{rights}]}}\n")
 }
 
 /// Makes the nodes take encrypted calls with tokens only. Their certificates will be in `dir`.
-pub(crate) fn protect(config: &mut Config, dir: &Path) {
-    config.tls = settings(dir, TlsMode::Required);
+pub(crate) fn protect<C: Schema>(config: &mut C, dir: &Path) {
+    *config = edited(config, |document| document["tls"] = settings::<Value>(dir, "required"));
     ask_for_tokens(config);
 }
 
-/// The settings that name the files in `dir`.
-pub(crate) fn settings(dir: &Path, mode: TlsMode) -> TlsConfig {
-    let file = |name: &str| dir.join(name).display().to_string();
-    TlsConfig {
-        mode,
-        ca_file: file("ca.crt"),
-        certificate_file: file("{name}.crt"),
-        key_file: file("{name}.key"),
-    }
+/// The section `tls` of a configuration, with `mode` and the files in `dir`.
+pub fn settings<T: DeserializeOwned>(dir: &Path, mode: impl Serialize) -> T {
+    let section = json!({
+        "mode": mode,
+        "ca_file": dir.join("ca.crt"),
+        "certificate_file": dir.join("{name}.crt"),
+        "key_file": dir.join("{name}.key"),
+    });
+    serde_json::from_value(section).unwrap()
 }
 
 /// Makes certificates for the nodes in the file `config`, or only for `node`, and a CA if `dir` has
 /// none.
-pub(crate) fn certify(config: &Path, dir: &Path, node: Option<&str>) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
+pub fn certify(config: &Path, dir: &Path, node: Option<&str>) {
+    let mut command = Command::new(program());
     command.arg("certs").arg(dir).arg("--config").arg(config);
     if let Some(node) = node {
         command.args(["--node", node]);
@@ -115,23 +133,23 @@ pub(crate) fn certify(config: &Path, dir: &Path, node: Option<&str>) {
     assert!(output.status.success(), "{output:?}");
 }
 
-fn tls_of(port: u16) -> Option<Tls> {
+fn tls_of(port: u16) -> Option<Client> {
     protected().iter().find(|(ports, _)| ports.contains(&port)).map(|(_, tls)| tls.clone())
 }
 
 /// The line of a request that shows the token, if the node at `port` asks for one.
-pub(crate) fn token_line(port: u16) -> String {
+pub fn token_line(port: u16) -> String {
     tls_of(port).map_or_else(String::new, |_| format!("authorization: Bearer {TOKEN}\r\n"))
 }
 
 /// Connects to the node at `port` for a caller that writes and reads bytes. If the node wants TLS,
 /// a task between the two encrypts them.
-pub(crate) fn connect(port: u16) -> TcpStream {
+pub fn connect(port: u16) -> TcpStream {
     connect_with(port, None)
 }
 
 /// Likewise, for a caller with a buffer of `receive_bytes` for what the node answers.
-pub(crate) fn connect_with(port: u16, receive_bytes: Option<usize>) -> TcpStream {
+pub fn connect_with(port: u16, receive_bytes: Option<usize>) -> TcpStream {
     let open = |port: u16| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).unwrap();
         if let Some(bytes) = receive_bytes {
@@ -162,8 +180,8 @@ pub(crate) fn connect_with(port: u16, receive_bytes: Option<usize>) -> TcpStream
     }
     runtime.spawn(async move {
         let inside = tokio::net::TcpStream::from_std(inside).unwrap();
-        let dial = async || tokio::net::TcpStream::from_std(node.try_clone()?);
-        match tls.connect("127.0.0.1", dial).await {
+        let node = tokio::net::TcpStream::from_std(node).unwrap();
+        match tls.connector().wrap(node, "127.0.0.1").await {
             Ok(node) => pass_on(inside, node).await,
             Err(error) => eprintln!("no TLS connection to port {port}: {error}"),
         }

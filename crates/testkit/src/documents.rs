@@ -1,22 +1,22 @@
-//! What the tests of the documents share: the repository's files and the commands in Markdown.
+//! Reads the files of the repository, and the commands in its Markdown.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The path of `name` in the repository.
-pub(crate) fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
+pub fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().join(name)
 }
 
 /// The text of the repository's file `name`.
-pub(crate) fn read(name: &str) -> String {
+pub fn read(name: &str) -> String {
     let path = path(name);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()))
 }
 
 /// The commands in the ```` ```bash ```` blocks of `markdown`, a line each, in order and without
 /// their comments.
-pub(crate) fn commands(markdown: &str) -> Vec<String> {
+pub fn commands(markdown: &str) -> Vec<String> {
     let mut commands = Vec::new();
     let mut is_command = false;
     for line in markdown.lines().map(str::trim) {

@@ -7,11 +7,11 @@ static ENDED: Condvar = Condvar::new();
 
 /// The right to run one cluster, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn(());
+pub struct Turn(());
 
 impl Turn {
     /// Waits for a turn: there is one for every two processors.
-    pub(crate) fn take() -> Self {
+    pub fn take() -> Self {
         let most = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let is_full = |running: &mut usize| *running >= most;

@@ -5,20 +5,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use paxosd::http::ClientError;
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
-use super::cluster::Cluster;
-use super::http::{Caller, HttpResponse};
+use crate::http::{CallError, Caller, HttpResponse};
 
-/// A writer's pause between two values: enough load to catch a node at work, and room on a small
-/// machine.
+/// A writer's pause between two values. The nodes stay busy, and a small machine keeps up.
 const PAUSE: Duration = Duration::from_millis(5);
+
+/// A cluster that takes a load: of processes, or of containers.
+pub trait Target {
+    /// A caller of client 1 or 2.
+    fn client(&self, number: u8) -> Caller;
+
+    /// Calls `look` until it returns something. Panics at the cluster's deadline.
+    fn poll<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T;
+}
 
 /// What became of one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub enum Fate {
     /// It was applied, at this index.
     Acknowledged(u64),
     /// It was certainly not applied: a refusal, or nobody was reached.
@@ -29,44 +35,41 @@ pub(crate) enum Fate {
 
 /// A value that was sent once.
 #[derive(Debug, Clone)]
-pub(crate) struct Sent {
-    pub(crate) value: String,
-    pub(crate) fate: Fate,
+pub struct Sent {
+    /// The value.
+    pub value: String,
+    /// Its outcome.
+    pub fate: Fate,
     /// How long the answer took.
-    pub(crate) took: Duration,
+    pub took: Duration,
     /// When it came.
-    pub(crate) at: Instant,
+    pub at: Instant,
 }
 
 /// Writers at work.
 #[derive(Debug)]
-pub(crate) struct Load {
+pub struct Load {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicUsize>,
     writers: Vec<JoinHandle<Vec<Sent>>>,
     runtime: tokio::runtime::Handle,
 }
 
-/// The books of all writers.
+/// Every value that the writers sent, with its outcome.
 #[derive(Debug)]
-pub(crate) struct Books(pub(crate) Vec<Sent>);
+pub struct Books(pub Vec<Sent>);
 
 impl Load {
     /// Starts `writers` writers, who take turns at both clients. Their values begin with `label`.
-    pub(crate) fn start(cluster: &Cluster, label: &str, writers: usize) -> Self {
-        Self::through(&[cluster.client(1), cluster.client(2)], cluster, label, writers)
+    pub fn start(cluster: &impl Target, label: &str, writers: usize) -> Self {
+        Self::through(&[cluster.client(1), cluster.client(2)], label, writers)
     }
 
     /// Likewise, at the given clients.
-    pub(crate) fn through(
-        clients: &[Caller],
-        cluster: &Cluster,
-        label: &str,
-        writers: usize,
-    ) -> Self {
+    pub fn through(clients: &[Caller], label: &str, writers: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicUsize::new(0));
-        let runtime = cluster.runtime();
+        let runtime = clients[0].runtime.clone();
         let writers = (0..writers)
             .map(|writer| {
                 let client = clients[writer % clients.len()].clone();
@@ -78,19 +81,19 @@ impl Load {
     }
 
     /// How many values are acknowledged so far.
-    pub(crate) fn acknowledged(&self) -> usize {
+    pub fn acknowledged(&self) -> usize {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
     /// Waits until `more` values are acknowledged than now.
-    pub(crate) fn wait_for(&self, cluster: &Cluster, more: usize) {
+    pub fn wait_for(&self, cluster: &impl Target, more: usize) {
         let goal = self.acknowledged() + more;
         let what = format!("{more} more writes are acknowledged");
         cluster.poll(&what, || (self.acknowledged() >= goal).then_some(()));
     }
 
     /// Lets every writer finish its value, and gathers the books.
-    pub(crate) fn finish(mut self) -> Books {
+    pub fn finish(mut self) -> Books {
         self.stop.store(true, Ordering::Relaxed);
         let mut books = Vec::new();
         for writer in std::mem::take(&mut self.writers) {
@@ -128,7 +131,7 @@ async fn write(
 }
 
 /// What an answer to `/send` says.
-pub(crate) fn fate(answer: Result<HttpResponse, ClientError>) -> Fate {
+pub fn fate(answer: Result<HttpResponse, CallError>) -> Fate {
     let answer = match answer {
         Ok(answer) => answer,
         Err(error) if error.is_certainly_not_sent() => return Fate::NotApplied(error.to_string()),
@@ -143,12 +146,12 @@ pub(crate) fn fate(answer: Result<HttpResponse, ClientError>) -> Fate {
 
 impl Books {
     /// How many values are acknowledged.
-    pub(crate) fn acknowledged(&self) -> usize {
+    pub fn acknowledged(&self) -> usize {
         self.0.iter().filter(|sent| matches!(sent.fate, Fate::Acknowledged(_))).count()
     }
 
     /// The longest time between two acknowledgements.
-    pub(crate) fn longest_gap(&self) -> Duration {
+    pub fn longest_gap(&self) -> Duration {
         let is_acknowledged = |sent: &&Sent| matches!(sent.fate, Fate::Acknowledged(_));
         let mut times: Vec<Instant> =
             self.0.iter().filter(is_acknowledged).map(|sent| sent.at).collect();
@@ -157,13 +160,13 @@ impl Books {
     }
 
     /// The values without an acknowledgement, with what was said of them.
-    pub(crate) fn others(&self) -> Vec<&Sent> {
+    pub fn others(&self) -> Vec<&Sent> {
         self.0.iter().filter(|sent| !matches!(sent.fate, Fate::Acknowledged(_))).collect()
     }
 
-    /// That `values`, in delivered order, agree with the books: every acknowledged value is there
-    /// at its index, none that was refused, and none twice.
-    pub(crate) fn check(&self, values: &[Value]) {
+    /// Asserts that `values`, in delivered order, have every acknowledged value at its index, no
+    /// refused value, and no value twice.
+    pub fn check(&self, values: &[Value]) {
         let mut found: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (position, value) in values.iter().enumerate() {
             found.entry(value.as_str().unwrap()).or_default().push(position + 1);

@@ -14,7 +14,7 @@ const BLOCKS: u16 = (32_768 - FIRST) / BLOCK;
 
 /// A block of ports, ours until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Ports {
+pub struct Ports {
     next: u16,
     end: u16,
     _lock: File,
@@ -22,7 +22,7 @@ pub(crate) struct Ports {
 
 impl Ports {
     /// The first block whose lock is free and on which nobody listens.
-    pub(crate) fn reserve() -> Self {
+    pub fn reserve() -> Self {
         let locks = std::env::temp_dir().join("paxosd-e2e-ports");
         std::fs::create_dir_all(&locks).unwrap();
         for block in 0..BLOCKS {
@@ -37,13 +37,13 @@ impl Ports {
         panic!("no block of free ports");
     }
 
-    /// All that are left.
-    pub(crate) const fn block(&self) -> Range<u16> {
+    /// The ports that are not taken yet.
+    pub const fn block(&self) -> Range<u16> {
         self.next..self.end
     }
 
-    /// The next one of the block.
-    pub(crate) fn take(&mut self) -> u16 {
+    /// Takes the next port of the block.
+    pub fn take(&mut self) -> u16 {
         assert!(self.next < self.end, "the block is used up");
         self.next += 1;
         self.next - 1

@@ -6,6 +6,8 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use crate::env_flag;
+
 /// Switches it on.
 const VARIABLE: &str = "PAXOSD_E2E_THREE";
 
@@ -14,18 +16,18 @@ thread_local! {
 }
 
 /// Gives each node of this test a process of its own in any case, because `_why`.
-pub(crate) fn apart(_why: &str) {
+pub fn apart(_why: &str) {
     IS_APART.set(true);
 }
 
 /// The processes that run `nodes`, each as the names of its nodes with commas between them.
-pub(crate) fn processes(nodes: Vec<String>) -> Vec<String> {
-    let is_on = std::env::var_os(VARIABLE).is_some_and(|it| !it.is_empty()) && !IS_APART.get();
+pub fn processes(nodes: Vec<String>) -> Vec<String> {
+    let is_on = env_flag(VARIABLE) && !IS_APART.get();
     if is_on { machines(nodes) } else { nodes }
 }
 
 /// The same with one process for each machine.
-pub(crate) fn machines(nodes: Vec<String>) -> Vec<String> {
+pub fn machines(nodes: Vec<String>) -> Vec<String> {
     let mut machines = BTreeMap::<_, Vec<String>>::new();
     for node in nodes {
         machines.entry(node.chars().last()).or_default().push(node);
@@ -34,6 +36,6 @@ pub(crate) fn machines(nodes: Vec<String>) -> Vec<String> {
 }
 
 /// Whether `process` runs `node`.
-pub(crate) fn has(process: &str, node: &str) -> bool {
+pub fn has(process: &str, node: &str) -> bool {
     process.split(',').any(|it| it == node)
 }

@@ -1,11 +1,11 @@
 //! Random requests to the keys.
 
 use bytes::Bytes;
-use paxosd::kv::{
+use paxosd_core::kv::{
     Attach, Compare, Content, Delete, Grant, KeyRange, LeaseId, Op, Put, Range, Refusal, Relation,
     Request, Sort, SortBy, Store, Target, Txn, Window,
 };
-use paxosd::types::Revision;
+use paxosd_core::types::Revision;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -13,11 +13,13 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 /// not always sort equal ones in the same order.
 const KEYS: [&str; 6] = ["a", "a/1", "a/2", "a/2/x", "b", "b\0"];
 
+/// A sequence of random requests.
 #[derive(Debug)]
-pub(crate) struct Generator(ChaCha8Rng);
+pub struct Generator(ChaCha8Rng);
 
 impl Generator {
-    pub(crate) fn of_seed(seed: u64) -> Self {
+    /// The same `seed` gives the same requests.
+    pub fn of_seed(seed: u64) -> Self {
         Self(ChaCha8Rng::seed_from_u64(seed))
     }
 
@@ -36,7 +38,7 @@ impl Generator {
     }
 
     /// The next request to `store`.
-    pub(crate) fn request(&mut self, store: &Store) -> Request {
+    pub fn request(&mut self, store: &Store) -> Request {
         loop {
             let request = self.any_request(store);
             if request.check() != Err(Refusal::DuplicateKey) || is_noticed_by_etcd(&request) {
@@ -171,7 +173,7 @@ fn is_noticed_by_etcd(request: &Request) -> bool {
 
 /// Whether a request can have more than one error, so that it depends on the order of the checks
 /// which one is named.
-pub(crate) fn has_several_errors(request: &Request) -> bool {
+pub fn has_several_errors(request: &Request) -> bool {
     let Request::Txn(Txn { compares, then, or_else }) = request else { return false };
     match (&compares[..], &then[..], &or_else[..]) {
         ([], [Op::Put(put)], []) => put.value.is_none() && put.lease != Attach::None,

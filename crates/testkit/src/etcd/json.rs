@@ -2,15 +2,15 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use paxosd::kv::{
+use paxosd_core::kv::{
     Attach, Compare, Content, Grant, KeyRange, Op, Range, Relation, Request, Sort, SortBy, Target,
     Txn,
 };
-use paxosd::types::Revision;
+use paxosd_core::types::Revision;
 use serde_json::{Value, json};
 
 /// The path and the body of a request.
-pub(crate) fn request(request: &Request) -> (&'static str, Value) {
+pub fn request(request: &Request) -> (&'static str, Value) {
     match request {
         Request::Txn(Txn { compares, then, or_else }) => match (&compares[..], &then[..]) {
             ([], [Op::Txn(_)]) => ("/v3/kv/txn", txn(compares, then, or_else)),
@@ -135,7 +135,7 @@ fn compare(compare: &Compare) -> Value {
 }
 
 /// Leaves out what says who answered.
-pub(crate) fn without_details(mut answer: Value) -> Value {
+pub fn without_details(mut answer: Value) -> Value {
     match &mut answer {
         Value::Object(fields) => {
             for name in ["cluster_id", "member_id", "raft_term"] {
