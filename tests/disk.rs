@@ -54,7 +54,7 @@ impl Disk {
         self.temp.path().join("disk")
     }
 
-    /// From now on there is no room for a block that holds nothing but zeros as yet.
+    /// From now on there is no space for a block that holds nothing but zeros as yet.
     fn fail(&self) {
         run("sync", &["-f"], &[&self.root()]).unwrap();
         run("fallocate", &["--dig-holes"], &[&self.image()]).unwrap();
@@ -97,7 +97,7 @@ fn what_a_failed_sync_left_in_the_cache_is_not_taken_for_durable() {
         disk.fail();
         // Longer than a block, so that it needs one that was not written before.
         let lost: Vec<Record> = (2..1000).map(trim).collect();
-        assert!(journal.append(&lost, summary).is_err(), "the disk has no room");
+        assert!(journal.append(&lost, summary).is_err(), "the disk is full");
         disk.recover();
         let mut found = Vec::new();
         let visit = |_, record| {

@@ -19,10 +19,10 @@ const ACCEPTS: [u64; 4] = [1, 16, 64, 256];
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     // Beside what is built, because what lies below /tmp may be no disk.
-    let place = tempfile::tempdir_in(Path::new(env!("CARGO_TARGET_TMPDIR")))
+    let temporary = tempfile::tempdir_in(Path::new(env!("CARGO_TARGET_TMPDIR")))
         .expect("the directory for temporary files can be written");
     let me = Identity { cluster: CLUSTER.to_owned(), node: node(4), role: Role::Acceptor };
-    let directory = Directory::open(&place.path().join("acceptor4"), &me)
+    let directory = Directory::open(&temporary.path().join("acceptor4"), &me)
         .expect("a directory can be created there");
     let segments = directory.segments(SEGMENT_BYTES).expect("segments can be created there");
     let acceptor = Acceptor::formed(directory.storage_id(), segments);

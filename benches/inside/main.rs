@@ -10,7 +10,7 @@ mod fixture;
 mod gateway;
 mod gossip;
 mod journal;
-mod keys;
+mod kv;
 mod leader;
 mod learner;
 mod memory;
@@ -35,6 +35,6 @@ fn main() {
     gateway::bench(&mut criterion);
     codec::bench(&mut criterion);
     gossip::bench(&mut criterion);
-    keys::bench(&mut criterion);
+    kv::bench(&mut criterion);
     criterion.final_summary();
 }

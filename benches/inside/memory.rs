@@ -60,12 +60,12 @@ impl Storage for Memory {
         bytes: &[u8],
     ) -> Result<(), StorageError> {
         let from = usize::try_from(offset).map_err(StorageError::new)?;
-        let place = self
+        let target = self
             .segments
             .get_mut(&generation)
             .and_then(|segment| segment.get_mut(from..from.saturating_add(bytes.len())))
-            .ok_or_else(|| StorageError::new("no such place"))?;
-        place.copy_from_slice(bytes);
+            .ok_or_else(|| StorageError::new("no such range"))?;
+        target.copy_from_slice(bytes);
         Ok(())
     }
 

@@ -11,7 +11,7 @@
     reason = "in a test a panic is the answer, in its helpers too"
 )]
 
-mod keys;
+mod kv;
 mod lock;
 mod nemesis;
 mod record;

@@ -28,10 +28,10 @@ const LONG_ONE_IN: u32 = 12;
 /// Between two steps, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 200..1200;
 
-/// By how much a delayed line is late, in milliseconds.
+/// By how much a delayed direction is late, in milliseconds.
 const DELAY_MS: std::ops::Range<u64> = 20..400;
 
-/// Room that a disk has left when it is about to be full: more than its log will need to say so.
+/// Space that a disk has left when it is about to be full: more than its log will need to say so.
 const ROOM_BYTES: u64 = 96 << 10;
 
 /// How long a node with a full disk may go on, for want of something to write.
@@ -71,9 +71,9 @@ pub(crate) enum Fault {
     Partition,
     /// Connections of a node break, and new ones break at once.
     BreakLinks,
-    /// Some lines are slow, each of them in one direction.
+    /// Some links are slow, each of them in one direction.
     Delay,
-    /// A disk that takes no more, until room is made.
+    /// A disk that takes no more, until space is freed.
     FillDisk,
     /// An acceptor that is killed and has lost its directory. It must vote again by itself.
     LoseDirectory,
@@ -243,14 +243,14 @@ impl<'a> Nemesis<'a> {
                 self.trouble(fault, apart.both(), Passage::Held);
             }
             Fault::BreakLinks => {
-                let lines = self.any_well(&EVERY_ROLE).map(|node| self.lines_of(&node));
-                self.trouble(fault, lines.into_iter().collect(), Passage::Broken);
+                let directions = self.any_well(&EVERY_ROLE).map(|node| self.directions_of(&node));
+                self.trouble(fault, directions.into_iter().collect(), Passage::Broken);
             }
             Fault::Delay => {
-                let mut lines = self.network.directions();
-                lines.retain(|_| self.rng.random_bool(0.3));
+                let mut directions = self.network.directions();
+                directions.retain(|_| self.rng.random_bool(0.3));
                 let by = Duration::from_millis(self.rng.random_range(DELAY_MS));
-                self.trouble(fault, vec![lines], Passage::Delayed(by));
+                self.trouble(fault, vec![directions], Passage::Delayed(by));
             }
         }
     }
@@ -295,15 +295,15 @@ impl<'a> Nemesis<'a> {
         if groups.is_empty() {
             return self.deeds.miss(fault);
         }
-        let lines = groups.concat();
-        self.say(&format!("{fault:?} {passage:?} {}", told(&lines)));
-        let harmed = |lines: Vec<Direction>| (self.network.harm(&lines), lines);
+        let directions = groups.concat();
+        self.say(&format!("{fault:?} {passage:?} {}", told(&directions)));
+        let harmed = |directions: Vec<Direction>| (self.network.harm(&directions), directions);
         let groups: Vec<(Harm, Vec<Direction>)> = groups.into_iter().map(harmed).collect();
-        let trouble = self.network.begin(&lines, passage);
+        let trouble = self.network.begin(&directions, passage);
         self.begin(fault, Remedy::Mend { trouble, groups });
     }
 
-    /// Lets a node run into a full disk. It must end by itself and say why; room is made by
+    /// Lets a node run into a full disk. It must end by itself and say why; space is freed by
     /// starting it without the limit.
     fn fill_disk(&mut self) {
         self.heal_all();
@@ -376,8 +376,9 @@ impl<'a> Nemesis<'a> {
             Remedy::Continue(name) => self.cluster.resume(&name),
             Remedy::Mend { trouble, groups } => {
                 self.network.heal(trouble);
-                let has_bitten =
-                    |(before, lines): &(Harm, Vec<Direction>)| self.network.harm(lines) != *before;
+                let has_bitten = |(before, directions): &(Harm, Vec<Direction>)| {
+                    self.network.harm(directions) != *before
+                };
                 if groups.iter().all(has_bitten) {
                     self.deeds.hit(fault);
                 } else {
@@ -425,11 +426,11 @@ impl<'a> Nemesis<'a> {
         })
     }
 
-    /// All lines from and to `node`.
-    fn lines_of(&self, node: &str) -> Vec<Direction> {
-        let mut lines = self.network.directions();
-        lines.retain(|line| line.from == node || line.to == node);
-        lines
+    /// All directions from and to `node`.
+    fn directions_of(&self, node: &str) -> Vec<Direction> {
+        let mut directions = self.network.directions();
+        directions.retain(|direction| direction.from == node || direction.to == node);
+        directions
     }
 
     fn say(&self, what: &str) {
@@ -489,17 +490,18 @@ impl Apart {
     }
 }
 
-/// The lines from each of `from` to each of `to`.
+/// The directions from each of `from` to each of `to`.
 fn across(from: &[String], to: &[String]) -> Vec<Direction> {
-    let line = |(from, to): (&String, &String)| Direction { from: from.clone(), to: to.clone() };
-    from.iter().flat_map(|from| to.iter().map(move |to| (from, to))).map(line).collect()
+    let direction =
+        |(from, to): (&String, &String)| Direction { from: from.clone(), to: to.clone() };
+    from.iter().flat_map(|from| to.iter().map(move |to| (from, to))).map(direction).collect()
 }
 
 /// Lines for people: all of a few, the number of many.
-fn told(lines: &[Direction]) -> String {
-    if lines.len() > 2 {
-        return format!("{} lines", lines.len());
+fn told(directions: &[Direction]) -> String {
+    if directions.len() > 2 {
+        return format!("{} directions", directions.len());
     }
-    let told: Vec<String> = lines.iter().map(ToString::to_string).collect();
+    let told: Vec<String> = directions.iter().map(ToString::to_string).collect();
     told.join(", ")
 }

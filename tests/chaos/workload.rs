@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::keys::KvHistory;
+use super::kv::KvHistory;
 use super::lock::Lock;
 use super::record::Record;
 

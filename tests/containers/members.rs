@@ -35,13 +35,13 @@ fn an_edit_that_reaches_the_nodes_far_apart_ends_in_one_change() {
     let (mut late, mut early): (Vec<String>, Vec<String>) =
         nodes.into_iter().partition(|name| name.starts_with("proposer") && *name != leader);
     early.append(&mut late);
-    for (place, name) in early.iter().enumerate() {
+    for (position, name) in early.iter().enumerate() {
         cluster.write_config(name, &edited);
-        if place == early.len() / 2 {
+        if position == early.len() / 2 {
             cluster.kill9(std::slice::from_ref(&leader));
             cluster.start_node(&leader);
         }
-        if place + 1 < early.len() {
+        if position + 1 < early.len() {
             std::thread::sleep(pause);
         }
     }

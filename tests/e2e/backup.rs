@@ -26,8 +26,8 @@ pub(super) fn done(output: &Output) -> String {
 
 #[test]
 fn a_backup_begins_a_new_cluster_with_the_same_values() {
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("monday.backup");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("monday.backup");
     let (values, request) = {
         let cluster = Cluster::start();
         let first = cluster.client(1).send_as("order-1", "first").unwrap();
@@ -52,8 +52,8 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
     };
     let mut cluster = Cluster::prepare(|_| {});
 
-    // A damaged backup is refused with the place, and changes nothing.
-    let bad = place.path().join("bad.backup");
+    // A damaged backup is refused with the offset, and changes nothing.
+    let bad = dir.path().join("bad.backup");
     let mut bytes = fs::read(&file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -102,8 +102,8 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
 
 #[test]
 fn a_learner_that_was_restored_into_a_running_cluster_serves_nothing() {
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("monday.backup");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("monday.backup");
     let mut cluster = Cluster::start();
     assert_eq!(cluster.client(1).send("before the backup").unwrap().status, 200);
     done(&paxosd(&cluster, "backup", &file, &[]));

@@ -359,7 +359,7 @@ fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
     let last = log.lines().last().unwrap();
     assert!(last.contains("the disk is full") && last.contains(home.to_str().unwrap()), "{last}");
     send_ten(&cluster, "without it");
-    // It does not start either while there is no room, and says the same.
+    // It does not start either while the disk is full, and says the same.
     disk.enlarge();
     cluster.start_node("acceptor1");
     cluster.wait_healthy("acceptor1");
@@ -371,7 +371,7 @@ fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
     drop(disk);
 }
 
-/// A file system with little room, mounted until it is dropped.
+/// A file system with little space, mounted until it is dropped.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {

@@ -339,9 +339,9 @@ fn a_stream_that_breaks_off_leaves_its_unfinished_line() {
 
 #[test]
 fn lines_that_wait_for_room_go_with_their_caller() {
-    const ROOM: usize = 8;
+    const IN_FLIGHT_MAX: usize = 8;
     apart("it pauses single nodes");
-    let cluster = Cluster::start_with(|config| config.client.in_flight_max = ROOM);
+    let cluster = Cluster::start_with(|config| config.client.in_flight_max = IN_FLIGHT_MAX);
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
     for acceptor in ["acceptor1", "acceptor2"] {
         cluster.pause(acceptor);
@@ -350,8 +350,8 @@ fn lines_that_wait_for_room_go_with_their_caller() {
     answers.head();
     let numbers: Vec<String> = (1..=100).map(|number| number.to_string()).collect();
     sender.send(numbers.join("\n").as_bytes());
-    cluster.poll("as many lines as there is room for are under way", || {
-        (in_flight(&cluster) == u64::try_from(ROOM).unwrap()).then_some(())
+    cluster.poll("as many lines as the limit allows are in flight", || {
+        (in_flight(&cluster) == u64::try_from(IN_FLIGHT_MAX).unwrap()).then_some(())
     });
     drop((sender, answers));
     thread::sleep(STALL / 2);
@@ -360,7 +360,7 @@ fn lines_that_wait_for_room_go_with_their_caller() {
     }
     cluster.poll("they end", || (in_flight(&cluster) == 0).then_some(()));
     thread::sleep(STALL / 2);
-    assert_eq!(cluster.agreed_values(&LEARNERS).len(), 1 + ROOM);
+    assert_eq!(cluster.agreed_values(&LEARNERS).len(), 1 + IN_FLIGHT_MAX);
 }
 
 #[test]

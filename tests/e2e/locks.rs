@@ -161,12 +161,12 @@ fn a_command_is_stopped_when_somebody_takes_its_lock_away() {
         // No renewal is due during this test.
         let mut holder = lock(&cluster, &[name, "--ttl", "600", "--", "sh", "-c", &script]);
         let started = ESCAPED.map(|file| process_in(&cluster, file));
-        let place = queue(&cluster, name).remove(0);
-        let key = format!("/keys/{}", place["key"].as_str().unwrap());
+        let entry = queue(&cluster, name).remove(0);
+        let key = format!("/keys/{}", entry["key"].as_str().unwrap());
         let (method, path) = match name {
             "deleted" => (Method::DELETE, key),
             "replaced" => (Method::PUT, key),
-            _ => (Method::DELETE, format!("/leases/{}", place["lease"])),
+            _ => (Method::DELETE, format!("/leases/{}", entry["lease"])),
         };
         assert_eq!(cluster.client(1).call(method, &path, &[], "").unwrap().status, 200);
         assert_eq!(code_in_time(&cluster, &mut holder), Some(1), "{name}");

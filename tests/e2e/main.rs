@@ -20,7 +20,7 @@ mod credentials;
 mod diagnosis;
 mod etcd;
 mod failover;
-mod keys;
+mod kv;
 mod leases;
 mod lines;
 mod locks;

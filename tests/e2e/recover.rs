@@ -31,9 +31,9 @@ fn a_new_cluster_gets_everything_that_a_learner_had() {
         cluster.kill9(lost);
         cluster.wipe(lost);
     }
-    let recover = |cluster: &Cluster, place: &Path, args: &[&str]| {
+    let recover = |cluster: &Cluster, dir: &Path, args: &[&str]| {
         let args = [&["--name", "learner1"], args].concat();
-        paxosd(cluster, "recover", place, &args)
+        paxosd(cluster, "recover", dir, &args)
     };
 
     // Nothing happens while a node runs, or the new cluster has the name of the old one.
@@ -116,8 +116,8 @@ fn a_value_that_only_an_acceptor_has_gets_a_new_index() {
     for name in cluster.running.keys().cloned().collect::<Vec<_>>() {
         cluster.terminate(&name);
     }
-    let (data, place) = (cluster.data_dir().to_owned(), tempfile::tempdir().unwrap());
-    let old = |name: &str| place.path().join(name).to_string_lossy().into_owned();
+    let (data, dir) = (cluster.data_dir().to_owned(), tempfile::tempdir().unwrap());
+    let old = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
     let acceptors = cluster.names_of(Role::Acceptor);
     for name in cluster.names_of(Role::Learner).iter().chain(&acceptors) {
         let moved = Command::new("mv").arg(data.join(name)).arg(old(name)).status().unwrap();
@@ -127,7 +127,7 @@ fn a_value_that_only_an_acceptor_has_gets_a_new_index() {
     write_config(&cluster.config, &cluster.config_file());
 
     // A majority of the acceptors has it, so each of two is enough.
-    let learner = place.path().join("learner1");
+    let learner = dir.path().join("learner1");
     let recover = |acceptor: &str, args: &[&str]| {
         let args = [&["--name", "learner1", acceptor], args].concat();
         paxosd(&cluster, "recover", &learner, &args)

@@ -30,8 +30,8 @@ const ETCD_REVISION: u64 = 2485;
 
 #[test]
 fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("monday.backup");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("monday.backup");
     let mut cluster = Cluster::start();
     cluster.wait_for_format();
     let saved = put(&cluster, "saved");
@@ -113,8 +113,8 @@ fn a_recovered_cluster_continues_above_all_earlier_revisions() {
 #[ignore = "needs the released programs: tests/released.sh"]
 fn released_nodes_follow_the_jump_after_a_backup_of_theirs() {
     without_tls("another test covers tokens");
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("monday.backup");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("monday.backup");
     let mut cluster = beside_released(&["acceptor1", "learner2", "client1"]);
     let saved = put(&cluster, "saved");
     done(&paxosd(&cluster, "backup", &file, &["--name", "learner2"]));

@@ -34,8 +34,8 @@ impl Reader {
         let home = cluster.data_dir().join("home");
         fs::create_dir_all(home.join("etc")).unwrap();
         fs::create_dir(home.join("config")).unwrap();
-        for place in ["etc", "config"] {
-            let link = home.join(place).join("cluster.yaml");
+        for dir in ["etc", "config"] {
+            let link = home.join(dir).join("cluster.yaml");
             std::os::unix::fs::symlink(cluster.config_file(), link).unwrap();
         }
         let page = read("docs/security.md");
@@ -71,14 +71,14 @@ impl Reader {
             .replace("-o paxosd ", "")
     }
 
-    /// Runs `program` in the directory `place`, and returns what it prints.
-    fn run(&self, program: &str, arguments: &[&str], place: &str) -> String {
+    /// Runs `program` in the directory `dir`, and returns what it prints.
+    fn run(&self, program: &str, arguments: &[&str], dir: &str) -> String {
         let built = Path::new(env!("CARGO_BIN_EXE_paxosd")).parent().unwrap();
         let path = std::env::var("PATH").unwrap();
         let mut command = Command::new(program);
         command
             .args(arguments)
-            .current_dir(self.home.join(place))
+            .current_dir(self.home.join(dir))
             .env("PATH", format!("{}:{path}", built.display()))
             .env("HOME", &self.home)
             .env_remove("PAXOSD_CONFIG")
@@ -88,8 +88,8 @@ impl Reader {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    fn shell(&self, script: &str, place: &str) -> String {
-        self.run("bash", &["-euo", "pipefail", "-c", &self.here(script)], place)
+    fn shell(&self, script: &str, dir: &str) -> String {
+        self.run("bash", &["-euo", "pipefail", "-c", &self.here(script)], dir)
     }
 
     /// Writes the settings of a block into the configuration, and waits until all nodes have them.

@@ -62,12 +62,12 @@ fn a_read_that_one_learner_has_no_room_for_is_served_by_another() {
     let port = cluster.node(&nearest).api_port;
     std::thread::scope(|scope| {
         let waiter = scope.spawn(move || {
-            // A look below may have taken the place just then.
+            // A poll below may have taken the permit just then.
             let mut ask =
                 || raw::get(port, "/get-values?consistency=stale&after=99&timeout_ms=3000").status;
             std::iter::repeat_with(&mut ask).find(|&status| status != 429)
         });
-        cluster.poll("its only place is taken", || {
+        cluster.poll("its only permit is taken", || {
             (raw::get(port, "/get-values?limit=1").status == 429).then_some(())
         });
         // Over HTTP, and over a link.

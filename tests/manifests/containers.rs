@@ -222,7 +222,7 @@ fn config_map() -> TempDir {
     fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).expect("it is ours");
     let version = dir.path().join("..version");
     fs::create_dir(&version).expect("it is empty");
-    fs::write(version.join("cluster.yaml"), configuration()).expect("there is room");
+    fs::write(version.join("cluster.yaml"), configuration()).expect("the disk has space");
     symlink("..version", dir.path().join("..data")).expect("it is empty");
     symlink("..data/cluster.yaml", dir.path().join("cluster.yaml")).expect("it is empty");
     dir

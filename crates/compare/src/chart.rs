@@ -167,7 +167,7 @@ fn step(greatest: f64) -> f64 {
     }
 }
 
-/// `figure` in as few letters as its place has room for.
+/// `figure` in few letters, so that it fits into the chart.
 fn short(figure: f64) -> String {
     if figure < 999.5 {
         return format!("{figure:.0}");

@@ -90,7 +90,7 @@ fn file_system(mounts: &str, path: &Path) -> String {
         Some((words.next()?, words.next()?))
     });
     let holding = mounted.filter(|(at, _)| path.starts_with(at));
-    // Of two at one place, the later one hides the earlier.
+    // Of two at one mount point, the later one hides the earlier.
     let nearest = holding.max_by_key(|(at, _)| at.len());
     nearest.map_or_else(|| "unknown".to_owned(), |(_, kind)| kind.to_owned())
 }

@@ -2,7 +2,7 @@
 //!
 //! - `options`: the command line. `programs`: what is measured, and where it is.
 //! - `setup`: what a measurement begins with. `rounds`: loads in turn. `failover`: leaders that go.
-//!   `members`: voting members that change. `growth`: a long log. `keys`: the API of etcd.
+//!   `members`: voting members that change. `growth`: a long log. `kv`: the API of etcd.
 //!   `three`: one process for each machine.
 //! - `cell`, `value`: what is asked for. `systems`: who is asked. `wire`: how they are talked to.
 //! - `server`: their processes. `procfs`, `machine`: what the kernel says of them and of itself.
@@ -15,7 +15,7 @@ mod chart;
 mod document;
 mod failover;
 mod growth;
-mod keys;
+mod kv;
 mod load;
 mod machine;
 mod members;
@@ -71,8 +71,8 @@ fn run(options: &Options) -> Result<()> {
     }
     if options.keys {
         let target = Target::of(options, "keys", "keys.json")?;
-        let results = keys::measure(options)?;
-        return target.show(&keys::markdown(&results), &results);
+        let results = kv::measure(options)?;
+        return target.show(&kv::markdown(&results), &results);
     }
     match (options.failover, options.grown) {
         (None, None) if options.three => {

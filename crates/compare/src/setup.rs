@@ -37,7 +37,7 @@ impl Setup {
         let mut products: Vec<Product> = systems.iter().map(|system| system.product()).collect();
         products.dedup();
         let programs = Programs::find(&products, options.paxosd.as_deref())?;
-        let dir = place(options)?;
+        let dir = run_directory(options)?;
         let machine = Machine::look(&dir)?;
         let versions = programs.versions(&products)?;
         println!("logs and figures: {}", dir.display());
@@ -50,7 +50,7 @@ impl Setup {
 }
 
 /// A directory of this run's own.
-fn place(options: &Options) -> Result<PathBuf> {
+fn run_directory(options: &Options) -> Result<PathBuf> {
     let base = match &options.dir {
         Some(dir) => dir.clone(),
         None => own_folder()?.join("../compare"),

@@ -30,10 +30,10 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     for group in bytes.chunks(3) {
         let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or(0));
         let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for place in 0..4 {
-            let digit = usize::try_from(bits >> (18 - 6 * place) & 63).unwrap_or(0);
+        for position in 0..4 {
+            let digit = usize::try_from(bits >> (18 - 6 * position) & 63).unwrap_or(0);
             let letter = ALPHABET.get(digit).copied().map_or('=', char::from);
-            text.push(if place <= group.len() { letter } else { '=' });
+            text.push(if position <= group.len() { letter } else { '=' });
         }
     }
     text

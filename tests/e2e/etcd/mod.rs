@@ -4,7 +4,7 @@
 
 mod ctl;
 mod grpc;
-mod line;
+mod locks;
 
 use paxosd::kv::Store;
 use serde_json::{Value, json};

@@ -16,7 +16,7 @@ use super::segment::with_segments_of;
 use super::{raw, released, rng};
 use crate::Cluster;
 
-/// The smallest frame that has room for the smallest batch.
+/// The smallest frame that holds the smallest batch.
 const FRAME_BYTES_MIN: usize = 66_688;
 
 /// A frame into which few of the largest values fit.

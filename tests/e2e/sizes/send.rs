@@ -93,7 +93,7 @@ impl Request {
     /// Sends it, and again while small journals are full for a moment.
     pub(super) fn send(&self, cluster: &Cluster) -> Verdict {
         let port = cluster.node(self.node).api_port;
-        cluster.poll("the journals have room", || {
+        cluster.poll("the journals have space", || {
             let verdict = match self.method {
                 Some(method) if self.effect == Effect::Stream => self.open_stream(method, port),
                 Some(method) => self.call(method, port),

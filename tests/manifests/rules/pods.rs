@@ -43,7 +43,7 @@ impl Rules<'_> {
         self.timeout(node, deployment);
         self.farewell(node, pod, container(deployment));
         self.resources(node, container(deployment));
-        self.place(node, pod, deployment);
+        self.placement(node, pod, deployment);
     }
 
     /// The restricted level of the Pod Security Standards, and a root that is read only.
@@ -188,7 +188,7 @@ impl Rules<'_> {
     }
 
     /// Acceptors apart from one another; in production all roles spread.
-    fn place(&mut self, node: &NodeConfig, pod: &Value, deployment: &Value) {
+    fn placement(&mut self, node: &NodeConfig, pod: &Value, deployment: &Value) {
         let (name, labels) = (&node.name, pod_labels(deployment));
         if node.role == Role::Acceptor {
             let terms = "/affinity/podAntiAffinity/preferredDuringSchedulingIgnoredDuringExecution";

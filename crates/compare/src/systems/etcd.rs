@@ -87,7 +87,7 @@ impl Cluster {
         // A member that is removed ends, maybe before it answers.
         let asked = self.electors.iter().find(leads).context("a member that leads")?.address;
         let leaves = self.electors.iter().position(|elector| elector.pid != leader);
-        let leaves = leaves.map(|place| format!("etcd{}", place + 1));
+        let leaves = leaves.map(|position| format!("etcd{}", position + 1));
         let leaves = members.iter().find(|it| Some(&it.name) == leaves.as_ref());
         let remove = format!("{{\"ID\":\"{}\"}}", leaves.context("a member that follows")?.id);
         order(asked, "/v3/cluster/member/remove", &remove).await?;

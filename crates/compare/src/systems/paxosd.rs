@@ -129,8 +129,8 @@ fn moved(
             bail!("there are too few ports");
         };
         for (key, port) in [("api_port", api_port), ("monitor_port", monitor_port)] {
-            let place = node.get_mut(key).with_context(|| format!("{name} has no {key}"))?;
-            *place = Value::from(port);
+            let field = node.get_mut(key).with_context(|| format!("{name} has no {key}"))?;
+            *field = Value::from(port);
         }
         moved.push(Planned { name, role, host, api_port });
     }

@@ -60,7 +60,7 @@ fn unframed(body: &[u8]) -> Option<&[u8]> {
 #[derive(Debug)]
 pub(crate) struct Channel {
     address: SocketAddr,
-    line: Mutex<Option<Connection>>,
+    connection: Mutex<Option<Connection>>,
 }
 
 #[derive(Debug)]
@@ -77,23 +77,23 @@ impl Drop for Connection {
 
 impl Channel {
     pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, line: Mutex::new(None) }
+        Self { address, connection: Mutex::new(None) }
     }
 
     /// What sends requests, on a new connection where there is none. Those who ask meanwhile wait
     /// for the same one.
     async fn sender(&self) -> Result<SendRequest<Bytes>, Setback> {
         const UNREACHABLE: Setback = Setback::Lost("cannot connect");
-        let mut line = self.line.lock().await;
-        if let Some(line) = line.as_ref() {
-            return Ok(line.sender.clone());
+        let mut open = self.connection.lock().await;
+        if let Some(connection) = open.as_ref() {
+            return Ok(connection.sender.clone());
         }
         let stream = TcpStream::connect(self.address).await.map_err(|_| UNREACHABLE)?;
         stream.set_nodelay(true).map_err(|_| UNREACHABLE)?;
         let (sender, connection) = handshake(stream).await.map_err(|_| UNREACHABLE)?;
         // Its end shows in the next request.
         let driver = spawn_local(async move { drop(connection.await) }).abort_handle();
-        Ok(line.insert(Connection { sender, driver }).sender.clone())
+        Ok(open.insert(Connection { sender, driver }).sender.clone())
     }
 
     /// Opens a stream, and sends the first message.
@@ -110,8 +110,8 @@ impl Channel {
 
     fn hang_up(&self) {
         // Whoever has it locked is connecting anew.
-        if let Ok(mut line) = self.line.try_lock() {
-            *line = None;
+        if let Ok(mut connection) = self.connection.try_lock() {
+            *connection = None;
         }
     }
 }

@@ -37,26 +37,26 @@ impl fmt::Debug for Work {
 pub(crate) struct Caller {
     doors: Doors,
     work: Rc<Work>,
-    line: Option<Connection>,
+    connection: Option<Connection>,
 }
 
 impl Caller {
     pub(crate) fn new(doors: Doors, work: Rc<Work>) -> Self {
-        Self { doors, work, line: None }
+        Self { doors, work, connection: None }
     }
 
     pub(super) async fn ask(&mut self, number: u64) -> Result<(), Setback> {
-        let line = match &mut self.line {
-            Some(line) => line,
-            None => self.line.insert(Connection::open(self.doors.current()).await?),
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            None => self.connection.insert(Connection::open(self.doors.current()).await?),
         };
         let Work { method, path, body, check } = &*self.work;
         let check = |body: &[u8]| check(body).map_err(|wrong| Setback::Refused(wrong.to_owned()));
-        line.ask((method, path), &body(number), check).await
+        connection.ask((method, path), &body(number), check).await
     }
 
     pub(super) fn hang_up(&mut self) {
-        self.line = None;
+        self.connection = None;
         self.doors.move_on();
     }
 }

@@ -94,8 +94,8 @@ fn frame(body: impl FnOnce(&mut BytesMut)) -> Bytes {
     out.put_i32(0);
     body(&mut out);
     let length = length(out.len() - LENGTH_BYTES);
-    if let Some(place) = out.get_mut(..LENGTH_BYTES) {
-        place.copy_from_slice(&length.to_be_bytes());
+    if let Some(field) = out.get_mut(..LENGTH_BYTES) {
+        field.copy_from_slice(&length.to_be_bytes());
     }
     out.freeze()
 }

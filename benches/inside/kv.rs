@@ -34,7 +34,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 }
 
 fn apply(store: &mut Store, request: &Request) {
-    store.apply(request).expect("the store has room");
+    store.apply(request).expect("the store is not full");
 }
 
 fn key(number: u64) -> String {

@@ -33,10 +33,10 @@ fn a_lock_passes_to_the_next_in_line() {
     let name = json!({ "name": base64("printer") });
     let first = ask(&one, "/v3/lock/lock", &name)["key"].clone();
     let waiting = thread::spawn(move || ask(&other, "/v3/lock/lock", &name)["key"].clone());
-    let line = json!({
+    let queue = json!({
         "key": base64("printer/"), "range_end": base64("printer0"), "count_only": true,
     });
-    let count = || (ask(&one, "/v3/kv/range", &line)["count"] == "2").then_some(());
+    let count = || (ask(&one, "/v3/kv/range", &queue)["count"] == "2").then_some(());
     cluster.poll("two wait for the lock", count);
     assert!(!waiting.is_finished());
     ask(&one, "/v3/lock/unlock", &json!({ "key": first }));
@@ -100,7 +100,7 @@ fn a_caller_that_gives_up_leaves_the_line_at_any_moment() {
         let call = json!({ "name": base64("lock"), "lease": lease });
         give_up(&cluster, 1, "/v3/lock/lock", &call, lease);
     }
-    // This one is certainly in the line when it gives up.
+    // This one is certainly in the queue when it gives up.
     ask(&client, "/v3/lease/grant", &json!({ "TTL": 600, "ID": 255 }));
     let (caller, call) = (cluster.client(1), json!({ "name": base64("lock"), "lease": 255 }));
     let waiting = async move { caller.post_async("/v3/lock/lock", &[], &call).await };
