@@ -13,6 +13,7 @@ use paxosd::etcd::messages::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
     RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use testkit::layout::apart;
 use testkit::secured::without_tls;
 
 use self::client::{Call, Connection, Status};
@@ -26,11 +27,14 @@ const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
 const CHECK_HEALTH: &str = "/grpc.health.v1.Health/Check";
 const WATCH_HEALTH: &str = "/grpc.health.v1.Health/Watch";
 
+/// The time that the client's tasks get to write their frames to the socket.
+const SENT_WITHIN: Duration = Duration::from_millis(300);
+
 const OK: Status = (0, String::new());
 const RENEWAL: LeaseKeepAliveRequest = LeaseKeepAliveRequest { ID: 7 };
 
-/// A put or a campaign with a long field that the node ignores. So it costs the connection and the
-/// memory for requests as much as a long value, and the cluster nothing.
+/// A campaign with a long field that the node ignores. It takes as much of the memory for requests
+/// as a long value, but writes only a short key.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Padded {
     #[prost(string, tag = "1")]
@@ -45,13 +49,43 @@ fn hundreds_of_large_puts_at_once_succeed_beside_the_renewals_of_a_lease() {
     let mut renewals = renewals(&connection);
 
     // Together they need more than the memory for such bodies, so some must wait.
-    let large = padded("k", 100_000);
-    let puts: Vec<Call> = (0..400).map(|_| connection.call(PUT, &large)).collect();
+    let large = |number: u16| PutRequest {
+        key: format!("large/{number:03}").into(),
+        value: number.to_be_bytes().repeat(50_000).into(),
+        ..PutRequest::default()
+    };
+    let puts: Vec<Call> = (0..400).map(|number| connection.call(PUT, &large(number))).collect();
 
     renew(&mut renewals);
     for put in puts {
         assert_eq!(put.status(), OK);
     }
+    renew(&mut renewals);
+    assert_eq!(count(&connection, "large/"), 400);
+    for PutRequest { key, value, .. } in [0, 199, 399].map(large) {
+        let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+        let found = connection.call(RANGE, &range).next::<RangeResponse>().unwrap();
+        assert!(found.kvs[0].value == value, "{key:?} has another value");
+    }
+}
+
+#[test]
+fn many_calls_that_are_cancelled_at_once_do_not_harm_the_others() {
+    apart("it pauses one node");
+    let (cluster, connection) = start_with(tolerate_load);
+    let (mut renewals, mut watch) = (renewals(&connection), watch(&connection));
+
+    // The node finds all calls and their cancellations at once when it resumes.
+    cluster.pause("client1");
+    let cancelled: Vec<Call> = (0..100).map(|_| connection.call(PUT, &put("other", 1))).collect();
+    let write = connection.call(PUT, &put("k", 1));
+    sleep(SENT_WITHIN);
+    drop(cancelled);
+    sleep(SENT_WITHIN);
+    cluster.resume("client1");
+
+    assert_eq!(write.status(), OK);
+    assert_eq!(watch.next::<WatchResponse>().unwrap().events.len(), 1);
     renew(&mut renewals);
 }
 
@@ -59,11 +93,11 @@ fn hundreds_of_large_puts_at_once_succeed_beside_the_renewals_of_a_lease() {
 fn candidates_that_wait_keep_no_memory_from_large_puts() {
     let (cluster, connection) = start_with(tolerate_load);
     // These would take all the memory for bodies of up to 1 MiB.
-    let campaign = padded("election", 1_040_000);
+    let campaign = Padded { name: "election".to_owned(), padding: vec![0; 1_040_000].into() };
     let _waiting: Vec<Call> = (0..33).map(|_| connection.call(CAMPAIGN, &campaign)).collect();
     cluster.poll("all candidates wait", || (count(&connection, "election/") == 33).then_some(()));
 
-    assert_eq!(connection.call(PUT, &padded("k", 1_000_000)).status(), OK);
+    assert_eq!(connection.call(PUT, &put("k", 1_000_000)).status(), OK);
 }
 
 #[test]
@@ -113,10 +147,6 @@ fn tolerate_load(config: &mut Config) {
 
 fn put(key: &'static str, bytes: usize) -> PutRequest {
     PutRequest { key: key.into(), value: vec![0; bytes].into(), ..PutRequest::default() }
-}
-
-fn padded(name: &str, bytes: usize) -> Padded {
-    Padded { name: name.to_owned(), padding: vec![0; bytes].into() }
 }
 
 /// How many keys begin with `prefix`.
