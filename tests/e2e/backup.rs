@@ -119,3 +119,29 @@ fn a_learner_that_was_restored_into_a_running_cluster_serves_nothing() {
     assert!(why.contains("restored from another backup"), "{why}");
     assert_eq!(cluster.client(1).get("/read").unwrap().status, 200);
 }
+
+#[test]
+#[ignore = "needs strace"]
+fn a_backup_syncs_its_file_before_the_rename_and_the_directory_after_it() {
+    let cluster = Cluster::start();
+    assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
+    let dir = cluster.data_dir().canonicalize().unwrap();
+    let mut strace = Command::new("strace");
+    strace.args(["--follow-forks", "--decode-fds=path", "--trace=/^(rename.*|f(data)?sync)$"]);
+    strace.arg("--output").arg(dir.join("trace")).arg(env!("CARGO_BIN_EXE_paxosd"));
+    strace.arg("backup").arg(dir.join("monday.backup")).arg("--config").arg(cluster.config_file());
+
+    done(&strace.output().expect("strace is installed"));
+
+    let trace = fs::read_to_string(dir.join("trace")).unwrap();
+    let position = |call: &str, path: &str| {
+        let found = trace.lines().position(|line| line.contains(call) && line.contains(path));
+        found.unwrap_or_else(|| panic!("no {call} of {path} in {trace}"))
+    };
+    let order = [
+        position("sync(", "monday.backup.part>"),
+        position("rename", "monday.backup\""),
+        position("sync(", &format!("<{}>", dir.display())),
+    ];
+    assert!(order.is_sorted(), "{trace}");
+}

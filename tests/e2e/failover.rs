@@ -167,20 +167,20 @@ fn change(cluster: &Cluster, method: &Method, path: &str) {
 }
 
 /// The exit code of a command, and what it has printed.
-fn run(cluster: &Cluster, args: &[&str]) -> (i32, String) {
+pub(super) fn run(cluster: &Cluster, args: &[&str]) -> (i32, String) {
     let mut run = Run::start(cluster, "run", args);
     (run.end(cluster), run.printed())
 }
 
 /// A command that asks the cluster. It is killed when this is dropped.
-struct Run {
+pub(super) struct Run {
     process: Child,
     /// The file with both of its outputs.
     output: PathBuf,
 }
 
 impl Run {
-    fn start(cluster: &Cluster, name: &str, args: &[&str]) -> Self {
+    pub(super) fn start(cluster: &Cluster, name: &str, args: &[&str]) -> Self {
         Self::reading(cluster, name, args, Stdio::null())
     }
 
@@ -193,7 +193,7 @@ impl Run {
         Self { process: command.spawn().unwrap(), output }
     }
 
-    fn printed(&self) -> String {
+    pub(super) fn printed(&self) -> String {
         fs::read_to_string(&self.output).unwrap()
     }
 
@@ -202,7 +202,7 @@ impl Run {
         cluster.poll(&what, || self.printed().contains(text).then_some(()));
     }
 
-    fn end(&mut self, cluster: &Cluster) -> i32 {
+    pub(super) fn end(&mut self, cluster: &Cluster) -> i32 {
         let what = format!("the writer of {} has ended", self.output.display());
         cluster.poll(&what, || self.process.try_wait().unwrap()).code().unwrap()
     }

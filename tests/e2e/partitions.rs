@@ -25,6 +25,8 @@ fn a_machine_that_is_cut_off_refuses_writes_at_once_until_its_links_are_back() {
         let outcome = &refusal.json["outcome"];
         assert_eq!((refusal.status, outcome), (503, &json!("not_applied")), "{}", refusal.json);
     }
+    assert_eq!(alone.get("/health").unwrap().json["health"], "false");
+    assert_eq!(alone.get("/readyz?connected").unwrap().status, 503);
     write_through(&cluster, 2, "a");
     network.heal(cut);
     write_through(&cluster, 1, "b");

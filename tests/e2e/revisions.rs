@@ -19,6 +19,7 @@ use testkit::layout::{apart, processes};
 use testkit::secured::{READER, WRITER, ask_for_tokens, without_tls};
 
 use super::backup::{done, paxosd};
+use super::failover::{Run, run};
 use super::{raw, released};
 use crate::Cluster;
 
@@ -72,6 +73,30 @@ fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
         cluster.client(1).get(&format!("/keys/saved?revision={saved}")).unwrap().status,
         200
     );
+}
+
+#[test]
+fn after_a_restore_a_running_watcher_gets_an_error_and_the_fencing_token_rises() {
+    let mut cluster = Cluster::start();
+    cluster.wait_for_format();
+    let file = cluster.data_dir().join("monday.backup");
+    put(&cluster, "app/saved");
+    done(&paxosd(&cluster, "backup", &file, &[]));
+    let mut watch = Run::start(&cluster, "watch", &["keys", "watch", "app/", "--timeout-ms=50000"]);
+    cluster.poll("the watcher is ahead of the backup", || {
+        put(&cluster, "app/lost");
+        watch.printed().contains("app/lost").then_some(())
+    });
+    let before = fencing_token(&cluster);
+
+    lose_everything(&mut cluster);
+    done(&paxosd(&cluster, "restore", &file, &["--name", "learner1"]));
+    cluster.start_processes(&processes(cluster.names()));
+    put(&cluster, "other");
+
+    assert!(fencing_token(&cluster) > before);
+    let (code, said) = (watch.end(&cluster), watch.printed());
+    assert!(code != 0 && said.contains("compacted"), "{code}: {said}");
 }
 
 #[test]
@@ -299,6 +324,13 @@ fn revision(cluster: &Cluster) -> u64 {
     cluster.poll("the keys are read", || {
         cluster.client(2).get("/keys?values=false").ok()?.json["revision"].as_u64()
     })
+}
+
+/// Takes a lock, and returns the revision that its command gets.
+fn fencing_token(cluster: &Cluster) -> u64 {
+    let (code, said) = run(cluster, &["lock", "job", "--", "printenv", "PAXOSD_LOCK_REVISION"]);
+    assert_eq!(code, 0, "{said}");
+    said.lines().find_map(|line| line.parse().ok()).unwrap_or_else(|| panic!("{said}"))
 }
 
 /// Checks that a watcher who continues at `from` is told to read all keys again.

@@ -271,6 +271,12 @@ fn of_etcd(config: &Config) -> Vec<Route> {
             grpc(&json!({ "range_end": coded(name, size) })).with(effect)
         }));
     }
+    for (rpc, effect) in [("Check", Effect::Nothing), ("Watch", Effect::Stream)] {
+        routes.push(route(&up_to(grpc_max), move |name, size| {
+            let grpc = grpc::<etcd::HealthCheckRequest>(&format!("grpc.health.v1.Health/{rpc}"));
+            grpc(&json!({ "service": text(name, size) })).with(effect)
+        }));
+    }
     // The parsers of JSON and of protobuf, and the store, each limit the depth.
     let depths = [42, 50, 128];
     routes.push(route(&depths, move |_, depth| json("kv/txn", &nested(depth)).with(Effect::Key)));
