@@ -429,6 +429,8 @@ impl Gateway {
     /// Encodes a command for sending. Returns `None` if it must wait.
     fn command_to_send(&mut self, sequence: Sequence, lowest_open: Sequence) -> Option<Submission> {
         let request = self.open.get(&sequence)?;
+        assert!(request.purpose != Purpose::Unknown, "a command in doubt is not sent again");
+        assert!(sequence == OPENING || lowest_open <= sequence, "an open command is not forgotten");
         let waits = self.state == Session::Opening && request.session == self.session;
         if waits && request.purpose != Purpose::Session {
             return None;
@@ -437,6 +439,7 @@ impl Gateway {
         // with an unknown outcome.
         let is_next = self.held.first().is_none_or(|&first| sequence <= first);
         if request.bytes > 0 && !request.is_sent && !(is_next && self.has_room_for(request)) {
+            assert!(request.outstanding.is_empty(), "a write that is held back was never sent");
             self.held.insert(sequence);
             return None;
         }
@@ -678,6 +681,7 @@ impl Gateway {
         let is_held = self.leader.is_some() && self.held.contains(&sequence);
         let reason = if is_held { Some(RejectReason::Busy) } else { self.last_reason.clone() };
         let Some(request) = self.open.get_mut(&sequence) else { return };
+        assert!(matches!(request.purpose, Purpose::Caller { .. }), "a caller times out only once");
         if request.outstanding.is_empty() || planted(Bug::DenyInDoubt) {
             let answer = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };
             self.finish(sequence, answer, out);
@@ -755,7 +759,8 @@ impl Gateway {
             is_sent: false,
             retry_at: now,
         };
-        self.open.insert(sequence, request);
+        let replaced = self.open.insert(sequence, request);
+        assert!(replaced.is_none() || sequence == OPENING, "a sequence number is used once");
         self.unsent.insert(sequence);
         self.set_timer(sequence);
         CommandId { session: self.session, sequence }.request_id()
@@ -775,6 +780,7 @@ impl Gateway {
         if request.is_sent {
             self.sent_bytes -= request.bytes;
         }
+        assert!(!self.open.is_empty() || self.sent_bytes == 0, "only open commands count as sent");
         self.timers.remove(&(due(&request), sequence));
         Some(request)
     }
