@@ -1,44 +1,29 @@
 //! Reads entries of a learner's log back from disk, from a known position on, also for a backup.
 
 use super::{Reader, Snapshot, slots_part, snapshot_part};
-use crate::paxos::journal::{Generation, JournalError, Position, StorageError};
-use crate::paxos::log_file::{Mark, StoredEntry};
+use crate::paxos::journal::{Frame, JournalError, Position, StorageError};
+use crate::paxos::log_file::{LogReader, Mark, StoredEntry};
 use crate::types::Slot;
 
 /// Bytes that are read at once for a backup.
 const PIECE_BYTES: usize = 4 << 20;
 
-/// Reads entries from `mark` on until `visit` has enough, which must come before the log ends.
-/// Returns the places of the batches that were read. What follows is in the last of them, or after
-/// it.
+impl LogReader for Reader {
+    fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
+        self.find(position)
+    }
+}
+
+/// The same as [`LogReader::scan`].
 ///
 /// # Errors
 /// When a batch cannot be read, or was deleted.
 pub fn scan(
     reader: &Reader,
     mark: Mark,
-    mut visit: impl FnMut(StoredEntry) -> bool,
+    visit: impl FnMut(StoredEntry) -> bool,
 ) -> Result<Vec<Mark>, JournalError> {
-    let (mut position, mut passed) = (mark.position, Vec::new());
-    loop {
-        let Some(frame) = reader.find(position)? else {
-            // The segment ends here. What is asked for is durable, so another one follows.
-            let generation = Generation::new(position.generation.get() + 1);
-            position = Position { generation, offset: 0 };
-            continue;
-        };
-        let records = frame.records.into_iter();
-        let mut entries = records.filter_map(StoredEntry::from_record).peekable();
-        if let Some(StoredEntry { slot, first_index, .. }) = entries.peek() {
-            passed.push(Mark { slot: *slot, index: *first_index, position });
-        }
-        for entry in entries {
-            if entry.slot >= mark.slot && !visit(entry) {
-                return Ok(passed);
-            }
-        }
-        position = frame.next;
-    }
+    reader.scan(mark, visit)
 }
 
 /// What a backup still needs from a learner's disk.

@@ -18,7 +18,8 @@ use crate::http::{Caller, Problem, Query};
 use crate::node::Shared;
 use crate::node::gossip::{Call, GossipHandle};
 use crate::node::proposer::ProposerHandle;
-use crate::node::proposer::file::{Edit, Edits};
+use crate::node::proposer::file::pending_edit;
+use crate::paxos::edits::{Edit, Edits};
 use crate::paxos::proposer::{ChangeMembers, ChangeRefusal, ChangeStatus, Members, ProposerStatus};
 use crate::survey::id_in;
 use crate::types::{AcceptorId, Epoch, LearnerId, NodeId, Role};
@@ -162,7 +163,7 @@ impl MembersService {
     async fn members_body(&self, epoch: &Epoch, status: &ProposerStatus) -> Value {
         let edits = self.proposer.edits().await;
         let edit = match &edits {
-            Some(edits) => edits.pending_now(&self.shared, &self.gossip, epoch).await,
+            Some(edits) => pending_edit(edits, &self.shared, &self.gossip, epoch).await,
             None => None,
         };
         let (unused, waiting) =

@@ -16,7 +16,7 @@ use self::idle::Idle;
 use super::Shared;
 use super::inbox::{Input, Received};
 pub use crate::former::handlers::*;
-use crate::paxos::acceptor::{AcceptorConfig, Reply, Request, Standing};
+use crate::paxos::acceptor::{AcceptorConfig, IdleAcceptor, Reply, Request, Standing};
 use crate::paxos::durable::Durable;
 use crate::paxos::event::Event;
 use crate::paxos::journal::JournalError;
@@ -107,7 +107,7 @@ pub struct AcceptorStatus {
     /// Learners that are behind, so that the acceptor cannot trim.
     pub lagging: BTreeSet<LearnerId>,
     /// What it tells a linearizable read.
-    highest_vote: Slot,
+    idle: IdleAcceptor,
     /// What the witness needs.
     voter: Voter,
 }
@@ -290,7 +290,7 @@ impl AcceptorStatus {
             newest_vote: None,
             journal_bytes: 0,
             lagging: BTreeSet::new(),
-            highest_vote: Slot::ZERO,
+            idle: IdleAcceptor::default(),
             voter: Voter::default(),
         }
     }
@@ -316,7 +316,7 @@ fn status_of(durable: &Durable<Segments>, journal_bytes_max: u64) -> AcceptorSta
         newest_vote: acceptor.newest_vote().cloned(),
         journal_bytes: durable.journal_bytes(),
         lagging: acceptor.lagging_learners(),
-        highest_vote: acceptor.highest_vote(),
+        idle: IdleAcceptor::of(acceptor),
         voter: durable.voter(journal_bytes_max),
     }
 }

@@ -1,25 +1,40 @@
-//! The part of the learner's task that serves reads: it queues each one until it may be answered.
+//! The part of the learner's task that serves reads. The core decides which reads to let in, and
+//! when each may be answered.
 
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use super::read::{SHORT_BYTES_MAX, short};
-use super::{Asker, Call, Known, Task, TooManyReads};
+use super::{Asker, Task, TooManyReads};
 use crate::kv::{Lookup, Store};
 use crate::node::answer;
-use crate::paxos::learner::{self, ReadToken};
+use crate::paxos::learner::{Known, ReadKind, ReadToken, Readiness};
 use crate::paxos::message::{Outbound, Question, ReadPage, Reading, Subject, ToGateway};
-use crate::paxos::state_machine::{Outcome, StateMachine};
 use crate::types::{CommandId, Index, Instant, LearnerId, NodeId};
 
 /// How long a read from a gateway is kept. The gateway itself gives up much earlier.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);
 
+type Reply<T> = oneshot::Sender<Result<T, TooManyReads>>;
+
+/// A read that waits for its answer.
 pub(super) struct Waiting {
-    pub(super) call: Call,
-    pub(super) since: Instant,
+    read: Read,
+    since: Instant,
+}
+
+/// What is read, and for whom.
+enum Read {
+    Values(Reading, Asker),
+    /// Some keys for a gateway, with the number of its question.
+    Lookup(Lookup, NodeId, u64),
+    Outcome(CommandId, Reply<Known>),
+    Store(Reply<Store>),
 }
 
 impl Task {
+    /// A gateway asks over its link.
     pub(super) fn on_question(&mut self, now: Instant, gateway: NodeId, question: Question) {
         let Question { number, subject } = question;
         let asker = Asker::Gateway { gateway, number };
@@ -29,58 +44,75 @@ impl Task {
         };
         match lookup {
             Ok(lookup) if !self.is_long(&lookup) => {
-                self.on_call(now, Call::Ask(linearizable, lookup, gateway, number));
+                self.on_ask(now, linearizable, lookup, (gateway, number));
             }
             Ok(_) | Err(_) => self.decline(asker),
         }
     }
 
-    /// Whether the answer would be too long for a link, if it were given now. Then the gateway
-    /// should use HTTP at once, and not wait for a quorum twice.
-    fn is_long(&self, lookup: &Lookup) -> bool {
-        let (Some(log), Lookup::Range(range)) = (self.learner.log(), lookup) else { return false };
-        let found = log.store().range(range);
-        found.is_ok_and(|found| found.entries.iter().any(|it| it.value().len() > SHORT_BYTES_MAX))
-    }
-
+    /// Somebody reads values. An HTTP handler has checked already that the learner admits its read.
     pub(super) fn on_read(&mut self, now: Instant, reading: Reading, asker: Asker) {
-        let passes_on = matches!(asker, Asker::Gateway { .. }) && self.is_behind();
-        if passes_on || self.is_full() {
+        let is_refused = matches!(asker, Asker::Gateway { .. }) && !self.admits_questions();
+        if is_refused || self.is_full() {
             self.decline(asker);
         } else if reading.linearizable {
-            self.await_round(now, Call::Read(reading, asker));
+            self.await_round(now, reading.after, Read::Values(reading, asker));
         } else {
-            self.next_token += 1;
-            let waiting = Waiting { call: Call::Read(reading, asker), since: now };
-            self.after.insert((reading.after, self.next_token), waiting);
-            self.answer_after();
+            let waiting = Waiting { read: Read::Values(reading, asker), since: now };
+            self.reads.push_stale(reading.after, waiting);
+            self.answer_delivered();
         }
     }
 
-    /// Answers `call` when a quorum of acceptors has reported its highest votes.
-    pub(super) fn await_round(&mut self, now: Instant, call: Call) {
-        self.next_token += 1;
-        let token = ReadToken(self.next_token);
-        self.waiting.insert(token, Waiting { call, since: now });
-        self.learner.step(now, learner::Input::Read(token), &mut self.out);
+    /// A gateway looks up keys.
+    pub(super) fn on_ask(
+        &mut self,
+        now: Instant,
+        linearizable: bool,
+        lookup: Lookup,
+        (gateway, number): (NodeId, u64),
+    ) {
+        let read = Read::Lookup(lookup, gateway, number);
+        if !self.admits_questions() || self.is_full() {
+            self.decline(Asker::Gateway { gateway, number });
+        } else if linearizable {
+            self.await_round(now, Index::ZERO, read);
+        } else {
+            self.answer_waiting(Waiting { read, since: now });
+        }
     }
 
-    /// A copy of the keys. It shares the memory.
-    pub(super) fn keys(&self) -> Store {
-        self.learner.log().map(|log| log.store().clone()).unwrap_or_default()
+    /// A handler asks what became of a command.
+    pub(super) fn on_look_up(&mut self, now: Instant, request: CommandId, reply: Reply<Known>) {
+        if self.is_full() {
+            answer(reply, Err(TooManyReads));
+        } else {
+            self.await_round(now, Index::ZERO, Read::Outcome(request, reply));
+        }
     }
 
-    /// Whether another learner can answer sooner, so that a gateway should ask that one first.
-    pub(super) fn is_behind(&self) -> bool {
-        self.learner.is_far_behind() || !*self.caught_up.borrow()
+    /// A handler asks for a copy of the keys.
+    pub(super) fn on_keys(&mut self, now: Instant, linearizable: bool, reply: Reply<Store>) {
+        if !linearizable {
+            answer(reply, Ok(self.keys()));
+        } else if self.is_full() {
+            answer(reply, Err(TooManyReads));
+        } else {
+            self.await_round(now, Index::ZERO, Read::Store(reply));
+        }
     }
 
-    pub(super) fn decline(&mut self, asker: Asker) {
-        match asker {
-            Asker::Handler(reply) => answer(reply, Err(TooManyReads)),
-            Asker::Gateway { gateway, number } => {
-                self.pages.push(gateway, ReadPage { number, body: None });
-            }
+    /// The learner has every write that was answered before this read arrived.
+    pub(super) fn on_ready(&mut self, token: ReadToken, index: Index) {
+        if let Some(waiting) = self.reads.on_ready(token, index) {
+            self.answer_waiting(waiting);
+        }
+    }
+
+    /// Answers the reads whose index has been delivered.
+    pub(super) fn answer_delivered(&mut self) {
+        while let Some(waiting) = self.reads.pop_delivered(self.tail.delivered()) {
+            self.answer_waiting(waiting);
         }
     }
 
@@ -100,128 +132,94 @@ impl Task {
         self.shared.send_now(epoch, sends);
     }
 
-    pub(super) fn answer_read(&mut self, token: ReadToken, index: Index) {
-        let Some(waiting) = self.waiting.remove(&token) else { return };
-        let after = match &waiting.call {
-            Call::Read(reading, _) => reading.after,
-            Call::Ask(..)
-            | Call::LookUp(..)
-            | Call::Keys(..)
-            | Call::Find(..)
-            | Call::Search(..)
-            | Call::Hint(_)
-            | Call::Status(_)
-            | Call::Entries(..)
-            | Call::Part(..)
-            | Call::Passed(_)
-            | Call::Contents(_)
-            | Call::Start(_) => Index::ZERO,
-        };
-        if after > index {
-            // The caller wants to read its own write, so that must be delivered too.
-            self.after.insert((after, token.0), waiting);
-        } else {
-            self.answer_waiting(waiting);
+    /// Drops the reads whose callers have disconnected.
+    pub(super) fn forget_abandoned(&mut self) {
+        let now = self.shared.clock.now();
+        for input in self.reads.forget(|waiting| waiting.is_abandoned(now)) {
+            self.learner.step(now, input, &mut self.out);
         }
     }
 
-    /// Answers the reads whose index has been delivered.
-    pub(super) fn answer_after(&mut self) {
-        let delivered = self.tail.delivered();
-        while let Some(entry) = self.after.first_entry() {
-            if entry.key().0 > delivered {
-                return;
-            }
-            let waiting = entry.remove();
-            self.answer_waiting(waiting);
-        }
-    }
-
-    pub(super) fn answer_waiting(&mut self, waiting: Waiting) {
-        self.shared.metrics.read(self.shared.clock.now().since(waiting.since));
-        match waiting.call {
-            Call::Read(reading, Asker::Handler(reply)) => {
-                answer(reply, Ok(self.tail.plan(self.marks.all(), &reading)));
-            }
-            Call::Read(reading, Asker::Gateway { gateway, number }) => {
-                let plan = self.tail.plan(self.marks.all(), &reading);
-                self.pages.push(gateway, short(number, &plan));
-            }
-            Call::Ask(_, lookup, gateway, number) => {
-                let log = self.learner.log();
-                let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
-                // A long one is counted as memory, which only HTTP does.
-                let body = found.filter(|found| found.len() <= SHORT_BYTES_MAX);
-                self.pages.push(gateway, ReadPage { number, body });
-            }
-            Call::LookUp(name, reply) => {
-                answer(reply, Ok(look_up(self.learner.log(), name)));
-            }
-            Call::Keys(_, reply) => answer(reply, Ok(self.keys())),
-            Call::Find(..)
-            | Call::Search(..)
-            | Call::Hint(_)
-            | Call::Status(_)
-            | Call::Entries(..)
-            | Call::Part(..)
-            | Call::Passed(_)
-            | Call::Contents(_)
-            | Call::Start(_) => {}
-        }
+    /// Whether the learner takes reads that gateways send over their links.
+    fn admits_questions(&self) -> bool {
+        // The learner may have caught up in this turn, but readers see its values only afterwards.
+        let has_caught_up = *self.caught_up.borrow();
+        Readiness { has_caught_up, ..self.learner.readiness() }.admit(ReadKind::OverLink).is_ok()
     }
 
     /// Whether the limit on waiting reads is reached. Reads whose callers have disconnected do not
     /// count.
-    pub(super) fn is_full(&mut self) -> bool {
+    fn is_full(&mut self) -> bool {
         let most = self.shared.config().learner.read_waiters_max;
-        if self.waiting.len() + self.after.len() >= most {
+        if self.reads.waiting() >= most {
             self.forget_abandoned();
         }
-        self.waiting.len() + self.after.len() >= most
+        self.reads.waiting() >= most
     }
 
-    /// Drops the reads whose callers have disconnected.
-    pub(super) fn forget_abandoned(&mut self) {
-        let now = self.shared.clock.now();
-        let gone: Vec<ReadToken> = self
-            .waiting
-            .iter()
-            .filter(|(_, waiting)| waiting.is_abandoned(now))
-            .map(|(&token, _)| token)
-            .collect();
-        for token in gone {
-            self.waiting.remove(&token);
-            self.learner.step(now, learner::Input::Forget(token), &mut self.out);
+    /// Whether the answer would be too long for a link, if it were given now. Then the gateway
+    /// should use HTTP at once, and not wait for a quorum twice.
+    fn is_long(&self, lookup: &Lookup) -> bool {
+        let (Some(log), Lookup::Range(range)) = (self.learner.log(), lookup) else { return false };
+        let found = log.store().range(range);
+        found.is_ok_and(|found| found.entries.iter().any(|it| it.value().len() > SHORT_BYTES_MAX))
+    }
+
+    /// Answers `read` when the acceptors have confirmed it, and the index `after` is delivered.
+    fn await_round(&mut self, now: Instant, after: Index, read: Read) {
+        let input = self.reads.push_linearizable(after, Waiting { read, since: now });
+        self.learner.step(now, input, &mut self.out);
+    }
+
+    fn answer_waiting(&mut self, waiting: Waiting) {
+        self.shared.metrics.read(self.shared.clock.now().since(waiting.since));
+        match waiting.read {
+            Read::Values(reading, asker) => {
+                let plan = self.tail.plan(self.marks.all(), &reading);
+                match asker {
+                    Asker::Handler(reply) => answer(reply, Ok(plan)),
+                    Asker::Gateway { gateway, number } => {
+                        self.pages.push(gateway, short(number, &plan));
+                    }
+                }
+            }
+            Read::Lookup(lookup, gateway, number) => {
+                let log = self.learner.log();
+                let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
+                // A long answer needs a memory budget, and only HTTP has one.
+                let body = found.filter(|found| found.len() <= SHORT_BYTES_MAX);
+                self.pages.push(gateway, ReadPage { number, body });
+            }
+            Read::Outcome(request, reply) => answer(reply, Ok(self.learner.look_up(request))),
+            Read::Store(reply) => answer(reply, Ok(self.keys())),
         }
-        self.after.retain(|_, waiting| !waiting.is_abandoned(now));
+    }
+
+    fn decline(&mut self, asker: Asker) {
+        match asker {
+            Asker::Handler(reply) => answer(reply, Err(TooManyReads)),
+            Asker::Gateway { gateway, number } => {
+                self.pages.push(gateway, ReadPage { number, body: None });
+            }
+        }
+    }
+
+    /// A copy of the keys. It shares the memory.
+    fn keys(&self) -> Store {
+        self.learner.log().map(|log| log.store().clone()).unwrap_or_default()
     }
 }
 
 impl Waiting {
     /// Whether nobody waits for the answer any more.
     fn is_abandoned(&self, now: Instant) -> bool {
-        match &self.call {
-            Call::Read(_, Asker::Handler(reply)) => reply.is_closed(),
-            Call::Read(_, Asker::Gateway { .. }) | Call::Ask(..) => {
+        match &self.read {
+            Read::Values(_, Asker::Handler(reply)) => reply.is_closed(),
+            Read::Values(_, Asker::Gateway { .. }) | Read::Lookup(..) => {
                 now.since(self.since) > GATEWAY_TIMEOUT
             }
-            Call::LookUp(_, reply) => reply.is_closed(),
-            Call::Keys(_, reply) => reply.is_closed(),
-            Call::Find(..)
-            | Call::Search(..)
-            | Call::Hint(_)
-            | Call::Status(_)
-            | Call::Entries(..)
-            | Call::Part(..)
-            | Call::Passed(_)
-            | Call::Contents(_)
-            | Call::Start(_) => false,
+            Read::Outcome(_, reply) => reply.is_closed(),
+            Read::Store(reply) => reply.is_closed(),
         }
     }
-}
-
-fn look_up(log: Option<&StateMachine>, name: CommandId) -> Known {
-    let Some(log) = log else { return (Outcome::Unknown, None) };
-    let outcome = log.look_up(name);
-    (outcome, if outcome == Outcome::Pending { log.orphan(name) } else { None })
 }

@@ -9,10 +9,9 @@ use super::log_writer::Progress;
 use super::read::{Plan, Room, Search};
 use crate::kv::{Lookup, Store};
 use crate::node::inbox::Input;
-use crate::paxos::learner::LearnerStatus;
+use crate::paxos::learner::{Known, LearnerStatus};
 use crate::paxos::log_file::{Cut, Mark};
 use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
-use crate::paxos::state_machine::Outcome;
 use crate::storage::{Contents, Reader, Snapshots};
 use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 
@@ -51,10 +50,6 @@ pub enum Call {
     /// Where the log begins on disk, for a backup.
     Start(oneshot::Sender<Start>),
 }
-
-/// What the log knows of a command. If the command is pending and its gateway has restarted, the
-/// second part is the id with which it can be cancelled.
-pub type Known = (Outcome, Option<CommandId>);
 
 /// Where the log begins on disk.
 #[derive(Debug)]

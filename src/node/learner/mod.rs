@@ -5,7 +5,6 @@
 
 mod answers;
 mod catching_up;
-mod checkpoints;
 mod handle;
 mod log_writer;
 mod notices;
@@ -13,7 +12,7 @@ mod read;
 mod start;
 mod transfer;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,14 +21,13 @@ use tracing::{error, info};
 
 use self::answers::Waiting;
 use self::catching_up::Marker;
-use self::checkpoints::Checkpoints;
 pub(crate) use self::handle::WATCHES_MAX;
-pub use self::handle::{Asker, Call, Known, LearnerHandle, Start, TooManyReads};
+pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::LogWriter;
 pub use self::read::{
     Caller, FoundCommand, Missing, Origin, Place, Plan, Room, Search, Text, Wanted,
 };
-use self::read::{Marks, Pages, Tail};
+use self::read::{Pages, Tail};
 use self::start::settings_of;
 pub use self::start::start;
 use super::Shared;
@@ -39,8 +37,9 @@ use crate::config::Config;
 pub use crate::former::handlers::*;
 use crate::kv::Store;
 use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::learner::{self, Effect, Learner, ReadToken};
-use crate::paxos::log_file::{Cut, Entry, Mark};
+pub use crate::paxos::learner::Known;
+use crate::paxos::learner::{self, Effect, Learner, ReadQueue};
+use crate::paxos::log_file::{CheckpointSchedule, Cut, Entry, Mark, Marks};
 use crate::paxos::message::{Outbound, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::storage::{Contents, Reader, Snapshots};
@@ -70,10 +69,7 @@ struct Task {
     durable: Slot,
     /// Everything before this cut is deleted.
     deleted: Cut,
-    waiting: BTreeMap<ReadToken, Waiting>,
-    /// Reads that wait for an index, but not for a quorum.
-    after: BTreeMap<(Index, u64), Waiting>,
-    next_token: u64,
+    reads: ReadQueue<Waiting>,
     pages: Pages,
     /// The most bytes of notices in one message.
     notices_bytes_max: usize,
@@ -88,7 +84,7 @@ struct Task {
     reader: Reader,
     snapshots: Snapshots,
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
-    checkpoints: Checkpoints,
+    checkpoints: CheckpointSchedule,
     /// When to look for something to delete, even if nobody writes.
     look_at: Instant,
     /// Learners for whom the log is being read. One that asks again meanwhile gets no second
@@ -183,16 +179,11 @@ impl Task {
     fn on_call(&mut self, now: Instant, call: Call) {
         match call {
             Call::Read(reading, asker) => self.on_read(now, reading, asker),
-            Call::LookUp(_, reply) if self.is_full() => super::answer(reply, Err(TooManyReads)),
-            Call::Keys(false, reply) => super::answer(reply, Ok(self.keys())),
-            Call::Keys(_, reply) if self.is_full() => super::answer(reply, Err(TooManyReads)),
-            Call::Ask(_, _, gateway, number) if self.is_behind() || self.is_full() => {
-                self.decline(Asker::Gateway { gateway, number });
+            Call::Ask(linearizable, lookup, gateway, number) => {
+                self.on_ask(now, linearizable, lookup, (gateway, number));
             }
-            Call::Ask(false, ..) => self.answer_waiting(Waiting { call, since: now }),
-            Call::Ask(true, ..) | Call::LookUp(..) | Call::Keys(true, _) => {
-                self.await_round(now, call);
-            }
+            Call::LookUp(request, reply) => self.on_look_up(now, request, reply),
+            Call::Keys(linearizable, reply) => self.on_keys(now, linearizable, reply),
             Call::Hint(acceptor) => {
                 // The hint itself does not count. The acceptor is asked for its votes.
                 let input = learner::Input::LinkUp(acceptor.node());
@@ -314,7 +305,7 @@ impl Task {
                     self.tail.push(&entry);
                     entries.push(entry);
                 }
-                Effect::Ready { token, index } => self.answer_read(token, index),
+                Effect::Ready { token, index } => self.on_ready(token, index),
                 Effect::SendEntries { to, from_slot } => self.read_entries(to, from_slot),
                 Effect::SendSnapshot { to, part } => self.read_snapshot(to, part),
                 Effect::Restore(snapshot) => {
@@ -354,7 +345,7 @@ impl Task {
         }
         self.log_writer.entries(entries).await;
         self.delivered.send_replace(self.tail.delivered());
-        self.answer_after();
+        self.answer_delivered();
         self.tail.trim(self.durable);
     }
 
@@ -381,7 +372,7 @@ impl Task {
         self.oldest.send_replace(self.tail.oldest());
         self.deleted_slot.send_replace(slot);
         self.delivered.send_replace(index);
-        self.answer_after();
+        self.answer_delivered();
     }
 
     /// The most bytes of values in one message.

@@ -1,6 +1,6 @@
 //! Starts a learner: replays its log, and creates its task and its handle.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,15 +9,14 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::info;
 
 use super::catching_up::Marker;
-use super::checkpoints::Checkpoints;
 use super::log_writer::LogWriter;
-use super::read::{Marks, Pages, Room, Tail};
+use super::read::{Pages, Room, Tail};
 use super::{Call, LearnerHandle, READING_MAX, Task, WATCHES_MAX};
 use crate::config::Config;
 use crate::node::Shared;
 use crate::node::inbox::Input;
-use crate::paxos::learner::{Learner, LearnerConfig, LearnerSettings};
-use crate::paxos::log_file::{Cut, LogFile};
+use crate::paxos::learner::{Learner, LearnerConfig, LearnerSettings, ReadQueue};
+use crate::paxos::log_file::{CheckpointSchedule, Cut, LogFile, Marks};
 use crate::paxos::message::ToLearner;
 use crate::storage::{Directory, Identity};
 use crate::types::{LearnerId, Role};
@@ -85,9 +84,7 @@ pub fn start(
         tail,
         durable,
         deleted: Cut::default(),
-        waiting: BTreeMap::new(),
-        after: BTreeMap::new(),
-        next_token: 0,
+        reads: ReadQueue::default(),
         pages: Pages::default(),
         notices_bytes_max: config.command_bytes_max(),
         deleted_slot: watch::Sender::new(deleted.slot),
@@ -96,7 +93,7 @@ pub fn start(
         reader,
         snapshots,
         inbox: sender.downgrade(),
-        checkpoints: Checkpoints::after(durable),
+        checkpoints: CheckpointSchedule::after(durable),
         look_at: now,
         reading_for: BTreeSet::new(),
     };

@@ -114,7 +114,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         proposer,
         out: Vec::new(),
         epoch: None,
-        edits: Edits::new(&config),
+        edits: Edits::new(file::listed(&config)),
         leaving: Vec::new(),
     };
     shared.tracker.spawn(task.run(inbox));
@@ -211,7 +211,7 @@ impl Task {
     }
 
     fn set_settings(&mut self, config: &Config) {
-        self.edits.follow(config, self.proposer.formed());
+        self.edits.follow(file::listed(config), self.proposer.formed());
         let input = proposer::Input::Settings(settings_of(config));
         self.proposer.step(self.shared.clock.now(), input, &mut self.out);
     }

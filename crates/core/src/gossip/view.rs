@@ -1,6 +1,6 @@
 //! The answer of `GET /gossip/nodes`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -74,6 +74,20 @@ pub struct NodeBody {
 }
 
 impl View {
+    /// What the nodes have published under `key`.
+    #[must_use]
+    pub fn published(&self, key: &str) -> BTreeMap<NodeId, &str> {
+        let nodes = self.nodes.iter();
+        nodes.filter_map(|node| Some((node.member.id, node.metadata.get(key)?.as_str()))).collect()
+    }
+
+    /// The nodes that seem to be up.
+    #[must_use]
+    pub fn alive(&self) -> BTreeSet<NodeId> {
+        let alive = self.nodes.iter().filter(|node| node.state == State::Alive);
+        alive.map(|node| node.member.id).collect()
+    }
+
     /// The JSON body. `unix` is the wall-clock time since 1970.
     #[must_use]
     pub fn render(&self, unix: Duration) -> NodesBody {

@@ -26,6 +26,7 @@ pub mod acceptor;
 pub mod codec;
 pub mod detours;
 pub mod durable;
+pub mod edits;
 mod epochs;
 pub mod event;
 #[cfg(test)]

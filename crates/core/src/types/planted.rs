@@ -60,6 +60,8 @@ bugs! {
     WipedVotes,
     /// An acceptor reports its highest vote, but leaves out the newest ones.
     MarkBelowNewestVote,
+    /// An idle acceptor reports its highest vote for an epoch in which it does not vote.
+    IdleInAnyEpoch,
     /// An acceptor that joins the next epoch keeps its votes of the last one.
     KeepVoidVotes,
     /// An acceptor that is told again of its epoch forgets the votes that it has cast in it.
@@ -125,6 +127,10 @@ bugs! {
     /// A new leader proposes nothing until a command comes, so a seal that it has not seen can
     /// still be chosen.
     LeadInSilence,
+    /// A proposer takes every difference between its file and the members for an edit.
+    FollowUneditedFile,
+    /// A leader follows an edit of its file before the other proposers have the same file.
+    FollowOneFile,
 
     /// A learner adds up votes of different ballots.
     MixBallots,
@@ -151,9 +157,21 @@ bugs! {
     ServeWhileEmpty,
     /// A learner counts votes of the last epoch by the quorums of the next one.
     KeepUncountedVotes,
+    /// A learner lets a stale read in without asking whether it has caught up.
+    AdmitEveryStaleRead,
+    /// A stale read does not wait for the index that its caller has asked for.
+    IgnoreAfter,
+    /// A learner that does not find a write says "not applied", although it has deleted old slots.
+    DenyDeleted,
+    /// A learner sends no entry to another learner if the first one is larger than a page.
+    StallAtLargeEntry,
 
     /// A learner deletes slots that it needs to start again.
     DeleteNeeded,
+    /// A learner begins a checkpoint before the previous one is written.
+    OverlapCheckpoints,
+    /// A learner writes no checkpoint when it needs one to delete old slots.
+    SkipWantedCheckpoint,
     /// A learner takes over a snapshot that is older than its own state.
     RestoreOldSnapshot,
     /// A learner reports a snapshot as durable when it has only received it.

@@ -1,10 +1,9 @@
 //! How a learner answers reads: it plans where the values are, and writes the answer in pieces.
 //!
-//! [`tail`] holds the newest values, and [`marks`] say where older ones are on disk. [`text`]
+//! [`tail`] holds the newest values, and marks say where older ones are on disk. [`text`]
 //! writes them, and [`room`] bounds the memory of answers that their callers read slowly. Short
-//! answers to gateways leave over links ([`pages`]), all others over HTTP .
+//! answers to gateways leave over links ([`pages`]), all others over HTTP.
 
-mod marks;
 mod newest;
 mod pages;
 mod room;
@@ -16,7 +15,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub(super) use self::marks::Marks;
 use self::newest::Newest;
 pub use self::newest::Wanted;
 pub(super) use self::pages::{Pages, short};
@@ -237,7 +235,7 @@ impl LearnerHandle {
 mod tests {
     use super::*;
     use crate::node::learner::READING_MAX;
-    use crate::paxos::log_file::LogFile;
+    use crate::paxos::log_file::{LogFile, Marks};
     use crate::storage::{Directory, Identity, Reader};
     use crate::types::{NodeId, Role, Slot};
     use tempfile::TempDir;

@@ -75,14 +75,9 @@ impl Tail {
         self.entries.partition_point(|entry| entry.first_index <= index).saturating_sub(1)
     }
 
-    /// The entries from `slot` on, if memory still holds that one.
-    pub(in crate::node::learner) fn since(
-        &self,
-        slot: Slot,
-    ) -> Option<impl Iterator<Item = &Arc<StoredEntry>>> {
-        let first = self.entries.partition_point(|entry| entry.slot < slot);
-        let is_held = self.entries.get(first).is_some_and(|entry| entry.slot == slot);
-        is_held.then(|| self.entries.iter().skip(first))
+    /// All entries, oldest first.
+    pub(in crate::node::learner) const fn entries(&self) -> &VecDeque<Arc<StoredEntry>> {
+        &self.entries
     }
 
     /// Takes what was delivered next.
@@ -268,7 +263,5 @@ pub(super) mod tests {
         tail.trim(Slot::new(2));
         let kept: Vec<u64> = tail.from(Index::ZERO).map(|entry| entry.slot.get()).collect();
         assert_eq!(kept, [3]);
-        assert!(tail.since(Slot::new(2)).is_none());
-        assert_eq!(tail.since(Slot::new(3)).unwrap().count(), 1);
     }
 }

@@ -1,9 +1,11 @@
 //! The acceptor's rules: which leader it promises to follow, and which writes it votes for. Each
 //! request gets one reply, which leaves only after its record is on disk.
 //!
-//! `member` decides in which epoch it votes, and `answer` turns a reply into messages.
+//! `member` decides in which epoch it votes, and `answer` turns a reply into messages. `idle`
+//! answers reads while the acceptor has nothing else to do.
 
 mod answer;
+mod idle;
 mod member;
 #[cfg(test)]
 mod tests;
@@ -21,6 +23,7 @@ use super::witness::Voter;
 use crate::paxos::codec::record::{Record, Summary};
 
 pub use self::answer::EpochReply;
+pub use self::idle::IdleAcceptor;
 pub use self::member::Standing;
 
 /// Settings of an acceptor.

@@ -3,15 +3,23 @@
 //!
 //! `tally` counts votes. `catch_up` fetches missing slots, and `snapshots` takes the place of those
 //! that were deleted. `reads` asks a quorum for each linearizable read. `ticks` lets the time of
-//! the log pass, which ends leases.
+//! the log pass, which ends leases. `hashes` compares the state with that of other learners.
+//!
+//! The host asks `admission` and `read_queue` which reads it may answer and when, `verdict` what
+//! became of a write, and `entries` what to send to a learner that catches up.
 
+mod admission;
 mod catch_up;
+mod entries;
+mod hashes;
+mod read_queue;
 mod reads;
 mod snapshots;
 mod tally;
 #[cfg(test)]
 mod tests;
 mod ticks;
+mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +32,7 @@ use crate::types::{
 };
 
 use self::catch_up::CatchUp;
+use self::hashes::note_checkpoint;
 use self::reads::Reads;
 use self::snapshots::Arriving;
 use self::tally::Votes;
@@ -38,8 +47,12 @@ use super::message::{
 use super::reminders::Memory;
 use super::state_machine::{Delivered, StateMachine, UnreadableSlot};
 
+pub use self::admission::{ReadKind, ReadRefusal, Readiness};
+pub use self::entries::{DiskEntries, EntriesSource};
+pub use self::read_queue::ReadQueue;
 pub use self::reads::ReadToken;
 pub use self::ticks::DueTick;
+pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
 
 /// Settings of a learner.
 #[derive(Debug, Clone)]
@@ -266,9 +279,6 @@ const NOTICES_PER_MESSAGE: usize = 4096;
 /// Maximum bytes of answers in one message, if it has more than one notice.
 const ANSWERS_PER_MESSAGE_BYTES: usize = 1 << 20;
 
-/// How many state hashes to keep for comparison.
-const CHECKPOINTS_KEPT: usize = 16;
-
 /// After this many reports without progress, tell the acceptors again what is on disk.
 const REPORTS_A_REPEAT: u32 = 10;
 
@@ -317,6 +327,9 @@ impl Learner {
 
     /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,
     /// call [`Learner::flush`].
+    ///
+    /// # Panics
+    /// When the host reports a slot as durable or deleted that was not delivered.
     pub fn step(&mut self, now: Instant, input: Input, out: &mut Vec<Effect>) {
         let lagged = self.lag_through().is_some();
         match input {
@@ -332,10 +345,14 @@ impl Learner {
             }
             Input::Settings(settings) => self.on_settings(now, settings),
             Input::Durable(slot) => {
+                assert!(slot <= self.delivered_slot(), "only delivered slots are on disk");
                 self.durable = self.durable.max(slot);
                 self.report_stored(out);
             }
-            Input::Deleted(slot, index) => self.deleted = self.deleted.max((slot, index)),
+            Input::Deleted(slot, index) => {
+                assert!(slot <= self.delivered_slot(), "only delivered slots are deleted");
+                self.deleted = self.deleted.max((slot, index));
+            }
             Input::Read(token) => self.reads.wait(token),
             Input::Forget(token) => self.reads.forget(token),
         }
@@ -352,6 +369,7 @@ impl Learner {
         if let Some(log) = &self.log {
             self.ticks.follow(now, log.store());
         }
+        self.assert_invariants();
     }
 
     /// Handles everything that is due at `now`. Call [`Learner::flush`] afterwards.
@@ -395,12 +413,6 @@ impl Learner {
         self.membership.as_ref().map(Membership::epoch)
     }
 
-    /// The message that brings `entries` to another learner. It says how far this one could go on.
-    #[must_use]
-    pub fn entries_message(&self, entries: Vec<Accepted>) -> ToLearner {
-        ToLearner::Entries { learner: self.config.me, entries, delivered_slot: self.durable }
-    }
-
     /// The log. Absent until the epoch is known.
     #[must_use]
     pub fn log(&self) -> Option<&StateMachine> {
@@ -433,6 +445,16 @@ impl Learner {
             reads_waiting: self.reads.waiting(),
             format: self.format(),
         }
+    }
+
+    /// What holds after each round of inputs, whatever other nodes have sent.
+    fn assert_invariants(&self) {
+        let delivered = self.delivered_slot();
+        assert!(self.membership.is_none() || self.log.is_some(), "a learner in an epoch has a log");
+        assert!(self.membership.is_none() || self.restored.is_none(), "an epoch ends a restore");
+        assert!(self.durable <= delivered, "only delivered slots are on disk");
+        assert!(self.reported <= self.durable, "only durable slots are reported");
+        assert!(self.deleted.0 <= delivered, "only delivered slots are deleted");
     }
 
     /// Applies new settings. Waits that would now be too long are shortened.
@@ -531,18 +553,7 @@ impl Learner {
                 self.on_highest_vote(now, acceptor, nonce, slot, out);
             }
             ToLearner::FetchEntries { learner, from_slot, part } => {
-                let (deleted, _) = self.deleted;
-                if from_slot <= deleted {
-                    let part = part.filter(|part| part.slot == deleted);
-                    let part = part.unwrap_or(SnapshotPart { slot: deleted, offset: 0 });
-                    out.push(Effect::SendSnapshot { to: learner, part });
-                } else if self.durable >= from_slot {
-                    out.push(Effect::SendEntries { to: learner, from_slot });
-                } else {
-                    // Answer at once, so that the other learner can ask somebody else.
-                    let nothing = self.entries_message(Vec::new());
-                    out.push(Effect::Send(Outbound::Learner(learner, nothing)));
-                }
+                out.push(self.on_fetch_entries(learner, from_slot, part));
             }
             ToLearner::Entries { learner, entries, delivered_slot } => {
                 self.on_entries(now, learner, entries, delivered_slot, out);
@@ -623,6 +634,8 @@ impl Learner {
     /// Counts by another epoch from now on. Votes that were not counted yet do not count in it, and
     /// everything through its seal comes from the other learners.
     fn enter(&mut self, next: Membership, out: &mut Vec<Effect>) {
+        let is_later = self.epoch().is_none_or(|epoch| epoch.number < next.id().number);
+        assert!(is_later, "a learner only enters a later epoch");
         out.push(Effect::Event(Event::EpochKnown { epoch: next.id() }));
         out.push(Effect::Epoch(next.epoch().clone()));
         if !planted(Bug::KeepUncountedVotes) {
@@ -726,6 +739,8 @@ impl Learner {
                 return false;
             }
         };
+        assert!(log.position() >= before, "the position of the log only rises");
+        assert!(log.format() >= format, "the format version only rises");
         if log.format() > format {
             // Requests wait at the leader for this.
             self.report_at = now;
@@ -802,59 +817,6 @@ impl Learner {
         for &proposer in &self.proposers {
             out.push(Effect::Send(Outbound::Proposer(proposer, self.delivered_report())));
         }
-    }
-
-    fn share_checkpoints(&mut self, out: &mut Vec<Effect>) {
-        let foreign = std::mem::take(&mut self.foreign);
-        for (at, (learner, theirs)) in foreign {
-            self.compare(learner, at, theirs, out);
-        }
-        let Some((&position, &(index, hash))) = self.checkpoints.last_key_value() else { return };
-        if position == self.shared {
-            return;
-        }
-        self.shared = position;
-        let (me, requests) = (self.config.me, position.beyond(index));
-        for &learner in &self.learners {
-            let checkpoint = ToLearner::Checkpoint { learner: me, index, requests, hash };
-            out.push(Effect::Send(Outbound::Learner(learner, checkpoint)));
-        }
-    }
-
-    fn compare(&mut self, learner: LearnerId, position: Index, hash: u128, out: &mut Vec<Effect>) {
-        if position > self.log.as_ref().map_or(Index::ZERO, StateMachine::position) {
-            if self.foreign.len() < CHECKPOINTS_KEPT {
-                self.foreign.insert(position, (learner, hash));
-            }
-            return;
-        }
-        if let Some(&(index, mine)) = self.checkpoints.get(&position)
-            && mine != hash
-            && !self.diverged
-        {
-            self.diverged = true;
-            out.push(Effect::Event(Event::Diverged { learner, index }));
-            out.push(Effect::Diverged { learner, index });
-        }
-    }
-}
-
-/// Stores the state hash each time the log's position passes a multiple of `every`. So all learners
-/// have hashes for the same positions, wherever they started. The position is the index, unless
-/// there are requests to the keys.
-fn note_checkpoint(
-    checkpoints: &mut BTreeMap<Index, (Index, u128)>,
-    every: u64,
-    before: Index,
-    log: &StateMachine,
-) {
-    let every = every.max(1);
-    if log.position().get() / every == before.get() / every {
-        return;
-    }
-    checkpoints.insert(log.position(), (log.index(), log.hash()));
-    if checkpoints.len() > CHECKPOINTS_KEPT {
-        checkpoints.pop_first();
     }
 }
 

@@ -93,6 +93,8 @@ impl Learner {
             self.fetch_entries(now, from, out);
         } else if let Some(Arriving { state, .. }) = self.arriving.take()
             && let Some(checkpoint) = state.finish()
+            // A snapshot of another slot than announced could take the learner back.
+            && checkpoint.log.slot() == slot
         {
             self.restore(now, from, checkpoint, out);
         }

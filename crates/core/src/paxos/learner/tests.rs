@@ -1,15 +1,18 @@
 //! Tests of the learner: votes arrive in any order, but all learners must deliver the same order.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Effect, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadToken};
+use super::{
+    Effect, EntriesSource, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadToken,
+};
 use crate::kv::{Grant, LeaseId, Request, Tick};
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
-use crate::paxos::log_file::snapshot_of;
+use crate::paxos::log_file::{Marks, StoredEntry, snapshot_of};
 use crate::paxos::message::{
     Accepted, Envelope, Identity, Message, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway,
     ToLearner, ToProposer, Vote,
@@ -1056,6 +1059,43 @@ fn a_damaged_or_older_snapshot_changes_nothing() {
     assert_eq!(lab.status().delivered_slot, slot(30));
     let (older, _) = snapshot_after(20);
     assert_eq!(lab.tell(part_of(8, 20, &older, 0, &older)), []);
+}
+
+#[test]
+fn a_snapshot_of_another_slot_than_announced_changes_nothing() {
+    let mut lab = Lab::formed();
+    for number in 1..=6 {
+        lab.choose(number);
+    }
+    lab.step(Input::Durable(slot(6)));
+    let (older, _) = snapshot_after(2);
+    assert_eq!(lab.tell(part_of(8, 30, &older, 0, &older)), []);
+    assert_eq!(lab.status().delivered_slot, slot(6));
+}
+
+#[test]
+#[should_panic(expected = "only delivered slots are on disk")]
+fn a_host_must_not_report_more_than_was_delivered() {
+    Lab::formed().step(Input::Durable(slot(1)));
+}
+
+#[test]
+fn a_page_for_another_learner_has_its_first_entry_and_as_many_more_as_fit() {
+    let entry = |number| {
+        let Accepted { slot, ballot, batch } = accepted(ballot(5, 1), number);
+        let (first_index, skipped) = (index(number), Vec::new());
+        Arc::new(StoredEntry { slot, ballot, first_index, skipped, at_ms: 0, batch })
+    };
+    let (lab, tail) = (Lab::formed(), (3..=6).map(entry).collect());
+    let page = |from, bytes_max| {
+        let source = lab.learner.find_entries(slot(from), &tail, &Marks::default(), bytes_max)?;
+        let EntriesSource::Memory(entries) = source else { panic!("nothing is on disk") };
+        Some(entries.iter().map(|it| it.slot.get()).collect::<Vec<_>>())
+    };
+    assert_eq!(page(4, 1), Some(vec![4]));
+    assert_eq!(page(4, 2 * (value(4).len() + 64)), Some(vec![4, 5]));
+    assert_eq!(page(4, 10_000), Some(vec![4, 5, 6]));
+    assert_eq!(page(2, 10_000), None);
 }
 
 #[test]

@@ -3,8 +3,12 @@
 //! newer slots.
 
 mod checkpoint;
+mod marks;
 mod retention;
 mod save;
+mod scan;
+mod schedule;
+mod search;
 #[cfg(test)]
 mod tests;
 
@@ -22,9 +26,13 @@ use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Sto
 use super::state_machine::{Delivered, Gaps, StateMachine};
 
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable};
+pub use self::marks::Marks;
 use self::retention::Cuts;
 pub use self::retention::{Cut, Files, Retention};
 pub use self::save::Saving;
+pub use self::scan::LogReader;
+pub use self::schedule::CheckpointSchedule;
+pub use self::search::{FoundCommand, Search};
 
 /// What a learner finds on disk when it starts.
 #[derive(Debug)]

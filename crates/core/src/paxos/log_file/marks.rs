@@ -1,19 +1,19 @@
 //! Remembers where slots are in the log files, so that a read need not begin at the start.
 
-use crate::paxos::log_file::{Cut, Mark};
+use super::{Cut, Mark};
 use crate::types::{Index, Slot};
 
-/// Bytes from one mark to the next, if they are known so densely: of a log that was there at the
-/// start, one of each file is, until scans find more.
+/// The least distance between two marks in a segment, in bytes. After a restart there is only one
+/// mark for each old segment, until scans find more.
 const EVERY_BYTES: u64 = 64 << 10;
 
 /// Marks, in the order of their slots.
 #[derive(Debug, Default)]
-pub(in crate::node::learner) struct Marks(Vec<Mark>);
+pub struct Marks(Vec<Mark>);
 
 impl Marks {
-    /// Adds a mark, unless it stands near behind another one.
-    pub(in crate::node::learner) fn add(&mut self, mark: Mark) {
+    /// Adds a mark, unless it is close to the previous one.
+    pub fn add(&mut self, mark: Mark) {
         let at = self.0.partition_point(|known| known.slot < mark.slot);
         let is_known = self.0.get(at).is_some_and(|known| known.slot == mark.slot);
         let before = at.checked_sub(1).and_then(|at| self.0.get(at));
@@ -26,21 +26,23 @@ impl Marks {
         }
     }
 
-    /// Where to begin for what stands at `slot`; `None` where nothing is known of it.
-    pub(in crate::node::learner) fn before(&self, slot: Slot) -> Option<Mark> {
+    /// The mark at which a scan for `slot` begins. `None` if all marks are after that slot.
+    #[must_use]
+    pub fn before(&self, slot: Slot) -> Option<Mark> {
         let after = self.0.partition_point(|mark| mark.slot <= slot);
         after.checked_sub(1).and_then(|at| self.0.get(at)).copied()
     }
 
-    /// Those that lead to the values from `index` on; for `ZERO` all of them.
-    pub(in crate::node::learner) fn from(&self, index: Index) -> &[Mark] {
+    /// The marks that lead to the values from `index` on. For `ZERO`, all marks.
+    #[must_use]
+    pub fn from(&self, index: Index) -> &[Mark] {
         let after = self.0.partition_point(|mark| mark.index <= index);
         self.0.get(after.saturating_sub(1)..).unwrap_or_default()
     }
 
-    /// Forgets the marks that only lead to what is deleted: the slots before `cut`. The log goes on
-    /// to `durable`.
-    pub(in crate::node::learner) fn delete_before(&mut self, cut: Cut, durable: Slot) {
+    /// Forgets the marks that lead only to the slots before `cut`, which are deleted. `durable` is
+    /// the last slot on disk.
+    pub fn delete_before(&mut self, cut: Cut, durable: Slot) {
         if durable <= cut.slot {
             return self.0.clear();
         }
@@ -49,8 +51,9 @@ impl Marks {
         self.0.retain(|mark| mark.position.generation.get() >= cut.segment);
     }
 
-    /// All of them.
-    pub(in crate::node::learner) fn all(&self) -> &[Mark] {
+    /// All marks.
+    #[must_use]
+    pub fn all(&self) -> &[Mark] {
         &self.0
     }
 }

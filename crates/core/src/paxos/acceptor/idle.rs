@@ -1,0 +1,98 @@
+//! The answer of an idle acceptor to a learner that asks for its highest vote.
+//!
+//! The host takes an [`IdleAcceptor`] after each sync. While no request waits, the acceptor would
+//! answer from the same state. So the host can answer without waking the thread of the journal.
+
+use super::{Acceptor, Reply, Request, Standing};
+use crate::paxos::message::ToAcceptor;
+use crate::types::{Bug, EpochId, Slot, planted};
+
+/// The part of an acceptor's state that linearizable reads need. The default answers nothing.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct IdleAcceptor {
+    /// The epoch in which the acceptor votes, if any.
+    votes_in: Option<EpochId>,
+    highest_vote: Slot,
+}
+
+impl IdleAcceptor {
+    /// The state of `acceptor`. Take it after a sync, and before any reply of that turn leaves.
+    #[must_use]
+    pub fn of(acceptor: &Acceptor) -> Self {
+        let votes_in = match acceptor.standing() {
+            Standing::Member(epoch) => Some(epoch),
+            Standing::Unformed | Standing::Stranger(_) | Standing::Outdated(_) => None,
+        };
+        Self { votes_in, highest_vote: acceptor.highest_vote() }
+    }
+
+    /// The reply to `request`, in the epoch of the request. Returns `None` if the acceptor itself
+    /// must handle the request.
+    #[must_use]
+    pub fn answer(&self, request: &Request) -> Option<Reply> {
+        let ToAcceptor::HighestVote { nonce } = request.message else { return None };
+        let votes = self.votes_in == Some(request.epoch?) || planted(Bug::IdleInAnyEpoch);
+        votes.then_some(Reply::HighestVote { nonce, slot: self.highest_vote })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::acceptor::AcceptorConfig;
+    use crate::paxos::fixture::*;
+    use crate::types::StorageId;
+
+    #[test]
+    fn a_member_answers_only_the_question_for_its_highest_vote_in_its_epoch() {
+        let mut member = formed_with(directory(4));
+        let (ballot, first_unchosen, batch) = (ballot(5, 1), slot(1), batch("a"));
+        let accept =
+            ToAcceptor::Accept { ballot, slot: slot(3), first_unchosen, learner: None, batch };
+        tell(&mut member, accept);
+        let idle = IdleAcceptor::of(&member);
+
+        assert_eq!(idle.answer(&question()), Some(Reply::HighestVote { nonce: 3, slot: slot(3) }));
+        for epoch in [None, Some(successor(&epoch(), &ACCEPTORS, 9).id())] {
+            assert_eq!(idle.answer(&Request { epoch, ..question() }), None);
+        }
+        assert_eq!(idle.answer(&request_of(ToAcceptor::Fetch { from_slot: slot(1) })), None);
+    }
+
+    #[test]
+    fn an_acceptor_that_does_not_vote_answers_nothing() {
+        let stranger = formed_with(empty_directory(4));
+        let mut outdated = formed_with(directory(4));
+        tell(&mut outdated, ToAcceptor::Remembered { ballot: ballot(5, 1), slot: slot(1) });
+        for acceptor in [stranger, outdated] {
+            assert_eq!(IdleAcceptor::of(&acceptor).answer(&question()), None);
+        }
+        assert_eq!(IdleAcceptor::default().answer(&question()), None);
+    }
+
+    fn formed_with(storage: StorageId) -> Acceptor {
+        let mut formed = Acceptor::new(AcceptorConfig {
+            me: acceptor(4),
+            cluster: CLUSTER.to_owned(),
+            storage,
+            page_bytes: 100,
+            accept_window_slots: 10,
+            trim_slots: 1,
+            asks_to_vote: false,
+        });
+        tell(&mut formed, ToAcceptor::Form { epoch: epoch() });
+        formed
+    }
+
+    fn tell(acceptor: &mut Acceptor, message: ToAcceptor) {
+        drop(acceptor.step(&request_of(message)));
+    }
+
+    fn question() -> Request {
+        request_of(ToAcceptor::HighestVote { nonce: 3 })
+    }
+
+    fn request_of(message: ToAcceptor) -> Request {
+        Request { from: node(7), epoch: Some(epoch().id()), message }
+    }
+}

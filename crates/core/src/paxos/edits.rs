@@ -1,0 +1,373 @@
+//! Decides how the members follow an edit of the configuration file.
+//!
+//! Each proposer remembers what changed in its file while it ran, until the cluster has it. A
+//! proposer that starts remembers nothing, so a file that differs from the cluster changes nothing
+//! by itself. By gossip, the proposers tell each other which members their files list. The leader
+//! begins the change when all proposers of its file list the same ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::hash::Hasher as _;
+use std::str::FromStr;
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::proposer::{ChangeMembers, Members};
+use crate::types::{AcceptorId, Bug, Epoch, LearnerId, NodeId, planted};
+
+/// The key under which a proposer publishes [`Edits::report`] by gossip.
+pub const REPORT_KEY: &str = "file_members";
+
+/// The most nodes in a report, which has to fit into one value of gossip. The cluster takes further
+/// ones in a second change.
+const REPORTED_MAX: usize = 20;
+
+/// The members that the file of this proposer lists, and listed before.
+#[derive(Debug, Clone)]
+pub struct Edits {
+    /// What the file listed when the cluster last had every edit.
+    before: Members,
+    /// What the file lists now.
+    now: Members,
+    /// The newest epoch that this proposer has been in.
+    epoch: u64,
+    /// The acceptors of all epochs that this proposer has been in.
+    voted: BTreeSet<AcceptorId>,
+}
+
+/// The nodes that an edit adds to the members, and those that it removes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Difference {
+    added: BTreeSet<NodeId>,
+    removed: BTreeSet<NodeId>,
+}
+
+/// What a proposer tells the others of its file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Report {
+    /// A digest of the members that the file lists.
+    listed: u64,
+    /// The epoch that does not have this difference yet.
+    epoch: u64,
+    difference: Difference,
+}
+
+/// An edit that the cluster does not have yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Edit {
+    /// The members that the cluster gets.
+    pub next: Members,
+    /// The proposers that run with another file, the new members that are not up, and a leader that
+    /// the file does not list.
+    pub waits_for: BTreeSet<NodeId>,
+}
+
+/// What a proposer knows of the other nodes, from its file and from gossip.
+#[derive(Debug, Clone, Default)]
+pub struct OtherNodes<'a> {
+    /// The proposers that the file lists, except this one.
+    pub proposers: BTreeSet<NodeId>,
+    /// What the nodes have published under [`REPORT_KEY`].
+    pub reports: BTreeMap<NodeId, &'a str>,
+    /// The nodes that seem to be up.
+    pub up: BTreeSet<NodeId>,
+    /// The leader, if the file does not list it. It runs with another file, and misses the edit.
+    pub unlisted_leader: Option<NodeId>,
+}
+
+impl Edits {
+    /// The state of a proposer that starts with a file that lists the members `now`.
+    #[must_use]
+    pub fn new(now: Members) -> Self {
+        Self { before: now.clone(), now, epoch: 0, voted: BTreeSet::new() }
+    }
+
+    /// The file has changed, and lists these members. `epoch` is the proposer's, if it knows one.
+    pub fn follow(&mut self, listed: Members, epoch: Option<&Epoch>) {
+        self.now = listed;
+        if let Some(epoch) = epoch {
+            self.settle(epoch);
+        }
+    }
+
+    /// The cluster is in this epoch. If the epoch has the edit, the proposer forgets the edit, so
+    /// that a later command can undo it. It also forgets the edit if it has missed an epoch,
+    /// because that epoch may have had the edit.
+    pub fn settle(&mut self, epoch: &Epoch) {
+        let has_missed = self.epoch > 0 && epoch.number() > self.epoch + 1;
+        self.epoch = epoch.number();
+        self.voted.extend(epoch.acceptors.keys());
+        let present = Members::of(epoch);
+        if has_missed || self.applied(&self.difference(), &present) == present {
+            self.before = self.now.clone();
+        }
+        if planted(Bug::FollowUneditedFile) {
+            self.before = present;
+        }
+    }
+
+    /// Whether this proposer has seen `acceptor` as a member.
+    #[must_use]
+    pub fn has_voted(&self, acceptor: NodeId) -> bool {
+        self.voted.contains(&AcceptorId(acceptor))
+    }
+
+    /// What this proposer tells the others about its file, while the cluster is in `epoch`.
+    #[must_use]
+    pub fn report(&self, epoch: &Epoch) -> String {
+        self.own_report(epoch.number()).to_string()
+    }
+
+    /// What the file asks for and the cluster does not have, if anything.
+    #[must_use]
+    pub fn pending(&self, epoch: &Epoch, others: &OtherNodes<'_>) -> Option<Edit> {
+        let mine = self.own_report(epoch.number());
+        let report_of = |node: &NodeId| Some((*node, others.reports.get(node)?.parse().ok()?));
+        let mut alike: BTreeMap<NodeId, Report> =
+            others.proposers.iter().filter_map(report_of).collect();
+        alike.retain(|_, theirs| theirs.listed == mine.listed);
+        let present = Members::of(epoch);
+        let mut next = self.applied(&mine.difference, &present);
+        // A leader that has started since the edit hears of it from the others.
+        for theirs in alike.values().filter(|theirs| theirs.epoch == mine.epoch) {
+            next = self.applied(&theirs.difference, &next);
+        }
+        if next == present {
+            return None;
+        }
+        let differs = |node: &&NodeId| !alike.contains_key(node) && !planted(Bug::FollowOneFile);
+        let new: BTreeSet<NodeId> = nodes(&next).difference(&nodes(&present)).copied().collect();
+        let waits_for = others.proposers.iter().filter(differs).chain(new.difference(&others.up));
+        Some(Edit { waits_for: waits_for.copied().chain(others.unlisted_leader).collect(), next })
+    }
+
+    fn difference(&self) -> Difference {
+        let (before, now) = (nodes(&self.before), nodes(&self.now));
+        Difference {
+            added: now.difference(&before).copied().collect(),
+            removed: before.difference(&now).copied().collect(),
+        }
+    }
+
+    /// The members after this difference, as far as this file agrees with it.
+    fn applied(&self, difference: &Difference, present: &Members) -> Members {
+        let mut next = present.clone();
+        for &node in &difference.added {
+            if self.now.acceptors.contains(&AcceptorId(node)) {
+                next.acceptors.insert(AcceptorId(node));
+            } else if self.now.learners.contains(&LearnerId(node)) {
+                next.learners.insert(LearnerId(node));
+            }
+        }
+        let listed = nodes(&self.now);
+        for &node in difference.removed.difference(&listed) {
+            next.acceptors.remove(&AcceptorId(node));
+            next.learners.remove(&LearnerId(node));
+        }
+        next
+    }
+
+    fn own_report(&self, epoch: u64) -> Report {
+        let mut digest = Xxh3::new();
+        for acceptor in &self.now.acceptors {
+            digest.write(&[b'a', acceptor.node().get()]);
+        }
+        for learner in &self.now.learners {
+            digest.write(&[b'l', learner.node().get()]);
+        }
+        Report { listed: digest.finish(), epoch, difference: self.difference() }
+    }
+}
+
+impl Edit {
+    /// The change that the leader begins in `epoch`. Absent while the edit waits for a node.
+    #[must_use]
+    pub fn change(&self, epoch: &Epoch) -> Option<ChangeMembers> {
+        self.waits_for.is_empty().then(|| ChangeMembers {
+            epoch: epoch.number(),
+            members: self.next.clone(),
+            renewed: BTreeSet::new(),
+        })
+    }
+
+    /// The nodes that are members only after the edit, and those that are only before it.
+    #[must_use]
+    pub fn against(&self, epoch: &Epoch) -> (Vec<NodeId>, Vec<NodeId>) {
+        let (present, next) = (nodes(&Members::of(epoch)), nodes(&self.next));
+        let added = next.difference(&present).copied().collect();
+        (added, present.difference(&next).copied().collect())
+    }
+}
+
+fn nodes(members: &Members) -> BTreeSet<NodeId> {
+    let acceptors = members.acceptors.iter().map(|it| it.node());
+    acceptors.chain(members.learners.iter().map(|it| it.node())).collect()
+}
+
+impl fmt::Display for Report {
+    /// For example `83b1c20f5a6d7e94 1 +11 -4`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { listed, epoch, difference } = self;
+        write!(f, "{listed:016x} {epoch}")?;
+        let added = difference.added.iter().map(|node| ('+', node));
+        let removed = difference.removed.iter().map(|node| ('-', node));
+        added.chain(removed).take(REPORTED_MAX).try_for_each(|(sign, it)| write!(f, " {sign}{it}"))
+    }
+}
+
+impl FromStr for Report {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let mut words = text.split(' ');
+        let listed = words.next().and_then(|word| u64::from_str_radix(word, 16).ok()).ok_or(())?;
+        let epoch = words.next().and_then(|word| word.parse().ok()).ok_or(())?;
+        let mut difference = Difference::default();
+        for word in words {
+            let (is_added, node) = match word.strip_prefix('+') {
+                Some(node) => (true, node),
+                None => (false, word.strip_prefix('-').ok_or(())?),
+            };
+            let node = NodeId::new(node.parse().map_err(|_| ())?).map_err(|_| ())?;
+            let side = if is_added { &mut difference.added } else { &mut difference.removed };
+            side.insert(node);
+        }
+        Ok(Self { listed, epoch, difference })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Ballot, Incarnation, LogLimits, ProposerId, Slot, StorageId, Succession};
+
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    fn members(acceptors: &[u64], learners: &[u64]) -> Members {
+        Members {
+            acceptors: acceptors.iter().map(|&id| AcceptorId(node(id))).collect(),
+            learners: learners.iter().map(|&id| LearnerId(node(id))).collect(),
+        }
+    }
+
+    fn epoch(acceptors: &[u64], learners: &[u64]) -> Epoch {
+        let Members { acceptors, learners } = members(acceptors, learners);
+        let storage = StorageId(uuid::Uuid::nil());
+        Epoch {
+            cluster: "paxos".to_owned(),
+            acceptors: acceptors.into_iter().map(|id| (id, storage)).collect(),
+            learners,
+            limits: LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 },
+            succession: None,
+        }
+    }
+
+    /// A file that listed the acceptors `before`, and now lists `now`.
+    fn edited(before: &[u64], now: &[u64]) -> Edits {
+        Edits {
+            before: members(before, &[7]),
+            now: members(now, &[7]),
+            epoch: 1,
+            voted: BTreeSet::new(),
+        }
+    }
+
+    /// The pending edit, if the file lists the proposers 2 and 3 too. `nodes` are up, each with the
+    /// report of its file.
+    fn pending(edits: &Edits, epoch: &Epoch, nodes: &[(u64, Option<Report>)]) -> Option<Edit> {
+        let text =
+            |(id, report): &(u64, Option<Report>)| Some((node(*id), report.as_ref()?.to_string()));
+        let texts: Vec<_> = nodes.iter().filter_map(text).collect();
+        let reports = texts.iter().map(|(id, text)| (*id, text.as_str())).collect();
+        let up = nodes.iter().map(|(id, _)| node(*id)).collect();
+        edits.pending(epoch, &OtherNodes { reports, up, ..others() })
+    }
+
+    fn others() -> OtherNodes<'static> {
+        OtherNodes { proposers: [node(2), node(3)].into(), ..OtherNodes::default() }
+    }
+
+    #[test]
+    fn an_edit_waits_for_every_proposer_and_for_new_acceptors() {
+        let (old, new) = (edited(&[4, 5, 6], &[4, 5, 6]), edited(&[4, 5, 6], &[5, 6, 10]));
+        let epoch = epoch(&[4, 5, 6], &[7]);
+        let pending = |nodes: &[(u64, Option<Report>)]| {
+            let edit = pending(&new, &epoch, nodes).unwrap();
+            assert_eq!(edit.change(&epoch).is_some(), edit.waits_for.is_empty());
+            assert_eq!(edit.next, members(&[5, 6, 10], &[7]));
+            assert_eq!(edit.against(&epoch), (vec![node(10)], vec![node(4)]));
+            edit.waits_for.iter().map(|it| it.get()).collect::<Vec<_>>()
+        };
+        let (behind, same) = (Some(old.own_report(1)), Some(new.own_report(1)));
+        assert_eq!(pending(&[(2, same.clone()), (3, behind)]), [3, 10]);
+        assert_eq!(pending(&[(2, same.clone()), (3, None), (10, None)]), [3]);
+        assert_eq!(pending(&[(2, same.clone()), (3, same), (10, None)]), [0; 0]);
+    }
+
+    #[test]
+    fn an_edit_waits_for_a_leader_that_the_file_does_not_list() {
+        let others = OtherNodes { unlisted_leader: Some(node(3)), ..OtherNodes::default() };
+        let edit = edited(&[4, 5], &[4]).pending(&epoch(&[4, 5], &[7]), &others).unwrap();
+        assert_eq!(edit.waits_for, [node(3)].into());
+    }
+
+    #[test]
+    fn a_file_that_differs_from_the_cluster_changes_nothing_by_itself() {
+        let edits = edited(&[4, 5, 6], &[4, 5, 6]);
+        let all = [(2, Some(edits.own_report(2))), (3, Some(edits.own_report(2)))];
+        assert_eq!(pending(&edits, &epoch(&[5, 6, 10], &[7, 8]), &all), None);
+    }
+
+    #[test]
+    fn a_leader_that_started_after_the_edit_hears_of_it() {
+        let (started, witness) = (edited(&[4, 5], &[4, 5]), edited(&[4, 5, 6], &[4, 5]));
+        let present = epoch(&[4, 5, 6], &[7]);
+        let heard = |epoch: u64| {
+            let reports = [(2, Some(witness.own_report(epoch))), (3, Some(started.own_report(1)))];
+            pending(&started, &present, &reports)
+        };
+        assert_eq!(heard(1).unwrap().next, members(&[4, 5], &[7]));
+        // The other one has not looked at the new epoch yet, and may find its edit done.
+        assert_eq!(heard(0), None);
+    }
+
+    #[test]
+    fn an_edit_that_was_carried_out_or_taken_back_is_forgotten() {
+        let mut edits = edited(&[4, 5, 6], &[4, 5, 6, 10]);
+        edits.settle(&epoch(&[4, 5, 6], &[7]));
+        assert_eq!(edits.difference().added, [node(10)].into());
+        edits.settle(&epoch(&[4, 5, 6, 10], &[7]));
+        assert_eq!(edits.difference(), Difference::default());
+        // A command removes it again, although the file lists it.
+        assert_eq!(edits.pending(&epoch(&[4, 5, 6], &[7]), &OtherNodes::default()), None);
+        let mut late = edited(&[4, 5, 6], &[4, 5, 6, 10]);
+        let mut third = epoch(&[4, 5, 6], &[7]);
+        let proposer = ProposerId(node(1));
+        let ballot = Ballot { round: 1, proposer, incarnation: Incarnation(1) };
+        third.succession =
+            Some(Succession { number: 3, founded: third.digest(), seal: Slot::FIRST, ballot });
+        late.settle(&third);
+        assert_eq!(late.difference(), Difference::default(), "the second epoch may have had it");
+        let back = Edits { now: members(&[4, 5, 6], &[7]), ..edited(&[4, 5, 6], &[4, 5]) };
+        assert_eq!(back.difference(), Difference::default());
+    }
+
+    #[test]
+    fn a_report_reads_back_and_fits_into_gossip() {
+        let all: Vec<u64> = (4..=99).collect();
+        let long = edited(&all, &[1]).own_report(u64::MAX).to_string();
+        assert!(long.len() <= 128, "{long}");
+        assert_eq!(long.parse::<Report>().unwrap().difference.removed.len(), 19);
+        let report = edited(&[4, 5, 6], &[5, 6, 10]).own_report(2);
+        assert!(report.to_string().ends_with(" 2 +10 -4"), "{report}");
+        assert_eq!(report.to_string().parse(), Ok(report));
+        for wrong in ["", "12", "12 x", "12 1 10", "12 1 +0", "12 1 +10 "] {
+            assert_eq!(wrong.parse::<Report>(), Err(()), "{wrong:?}");
+        }
+        let others = OtherNodes { reports: [(node(2), "wrong")].into(), ..others() };
+        let edit = edited(&[4], &[5]).pending(&epoch(&[4], &[7]), &others).unwrap();
+        assert_eq!(edit.waits_for, [node(2), node(3), node(5)].into());
+    }
+}

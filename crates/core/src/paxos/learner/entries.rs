@@ -1,0 +1,124 @@
+//! Decides what to send to a learner that catches up: a page of entries, or a part of a snapshot.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::{Effect, Learner};
+use crate::paxos::journal::JournalError;
+use crate::paxos::log_file::{LogReader, Mark, Marks, StoredEntry};
+use crate::paxos::message::{Accepted, Outbound, SnapshotPart, ToLearner};
+use crate::types::{Bug, LearnerId, Slot, planted};
+
+/// Bytes that an entry needs in a message besides its batch.
+const ENTRY_BYTES: usize = 64;
+
+/// Where the entries for [`Effect::SendEntries`] are.
+#[derive(Debug)]
+pub enum EntriesSource {
+    /// In memory. This is the page to send.
+    Memory(Vec<Accepted>),
+    /// On disk.
+    Disk(DiskEntries),
+}
+
+/// A page of entries that the host must read from disk.
+#[derive(Debug, Clone, Copy)]
+pub struct DiskEntries {
+    /// Where the scan begins.
+    pub mark: Mark,
+    from_slot: Slot,
+    durable: Slot,
+    bytes_max: usize,
+}
+
+impl Learner {
+    /// The message that brings `entries` to another learner. It says how far this one could go on.
+    #[must_use]
+    pub fn entries_message(&self, entries: Vec<Accepted>) -> ToLearner {
+        ToLearner::Entries { learner: self.config.me, entries, delivered_slot: self.durable }
+    }
+
+    /// Finds a page of about `bytes_max` bytes that begins at `from_slot`. `tail` has the entries
+    /// that the host keeps in memory, oldest first. Returns `None` if the slot is nowhere.
+    #[must_use]
+    pub fn find_entries(
+        &self,
+        from_slot: Slot,
+        tail: &VecDeque<Arc<StoredEntry>>,
+        marks: &Marks,
+        bytes_max: usize,
+    ) -> Option<EntriesSource> {
+        let Ok(first) = tail.binary_search_by_key(&from_slot, |entry| entry.slot) else {
+            let (mark, durable) = (marks.before(from_slot)?, self.durable);
+            return Some(EntriesSource::Disk(DiskEntries { mark, from_slot, durable, bytes_max }));
+        };
+        let mut page = PageBuilder::new(bytes_max);
+        for entry in tail.range(first..) {
+            if !page.add(entry) {
+                break;
+            }
+        }
+        Some(EntriesSource::Memory(page.entries))
+    }
+
+    /// Another learner asks for the slots from `from_slot` on. If a snapshot is on its way there,
+    /// `part` is the next part of it.
+    pub(super) fn on_fetch_entries(
+        &self,
+        to: LearnerId,
+        from_slot: Slot,
+        part: Option<SnapshotPart>,
+    ) -> Effect {
+        let (deleted, _) = self.deleted;
+        if from_slot <= deleted {
+            let part = part.filter(|part| part.slot == deleted);
+            let part = part.unwrap_or(SnapshotPart { slot: deleted, offset: 0 });
+            Effect::SendSnapshot { to, part }
+        } else if self.durable >= from_slot {
+            Effect::SendEntries { to, from_slot }
+        } else {
+            // Answer at once, so that the other learner can ask somebody else.
+            Effect::Send(Outbound::Learner(to, self.entries_message(Vec::new())))
+        }
+    }
+}
+
+impl DiskEntries {
+    /// Reads the page. Also returns the marks of the batches that were read on the way.
+    ///
+    /// # Errors
+    /// When the log cannot be read, or was deleted there.
+    pub fn read(self, reader: &impl LogReader) -> Result<(Vec<Accepted>, Vec<Mark>), JournalError> {
+        let mut page = PageBuilder::new(self.bytes_max);
+        let passed = reader.scan(self.mark, |entry| {
+            entry.slot < self.from_slot || (page.add(&entry) && entry.slot < self.durable)
+        })?;
+        Ok((page.entries, passed))
+    }
+}
+
+/// Collects the entries for one message.
+struct PageBuilder {
+    entries: Vec<Accepted>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl PageBuilder {
+    const fn new(bytes_max: usize) -> Self {
+        Self { entries: Vec::new(), bytes: 0, bytes_max }
+    }
+
+    /// Adds `entry`, unless the page would become too long. Returns whether it was added.
+    fn add(&mut self, entry: &StoredEntry) -> bool {
+        self.bytes += entry.batch.len() + ENTRY_BYTES;
+        // The first entry always fits, or the other learner would never get past it.
+        let is_first = self.entries.is_empty() && !planted(Bug::StallAtLargeEntry);
+        if self.bytes > self.bytes_max && !is_first {
+            return false;
+        }
+        let batch = entry.batch.clone();
+        self.entries.push(Accepted { slot: entry.slot, ballot: entry.ballot, batch });
+        true
+    }
+}

@@ -1,0 +1,121 @@
+//! Holds the reads that a learner has let in, until each may be answered.
+//!
+//! A linearizable read waits for a round of the acceptors. Any read can also wait for an index, so
+//! that its caller sees its own write.
+
+use std::collections::BTreeMap;
+
+use super::{Input, ReadToken};
+use crate::types::{Bug, Index, planted};
+
+/// The reads that wait. `T` is what the host needs to answer one.
+#[derive(Debug)]
+pub struct ReadQueue<T> {
+    /// The reads that wait for [`Effect::Ready`](super::Effect::Ready), each with its index.
+    until_ready: BTreeMap<ReadToken, (Index, T)>,
+    /// The reads that wait only for their index.
+    until_delivered: BTreeMap<(Index, ReadToken), T>,
+    last_token: u64,
+}
+
+impl<T> Default for ReadQueue<T> {
+    fn default() -> Self {
+        Self { until_ready: BTreeMap::new(), until_delivered: BTreeMap::new(), last_token: 0 }
+    }
+}
+
+impl<T> ReadQueue<T> {
+    /// Adds a linearizable read that must also contain the index `after`. Returns the input for
+    /// the learner.
+    #[must_use]
+    pub fn push_linearizable(&mut self, after: Index, read: T) -> Input {
+        let token = self.next_token();
+        self.until_ready.insert(token, (after, read));
+        Input::Read(token)
+    }
+
+    /// Adds a stale read that must contain the index `after`. Call [`ReadQueue::pop_delivered`]
+    /// afterwards.
+    pub fn push_stale(&mut self, after: Index, read: T) {
+        let after = if planted(Bug::IgnoreAfter) { Index::ZERO } else { after };
+        let token = self.next_token();
+        self.until_delivered.insert((after, token), read);
+    }
+
+    /// Handles [`Effect::Ready`](super::Effect::Ready). Returns the read if it may be answered now.
+    pub fn on_ready(&mut self, token: ReadToken, index: Index) -> Option<T> {
+        let (after, read) = self.until_ready.remove(&token)?;
+        if after <= index {
+            return Some(read);
+        }
+        self.until_delivered.insert((after, token), read);
+        None
+    }
+
+    /// Takes the next read that may be answered with the values through `delivered`.
+    pub fn pop_delivered(&mut self, delivered: Index) -> Option<T> {
+        let first = self.until_delivered.first_entry()?;
+        (first.key().0 <= delivered).then(|| first.remove())
+    }
+
+    /// Drops the reads whose callers have gone. Returns the inputs for the learner.
+    #[must_use]
+    pub fn forget(&mut self, is_abandoned: impl Fn(&T) -> bool) -> Vec<Input> {
+        self.until_delivered.retain(|_, read| !is_abandoned(read));
+        let mut inputs = Vec::new();
+        self.until_ready.retain(|&token, (_, read)| {
+            let is_gone = is_abandoned(read);
+            inputs.extend(is_gone.then_some(Input::Forget(token)));
+            !is_gone
+        });
+        inputs
+    }
+
+    /// How many reads wait.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.until_ready.len() + self.until_delivered.len()
+    }
+
+    fn next_token(&mut self) -> ReadToken {
+        self.last_token += 1;
+        ReadToken(self.last_token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_waits_for_its_round_and_for_its_index() {
+        let mut queue = ReadQueue::default();
+        let plain = token_of(&queue.push_linearizable(Index::ZERO, "plain"));
+        let later = token_of(&queue.push_linearizable(Index::new(5), "later"));
+        queue.push_stale(Index::new(4), "stale");
+        assert_eq!(queue.pop_delivered(Index::new(3)), None);
+        assert_eq!(queue.on_ready(plain, Index::new(3)), Some("plain"));
+        assert_eq!(queue.on_ready(later, Index::new(3)), None);
+        assert_eq!(queue.pop_delivered(Index::new(4)), Some("stale"));
+        assert_eq!(queue.pop_delivered(Index::new(4)), None);
+        assert_eq!(queue.pop_delivered(Index::new(5)), Some("later"));
+    }
+
+    #[test]
+    fn an_abandoned_read_is_dropped_and_the_learner_forgets_it() {
+        let mut queue = ReadQueue::default();
+        let gone = token_of(&queue.push_linearizable(Index::ZERO, "gone"));
+        let kept = token_of(&queue.push_linearizable(Index::ZERO, "kept"));
+        queue.push_stale(Index::FIRST, "gone");
+        let inputs = queue.forget(|read| *read == "gone");
+        assert!(matches!(inputs[..], [Input::Forget(token)] if token == gone));
+        assert_eq!(queue.waiting(), 1);
+        assert_eq!(queue.on_ready(gone, Index::FIRST), None);
+        assert_eq!(queue.on_ready(kept, Index::FIRST), Some("kept"));
+    }
+
+    fn token_of(input: &Input) -> ReadToken {
+        let Input::Read(token) = input else { panic!("it is no read") };
+        *token
+    }
+}

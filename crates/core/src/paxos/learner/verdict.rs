@@ -1,0 +1,141 @@
+//! Decides what a learner says about a write: applied, not applied, pending or unknown.
+//!
+//! "Not applied" is final, so a learner says it only if it is certain. The sessions know recent
+//! outcomes. For older ones the host searches the log, which proves nothing if a part is deleted.
+
+use super::Learner;
+use crate::paxos::log_file::FoundCommand;
+use crate::paxos::state_machine::Outcome;
+use crate::types::{Ballot, Bug, CommandId, Slot, planted};
+
+/// What the sessions know of a command. If the command is pending and its gateway has restarted,
+/// the second part is the id with which it can be cancelled.
+pub type Known = (Outcome, Option<CommandId>);
+
+/// What a learner says about a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Verdict {
+    /// What became of the command.
+    pub outcome: Outcome,
+    /// The slot in which a search has found it, and the ballot at which that slot was chosen.
+    pub chosen: Option<(Slot, Ballot)>,
+    /// The id to cancel, if nobody repeats the command any more. That makes its outcome final.
+    pub cancel: Option<CommandId>,
+}
+
+/// What follows from the sessions alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Inquiry {
+    /// The learner knows no session of the command.
+    NotFound,
+    /// The sessions are enough.
+    Decided(Verdict),
+    /// The host must search the log for the command.
+    NeedsSearch(Undecided),
+}
+
+/// A command whose verdict depends on a search of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Undecided {
+    /// The id to cancel, if the command is pending. Absent if its outcome is forgotten.
+    orphan: Option<CommandId>,
+}
+
+impl Learner {
+    /// What the sessions know of the command with this request id. Call this when a linearizable
+    /// read is ready.
+    #[must_use]
+    pub fn look_up(&self, request: CommandId) -> Known {
+        let Some(log) = &self.log else { return (Outcome::Unknown, None) };
+        let outcome = log.look_up(request);
+        (outcome, if outcome == Outcome::Pending { log.orphan(request) } else { None })
+    }
+}
+
+impl Inquiry {
+    /// The next step after [`Learner::look_up`].
+    #[must_use]
+    pub fn of(known: Known) -> Self {
+        match known {
+            (Outcome::Unknown, _) => Self::NotFound,
+            (Outcome::Forgotten, _) => Self::NeedsSearch(Undecided { orphan: None }),
+            (Outcome::Pending, orphan @ Some(_)) => Self::NeedsSearch(Undecided { orphan }),
+            // A cancellation itself adds no value.
+            (outcome, _) if outcome.is_of_target() => {
+                Self::Decided(Verdict::of(Outcome::NotApplied))
+            }
+            (outcome, _) => Self::Decided(Verdict::of(outcome)),
+        }
+    }
+}
+
+impl Undecided {
+    /// The verdict after the search. `deleted` is the last deleted slot. Read it after the search,
+    /// because slots can be deleted meanwhile.
+    #[must_use]
+    pub fn decide(self, found: Option<FoundCommand>, deleted: Slot) -> Verdict {
+        if let Some(FoundCommand { outcome, slot, ballot }) = found {
+            return Verdict { chosen: Some((slot, ballot)), ..Verdict::of(outcome) };
+        }
+        let is_whole = deleted == Slot::ZERO || planted(Bug::DenyDeleted);
+        match self.orphan {
+            // The sessions refuse a forgotten command, so it cannot be applied later.
+            None if is_whole => Verdict::of(Outcome::NotApplied),
+            // The command may have been applied in an earlier session, which is evicted by now. A
+            // cancellation would not know that. The first session has no earlier one.
+            Some(target) if is_whole || target.session == target.session.life() => {
+                Verdict { cancel: Some(target), ..Verdict::of(Outcome::Pending) }
+            }
+            None | Some(_) => Verdict::of(Outcome::Unknown),
+        }
+    }
+}
+
+impl Verdict {
+    const fn of(outcome: Outcome) -> Self {
+        Self { outcome, chosen: None, cancel: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::fixture::*;
+    use crate::types::Index;
+
+    #[test]
+    fn a_forgotten_command_is_not_applied_only_if_the_whole_log_lacks_it() {
+        let forgotten = undecided((Outcome::Forgotten, None));
+        assert_eq!(forgotten.decide(None, Slot::ZERO), Verdict::of(Outcome::NotApplied));
+        assert_eq!(forgotten.decide(None, slot(1)), Verdict::of(Outcome::Unknown));
+        let outcome = Outcome::Applied { first: Index::FIRST, last: Index::FIRST };
+        let found = FoundCommand { outcome, slot: slot(2), ballot: ballot(5, 1) };
+        let chosen = Some((slot(2), ballot(5, 1)));
+        let applied = Verdict { outcome, chosen, cancel: None };
+        assert_eq!(forgotten.decide(Some(found), slot(1)), applied);
+    }
+
+    #[test]
+    fn an_orphan_is_cancelled_only_if_no_earlier_session_can_have_applied_it() {
+        let first = command_id(1, 4);
+        let second = CommandId { session: first.session.successor(), ..first };
+        let decide =
+            |target, deleted| undecided((Outcome::Pending, Some(target))).decide(None, deleted);
+        assert_eq!(decide(first, slot(1)).cancel, Some(first));
+        assert_eq!(decide(second, Slot::ZERO).cancel, Some(second));
+        assert_eq!(decide(second, slot(1)), Verdict::of(Outcome::Unknown));
+    }
+
+    #[test]
+    fn the_sessions_decide_the_other_cases() {
+        let decided = |outcome| Inquiry::Decided(Verdict::of(outcome));
+        assert_eq!(Inquiry::of((Outcome::Unknown, None)), Inquiry::NotFound);
+        assert_eq!(Inquiry::of((Outcome::Pending, None)), decided(Outcome::Pending));
+        assert_eq!(Inquiry::of((Outcome::TargetForgotten, None)), decided(Outcome::NotApplied));
+    }
+
+    fn undecided(known: Known) -> Undecided {
+        let Inquiry::NeedsSearch(undecided) = Inquiry::of(known) else { panic!("no search") };
+        undecided
+    }
+}

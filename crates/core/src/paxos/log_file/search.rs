@@ -1,0 +1,99 @@
+//! Searches a learner's log for a command, the newest slots first.
+
+use std::sync::Arc;
+
+use super::{LogReader, Mark, StoredEntry};
+use crate::paxos::journal::JournalError;
+use crate::paxos::state_machine::Outcome;
+use crate::types::{Ballot, CommandId, Slot};
+
+/// Where the delivered slots are, from some index on.
+#[derive(Debug, Clone)]
+pub struct Search {
+    /// The positions on disk, in ascending order.
+    pub marks: Vec<Mark>,
+    /// Everything through this slot is on disk.
+    pub durable: Slot,
+    /// The entries in memory, oldest first.
+    pub tail: Vec<Arc<StoredEntry>>,
+}
+
+/// A command that was found in the delivered slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FoundCommand {
+    /// `Applied`, or `Unknown` if it added no value: it repeated another request, was cancelled or
+    /// was refused.
+    pub outcome: Outcome,
+    /// The slot that contains it.
+    pub slot: Slot,
+    /// The ballot at which the slot was chosen.
+    pub ballot: Ballot,
+}
+
+impl Search {
+    /// The slot before which a scan of the disk must stop. It is in memory, or not written yet.
+    #[must_use]
+    pub fn disk_end(&self) -> Slot {
+        let unwritten = self.durable.next();
+        self.tail.first().map_or(unwritten, |entry| entry.slot.min(unwritten))
+    }
+
+    /// Looks for the command with this request id. It begins with the newest slots, because callers
+    /// mostly ask about recent writes. It ends at a mark that was deleted meanwhile (`is_deleted`).
+    ///
+    /// # Errors
+    /// When the log cannot be read back as it was written.
+    pub fn find(
+        self,
+        request: CommandId,
+        reader: &impl LogReader,
+        is_deleted: impl Fn(Mark) -> bool,
+    ) -> Result<Option<FoundCommand>, JournalError> {
+        let mut end = self.disk_end();
+        // A retry may have been chosen a second time, and then applied nothing. So go on until the
+        // slot in which the command was applied.
+        let mut found = None;
+        // This frees the entries before the scan of the disk, which may take long.
+        for entry in self.tail.into_iter().rev() {
+            found = find_in(&entry, request).or(found);
+            if is_applied(found) {
+                return Ok(found);
+            }
+        }
+        for &mark in self.marks.iter().rev() {
+            if is_applied(found) {
+                break;
+            }
+            if mark.slot < end {
+                let read = reader.scan(mark, |entry| {
+                    found = find_in(&entry, request).or(found);
+                    !is_applied(found) && entry.slot.next() < end
+                });
+                match read {
+                    Err(_) if is_deleted(mark) => break,
+                    read => drop(read?),
+                }
+                end = mark.slot;
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn is_applied(found: Option<FoundCommand>) -> bool {
+    found.is_some_and(|found| found.outcome.indices().is_some())
+}
+
+/// The command with this request id, if `entry` contains it.
+fn find_in(entry: &StoredEntry, request: CommandId) -> Option<FoundCommand> {
+    let found = |outcome| FoundCommand { outcome, slot: entry.slot, ballot: entry.ballot };
+    let values = entry.values();
+    let mut indices =
+        values.iter().filter(|value| value.id.request_id() == request).map(|value| value.index);
+    if let Some(first) = indices.next() {
+        let last = indices.next_back().unwrap_or(first);
+        return Some(found(Outcome::Applied { first, last }));
+    }
+    let is_here = entry.batch.commands().flatten().any(|it| it.id.request_id() == request);
+    is_here.then(|| found(Outcome::Unknown))
+}
