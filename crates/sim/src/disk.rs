@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use paxosd_core::paxos::journal::{Extent, Generation, Storage, StorageError};
-use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files};
+use paxosd_core::paxos::journal::{
+    Extent, Frame, Generation, JournalError, Position, Storage, StorageError, find_batch,
+};
+use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogReader};
 use paxosd_core::types::StorageId;
 use rand::RngExt;
 
@@ -244,6 +246,12 @@ impl Files for SimStorage {
         disk.unsettled.push(Change::Snapshots(disk.snapshots.clone()));
         disk.snapshots.retain(|cut, _| cuts.contains(cut));
         Ok(())
+    }
+}
+
+impl LogReader for SimStorage {
+    fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
+        find_batch(position, |offset, length| self.read(position.generation, offset, length))
     }
 }
 

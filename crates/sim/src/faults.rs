@@ -76,6 +76,9 @@ impl World {
         if let Some(schedule) = self.trace.schedule() {
             schedule.faults.push(number);
         }
+        if self.options.edits_file && number % 4 == 2 {
+            self.edit_file(&mut rng.fork(number));
+        }
         if self.strike(kind, &mut rng) {
             *self.counters.faults.entry(kind.name()).or_default() += 1;
         }
@@ -142,8 +145,8 @@ impl World {
         }
     }
 
-    /// Asks the leader for other members: some of the acceptors and learners that there are.
-    fn change_members(&mut self, rng: &mut SimRng) -> bool {
+    /// Some of the acceptors and learners that there are.
+    pub(crate) fn any_members(&self, rng: &mut SimRng) -> Members {
         let lives =
             |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.liveness != Liveness::Lost);
         let mut acceptors: Vec<AcceptorId> =
@@ -161,7 +164,12 @@ impl World {
                 learners = all;
             }
         }
-        let members = Members { acceptors: acceptors.into_iter().collect(), learners };
+        Members { acceptors: acceptors.into_iter().collect(), learners }
+    }
+
+    /// Asks the leader for other members.
+    fn change_members(&mut self, rng: &mut SimRng) -> bool {
+        let members = self.any_members(rng);
         let is_leader = |node: &Node| match &node.host {
             Some(Host::Proposer(host)) => host.proposer.status(self.now).is_leader,
             _ => false,
@@ -496,7 +504,10 @@ impl World {
             Host::Learner(host) => {
                 let index = host.learner().status().delivered_index;
                 let answered = self.oracle.answered();
-                (index < answered).then(|| format!("has delivered {index} of {answered}"))
+                if index < answered {
+                    return Some(format!("has delivered {index} of {answered}"));
+                }
+                host.wants_checkpoint().then(|| "keeps slots that it should delete".to_owned())
             }
             Host::Client(host) => {
                 let open = host.gateway().status().in_flight;

@@ -8,28 +8,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::kv::Store;
-use paxosd_core::paxos::acceptor::{AcceptorConfig, EpochReply, Request, Standing};
-use paxosd_core::paxos::codec::record::Record;
-use paxosd_core::paxos::codec::snapshot::Snapshot;
+use paxosd_core::paxos::acceptor::{AcceptorConfig, EpochReply, IdleAcceptor, Request, Standing};
 use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::edits::Edits;
 use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::gateway::{self, Gateway};
-use paxosd_core::paxos::journal::{JournalError, Position, read_batch};
-use paxosd_core::paxos::learner::{self, Learner, LearnerConfig, ReadToken};
-use paxosd_core::paxos::log_file::{Cut, Entry, LogFile, Mark, Retention};
-use paxosd_core::paxos::message::{
-    Accepted, Envelope, Message, Outbound, SnapshotPart, ToAcceptor, ToWitness,
-};
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::learner::{self, Verdict};
+use paxosd_core::paxos::message::{Envelope, Message, Outbound, ToAcceptor, ToWitness};
 use paxosd_core::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
-use paxosd_core::paxos::state_machine::{Delivered, StateMachine, UnreadableSlot};
+use paxosd_core::paxos::state_machine::{Delivered, UnreadableSlot};
 use paxosd_core::paxos::witness::{Voter, Witness};
 use paxosd_core::types::{
     AcceptorId, Batch, CommandId, Epoch, EpochId, FormatVersion, IdempotencyKey, Index, Instant,
-    LearnerId, Membership, NodeId, ProposerId, Revision, Role, Slot,
+    LearnerId, Membership, NodeId, ProposerId, Role, Slot,
 };
-use xxhash_rust::xxh3::xxh3_128;
 
-use crate::disk::{Disk, SimStorage, read_checkpoint};
+use crate::disk::{Disk, SimStorage};
+use crate::learner_host::{LearnerHost, Read};
 use crate::oracle::OperationId;
 use crate::report::role_of;
 
@@ -65,7 +61,7 @@ impl Known {
         Peers { acceptors, proposers, learners, gateways, near }
     }
 
-    fn for_learner(self) -> learner::Input {
+    pub(crate) fn for_learner(self) -> learner::Input {
         let Self { acceptors, proposers, learners, .. } = self;
         learner::Input::Peers { learners, proposers, acceptors }
     }
@@ -91,9 +87,9 @@ pub(crate) enum Arrival {
     /// A caller wants to be certain of a command.
     Cancel { id: OperationId, target: CommandId, deadline: Instant },
     /// A caller reads.
-    Read(ReadToken),
-    /// Its caller has gone.
-    Forget(ReadToken),
+    Read(Read),
+    /// The caller of the reads with this number has gone.
+    Forget(u64),
     /// The operator wants the node to leave.
     Leave,
     /// The operator wants other members.
@@ -131,8 +127,14 @@ pub(crate) enum Output {
     Hash(Slot, u128),
     /// Slots are on the learner's disk.
     Durable(Slot),
-    /// A read may be served, with these keys.
-    Ready(ReadToken, Index, Option<Box<Store>>),
+    /// The linearizable read with this number may be served, with these keys.
+    Ready(u64, Index, Option<Box<Store>>),
+    /// A stale read is answered with the values through this index.
+    StaleRead(Read, Index),
+    /// The learner says what became of the command with this request id.
+    Verdict(CommandId, Verdict),
+    /// The learner begins a checkpoint before the previous one is written.
+    SecondCheckpoint,
     /// The learner answers stale reads from now on. It has the values through this index.
     Serves(Index),
     /// Learners disagree.
@@ -174,7 +176,7 @@ impl Host {
         match self {
             Self::Proposer(host) => host.proposer.deadline(),
             Self::Acceptor(_) => None,
-            Self::Learner(learner) => learner.learner.deadline(),
+            Self::Learner(learner) => learner.learner().deadline(),
             Self::Client(client) => client.gateway.deadline(),
         }
     }
@@ -201,6 +203,8 @@ impl Host {
 #[derive(Debug)]
 pub(crate) struct ProposerHost {
     pub(crate) proposer: Proposer,
+    /// What has changed in its configuration file.
+    pub(crate) edits: Edits,
     /// The other nodes of its process.
     near: BTreeSet<NodeId>,
     /// The epoch of the messages that are sent now.
@@ -251,6 +255,7 @@ impl ProposerHost {
             proposer::Effect::Event(event) => Output::Event(event),
             proposer::Effect::Epoch(epoch) => {
                 self.epoch = Some(epoch.id());
+                self.edits.settle(&epoch);
                 Output::Epoch(epoch)
             }
             proposer::Effect::Left => Output::Left,
@@ -259,15 +264,16 @@ impl ProposerHost {
     }
 }
 
-/// A proposer that is told its peers.
+/// A proposer that is told its peers. Its configuration file lists the members `file`.
 pub(crate) fn start_proposer(
     mut proposer: Proposer,
+    file: Members,
     near: BTreeSet<NodeId>,
     known: Known,
     now: Instant,
 ) -> Host {
     proposer.step(now, proposer::Input::Peers(known.peers(near.clone())), &mut Vec::new());
-    Host::Proposer(Box::new(ProposerHost { proposer, near, epoch: None }))
+    Host::Proposer(Box::new(ProposerHost { proposer, edits: Edits::new(file), near, epoch: None }))
 }
 
 /// An acceptor with its journal and its witness.
@@ -277,6 +283,8 @@ pub(crate) struct AcceptorHost {
     durable: Option<Durable<SimStorage>>,
     /// What the witness knows of the acceptor.
     voter: Voter,
+    /// What it answers from while it is idle.
+    idle: IdleAcceptor,
     witness: Witness,
     disk: SharedDisk,
     learners: BTreeSet<LearnerId>,
@@ -303,6 +311,7 @@ impl AcceptorHost {
         disk.borrow_mut().settle();
         Ok(Self {
             me,
+            idle: IdleAcceptor::of(durable.acceptor()),
             durable: Some(durable),
             voter,
             witness,
@@ -361,6 +370,11 @@ impl AcceptorHost {
         if requests.is_empty() {
             return Vec::new();
         }
+        if let [(from, request)] = &requests[..]
+            && let Some(reply) = self.idle.answer(request)
+        {
+            return self.release(*from, EpochReply { epoch: request.epoch, reply });
+        }
         let Some(durable) = self.durable.take() else { return Vec::new() };
         match durable.turn(requests) {
             Err(error) => vec![Output::Failed(error)],
@@ -379,6 +393,7 @@ impl AcceptorHost {
         self.is_writing = false;
         if let Some(durable) = &self.durable {
             self.voter = durable.voter(self.journal_bytes_max);
+            self.idle = IdleAcceptor::of(durable.acceptor());
         }
         let standing = self.durable.as_ref().map(|durable| durable.acceptor().standing());
         let mut out = Vec::new();
@@ -386,319 +401,21 @@ impl AcceptorHost {
             out.push(Output::Forgetful);
         }
         for (to, answer) in std::mem::take(&mut self.held) {
-            out.push(Output::Replied(answer.clone()));
-            let EpochReply { epoch, reply } = answer;
-            let mut sends = Vec::new();
-            reply.tell_learners(|| self.learners.clone(), &mut sends);
-            sends.extend(reply.to_sender(self.me, to, role_of(to)));
-            out.extend(sends.into_iter().map(|outbound| Output::Send(epoch, outbound)));
-        }
-        out
-    }
-}
-
-/// The clock that a learner reads for ticks. Each one is a little fast or slow.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct SteadyClock {
-    /// How much faster it runs than the true time, in parts of a million.
-    ahead_ppm: i64,
-    /// For how long the machine has slept.
-    pub(crate) slept: Duration,
-}
-
-impl SteadyClock {
-    /// Two of them, or one and a holder's, run apart by less than one part in a thousand.
-    fn of(learner: LearnerId) -> Self {
-        let ahead_ppm = i64::from(learner.node().get()) * 377 % 999 - 499;
-        Self { ahead_ppm, slept: Duration::ZERO }
-    }
-
-    fn reading_us(self, now: Instant) -> u64 {
-        let true_us = (now.as_nanos() / 1_000).cast_signed() + 1_000_000_000;
-        let shown = true_us + true_us * self.ahead_ppm / 1_000_000;
-        shown.unsigned_abs().saturating_sub(u64::try_from(self.slept.as_micros()).unwrap_or(0))
-    }
-}
-
-/// A learner with its log on disk.
-#[derive(Debug)]
-pub(crate) struct LearnerHost {
-    pub(crate) clock: SteadyClock,
-    learner: Learner,
-    /// The epoch of the messages that are sent now.
-    sends_in: Option<EpochId>,
-    store: Option<LogFile<SimStorage>>,
-    disk: SharedDisk,
-    marks: Vec<Mark>,
-    entries_bytes: usize,
-    is_writing: bool,
-    /// What the write under way makes durable.
-    under_way: Option<Snapshot>,
-    durable: Slot,
-    epoch: Option<Epoch>,
-    /// A snapshot of another learner, which is not on disk yet.
-    restored: Option<Snapshot>,
-    waiting: Vec<Entry>,
-    writes: u64,
-    /// Whether [`Output::Serves`] was given since the start.
-    serves: bool,
-    retention: Retention,
-}
-
-impl LearnerHost {
-    /// Reads the log back.
-    pub(crate) fn start(
-        config: LearnerConfig,
-        disk: SharedDisk,
-        known: Known,
-        (entries_bytes, retention): (usize, Retention),
-        now: Instant,
-    ) -> Result<Self, JournalError> {
-        let checkpoint = disk.borrow().checkpoint.as_deref().and_then(read_checkpoint);
-        let cuts: Vec<Cut> = disk.borrow().snapshots.keys().copied().collect();
-        let storage = SimStorage(Rc::clone(&disk));
-        let (store, kept) = LogFile::open(config.storage, storage, checkpoint)?;
-        let store = store.with_snapshots(&cuts);
-        disk.borrow_mut().settle();
-        let durable = store.slot();
-        let clock = SteadyClock::of(config.me);
-        let mut learner = Learner::new(config, now, kept.state);
-        learner.begin_catching_up(disk.borrow().is_catching_up);
-        disk.borrow_mut().is_catching_up = !learner.has_stored_catch_up();
-        let Cut { slot, index, .. } = store.deleted();
-        learner.step(now, learner::Input::Deleted(slot, index), &mut Vec::new());
-        learner.step(now, known.for_learner(), &mut Vec::new());
-        Ok(Self {
-            clock,
-            sends_in: learner.epoch(),
-            learner,
-            store: Some(store),
-            disk,
-            marks: kept.marks,
-            entries_bytes,
-            is_writing: false,
-            under_way: None,
-            durable,
-            epoch: None,
-            restored: None,
-            waiting: Vec::new(),
-            writes: 0,
-            serves: false,
-            retention,
-        })
-    }
-
-    /// The learner, to look at.
-    pub(crate) fn learner(&self) -> &Learner {
-        &self.learner
-    }
-
-    fn turn(&mut self, now: Instant, arrivals: Vec<Arrival>) -> Vec<Output> {
-        let mut effects = Vec::new();
-        for arrival in arrivals {
-            let input = match arrival {
-                Arrival::Message(Envelope { from, epoch, message: Message::Learner(message) }) => {
-                    learner::Input::Received { from, epoch, message }
-                }
-                Arrival::LinkUp(node) => learner::Input::LinkUp(node),
-                Arrival::Read(token) => learner::Input::Read(token),
-                Arrival::Forget(token) => learner::Input::Forget(token),
-                Arrival::Known(known) => known.for_learner(),
-                Arrival::Timer => {
-                    self.learner.tick(now, &mut effects);
-                    continue;
-                }
-                Arrival::Message(_)
-                | Arrival::Detour(_)
-                | Arrival::LinkDown(_)
-                | Arrival::Readable(..)
-                | Arrival::Submit { .. }
-                | Arrival::Request { .. }
-                | Arrival::Cancel { .. }
-                | Arrival::ChangeMembers(_)
-                | Arrival::Leave => continue,
-            };
-            self.learner.step(now, input, &mut effects);
-        }
-        self.learner.flush(now, &mut effects);
-        let mut out = self.carry_out(now, effects);
-        self.write(now, &mut out);
-        out
-    }
-
-    fn carry_out(&mut self, now: Instant, effects: Vec<learner::Effect>) -> Vec<Output> {
-        let mut out = Vec::new();
-        let mut has_delivered = false;
-        for effect in effects {
-            match effect {
-                learner::Effect::Send(outbound) => out.push(Output::Send(self.sends_in, outbound)),
-                learner::Effect::Tick(tick) => {
-                    let tick = tick.read_at(self.clock.reading_us(now));
-                    out.push(Output::Send(self.sends_in, tick));
-                }
-                learner::Effect::Event(event) => out.push(Output::Event(event)),
-                learner::Effect::Epoch(epoch) => {
-                    self.sends_in = Some(epoch.id());
-                    self.epoch = Some(epoch);
-                }
-                learner::Effect::Deliver(delivered) => {
-                    has_delivered = true;
-                    let at_ms = now_ms(now);
-                    self.waiting.push(Entry { delivered: delivered.clone(), at_ms });
-                    out.push(Output::Delivered(Box::new(delivered)));
-                }
-                learner::Effect::Ready { token, index } => {
-                    let keys = self.learner.log().map(|log| Box::new(log.store().clone()));
-                    out.push(Output::Ready(token, index, keys));
-                }
-                learner::Effect::SendEntries { to, from_slot } => {
-                    out.extend(self.entries(to, from_slot));
-                }
-                learner::Effect::SendSnapshot { to, part } => out.extend(self.snapshot(to, part)),
-                learner::Effect::Restore(snapshot) => {
-                    // It covers what was delivered before.
-                    self.waiting.clear();
-                    self.restored = Some(*snapshot);
-                    has_delivered = true;
-                }
-                learner::Effect::Unreadable(error) => out.push(Output::Unreadable(error)),
-                learner::Effect::Diverged { learner, index } => {
-                    out.push(Output::Diverged(learner, index));
-                }
-                learner::Effect::Foreign => out.push(Output::Foreign),
-            }
-        }
-        if has_delivered && let Some(log) = self.learner.log() {
-            out.push(Output::Hash(log.slot(), hash_of(log)));
-        }
-        if self.learner.has_caught_up() && !std::mem::replace(&mut self.serves, true) {
-            out.push(Output::Serves(self.learner.status().delivered_index));
-        }
-        if self.learner.has_stored_catch_up() {
-            self.disk.borrow_mut().is_catching_up = false;
+            out.extend(self.release(to, answer));
         }
         out
     }
 
-    /// Writes what waits, unless a write is under way.
-    fn write(&mut self, now: Instant, out: &mut Vec<Output>) {
-        let has_work = self.epoch.is_some() || self.restored.is_some() || !self.waiting.is_empty();
-        if self.is_writing || !has_work {
-            return;
-        }
-        let Some(store) = self.store.take() else { return };
-        let mut files = SimStorage(Rc::clone(&self.disk));
-        let written = match self.epoch.take() {
-            Some(epoch) => store.keep_epoch(epoch),
-            None => match self.restored.take() {
-                Some(snapshot) => store.restore(&mut files, &snapshot, now_ms(now)),
-                None => Ok(store),
-            },
-        };
-        // The snapshot comes first. It waits while the epoch is written.
-        let may_append = self.restored.is_none();
-        let entries = if may_append { std::mem::take(&mut self.waiting) } else { Vec::new() };
-        match written.and_then(|store| store.append(&entries)) {
-            Err(error) => out.push(Output::Failed(error)),
-            Ok((store, marks)) => {
-                self.store = Some(store);
-                self.marks.extend(marks);
-                self.under_way = self.learner.log().map(StateMachine::snapshot);
-                self.is_writing = true;
-                out.push(Output::DiskStarted);
-            }
-        }
-    }
-
-    fn on_disk_done(&mut self, now: Instant) -> Vec<Output> {
-        self.disk.borrow_mut().settle();
-        self.is_writing = false;
-        self.writes += 1;
-        let Some(store) = &mut self.store else { return Vec::new() };
-        let slot = store.slot();
-        self.durable = slot;
-        // All that was delivered when the write began is durable now, so that state is one to keep.
-        if self.writes.is_multiple_of(8)
-            && let Some(snapshot) = &self.under_way
-        {
-            let mut files = SimStorage(Rc::clone(&self.disk));
-            let saved = store.save(&mut files, snapshot, self.retention, now_ms(now));
-            saved.expect("simulated files can be written");
-        }
-        let Cut { slot: deleted, index, .. } = store.deleted();
-        let mut effects = Vec::new();
-        self.learner.step(now, learner::Input::Deleted(deleted, index), &mut effects);
-        self.learner.step(now, learner::Input::Durable(slot), &mut effects);
-        self.learner.flush(now, &mut effects);
-        let mut out = vec![Output::Durable(slot)];
-        out.extend(self.carry_out(now, effects));
-        self.write(now, &mut out);
+    /// A reply leaves, for the node that asked and for the learners.
+    fn release(&self, to: NodeId, answer: EpochReply) -> Vec<Output> {
+        let mut out = vec![Output::Replied(answer.clone())];
+        let EpochReply { epoch, reply } = answer;
+        let mut sends = Vec::new();
+        reply.tell_learners(|| self.learners.clone(), &mut sends);
+        sends.extend(reply.to_sender(self.me, to, role_of(to)));
+        out.extend(sends.into_iter().map(|outbound| Output::Send(epoch, outbound)));
         out
     }
-
-    /// A part of a snapshot, read from the disk.
-    fn snapshot(&self, to: LearnerId, part: SnapshotPart) -> Option<Output> {
-        let disk = self.disk.borrow();
-        let (_, whole) = disk.snapshots.iter().find(|(cut, _)| cut.slot == part.slot)?;
-        let offset = usize::try_from(part.offset).ok()?;
-        let until = offset.saturating_add(self.entries_bytes).min(whole.len());
-        let bytes = (offset <= until).then(|| whole.slice(offset..until))?;
-        let length = u64::try_from(whole.len()).ok()?;
-        let message = self.learner.snapshot_message(part, length, bytes);
-        Some(Output::Send(self.sends_in, Outbound::Learner(to, message)))
-    }
-
-    /// A page of durable entries, read from the disk.
-    fn entries(&self, to: LearnerId, from_slot: Slot) -> Option<Output> {
-        let storage = SimStorage(Rc::clone(&self.disk));
-        let until = self.marks.partition_point(|mark| mark.slot <= from_slot);
-        let mut position = self.marks.get(until.checked_sub(1)?)?.position;
-        let mut entries: Vec<Accepted> = Vec::new();
-        let mut bytes = 0;
-        while bytes < self.entries_bytes {
-            let Some((records, next)) = read_frame(&storage, position) else { break };
-            position = next;
-            for record in records {
-                let Record::Entry { slot, ballot, batch, .. } = record else { continue };
-                let expected = entries.last().map_or(from_slot, |last| last.slot.next());
-                if slot == expected && slot <= self.durable {
-                    bytes += batch.len() + 64;
-                    entries.push(Accepted { slot, ballot, batch });
-                }
-            }
-        }
-        let message = self.learner.entries_message(entries);
-        Some(Output::Send(self.sends_in, Outbound::Learner(to, message)))
-    }
-}
-
-/// A hash of everything that learners have in common. Sometimes it includes all keys with their
-/// history, and the leases; this takes long.
-pub(crate) fn hash_of(log: &StateMachine) -> u128 {
-    let keys = log.store();
-    let is_empty = keys.revision() == Revision::FIRST && !keys.has_leases();
-    if is_empty || !log.slot().get().is_multiple_of(16) {
-        return log.hash();
-    }
-    log.hash() ^ xxh3_128(&keys.to_bytes())
-}
-
-/// The time of day, which is the same everywhere.
-fn now_ms(now: Instant) -> u64 {
-    now.as_nanos() / 1_000_000
-}
-
-/// The batch at `position`, or the one that opens the next segment where this one ends there.
-fn read_frame(storage: &SimStorage, position: Position) -> Option<(Vec<Record>, Position)> {
-    use paxosd_core::paxos::journal::Storage as _;
-    let frame =
-        read_batch(position, |offset, length| storage.read(position.generation, offset, length))
-            .or_else(|_| {
-                let generation = position.generation.next();
-                let position = Position { generation, offset: 0 };
-                read_batch(position, |offset, length| storage.read(generation, offset, length))
-            });
-    frame.ok().map(|frame| (frame.records, frame.next))
 }
 
 /// A gateway.

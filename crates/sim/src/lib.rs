@@ -6,17 +6,18 @@
 //! - `options`: what a seed decides first: sizes, settings and faults.
 //! - [`plan`]: a seed, and what is left out of its run.
 //! - `network`, [`disk`]: the simulated links and disks, with their faults.
-//! - `host`: runs one role.
+//! - `host`, `learner_host`: run one role.
 //! - `roles`: creates the nodes of each role.
 //! - `gossip`: how nodes learn of one another.
 //! - `detours`: how nodes pass messages on for one another.
-//! - `world`: the queue of events, and the nodes with their starts and stops.
+//! - `member_file`: edits of the members in the configuration file, and the rules for these.
+//! - `world`, `queue`: the events in their order, and the nodes with their starts and stops.
 //! - `machines`: nodes that share a process.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
 //! - `split`: partitions that last, and what must work meanwhile.
 //! - `kv`: the callers that use keys, leases and locks, and the rules for these.
 //! - `restored`: what a cluster begins with, if it was restored from a backup.
-//! - `oracle`: the rules.
+//! - `oracle`: the rules. `verdicts`: those for what learners say about a write.
 //! - [`linearizable`]: checks histories, of the simulated cluster or of any other.
 //! - [`runner`]: runs many seeds on all cores.
 //! - [`minimise`]: shrinks a failing run.
@@ -30,9 +31,11 @@ mod faults;
 mod gossip;
 mod host;
 mod kv;
+mod learner_host;
 pub mod linearizable;
 mod links;
 mod machines;
+mod member_file;
 pub mod minimise;
 pub mod model;
 pub mod museum;
@@ -40,6 +43,7 @@ mod network;
 mod options;
 mod oracle;
 pub mod plan;
+mod queue;
 mod report;
 mod restored;
 pub mod rng;
@@ -48,6 +52,7 @@ pub mod runner;
 mod split;
 pub mod story;
 mod trace;
+mod verdicts;
 mod workload;
 mod world;
 

@@ -164,6 +164,8 @@ pub(crate) struct Options {
 
     /// How many slots the cluster begins with, if it was restored from a backup.
     pub(crate) restored: Option<u64>,
+    /// Whether somebody also edits the members in the configuration file.
+    pub(crate) edits_file: bool,
 }
 
 fn millis(rng: &mut SimRng, range: RangeInclusive<u64>) -> Duration {
@@ -263,6 +265,7 @@ impl Options {
                 age_ms: rng.random_bool(0.3).then(|| rng.random_range(1..=3_000)),
             },
             restored: rng.random_bool(0.2).then(|| rng.random_range(1..=60)),
+            edits_file: changes_members && rng.random_bool(0.5),
         }
     }
 }

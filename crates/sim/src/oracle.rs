@@ -448,6 +448,8 @@ impl Oracle {
 
     /// An acceptor reports its highest vote.
     pub(crate) fn on_mark(&mut self, (acceptor, storage): (AcceptorId, StorageId), mark: Slot) {
+        self.turn_to(Subject::default());
+        self.check_member((acceptor, storage));
         let Some(said) = self.acceptors.get(&(acceptor, storage)) else { return };
         let highest = said.votes.keys().next_back().copied().unwrap_or(Slot::ZERO);
         let highest = highest.max(said.trimmed);
@@ -795,6 +797,21 @@ impl Oracle {
             )
         });
         self.answered = self.answered.max(index);
+    }
+
+    /// A stale read that waits for the index `after` is served through `index`.
+    pub(crate) fn on_stale_read(
+        &mut self,
+        id: u64,
+        learner: LearnerId,
+        after: Index,
+        index: Index,
+    ) {
+        self.on_serves(learner, index);
+        self.turn_to(Subject { operation: Some(id), ..Subject::default() });
+        self.check(index >= after, "a read contains the index that it waits for", || {
+            format!("learner {learner} serves a read at {index}; its caller waits for {after}")
+        });
     }
 
     /// A node has met a learner with another state.

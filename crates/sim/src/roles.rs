@@ -10,9 +10,8 @@ use paxosd_core::types::{AcceptorId, Incarnation, LearnerId, NodeId, ProposerId}
 use rand::{Rng, RngExt};
 
 use crate::gossip::CLOCK_MS;
-use crate::host::{
-    AcceptorHost, ClientHost, Host, LearnerHost, SharedDisk, hash_of, start_proposer,
-};
+use crate::host::{AcceptorHost, ClientHost, Host, SharedDisk, start_proposer};
+use crate::learner_host::{LearnerHost, hash_of};
 use crate::world::World;
 
 pub(crate) const CLUSTER: &str = "sim";
@@ -54,6 +53,7 @@ impl World {
         let proposer = Proposer::new(config, self.now, seed);
         start_proposer(
             proposer.with_command_bytes_max(options.command_bytes_max()),
+            self.file_of(me.node()),
             self.neighbours(me.node()).into_iter().collect(),
             self.known_to(me.node()),
             self.now,

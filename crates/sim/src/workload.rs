@@ -7,13 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxosd_core::kv::Store;
 use paxosd_core::paxos::gateway::WriteResult;
-use paxosd_core::paxos::learner::ReadToken;
+use paxosd_core::paxos::learner::ReadKind;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};
 use rand::RngExt;
 
 use crate::host::{Arrival, Names};
 use crate::kv::KvCallers;
+use crate::learner_host;
 use crate::oracle::OperationId;
 use crate::rng::{Of, SimRng};
 use crate::trace::Kind;
@@ -179,6 +180,7 @@ impl World {
         let from = self.workload.recent.len().saturating_sub(newest);
         let nth = rng.random_range(from..=self.workload.recent.len());
         let Some(&target) = self.workload.recent.get(nth) else { return };
+        self.verdicts.on_cancel(target);
         let id = OperationId(number);
         let call = Call { gateway, progress: Progress::Waiting, is_probe: false };
         self.workload.calls.insert(id, call);
@@ -225,8 +227,20 @@ impl World {
         }
     }
 
+    /// A linearizable read arrives. Some also ask what became of an earlier command, and some come
+    /// together with a stale read.
     pub(crate) fn on_read(&mut self, learner: NodeId, token: u64) {
-        self.give(learner, Arrival::Read(ReadToken(token)));
+        let mut rng = self.rngs.of(Of::Operation(token)).fork(2);
+        let nth = rng.random_range(0..=self.workload.recent.len());
+        let request = self.workload.recent.get(nth).copied().filter(|_| rng.random_ratio(1, 3));
+        let (kind, after) = (ReadKind::Linearizable, Index::ZERO);
+        self.give(learner, Arrival::Read(learner_host::Read { token, kind, after, request }));
+        if rng.random_bool(0.5) {
+            let kind = if rng.random_bool(0.5) { ReadKind::Stale } else { ReadKind::OverLink };
+            let after = if rng.random_bool(0.5) { self.oracle.answered() } else { Index::ZERO };
+            let stale = learner_host::Read { token, kind, after, request: None };
+            self.give(learner, Arrival::Read(stale));
+        }
     }
 
     pub(crate) fn on_read_answered(
@@ -252,7 +266,7 @@ impl World {
 
     pub(crate) fn on_read_forgotten(&mut self, learner: NodeId, token: u64) {
         if self.workload.reads.remove(&token).is_some() {
-            self.give(learner, Arrival::Forget(ReadToken(token)));
+            self.give(learner, Arrival::Forget(token));
         }
     }
 

@@ -2,8 +2,7 @@
 //! the oracle that checks them.
 
 use std::cell::RefCell;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -27,16 +26,19 @@ use crate::host::{Arrival, Host, Output, SharedDisk, ids};
 use crate::kv::KvCallers;
 use crate::links::speaks_to;
 use crate::machines::shares_processes;
+use crate::member_file::MemberFiles;
 use crate::network::{Flight, Network, Route};
 use crate::options::{FaultKind, Options};
 use crate::oracle::{Oracle, Subject};
 use crate::plan::Plan;
+use crate::queue::Queue;
 use crate::report::{
     ACCEPTORS, CLIENTS, Counters, LEARNERS, PROPOSERS, Report, place_in_role, role_of,
 };
 use crate::rng::{Of, Rngs, Source};
 use crate::split::Split;
 use crate::trace::{Keeps, Kept, Kind, Trace, What};
+use crate::verdicts::Verdicts;
 use crate::workload::Workload;
 
 /// Events of one run at most: more mean that something turns in a circle.
@@ -93,6 +95,10 @@ pub(crate) enum Happening {
     Look(NodeId),
     /// It gets events.
     Watched { gateway: NodeId, found: Box<LookupResult> },
+    /// The newest configuration file reaches a proposer.
+    FileArrives(NodeId),
+    /// The proposers compare their files.
+    CompareFiles,
     /// Faults end.
     Heal,
     /// The cluster has had time to recover.
@@ -153,34 +159,6 @@ pub(crate) struct Node {
     disk_waits: bool,
 }
 
-/// An event in the queue: ordered by time, then by when it was put there.
-#[derive(Debug)]
-struct Queued {
-    at: Instant,
-    number: u64,
-    happening: Happening,
-}
-
-impl PartialEq for Queued {
-    fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
-    }
-}
-
-impl Eq for Queued {}
-
-impl PartialOrd for Queued {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Queued {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.number).cmp(&(other.at, other.number))
-    }
-}
-
 /// The world of one plan.
 #[derive(Debug)]
 pub(crate) struct World {
@@ -199,8 +177,9 @@ pub(crate) struct World {
     pub(crate) counters: Counters,
     pub(crate) is_healed: bool,
     pub(crate) split: Option<Split>,
-    queue: BinaryHeap<Reverse<Queued>>,
-    queued: u64,
+    pub(crate) files: MemberFiles,
+    pub(crate) verdicts: Verdicts,
+    queue: Queue,
     elections: u64,
     /// Faults drawn by now.
     pub(crate) strikes: u64,
@@ -234,8 +213,9 @@ impl World {
             counters: Counters::default(),
             is_healed: false,
             split: None,
-            queue: BinaryHeap::new(),
-            queued: 0,
+            files: MemberFiles::default(),
+            verdicts: Verdicts::default(),
+            queue: Queue::default(),
             elections: 0,
             strikes: 0,
             actor: None,
@@ -255,7 +235,7 @@ impl World {
     /// Runs until a rule is broken or all is well in the end.
     pub(crate) fn run(&mut self) {
         while self.oracle.violation().is_none() {
-            let Some(Reverse(Queued { at, happening, .. })) = self.queue.pop() else {
+            let Some((at, happening)) = self.queue.pop() else {
                 self.oracle.accuse("progress", "nothing is left to happen".to_owned());
                 return;
             };
@@ -302,9 +282,7 @@ impl World {
     }
 
     pub(crate) fn schedule_at(&mut self, at: Instant, happening: Happening) {
-        self.queued += 1;
-        let at = at.max(self.now);
-        self.queue.push(Reverse(Queued { at, number: self.queued, happening }));
+        self.queue.push(at.max(self.now), happening);
     }
 
     /// The acceptors of the first epoch.
@@ -388,6 +366,7 @@ impl World {
         }
         let after = self.options.fault_pause;
         self.schedule(after, Happening::Strike);
+        self.schedule(after, Happening::CompareFiles);
         self.schedule(self.options.chaos, Happening::Heal);
     }
 
@@ -426,6 +405,8 @@ impl World {
             Happening::Look(gateway) => self.on_look(gateway),
             Happening::Watched { gateway, found } => self.on_watched(gateway, &found),
             Happening::ReadForgotten { learner, token } => self.on_read_forgotten(learner, token),
+            Happening::FileArrives(id) => self.on_file_arrives(id),
+            Happening::CompareFiles => self.on_compare_files(),
             Happening::Heal => self.on_heal(),
             Happening::Probe => self.on_probe(),
             Happening::ProbeAgain(gateway) => self.probe_again(gateway),
@@ -602,6 +583,7 @@ impl World {
                 Output::Delivered(delivered) => {
                     self.oracle.on_delivered(LearnerId(id), &delivered);
                     self.on_keys_delivered(&delivered);
+                    self.verdicts.on_delivered(&delivered, &mut self.oracle);
                     self.on_format(delivered.format);
                     self.counters.slots = self.counters.slots.max(delivered.slot.get());
                 }
@@ -611,10 +593,18 @@ impl World {
                 Output::Ready(token, index, store) => {
                     let latency = self.options.latency.clone();
                     let after = self.rngs.node(id).random_range(latency);
-                    let (learner, token) = (id, token.0);
                     let keys = store.filter(|_| self.keys.is_some());
-                    let answered = Happening::ReadAnswered { learner, token, index, keys };
+                    let answered = Happening::ReadAnswered { learner: id, token, index, keys };
                     self.schedule(after, answered);
+                }
+                Output::StaleRead(read, index) => {
+                    self.oracle.on_stale_read(read.token, LearnerId(id), read.after, index);
+                }
+                Output::Verdict(request, verdict) => {
+                    self.verdicts.on_verdict(id, request, verdict, &mut self.oracle);
+                }
+                Output::SecondCheckpoint => {
+                    self.oracle.accuse("one checkpoint at a time", format!("learner {id}"));
                 }
                 Output::Diverged(other, index) => {
                     self.oracle.on_diverged(LearnerId(id), other, index);

@@ -552,6 +552,26 @@ const RULES: &[(&str, &str)] = &[
          before. Here it answers stale reads without some of them.",
     ),
     (
+        "a read contains the index that it waits for",
+        "A caller can name an index that its read must contain, for example that of its own write. \
+         Here the learner answers before it has that index.",
+    ),
+    (
+        "one checkpoint at a time",
+        "A learner must finish one checkpoint before it begins the next. Here it begins a second \
+         one, which would stop its log.",
+    ),
+    (
+        "only an edit of the file changes the members",
+        "A configuration file that merely differs from the cluster changes nothing. Here the \
+         leader adds or removes a node that no edit has added or removed.",
+    ),
+    (
+        "an edit waits for all proposers",
+        "The leader follows an edit of its file only when all proposers have the same file. Here \
+         one of them has never had it.",
+    ),
+    (
         "only members vote",
         "Only the acceptors of an epoch may vote in it, each with the directory that the epoch \
          names. Here one votes with another directory, without its earlier votes.",
@@ -636,7 +656,9 @@ mod tests {
             include_str!("../world.rs"),
             include_str!("../faults.rs"),
             include_str!("../links.rs"),
+            include_str!("../member_file.rs"),
             include_str!("../split.rs"),
+            include_str!("../verdicts.rs"),
             include_str!("../workload.rs"),
         ];
         let mut rules = 0;
