@@ -8,7 +8,6 @@ use crate::api::request::parse_request_id;
 use crate::api::response::{Fields, HttpResult};
 use crate::http::Problem;
 use crate::http::body::json as json_answer;
-use crate::node::learner::FoundCommand;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{Ballot, Slot};
 
@@ -27,36 +26,12 @@ impl ValuesService {
     /// What the log knows of a request: the gateways ask this.
     pub(in crate::api) async fn outcome(&self, id: &str) -> HttpResult {
         let name = parse_request_id(id)?;
-        let learner = self.learner.serving()?;
-        let (known, orphan) = self.learner.known(name).await?;
-        let body = match (known, orphan) {
-            (Outcome::Unknown, _) => return Err(Problem::not_found(&format!("request {id}"))),
-            (Outcome::Forgotten, _) => {
-                let found = self.learner.search(name).await?;
-                // The log will refuse it from now on. So if it is not there, it is not applied,
-                // unless it was deleted.
-                let is_whole = *learner.deleted.borrow() == Slot::ZERO;
-                let absent = if is_whole { Outcome::NotApplied } else { Outcome::Unknown };
-                found.map_or_else(|| describe(absent, None), describe_found)
-            }
-            (Outcome::Pending, Some(target)) => {
-                // A session of its gateway that is evicted by now may have delivered it; only where
-                // none has, it can be cancelled.
-                let found = self.learner.search(name).await?;
-                let is_first = target.session == target.session.life();
-                let is_whole = *learner.deleted.borrow() == Slot::ZERO;
-                match found {
-                    Some(found) => describe_found(found),
-                    None if is_first || is_whole => {
-                        describe(known, None).with("cancel", &target.to_string())
-                    }
-                    None => describe(Outcome::Unknown, None),
-                }
-            }
-            // A cancellation itself adds no value.
-            (known, _) if known.is_of_target() => describe(Outcome::NotApplied, None),
-            (known, _) => describe(known, None),
-        };
+        let verdict = self.learner.verdict(name).await?;
+        let verdict = verdict.ok_or_else(|| Problem::not_found(&format!("request {id}")))?;
+        let mut body = describe(verdict.outcome, verdict.chosen);
+        if let Some(target) = verdict.cancel {
+            body = body.with("cancel", &target.to_string());
+        }
         Ok(json_answer(StatusCode::OK, &body))
     }
 }
@@ -75,10 +50,6 @@ fn describe(outcome: Outcome, chosen: Option<(Slot, Ballot)>) -> Fields {
     };
     let Some((slot, ballot)) = chosen else { return applied };
     applied.with("slot", &slot.get()).with("proposal_number", &ballot.proposal_number())
-}
-
-fn describe_found(FoundCommand { outcome, slot, ballot }: FoundCommand) -> Fields {
-    describe(outcome, Some((slot, ballot)))
 }
 
 #[cfg(test)]

@@ -11,10 +11,10 @@ use crate::http::QuorumState;
 use crate::kv::Store;
 use crate::node::Shared;
 use crate::node::learner::{
-    Asker, Call, Caller, FoundCommand, Known, LearnerHandle, Missing, Place, Plan, Text,
-    TooManyReads, Wanted,
+    Asker, Call, Caller, LearnerHandle, Missing, Place, Plan, Text, TooManyReads, Wanted,
 };
 use crate::paxos::journal::JournalError;
+use crate::paxos::learner::{Inquiry, ReadKind, ReadRefusal, Readiness, Verdict};
 use crate::paxos::log_file::ValueAt;
 use crate::paxos::message::Reading;
 use crate::types::{AcceptorId, CommandId, Index};
@@ -42,23 +42,26 @@ impl LocalLearner {
     /// # Errors
     /// When the learner has a fault.
     pub fn serving(&self) -> Result<&LearnerHandle, CallError> {
-        match self.handle.fault.borrow().clone() {
-            None => Ok(&self.handle),
-            Some(why) => Err(CallError::NotServing(why)),
-        }
+        self.serving_for(true)
     }
 
-    /// The learner's handle, if it may answer this kind of read. A linearizable read can always
-    /// wait, because it gets its answer only when the learner has caught up.
+    /// The learner's handle, if it may answer this kind of read.
     ///
     /// # Errors
     /// When the learner has a fault, or has never caught up and the read is stale.
     pub fn serving_for(&self, is_linearizable: bool) -> Result<&LearnerHandle, CallError> {
-        let learner = self.serving()?;
-        if is_linearizable || learner.has_caught_up() {
-            Ok(learner)
-        } else {
-            Err(CallError::NotCaughtUp)
+        let fault = self.handle.fault.borrow().clone();
+        let readiness = Readiness {
+            is_faulty: fault.is_some(),
+            has_caught_up: self.handle.has_caught_up(),
+            // This matters only for reads over a link.
+            is_far_behind: false,
+        };
+        let kind = if is_linearizable { ReadKind::Linearizable } else { ReadKind::Stale };
+        match readiness.admit(kind) {
+            Ok(()) => Ok(&self.handle),
+            Err(ReadRefusal::Faulty) => Err(CallError::NotServing(fault.unwrap_or_default())),
+            Err(ReadRefusal::NotCaughtUp | ReadRefusal::FarBehind) => Err(CallError::NotCaughtUp),
         }
     }
 
@@ -115,22 +118,22 @@ impl LocalLearner {
         values.map_err(|error| unreadable(&error))
     }
 
-    /// What the replicated state knows of a command, after every write that was confirmed before.
+    /// What became of a command, after every write that was confirmed before. `None` if the learner
+    /// knows no session of it.
     ///
     /// # Errors
-    /// When the learner does not serve in time.
-    pub async fn known(&self, id: CommandId) -> Result<Known, CallError> {
+    /// When the learner does not serve in time, or cannot read its log.
+    pub async fn verdict(&self, id: CommandId) -> Result<Option<Verdict>, CallError> {
+        let timeout = self.shared.client_timeout();
         let asked = self.serving()?.ask(|reply| Call::LookUp(id, reply));
-        Ok(self.within(self.shared.client_timeout(), asked).await??)
-    }
-
-    /// Searches the log for a command that the replicated state has forgotten.
-    ///
-    /// # Errors
-    /// When the log cannot be read in time.
-    pub async fn search(&self, id: CommandId) -> Result<Option<FoundCommand>, CallError> {
-        let found = self.within(self.shared.client_timeout(), self.handle.search(id)).await?;
-        found.map_err(|error| unreadable(&error))
+        match Inquiry::of(self.within(timeout, asked).await??) {
+            Inquiry::NotFound => Ok(None),
+            Inquiry::Decided(verdict) => Ok(Some(verdict)),
+            Inquiry::NeedsSearch(undecided) => {
+                let decided = self.within(timeout, self.handle.decide(id, undecided)).await?;
+                decided.map(Some).map_err(|error| unreadable(&error))
+            }
+        }
     }
 
     /// A copy of the key-value store, which shares its memory. A linearizable copy has every change

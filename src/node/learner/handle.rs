@@ -6,11 +6,11 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::log_writer::Progress;
-use super::read::{Plan, Room, Search};
+use super::read::{Plan, Room};
 use crate::kv::{Lookup, Store};
 use crate::node::inbox::Input;
 use crate::paxos::learner::{Known, LearnerStatus};
-use crate::paxos::log_file::{Cut, Mark};
+use crate::paxos::log_file::{Cut, Mark, Search};
 use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use crate::storage::{Contents, Reader, Snapshots};
 use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};

@@ -91,10 +91,16 @@ impl Progress {
     /// Whether the log is deleted at `mark`. This is true before the files disappear, so an error
     /// of a reader at another mark is a real one.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
-        mark.slot <= self.kept.lock().unwrap_or_else(PoisonError::into_inner).deleted.slot
+        mark.slot <= self.deleted()
     }
 
-    fn update(&self, change: impl FnOnce(&mut Kept)) {
+    /// The last deleted slot.
+    pub(super) fn deleted(&self) -> Slot {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).deleted.slot
+    }
+
+    /// Changes what is on disk, and wakes the learner's task.
+    pub(super) fn update(&self, change: impl FnOnce(&mut Kept)) {
         change(&mut self.kept.lock().unwrap_or_else(PoisonError::into_inner));
         self.changed.notify_one();
     }

@@ -24,9 +24,7 @@ use self::catching_up::Marker;
 pub(crate) use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::LogWriter;
-pub use self::read::{
-    Caller, FoundCommand, Missing, Origin, Place, Plan, Room, Search, Text, Wanted,
-};
+pub use self::read::{Caller, Missing, Origin, Place, Plan, Room, Text, Wanted};
 use self::read::{Pages, Tail};
 use self::start::settings_of;
 pub use self::start::start;
@@ -40,6 +38,7 @@ use crate::paxos::codec::snapshot::Snapshot;
 pub use crate::paxos::learner::Known;
 use crate::paxos::learner::{self, Effect, Learner, ReadQueue};
 use crate::paxos::log_file::{CheckpointSchedule, Cut, Entry, Mark, Marks};
+pub use crate::paxos::log_file::{FoundCommand, Search};
 use crate::paxos::message::{Outbound, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::storage::{Contents, Reader, Snapshots};

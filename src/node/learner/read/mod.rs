@@ -19,7 +19,6 @@ use self::newest::Newest;
 pub use self::newest::Wanted;
 pub(super) use self::pages::{Pages, short};
 pub use self::room::{Caller, Room};
-pub use self::search::{FoundCommand, Search};
 pub(super) use self::tail::Tail;
 #[cfg(test)]
 pub(super) use self::tail::tests::entry_of;
@@ -27,7 +26,7 @@ pub use self::text::{Origin, Text};
 use super::{Call, LearnerHandle};
 use crate::node::inbox::Input;
 use crate::paxos::journal::JournalError;
-use crate::paxos::log_file::{Mark, StoredEntry, ValueAt};
+use crate::paxos::log_file::{Mark, Search, StoredEntry, ValueAt};
 use crate::storage::scan;
 use crate::types::Index;
 
@@ -235,9 +234,11 @@ impl LearnerHandle {
 mod tests {
     use super::*;
     use crate::node::learner::READING_MAX;
+    use crate::paxos::learner::Inquiry;
     use crate::paxos::log_file::{LogFile, Marks};
+    use crate::paxos::state_machine::Outcome;
     use crate::storage::{Directory, Identity, Reader};
-    use crate::types::{NodeId, Role, Slot};
+    use crate::types::{CommandId, NodeId, Role, Sequence, SessionId, Slot};
     use tempfile::TempDir;
     use tokio::sync::{Semaphore, mpsc, watch};
 
@@ -346,6 +347,26 @@ mod tests {
             let indices = newest.iter().map(|value| value.index.get());
             assert!(indices.eq(51 - count..=50), "{bytes_max}: {} values", newest.len());
         }
+    }
+
+    #[tokio::test]
+    async fn a_missing_write_is_unknown_as_soon_as_the_log_writer_deletes_slots() {
+        let (learner, _kept) = learner(&vec![Bytes::from_static(b"0"); 6], 1);
+        let Inquiry::NeedsSearch(undecided) = Inquiry::of((Outcome::Forgotten, None)) else {
+            panic!("a forgotten command needs a search")
+        };
+        let outcome = async |sequence| {
+            let session = SessionId(uuid::Uuid::nil());
+            let id = CommandId { session, sequence: Sequence(sequence) };
+            learner.decide(id, undecided).await.unwrap().unwrap().outcome
+        };
+        let index = Index::new(2);
+        assert_eq!(outcome(2).await, Outcome::Applied { first: index, last: index });
+        assert_eq!(outcome(9).await, Outcome::NotApplied);
+
+        learner.progress.update(|kept| kept.deleted.slot = Slot::FIRST);
+
+        assert_eq!(outcome(9).await, Outcome::Unknown);
     }
 
     #[test]
