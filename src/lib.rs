@@ -10,6 +10,7 @@
 //! - [`config`]: reads the configuration from the file and the environment.
 //! - [`storage`]: directories, log files and checkpoints on a disk.
 //! - [`etcd`]: the messages of etcd's API, and what they mean for the keys. Pure code.
+//! - [`budget`]: limits the memory that callers and messages hold.
 //! - [`http`]: the HTTP server and client, and the links between nodes.
 //! - [`survey`]: asks all nodes for their state, and says what is wrong.
 //! - [`node`]: runs the roles of one node: connects the core with links and disk.
@@ -18,6 +19,7 @@
 //! - [`cli`]: the command line, and a whole cluster on one machine.
 
 pub mod api;
+pub mod budget;
 pub mod cli;
 pub mod config;
 pub mod daemon;

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::body::{self, Body, BodyLimit, DISCARD_BYTES_MAX, discard, incomplete};
 use super::problem::Problem;
-use super::room::hold;
+use crate::budget::hold;
 
 /// The media type of requests and answers.
 pub const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");

@@ -9,7 +9,6 @@
 //! - [`access`] decides who may make which call. [`tls`] encrypts a [`Stream`].
 //! - [`grpc`] has what gRPC adds to HTTP/2.
 //! - [`link`] carries frames between nodes.
-//! - [`room`] limits the memory that all callers use together.
 
 pub mod access;
 pub mod address;

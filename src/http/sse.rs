@@ -15,7 +15,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, PollSemaphore, WaitForCancellationFutureOwned};
 
 use super::body::Body;
-use super::room::hold;
+use crate::budget::hold;
 
 /// After this time without an event, a comment is sent, because proxies cut silent connections.
 pub const HEARTBEAT: Duration = Duration::from_secs(15);

@@ -5,27 +5,18 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Body as HttpBody;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::UNCOUNTED_BYTES_MAX;
-
-/// Memory for bodies that are read at the same time. A longer one takes all of it.
-pub(super) const BODIES_BYTES_MAX: usize = 64 << 20;
-
-/// Memory for the answers of other nodes while they are read.
-static REPLIES: Semaphore = bodies();
-
-pub(super) const fn bodies() -> Semaphore {
-    Semaphore::const_new(BODIES_BYTES_MAX)
-}
+use crate::budget::{Budgets, MemoryBudget, Permit};
+use crate::http::http2::UNREAD_BYTES_MAX;
 
 /// How a body waits for memory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wait {
     pub(super) timeout: Duration,
-    /// Limits how many wait.
-    pub(super) queue: Option<&'static Semaphore>,
+    /// The budget for the bytes that arrive meanwhile, if this process keeps them.
+    pub(super) queue: Option<&'static MemoryBudget>,
 }
 
 impl Wait {
@@ -53,23 +44,25 @@ pub(in crate::http) async fn collect<B>(
 where
     B: HttpBody<Data = Bytes> + Unpin,
 {
+    let budget = &Budgets::of_process().peer_responses;
     // This waits for memory without a timeout, so there is always a result. The permit is dropped
     // before the body is used. Otherwise a caller that keeps one response and asks for the next
     // could wait for itself.
-    let permit = reserve(&REPLIES, Wait::FOREVER, body).await.unwrap_or_default();
-    let gathered = gather(&REPLIES, Wait::FOREVER, permit, body, bytes_max).await?;
+    let permit = reserve(budget, Wait::FOREVER, body).await.unwrap_or_default();
+    let gathered = gather(budget, Wait::FOREVER, permit, body, bytes_max).await?;
     Ok(gathered.map(|(bytes, _)| bytes).unwrap_or_default())
 }
 
 /// No memory was free in time.
 pub(super) struct NoMemory;
 
-/// Reserves memory for a body that declares its length, unless it is short.
+/// Takes the permit for a body that declares its length, unless it is short. It covers the whole
+/// body: if bodies took their memory bit by bit, they could block one another.
 pub(super) async fn reserve<B: HttpBody>(
-    budget: &'static Semaphore,
+    budget: &'static MemoryBudget,
     wait: Wait,
     body: &B,
-) -> Result<Option<SemaphorePermit<'static>>, NoMemory> {
+) -> Result<Option<Permit>, NoMemory> {
     let bytes = usize::try_from(body.size_hint().exact().unwrap_or(0)).unwrap_or(usize::MAX);
     if bytes <= UNCOUNTED_BYTES_MAX {
         return Ok(None);
@@ -80,12 +73,12 @@ pub(super) async fn reserve<B: HttpBody>(
 /// Reads all of `body`, at most `bytes_max` bytes, and returns it with its permit, if it needs one.
 /// Returns `None` if it gets no memory in time. A body that arrives in one piece is not copied.
 pub(super) async fn gather<B>(
-    budget: &'static Semaphore,
+    budget: &'static MemoryBudget,
     wait: Wait,
-    mut permit: Option<SemaphorePermit<'static>>,
+    mut permit: Option<Permit>,
     body: &mut B,
     bytes_max: usize,
-) -> Result<Option<(Bytes, Option<SemaphorePermit<'static>>)>, CollectError<B::Error>>
+) -> Result<Option<(Bytes, Option<Permit>)>, CollectError<B::Error>>
 where
     B: HttpBody<Data = Bytes> + Unpin,
 {
@@ -115,21 +108,26 @@ where
     }
     let bytes = if joined.is_empty() { only } else { joined.freeze() };
     if let Some(permit) = &mut permit {
-        drop(permit.split(permit.num_permits().saturating_sub(bytes.len())));
+        permit.shrink_to(bytes.len());
     }
     Ok(Some((bytes, permit)))
 }
 
-/// Reserves memory for `bytes`, or all there is if that is less.
+/// Takes a permit for `bytes`, after the bodies that wait already. Returns `None` after the
+/// timeout, or at once if too many bodies wait.
 pub(super) async fn take(
-    budget: &'static Semaphore,
+    budget: &'static MemoryBudget,
     wait: Wait,
     bytes: usize,
-) -> Option<SemaphorePermit<'static>> {
-    let bytes = u32::try_from(bytes.min(BODIES_BYTES_MAX)).unwrap_or(u32::MAX);
-    if let Ok(permit) = budget.try_acquire_many(bytes) {
+) -> Option<Permit> {
+    if !budget.has_waiters()
+        && let Some(permit) = budget.try_take(bytes)
+    {
         return Some(permit);
     }
-    let _queued = wait.queue.map(Semaphore::try_acquire).transpose().ok()?;
-    timeout(wait.timeout, budget.acquire_many(bytes)).await.ok()?.ok()
+    let _unread = match wait.queue {
+        Some(queue) => Some(queue.try_take(usize::try_from(UNREAD_BYTES_MAX).ok()?)?),
+        None => None,
+    };
+    timeout(wait.timeout, budget.take(bytes)).await.ok()
 }

@@ -7,39 +7,25 @@ use http_body_util::BodyExt as _;
 use hyper::body::Body as HttpBody;
 use hyper::header::EXPECT;
 use hyper::{Request, Version};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::collect::{CollectError, NoMemory, Wait, bodies, gather, reserve, take};
+use super::collect::{CollectError, NoMemory, Wait, gather, reserve, take};
 use super::{RETRY_AFTER, UNCOUNTED_BYTES_MAX, check_json};
+use crate::budget::{Budgets, MemoryBudget, Permit, hold};
 use crate::http::problem::Problem;
-use crate::http::room::hold;
 
 /// Bytes of a refused body that are read and dropped. A caller that is still sending can then read
 /// the answer and continue on the same connection.
 pub const DISCARD_BYTES_MAX: u64 = 1 << 20;
 
-/// Memory for the bodies of requests, until they are parsed. Each body reserves all it needs before
-/// it is read, in order of arrival. If bodies reserved memory bit by bit, they could block one
-/// another.
-pub(super) static REQUESTS: Semaphore = bodies();
-
-/// Separate memory for bodies of up to [`SHORT_BYTES_MAX`], so that a few callers who send long
-/// bodies slowly do not block the others.
-static SHORT_REQUESTS: Semaphore = Semaphore::const_new(32 << 20);
-
-/// The longest body that uses [`SHORT_REQUESTS`]. Its length must be declared.
+/// The longest body that uses [`Budgets::short_requests`]. Its length must be declared.
 const SHORT_BYTES_MAX: u64 = 1 << 20;
 
 /// How long a body waits for memory while other bodies use it.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The bodies on HTTP/2 connections that may wait for memory. With HTTP/1.1 the kernel keeps what
-/// has arrived meanwhile, but here it is in this process: 64 KiB of each body.
-static WAITING: Semaphore = Semaphore::const_new(2048);
-
-/// How many bodies that got no memory are read and dropped at the same time. The limit leaves CPU
-/// time for the bodies that did get memory.
+/// How many HTTP/1.1 bodies that got no memory are read and dropped at the same time.
 static DISCARDS: Semaphore = Semaphore::const_new(8);
 
 /// Limits on reading a body.
@@ -78,9 +64,9 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
-    let is_short = request.body().size_hint().exact().is_some_and(|it| it <= SHORT_BYTES_MAX);
-    let budget = if is_short { &SHORT_REQUESTS } else { &REQUESTS };
-    let queue = (request.version() == Version::HTTP_2).then_some(&WAITING);
+    let budget = budget_for(request.body().size_hint().exact());
+    let is_http2 = request.version() == Version::HTTP_2;
+    let queue = is_http2.then_some(&Budgets::of_process().waiting_requests);
     read_within(budget, Wait { timeout: MEMORY_TIMEOUT, queue }, request, limit).await
 }
 
@@ -88,16 +74,19 @@ where
 pub(in crate::http) async fn reserve_message(
     bytes: usize,
     timeout: Duration,
-) -> Result<Option<SemaphorePermit<'static>>, Problem> {
+) -> Result<Option<Permit>, Problem> {
     if bytes <= UNCOUNTED_BYTES_MAX {
         return Ok(None);
     }
-    let is_short = u64::try_from(bytes).is_ok_and(|it| it <= SHORT_BYTES_MAX);
-    let budget = if is_short { &SHORT_REQUESTS } else { &REQUESTS };
-    take(budget, Wait { timeout, queue: Some(&WAITING) }, bytes)
-        .await
-        .map(Some)
-        .ok_or_else(no_memory)
+    let wait = Wait { timeout, queue: Some(&Budgets::of_process().waiting_requests) };
+    take(budget_for(u64::try_from(bytes).ok()), wait, bytes).await.map(Some).ok_or_else(no_memory)
+}
+
+/// The budget for a request body with this declared `length`.
+fn budget_for(length: Option<u64>) -> &'static MemoryBudget {
+    let budgets = Budgets::of_process();
+    let is_short = length.is_some_and(|length| length <= SHORT_BYTES_MAX);
+    if is_short { &budgets.short_requests } else { &budgets.long_requests }
 }
 
 fn no_memory() -> Problem {
@@ -107,7 +96,7 @@ fn no_memory() -> Problem {
 }
 
 pub(super) async fn read_within<B>(
-    budget: &'static Semaphore,
+    budget: &'static MemoryBudget,
     wait: Wait,
     request: &mut Request<B>,
     limit: &BodyLimit,

@@ -4,20 +4,20 @@ use hyper::Response;
 use hyper::body::Body as _;
 
 use super::{Body, Kind, RETRY_AFTER, UNCOUNTED_BYTES_MAX, at_once, take_whole};
+use crate::budget::{Budgets, MemoryBudget, hold};
 use crate::http::problem::Problem;
-use crate::http::room::{Room, hold};
-
-/// Memory for answers until their callers have read them.
-static ANSWERS: Room = Room::new(64 << 20);
 
 /// Counts the memory of a complete answer until its caller has read it. If slow callers leave too
 /// many long answers in memory, the answer becomes a 503.
 #[must_use]
 pub fn within_budget(response: Response<Body>) -> Response<Body> {
-    within(&ANSWERS, response)
+    within(&Budgets::of_process().responses, response)
 }
 
-pub(super) fn within(budget: &'static Room, mut response: Response<Body>) -> Response<Body> {
+pub(super) fn within(
+    budget: &'static MemoryBudget,
+    mut response: Response<Body>,
+) -> Response<Body> {
     let bytes = match &response.body().0 {
         Kind::Full(body) | Kind::Trailed(body, _) => body.size_hint().exact().unwrap_or(0),
         Kind::Counted(_) | Kind::Channel(..) | Kind::Relay(_) | Kind::Events(_) => 0,

@@ -1,14 +1,13 @@
 //! Tests how bodies are read, limited and written.
 
 use hyper::{Request, StatusCode};
-use tokio::sync::Semaphore;
 
-use super::collect::{BODIES_BYTES_MAX, Wait, bodies, gather, take};
-use super::request::{REQUESTS, read_within};
+use super::collect::{Wait, gather, take};
+use super::request::read_within;
 use super::response::within;
 use super::*;
+use crate::budget::{Budgets, MemoryBudget};
 use crate::http::fixture::{Raw, Responder, Server, in_time};
-use crate::http::room::Room;
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use serde::Deserialize;
@@ -79,13 +78,13 @@ async fn a_body_that_does_not_arrive_is_given_up() {
     server.stop().await;
 }
 
-fn budget() -> &'static Room {
-    Box::leak(Box::new(Room::new(2 * UNCOUNTED_BYTES_MAX)))
+fn budget(bytes_max: usize) -> &'static MemoryBudget {
+    Box::leak(Box::new(MemoryBudget::new(bytes_max)))
 }
 
 #[tokio::test]
 async fn bodies_stay_within_their_memory_and_further_ones_get_429() {
-    let budget: &'static Semaphore = Box::leak(Box::new(bodies()));
+    let budget = budget(64 << 20);
     let read = async |bytes| {
         let limit = BodyLimit { bytes_max: 100 << 20, ..LIMIT };
         let mut request = Request::new(Full::from(vec![b'1'; bytes]));
@@ -104,13 +103,13 @@ async fn bodies_stay_within_their_memory_and_further_ones_get_429() {
     drop(part);
     // A body that is longer than all the memory for bodies can still be read.
     drop(read(80 << 20).await.unwrap());
-    assert_eq!(budget.available_permits(), bodies().available_permits());
+    assert_eq!(budget.used_bytes(), 0);
 }
 
 #[tokio::test]
 async fn a_body_is_refused_at_once_if_too_many_wait_for_memory() {
-    static BUDGET: Semaphore = Semaphore::const_new(1);
-    static QUEUE: Semaphore = Semaphore::const_new(1);
+    static BUDGET: MemoryBudget = MemoryBudget::new(1);
+    static QUEUE: MemoryBudget = MemoryBudget::new(1);
     let take = || take(&BUDGET, Wait { queue: Some(&QUEUE), ..Wait::FOREVER }, 1);
     let first = take().await.unwrap();
     let third = async move {
@@ -119,13 +118,13 @@ async fn a_body_is_refused_at_once_if_too_many_wait_for_memory() {
     };
     let (second, ()) = in_time(async { tokio::join!(take(), third) }).await;
     assert!(second.is_some());
-    assert_eq!(QUEUE.available_permits(), 1);
+    assert_eq!(QUEUE.used_bytes(), 0);
 }
 
 #[tokio::test]
 async fn long_bodies_do_not_use_the_memory_of_short_ones() {
-    let all = u32::try_from(BODIES_BYTES_MAX).unwrap();
-    let _long = REQUESTS.acquire_many(all).await.unwrap();
+    let long = &Budgets::of_process().long_requests;
+    let _all = long.take(long.bytes_max()).await;
     let limit = BodyLimit { bytes_max: 1 << 20, ..LIMIT };
     let mut request = Request::new(Full::from(vec![b'1'; 100 << 10]));
     assert_eq!(in_time(read(&mut request, &limit)).await.unwrap().len(), 100 << 10);
@@ -133,7 +132,7 @@ async fn long_bodies_do_not_use_the_memory_of_short_ones() {
 
 #[tokio::test]
 async fn a_body_of_unknown_length_releases_the_memory_that_it_does_not_need() {
-    let budget: &'static Semaphore = Box::leak(Box::new(bodies()));
+    let budget = budget(64 << 20);
     let (mut sender, mut body) = Channel::<Bytes, BodyError>::new(4);
     for _ in 0..2 {
         sender.send_data(Bytes::from(vec![b'1'; UNCOUNTED_BYTES_MAX])).await.unwrap();
@@ -142,12 +141,12 @@ async fn a_body_of_unknown_length_releases_the_memory_that_it_does_not_need() {
     let gathered = gather(budget, Wait::FOREVER, None, &mut body, 8 << 20).await;
     let (bytes, permit) = gathered.ok().flatten().unwrap();
     assert_eq!(bytes.len(), 2 * UNCOUNTED_BYTES_MAX);
-    assert_eq!(permit.unwrap().num_permits(), bytes.len());
+    assert_eq!(permit.unwrap().bytes(), bytes.len());
 }
 
 #[tokio::test]
 async fn unread_long_answers_block_further_long_ones_but_not_short_ones() {
-    let budget = budget();
+    let budget = budget(2 * UNCOUNTED_BYTES_MAX);
     let answer = |bytes| within(budget, json_bytes(StatusCode::OK, vec![b'1'; bytes].into()));
     let long = answer(2 * UNCOUNTED_BYTES_MAX);
     assert_eq!(long.status(), StatusCode::OK);

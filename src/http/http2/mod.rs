@@ -49,7 +49,7 @@ pub(super) const HTTP2: &[u8] = b"h2";
 const REQUESTS_MAX: u32 = 4096;
 
 /// Bytes of one body that a caller may send before anybody reads them.
-const UNREAD_BYTES_MAX: u32 = 64 << 10;
+pub(super) const UNREAD_BYTES_MAX: u32 = 64 << 10;
 
 /// The window of the connection is large enough for all its bodies. Bodies that wait for memory
 /// could fill a smaller one, and those that have the memory could then never finish. `body` limits

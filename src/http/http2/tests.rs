@@ -11,9 +11,9 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::budget::{MemoryBudget, hold};
 use crate::http::body::{Body, json_bytes};
 use crate::http::fixture::{Authority, LIMITS, Raw, Responder, Server, in_time};
-use crate::http::room::{Room, hold};
 use crate::http::{Address, TlsMode};
 
 type Caller = SendRequest<Empty<Bytes>>;
@@ -87,18 +87,18 @@ async fn a_connection_ends_when_it_is_idle_and_stays_while_it_has_a_request() {
 
 #[tokio::test]
 async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
-    static FREE: Room = Room::new(1);
-    static NEEDED: Room = Room::new(1);
-    static PLAIN: Room = Room::new(1);
+    static FREE: MemoryBudget = MemoryBudget::new(1);
+    static NEEDED: MemoryBudget = MemoryBudget::new(1);
+    static PLAIN: MemoryBudget = MemoryBudget::new(1);
     const BYTES: usize = 1 << 20;
     let answer = |request: Request<Incoming>| async move {
-        let (room, may_wait) = match request.uri().path() {
+        let (budget, may_wait) = match request.uri().path() {
             "/always" => (None, Some(MayWait::Always)),
             "/free" => (Some(&FREE), Some(MayWait::UnlessNeeded(&FREE))),
             "/needed" => (Some(&NEEDED), Some(MayWait::UnlessNeeded(&NEEDED))),
             _ => (Some(&PLAIN), None),
         };
-        let memory = room.map(|room| room.try_take(1).unwrap());
+        let memory = budget.map(|budget| budget.try_take(1).unwrap());
         let mut response = Response::new(Body::full(hold(vec![0; BYTES].into(), memory)));
         if let Some(may_wait) = may_wait {
             response.extensions_mut().insert(may_wait);

@@ -10,8 +10,8 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use slab::Slab;
 use tokio::task;
 
+use crate::budget::MemoryBudget;
 use crate::http::body::BodyError;
-use crate::http::room::Room;
 use crate::http::server::Answering;
 
 /// An answer is handed to the connection in parts of this size, so that it shows when its caller
@@ -24,8 +24,9 @@ const PART_BYTES: usize = 64 << 10;
 pub enum MayWait {
     /// The answer holds no memory that others need.
     Always,
-    /// The answer holds some of this memory. It is cancelled only if others wait for that.
-    UnlessNeeded(&'static Room),
+    /// The answer holds a permit of this budget. It is cancelled only if others wait for the
+    /// budget.
+    UnlessNeeded(&'static MemoryBudget),
 }
 
 /// The parts of answers that the connection has and the caller has not taken.
@@ -45,7 +46,7 @@ impl Unread {
     pub(super) fn stalled(&self, timeout: Duration) -> Vec<task::Id> {
         let must_end = |part: &&Part| match part.may_wait {
             Some(MayWait::Always) => false,
-            Some(MayWait::UnlessNeeded(room)) if !room.is_needed() => false,
+            Some(MayWait::UnlessNeeded(budget)) if !budget.has_waiters() => false,
             Some(MayWait::UnlessNeeded(_)) | None => part.since.elapsed() > timeout,
         };
         self.parts().iter().map(|(_, part)| part).filter(must_end).map(|part| part.task).collect()

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::Shutdown;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -14,6 +13,7 @@ use tracing::debug;
 use super::LENGTH_BYTES;
 use super::outbound::{End, SendError};
 use super::socket::LinkSocket;
+use crate::budget::{MemoryBudget, OwnedPermit};
 use crate::types::{FormatVersion, NodeId};
 
 /// The most frames in one write.
@@ -22,11 +22,8 @@ const FRAMES_PER_TURN_MAX: usize = 1024;
 /// Bytes that may wait for one peer. A single frame may be longer.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes that may wait for all peers together.
-const ALL_BYTES_MAX: usize = 128 << 20;
-
-/// Bytes that may wait for a peer even when the queues to others are full, so that a few slow peers
-/// do not block the rest. A leader's batches in flight fit, with one more.
+/// Bytes that may wait for a peer even when the budget of all links is used up, so that a few slow
+/// peers do not block the rest. A leader's batches in flight fit, with one more.
 const QUEUE_BYTES_MIN: usize = 20 << 20;
 
 /// Smaller frames are copied together into one write. Larger ones are written without a copy.
@@ -49,30 +46,22 @@ pub(super) struct Connection {
 
 struct Waiting {
     batch: Batch,
-    /// Bytes of all frames that were taken and not written yet, with their length fields.
-    bytes: usize,
+    /// Covers all frames that were taken and not written yet, with their length fields.
+    permit: OwnedPermit,
     /// How many frames are being written, while somebody writes.
     writing: Option<usize>,
     is_closed: bool,
-    /// Bytes that wait for all peers together.
-    all: Arc<AtomicUsize>,
-}
-
-impl Drop for Waiting {
-    fn drop(&mut self) {
-        self.all.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
 }
 
 impl Connection {
-    /// `all` counts the bytes that wait for all peers together.
+    /// All connections of a node share `budget`.
     pub(super) fn new(
         socket: LinkSocket,
         frames_max: usize,
-        all: Arc<AtomicUsize>,
+        budget: &Arc<MemoryBudget>,
         format: FormatVersion,
     ) -> Self {
-        let waiting = Mutex::new(Waiting::new(all));
+        let waiting = Mutex::new(Waiting::new(budget));
         Self { socket, frames_max, waiting, wake: Notify::new(), format }
     }
 
@@ -184,8 +173,13 @@ impl Connection {
 }
 
 impl Waiting {
-    fn new(all: Arc<AtomicUsize>) -> Self {
-        Self { batch: Batch::default(), bytes: 0, writing: None, is_closed: false, all }
+    fn new(budget: &Arc<MemoryBudget>) -> Self {
+        Self {
+            batch: Batch::default(),
+            permit: budget.empty_permit(),
+            writing: None,
+            is_closed: false,
+        }
     }
 
     fn push(&mut self, to: NodeId, frame: Bytes, frames_max: usize) -> Result<(), SendError> {
@@ -193,17 +187,15 @@ impl Waiting {
             return Err(SendError::Down(to));
         }
         let more = LENGTH_BYTES + frame.len();
-        let bytes = self.bytes.saturating_add(more);
+        let bytes = self.permit.bytes().saturating_add(more);
         // Two links that check at the same moment may exceed the limit by a frame.
-        let is_much = bytes > QUEUE_BYTES_MIN
-            && self.all.load(Ordering::Relaxed).saturating_add(more) > ALL_BYTES_MAX;
+        let is_much = bytes > QUEUE_BYTES_MIN && more > self.permit.budget().free_bytes();
         if self.writing.unwrap_or(0) + self.batch.frames.len() >= frames_max
-            || self.bytes > 0 && (bytes > QUEUE_BYTES_MAX || is_much)
+            || self.permit.bytes() > 0 && (bytes > QUEUE_BYTES_MAX || is_much)
         {
             return Err(SendError::Full(to));
         }
-        self.bytes = bytes;
-        self.all.fetch_add(more, Ordering::Relaxed);
+        self.permit.grow(more);
         self.batch.frames.push_back(frame);
         Ok(())
     }
@@ -226,8 +218,7 @@ impl Waiting {
     fn end(&mut self, mut written: Batch) -> bool {
         self.writing = None;
         let bytes = std::mem::take(&mut written.written);
-        self.bytes -= bytes;
-        self.all.fetch_sub(bytes, Ordering::Relaxed);
+        self.permit.shrink_to(self.permit.bytes() - bytes);
         written.frames.append(&mut self.batch.frames);
         self.batch = written;
         !self.batch.is_empty()
@@ -289,6 +280,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::budget::Budgets;
 
     const FRAME_BYTES: usize = 8 << 20;
 
@@ -304,30 +296,30 @@ mod tests {
 
     #[test]
     fn the_queue_of_a_peer_is_limited_in_bytes_and_one_frame_always_fits() {
-        let all = Arc::new(AtomicUsize::new(0));
-        let mut waiting = Waiting::new(all.clone());
+        let all = Budgets::of_process().outbound_frames.create();
+        let mut waiting = Waiting::new(&all);
         assert!(waiting.push(peer(), Bytes::from(vec![0; 100 << 20]), 10_000).is_ok());
         assert_eq!(waiting.push(peer(), Bytes::new(), 10_000), Err(SendError::Full(peer())));
         drop(waiting);
-        assert_eq!(fill(&mut Waiting::new(all.clone()), FRAME_BYTES), 7);
-        assert_eq!(all.load(Ordering::Relaxed), 0);
+        assert_eq!(fill(&mut Waiting::new(&all), FRAME_BYTES), 7);
+        assert_eq!(all.used_bytes(), 0);
     }
 
     #[test]
     fn slow_peers_stay_within_the_common_limit_and_do_not_block_the_rest() {
-        let all = Arc::new(AtomicUsize::new(0));
-        let mut slow: Vec<Waiting> = (0..4).map(|_| Waiting::new(all.clone())).collect();
+        let all = Budgets::of_process().outbound_frames.create();
+        let mut slow: Vec<Waiting> = (0..4).map(|_| Waiting::new(&all)).collect();
         let taken: usize = slow.iter_mut().map(|waiting| fill(waiting, FRAME_BYTES)).sum();
         let bytes = taken * FRAME_BYTES;
         // Two of them reach the common limit. The others still get their minimum.
         assert!(
-            (ALL_BYTES_MAX - 2 * FRAME_BYTES..=ALL_BYTES_MAX + 2 * QUEUE_BYTES_MIN)
+            (all.bytes_max() - 2 * FRAME_BYTES..=all.bytes_max() + 2 * QUEUE_BYTES_MIN)
                 .contains(&bytes)
         );
-        let mut quick = Waiting::new(all.clone());
+        let mut quick = Waiting::new(&all);
         assert!(fill(&mut quick, 4000) * 4000 > QUEUE_BYTES_MIN - 100_000);
         let mut written = quick.take().unwrap();
-        written.written = quick.bytes;
+        written.written = quick.permit.bytes();
         written.frames.clear();
         quick.end(written);
         assert_eq!(quick.push(peer(), Bytes::from(vec![0; FRAME_BYTES]), 10_000), Ok(()));

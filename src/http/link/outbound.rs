@@ -28,6 +28,7 @@ use super::twins::{IS_TWIN, KNOWS_TWINS, TWIN_PAUSE, Twins};
 use super::{
     Identity, IdentityError, LinkEvent, Listed, NodeNames, PATH, PROTOCOL, bare, notice_silence,
 };
+use crate::budget::{Budgets, MemoryBudget};
 use crate::http::access::Bearer;
 use crate::http::address::Address;
 use crate::http::body::collect;
@@ -100,8 +101,8 @@ pub struct Links {
     _stop_on_drop: DropGuard,
     /// Locked only to look something up, never while waiting.
     peers: RwLock<BTreeMap<NodeId, Peer>>,
-    /// Bytes that wait for all peers together.
-    waiting_bytes: Arc<AtomicUsize>,
+    /// The budget for the frames that wait for all peers together.
+    budget: Arc<MemoryBudget>,
     /// Links to programs that do not read the newest format version.
     old_peers: Arc<AtomicUsize>,
     twins: Twins,
@@ -151,7 +152,7 @@ impl Links {
             _stop_on_drop: stop.clone().drop_guard(),
             stop,
             peers: RwLock::new(BTreeMap::new()),
-            waiting_bytes: Arc::default(),
+            budget: Budgets::of_process().outbound_frames.create(),
             old_peers: Arc::default(),
         }
     }
@@ -177,7 +178,7 @@ impl Links {
             events: self.events.clone(),
             address: receiver,
             queue: peer.queue.clone(),
-            waiting_bytes: self.waiting_bytes.clone(),
+            budget: self.budget.clone(),
             old_peers: self.old_peers.clone(),
             twins: self.twins.clone(),
             stop: peer.stop.clone(),
@@ -342,7 +343,7 @@ struct Dialler {
     events: mpsc::Sender<LinkEvent>,
     address: watch::Receiver<Address>,
     queue: Queue,
-    waiting_bytes: Arc<AtomicUsize>,
+    budget: Arc<MemoryBudget>,
     old_peers: Arc<AtomicUsize>,
     twins: Twins,
     stop: CancellationToken,
@@ -419,13 +420,13 @@ impl Dialler {
     /// Uses the connection until it ends.
     async fn keep(&mut self, stream: Stream, peer: &Identity, address: &Address) {
         let (node, format) = (self.node, peer.format);
-        let (frames_max, all) = (self.config.queue_frames_max, self.waiting_bytes.clone());
+        let frames_max = self.config.queue_frames_max;
         let secured = stream.secured();
         let socket = match LinkSocket::new(stream) {
             Ok(socket) => socket,
             Err(error) => return debug!(%node, %error, "cannot write to the link"),
         };
-        let connection = Arc::new(Connection::new(socket, frames_max, all, format));
+        let connection = Arc::new(Connection::new(socket, frames_max, &self.budget, format));
         let is_old = usize::from(format < FormatVersion::NEWEST);
         self.old_peers.fetch_add(is_old, Ordering::Relaxed);
         self.queue.set(Some(connection.clone()));

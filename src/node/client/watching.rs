@@ -193,8 +193,7 @@ impl Stream {
                     return None;
                 }
                 if length > SHORT_BYTES && self.permit.is_none() {
-                    // Nobody polls a watch while its caller reads the events of another one.
-                    self.permit = Some(EVENTS.take_in_task(length).await?);
+                    self.permit = Some(EVENTS.take(length).await);
                 }
                 if self.unread.len() >= 4 + length {
                     self.unread.advance(4);

@@ -1,0 +1,186 @@
+//! All memory budgets of a process, and their sum for each role.
+
+use std::sync::Arc;
+
+use super::MemoryBudget;
+use crate::types::Role;
+
+const MIB: usize = 1 << 20;
+
+static PROCESS: Budgets = Budgets::new();
+
+/// All memory budgets of a process. The nodes of a process share each [`MemoryBudget`] here, and
+/// each node creates its own from a [`PerNode`]. `docs/limits.md` says what happens when one is
+/// full.
+#[derive(Debug)]
+pub struct Budgets {
+    /// Request bodies that are long or of unknown length, until they are parsed.
+    pub long_requests: MemoryBudget,
+    /// The other request bodies. They have their own budget, so that a few callers who send long
+    /// bodies slowly do not block them.
+    pub short_requests: MemoryBudget,
+    /// What has arrived of HTTP/2 bodies that wait for one of these two budgets. With HTTP/1.1, the
+    /// kernel keeps these bytes.
+    pub waiting_requests: MemoryBudget,
+    /// Responses of this process, until their callers have read them.
+    pub responses: MemoryBudget,
+    /// Responses of other nodes, while this process reads them.
+    pub peer_responses: MemoryBudget,
+    /// Frames that wait for the links to all peers of a node.
+    pub outbound_frames: PerNode,
+    /// See [`Budgets::inbox`].
+    inboxes: [MemoryBudget; 4],
+
+    /// Clients: lines of NDJSON requests, until their outcome is known.
+    pub lines: MemoryBudget,
+    /// Clients: long writes of etcd's API that are in flight. The longest request fits.
+    pub etcd_writes: MemoryBudget,
+    /// Clients: events for a single watch, until its caller has read them.
+    pub watch_events: MemoryBudget,
+    /// Clients: events that many watches share, until all their callers have read them.
+    pub shared_events: MemoryBudget,
+    /// Clients: the text of events for `/watch/keys`, until its caller has read it.
+    pub event_texts: MemoryBudget,
+
+    /// Acceptors: requests that wait for the disk.
+    pub acceptor_queue: PerNode,
+
+    /// Learners: events that client nodes have not read yet.
+    pub learner_events: MemoryBudget,
+    /// Learners: pieces of long responses, until their callers have read them.
+    pub response_pieces: PerNode,
+    /// Learners: entries that wait for the disk. A learner that catches up receives them faster
+    /// than any disk writes.
+    pub log_queue: PerNode,
+}
+
+/// The size of a budget that each node has for itself, so that a node with a slow disk or a slow
+/// peer does not block the other nodes of its process.
+#[derive(Debug)]
+pub struct PerNode {
+    bytes_max: usize,
+}
+
+impl Budgets {
+    const fn new() -> Self {
+        Self {
+            long_requests: MemoryBudget::new(64 * MIB),
+            short_requests: MemoryBudget::new(32 * MIB),
+            waiting_requests: MemoryBudget::new(128 * MIB),
+            responses: MemoryBudget::new(64 * MIB),
+            peer_responses: MemoryBudget::new(64 * MIB),
+            outbound_frames: PerNode { bytes_max: 128 * MIB },
+            inboxes: [const { MemoryBudget::new(64 * MIB) }; 4],
+            lines: MemoryBudget::new(64 * MIB),
+            etcd_writes: MemoryBudget::new(4 * MIB),
+            watch_events: MemoryBudget::new(64 * MIB),
+            shared_events: MemoryBudget::new(64 * MIB),
+            event_texts: MemoryBudget::new(64 * MIB),
+            acceptor_queue: PerNode { bytes_max: 64 * MIB },
+            learner_events: MemoryBudget::new(64 * MIB),
+            response_pieces: PerNode { bytes_max: 64 * MIB },
+            log_queue: PerNode { bytes_max: 4 * MIB },
+        }
+    }
+
+    /// The budgets of this process.
+    #[must_use]
+    pub fn of_process() -> &'static Self {
+        &PROCESS
+    }
+
+    /// Messages that wait for the tasks of the nodes of `role`. Each role has its own budget, so
+    /// that a learner with a slow disk does not delay the leader in the same process.
+    #[must_use]
+    pub const fn inbox(&self, role: Role) -> &MemoryBudget {
+        let [proposers, acceptors, learners, clients] = &self.inboxes;
+        match role {
+            Role::Proposer => proposers,
+            Role::Acceptor => acceptors,
+            Role::Learner => learners,
+            Role::Client => clients,
+        }
+    }
+
+    /// The sum of all budgets that a process can fill, in bytes. `nodes` has the role of each of
+    /// its nodes.
+    #[must_use]
+    pub fn total_bytes(&self, nodes: &[Role]) -> usize {
+        // No `..` here: a new budget must not compile until it is part of the sum.
+        let Self {
+            long_requests,
+            short_requests,
+            waiting_requests,
+            responses,
+            peer_responses,
+            outbound_frames,
+            inboxes: _,
+            lines,
+            etcd_writes,
+            watch_events,
+            shared_events,
+            event_texts,
+            acceptor_queue,
+            learner_events,
+            response_pieces,
+            log_queue,
+        } = self;
+        let sum = |budgets: &[&MemoryBudget]| budgets.iter().map(|it| it.bytes_max()).sum();
+        let mut total: usize =
+            sum(&[long_requests, short_requests, waiting_requests, responses, peer_responses]);
+        for (index, &role) in nodes.iter().enumerate() {
+            let (shared, own) = match role {
+                Role::Proposer => (0, 0),
+                Role::Acceptor => (0, acceptor_queue.bytes_max),
+                Role::Learner => {
+                    (learner_events.bytes_max(), response_pieces.bytes_max + log_queue.bytes_max)
+                }
+                Role::Client => {
+                    (sum(&[lines, etcd_writes, watch_events, shared_events, event_texts]), 0)
+                }
+            };
+            total += outbound_frames.bytes_max + own;
+            let is_first_of_role = !nodes.iter().take(index).any(|&earlier| earlier == role);
+            if is_first_of_role {
+                total += self.inbox(role).bytes_max() + shared;
+            }
+        }
+        total
+    }
+}
+
+impl PerNode {
+    /// Creates the budget of one node. A node calls this once, when it starts.
+    #[must_use]
+    pub fn create(&self) -> Arc<MemoryBudget> {
+        Arc::new(MemoryBudget::new(self.bytes_max))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_of_one_process_add_only_what_they_do_not_share() {
+        let total = |nodes: &[Role]| Budgets::of_process().total_bytes(nodes) / MIB;
+        let http = total(&[]);
+        let (learner, client) = (total(&[Role::Learner]), total(&[Role::Client]));
+        assert_eq!(total(&[Role::Learner, Role::Client]), learner + client - http);
+        assert_eq!(total(&[Role::Client, Role::Client]), client + 128);
+        assert_eq!(total(&[Role::Learner, Role::Learner]), learner + 128 + 64 + 4);
+    }
+
+    #[test]
+    fn a_full_budget_of_one_node_or_role_does_not_block_another() {
+        let budgets: &'static Budgets = Box::leak(Box::new(Budgets::new()));
+        let (one, other) = (budgets.log_queue.create(), budgets.log_queue.create());
+        let _all = one.try_take_owned(one.bytes_max()).unwrap();
+        assert!(one.try_take_owned(1).is_none());
+        assert!(other.try_take_owned(other.bytes_max()).is_some());
+
+        let _all = budgets.inbox(Role::Learner).try_take(64 * MIB).unwrap();
+        assert!(budgets.inbox(Role::Learner).try_take(1).is_none());
+        assert!(budgets.inbox(Role::Proposer).try_take(64 * MIB).is_some());
+    }
+}

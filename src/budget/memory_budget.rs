@@ -1,0 +1,353 @@
+//! One memory budget, its permits, and the queue of those who wait for one.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+/// Limits the bytes that many callers or messages hold together. An unused budget grants a permit
+/// of any size, so that one item above the limit cannot wait forever.
+///
+/// While nobody waits, taking and dropping a permit need no lock. Waiters get their permits in
+/// order of arrival, so many small ones cannot starve a large one. Whoever frees bytes hands them
+/// to the next waiter, so a waiter whose future is not polled does not block the queue.
+#[derive(Debug)]
+pub struct MemoryBudget {
+    bytes_max: usize,
+    used: AtomicUsize,
+    /// Whether `queue` has waiters. A new waiter sets this and then reads `used`. A permit lowers
+    /// `used` and then reads this. So at least one of the two sees the other's change.
+    has_waiters: AtomicBool,
+    queue: Mutex<Queue>,
+}
+
+/// Bytes of a [`MemoryBudget`]. Dropping the permit frees them.
+#[derive(Debug)]
+pub struct Permit<B: Deref<Target = MemoryBudget> = &'static MemoryBudget> {
+    budget: B,
+    bytes: usize,
+}
+
+/// A permit of a budget that belongs to one node.
+pub type OwnedPermit = Permit<Arc<MemoryBudget>>;
+
+#[derive(Debug)]
+struct Queue {
+    next_ticket: u64,
+    waiters: BTreeMap<u64, Waiter>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    bytes: usize,
+    /// Dropped when the waiter has its bytes, which wakes it.
+    _wake: oneshot::Sender<()>,
+}
+
+/// Cleans up after a waiter that gives up.
+struct Waiting<'a> {
+    budget: &'a MemoryBudget,
+    /// `None` once a permit is responsible for the bytes.
+    ticket: Option<u64>,
+    bytes: usize,
+}
+
+impl MemoryBudget {
+    /// A budget of `bytes_max` bytes.
+    #[must_use]
+    pub const fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            used: AtomicUsize::new(0),
+            has_waiters: AtomicBool::new(false),
+            queue: Mutex::new(Queue { next_ticket: 0, waiters: BTreeMap::new() }),
+        }
+    }
+
+    /// Takes `bytes` if they fit now, even ahead of waiters.
+    #[must_use]
+    pub fn try_take(&'static self, bytes: usize) -> Option<Permit> {
+        self.try_add(bytes).then(|| Permit { budget: self, bytes })
+    }
+
+    /// Takes `bytes` as soon as they fit, after all earlier waiters. Cancel-safe.
+    pub async fn take(&'static self, bytes: usize) -> Permit {
+        self.add(bytes).await;
+        Permit { budget: self, bytes }
+    }
+
+    /// As [`MemoryBudget::take`]. The result is never `None`.
+    #[deprecated(note = "use `take`, which no longer blocks others while it is not polled")]
+    pub async fn take_in_task(&'static self, bytes: usize) -> Option<Permit> {
+        Some(self.take(bytes).await)
+    }
+
+    /// As [`MemoryBudget::try_take`], for the budget of one node.
+    #[must_use]
+    pub fn try_take_owned(self: &Arc<Self>, bytes: usize) -> Option<OwnedPermit> {
+        self.try_add(bytes).then(|| Permit { budget: Arc::clone(self), bytes })
+    }
+
+    /// As [`MemoryBudget::take`], for the budget of one node.
+    pub async fn take_owned(self: &Arc<Self>, bytes: usize) -> OwnedPermit {
+        self.add(bytes).await;
+        Permit { budget: Arc::clone(self), bytes }
+    }
+
+    /// A permit of no bytes, which can [grow](Permit::grow).
+    #[must_use]
+    pub fn empty_permit(self: &Arc<Self>) -> OwnedPermit {
+        Permit { budget: Arc::clone(self), bytes: 0 }
+    }
+
+    /// The limit, in bytes.
+    #[must_use]
+    pub const fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// The bytes of all permits. A thread that sees them fall also sees what the holder of the
+    /// permit wrote before it freed them.
+    #[must_use]
+    pub fn used_bytes(&self) -> usize {
+        self.used.load(SeqCst)
+    }
+
+    /// The bytes that nobody holds or waits for.
+    #[must_use]
+    pub fn free_bytes(&self) -> usize {
+        if self.has_waiters() { 0 } else { self.bytes_max.saturating_sub(self.used_bytes()) }
+    }
+
+    /// Whether anybody waits for a permit.
+    #[must_use]
+    pub fn has_waiters(&self) -> bool {
+        self.has_waiters.load(SeqCst)
+    }
+
+    fn try_add(&self, bytes: usize) -> bool {
+        let added = self.used.fetch_update(SeqCst, SeqCst, |used| {
+            let sum = used.saturating_add(bytes);
+            (used == 0 || sum <= self.bytes_max).then_some(sum)
+        });
+        added.is_ok()
+    }
+
+    async fn add(&self, bytes: usize) {
+        if !self.has_waiters() && self.try_add(bytes) {
+            return;
+        }
+        let (wake, woken) = oneshot::channel();
+        let mut waiting = self.enqueue(Waiter { bytes, _wake: wake });
+        woken.await.unwrap_or(());
+        waiting.ticket = None;
+    }
+
+    fn enqueue(&self, waiter: Waiter) -> Waiting<'_> {
+        let mut queue = self.lock();
+        let (ticket, bytes) = (queue.next_ticket, waiter.bytes);
+        queue.next_ticket += 1;
+        queue.waiters.insert(ticket, waiter);
+        self.has_waiters.store(true, SeqCst);
+        // A permit that was dropped just before did not see this waiter.
+        self.grant(queue);
+        Waiting { budget: self, ticket: Some(ticket), bytes }
+    }
+
+    fn release(&self, bytes: usize) {
+        self.used.fetch_sub(bytes, SeqCst);
+        if self.has_waiters() {
+            self.grant(self.lock());
+        }
+    }
+
+    /// Gives the oldest waiters their bytes, until one does not fit.
+    fn grant(&self, mut queue: MutexGuard<'_, Queue>) {
+        let mut granted = Vec::new();
+        while let Some(first) = queue.waiters.first_entry()
+            && self.try_add(first.get().bytes)
+        {
+            granted.push(first.remove());
+        }
+        self.has_waiters.store(!queue.waiters.is_empty(), SeqCst);
+        // Unlock first, because the woken tasks may need the lock at once.
+        drop(queue);
+        drop(granted);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        // No change of the queue can panic halfway.
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<B: Deref<Target = MemoryBudget>> Permit<B> {
+    /// Its size, in bytes.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The budget that it belongs to.
+    #[must_use]
+    pub fn budget(&self) -> &MemoryBudget {
+        &self.budget
+    }
+
+    /// Frees all but `bytes`. A smaller permit stays as it is.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        let excess = self.bytes.saturating_sub(bytes);
+        self.bytes -= excess;
+        self.budget.release(excess);
+    }
+
+    /// Adds `bytes` even if they do not fit, for a holder that has its own rule for that.
+    pub fn grow(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        self.budget.used.fetch_add(bytes, SeqCst);
+    }
+}
+
+impl<B: Deref<Target = MemoryBudget>> Drop for Permit<B> {
+    fn drop(&mut self) {
+        self.budget.release(self.bytes);
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let Some(ticket) = self.ticket else { return };
+        let mut queue = self.budget.lock();
+        if queue.waiters.remove(&ticket).is_none() {
+            // It got its bytes, and gave up before it noticed.
+            self.budget.used.fetch_sub(self.bytes, SeqCst);
+        }
+        self.budget.grant(queue);
+    }
+}
+
+/// The same bytes, which keep `permit` until their last part is dropped: for example, when the
+/// socket has taken all of a response.
+#[must_use]
+pub fn hold(bytes: Bytes, permit: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(Held { bytes, _permit: permit })
+}
+
+struct Held<T> {
+    bytes: Bytes,
+    _permit: T,
+}
+
+impl<T> AsRef<[u8]> for Held<T> {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll, Waker};
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn permits_stay_within_the_limit_but_a_single_one_always_fits() {
+        let budget = budget(10);
+        let long = budget.try_take(100).unwrap();
+        assert!(budget.try_take(1).is_none());
+        drop(long);
+        let _first = budget.try_take(6).unwrap();
+        assert!(budget.try_take(5).is_none());
+        let _second = budget.try_take(4).unwrap();
+    }
+
+    #[test]
+    fn a_waiter_gets_its_permit_when_another_is_dropped_or_shrinks() {
+        let budget = budget(10);
+        let mut held = budget.try_take(10).unwrap();
+        let (mut first, mut second) = (waiter(budget, 4), waiter(budget, 6));
+        held.shrink_to(6);
+        let first = poll(&mut first).unwrap();
+        assert!(poll(&mut second).is_none() && budget.has_waiters());
+        drop(held);
+        drop((first, poll(&mut second).unwrap()));
+        assert_eq!(budget.free_bytes(), 10);
+    }
+
+    #[test]
+    fn a_waiter_that_nobody_polls_does_not_block_the_next() {
+        let budget = budget(10);
+        let held = budget.try_take(10).unwrap();
+        let (neglected, mut next) = (waiter(budget, 5), waiter(budget, 5));
+        drop(held);
+        assert!(poll(&mut next).is_some());
+        drop(neglected);
+        assert_eq!(budget.free_bytes(), 10);
+    }
+
+    #[test]
+    fn small_waiters_do_not_starve_a_large_one() {
+        let budget = budget(10);
+        let (first, second) = (budget.try_take(5).unwrap(), budget.try_take(5).unwrap());
+        let mut large = waiter(budget, 8);
+        drop(first);
+        let mut small = waiter(budget, 1);
+        assert_eq!(budget.free_bytes(), 0);
+        assert!(budget.try_take(1).is_some(), "a caller that cannot wait need not queue");
+        drop(second);
+        assert!(poll(&mut large).is_some() && poll(&mut small).is_some());
+    }
+
+    #[test]
+    fn a_waiter_that_gives_up_lets_the_next_one_in() {
+        let budget = budget(10);
+        let _held = budget.try_take(5).unwrap();
+        let (large, mut small) = (waiter(budget, 8), waiter(budget, 1));
+        drop(large);
+        assert!(poll(&mut small).is_some());
+        assert_eq!(budget.free_bytes(), 5);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn threads_that_wait_and_give_up_lose_no_bytes_and_no_wake_up() {
+        let budget = Arc::new(MemoryBudget::new(10));
+        let mut tasks = tokio::task::JoinSet::new();
+        for bytes in 1..=8 {
+            let budget = Arc::clone(&budget);
+            tasks.spawn(async move {
+                for _ in 0..2000 {
+                    drop(poll(&mut Box::pin(budget.take_owned(bytes))));
+                    let _permit = budget.take_owned(bytes).await;
+                    assert!(budget.used_bytes() <= 10);
+                    tokio::task::yield_now().await;
+                }
+            });
+        }
+        tokio::time::timeout(Duration::from_secs(60), tasks.join_all()).await.unwrap();
+        assert_eq!(budget.free_bytes(), 10);
+    }
+
+    fn budget(bytes_max: usize) -> &'static MemoryBudget {
+        Box::leak(Box::new(MemoryBudget::new(bytes_max)))
+    }
+
+    /// A call of `take` that is in the queue.
+    fn waiter(budget: &'static MemoryBudget, bytes: usize) -> impl Future<Output = Permit> + Unpin {
+        let mut future = Box::pin(budget.take(bytes));
+        assert!(poll(&mut future).is_none());
+        future
+    }
+
+    fn poll<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
+        match Pin::new(future).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(output) => Some(output),
+            Poll::Pending => None,
+        }
+    }
+}
