@@ -167,13 +167,14 @@ spec:
             failureThreshold: 2
           # Idle it uses 25 MiB. Votes that learners have not taken over stay in memory, small ones
           # at up to three times their bytes in the journal (journal.max_bytes).
+          # The limit covers the sum of all memory budgets in docs/limits.md.
           resources:
             requests:
               cpu: 100m
               memory: 128Mi
             limits:
               cpu: "1"
-              memory: 1Gi
+              memory: 1536Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -320,13 +321,14 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
+          # The limit covers the sum of all memory budgets in docs/limits.md.
           resources:
             requests:
               cpu: 100m
               memory: 128Mi
             limits:
               cpu: "1"
-              memory: 1Gi
+              memory: 1536Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -471,13 +473,14 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
+          # The limit covers the sum of all memory budgets in docs/limits.md.
           resources:
             requests:
               cpu: 100m
               memory: 128Mi
             limits:
               cpu: "1"
-              memory: 1Gi
+              memory: 1536Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

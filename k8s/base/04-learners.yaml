@@ -163,13 +163,14 @@ spec:
             failureThreshold: 2
           # Idle it uses 25 MiB. A full memory of idempotency keys (limits.idempotency_window) takes
           # some 0.6 GB, with the copy of it for a checkpoint.
+          # The limit covers the sum of all memory budgets in docs/limits.md.
           resources:
             requests:
               cpu: 100m
               memory: 128Mi
             limits:
               cpu: "1"
-              memory: 1Gi
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -311,13 +312,14 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
+          # The limit covers the sum of all memory budgets in docs/limits.md.
           resources:
             requests:
               cpu: 100m
               memory: 128Mi
             limits:
               cpu: "1"
-              memory: 1Gi
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -137,13 +137,14 @@ spec:
             failureThreshold: 2
           # Idle it uses 25 MiB. What may be in flight (client.in_flight_bytes_max) was seen to take
           # 0.6 GB.
+          # The limit covers the sum of all memory budgets in docs/limits.md.
           resources:
             requests:
               cpu: 50m
               memory: 64Mi
             limits:
               cpu: "1"
-              memory: 768Mi
+              memory: 1280Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -260,13 +261,14 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
+          # The limit covers the sum of all memory budgets in docs/limits.md.
           resources:
             requests:
               cpu: 50m
               memory: 64Mi
             limits:
               cpu: "1"
-              memory: 768Mi
+              memory: 1280Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

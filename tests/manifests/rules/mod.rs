@@ -12,6 +12,7 @@ use std::sync::{Mutex, PoisonError};
 use paxosd::config::{Config, Env, NodeConfig};
 use paxosd::types::Role;
 
+pub(crate) use self::pods::{KEY_BYTES, PROCESS_BYTES};
 use super::set::Set;
 
 /// Which of the three is looked at.

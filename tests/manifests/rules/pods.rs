@@ -24,11 +24,11 @@ const PROGRESS_DEFAULT_S: u64 = 600;
 const ASK_S: u64 = 1;
 
 /// Bytes of a node that holds nothing yet, its threads, connections and queues.
-const PROCESS_BYTES: u64 = 64 << 20;
+pub(crate) const PROCESS_BYTES: u64 = 64 << 20;
 
 /// Bytes that a learner needs for one idempotency key and for its copy in a checkpoint; 520 were
 /// measured.
-const KEY_BYTES: u64 = 640;
+pub(crate) const KEY_BYTES: u64 = 640;
 
 /// What all ten may ask of a machine with 4 GB and two processors, beside Kubernetes itself.
 const REQUESTS_BYTES_MAX: u64 = 1 << 30;

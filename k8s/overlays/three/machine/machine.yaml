@@ -97,9 +97,10 @@ spec:
             preStop:
               exec:
                 command: [/usr/local/bin/paxosd, sleep, "3"]
+          # The limit covers the sum of all memory budgets in docs/limits.md.
           resources:
             requests: {cpu: 200m, memory: 256Mi}
-            limits: {cpu: "2", memory: 3Gi}
+            limits: {cpu: "2", memory: 4608Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
