@@ -18,7 +18,7 @@ use super::services::Services;
 use super::{App, elsewhere, etcd, files};
 use crate::etcd::route_of;
 use crate::http;
-use crate::http::body::{pretty, within_room};
+use crate::http::body::{pretty, within_budget};
 use crate::http::{
     Address, BindError, Body, Caller, Needs, OfCluster, Problem, Query, Router, ServerLimits,
     Service, Tls, link, serve,
@@ -160,7 +160,7 @@ impl Service for PortService {
         if is_pretty {
             response = pretty(response);
         }
-        let response = within_room(response);
+        let response = within_budget(response);
         self.shared.metrics.request(route, response.status().as_u16());
         response
     }

@@ -3,5 +3,6 @@
 
 pub(crate) mod gateway;
 pub(crate) mod handlers;
+pub(crate) mod http;
 pub(crate) mod node;
 pub mod paxos;

@@ -24,13 +24,13 @@ mod poll_on_wake;
 mod pretty;
 pub mod problem;
 pub mod query;
-pub mod room;
 pub mod routes;
 pub mod server;
 pub mod sse;
 pub mod stream;
 pub mod tls;
 
+pub use crate::former::http::*;
 pub use access::{Bearer, Caller, Guard, Needs, Right};
 pub use address::Address;
 pub use body::{Body, BodyLimit};
@@ -38,7 +38,7 @@ pub use client::{ClientError, ClientLimits, HttpClient, Reply};
 pub use http2::MayWait;
 pub use identity::{ClusterId, OfCluster, OtherCluster, epoch_of};
 pub use listen::{BindError, bind, bind_all};
-pub use poll_on_wake::{PollOnWake, PollOnWake as Seldom};
+pub use poll_on_wake::PollOnWake;
 pub use problem::{Problem, QuorumState};
 pub use query::Query;
 #[expect(deprecated, reason = "the former name stays")]

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tracing::debug;
 
+use crate::budget::{Budgets, MemoryBudget, Permit};
 use crate::http::link::{BadFrame, Deliver, LinkEvent, LinkId};
-use crate::http::room::{Place, Room};
 use crate::paxos::acceptor::Request;
 use crate::paxos::codec::frame;
 use crate::paxos::detours::Detours;
@@ -29,11 +29,6 @@ pub struct Received<T> {
     pub message: T,
 }
 
-/// Memory for messages that wait for the tasks of the roles. While it is full, the links wait, and
-/// so do the senders. The nodes of one role share it. Nodes of different roles do not, so that a
-/// learner with a slow disk does not delay the leader beside it.
-static WAITING: [Room; 4] = [const { Room::new(64 << 20) }; 4];
-
 /// Memory that a message takes besides its frame.
 const MESSAGE_BYTES: usize = 128;
 
@@ -41,7 +36,7 @@ const MESSAGE_BYTES: usize = 128;
 #[derive(Debug)]
 pub struct Messages<T> {
     messages: std::vec::IntoIter<Received<T>>,
-    _place: Option<Place>,
+    _permit: Option<Permit>,
 }
 
 impl<T> Iterator for Messages<T> {
@@ -55,7 +50,7 @@ impl<T> Iterator for Messages<T> {
 impl<T> From<Received<T>> for Messages<T> {
     /// A message from this node to itself.
     fn from(message: Received<T>) -> Self {
-        Self { messages: vec![message].into_iter(), _place: None }
+        Self { messages: vec![message].into_iter(), _permit: None }
     }
 }
 
@@ -75,8 +70,9 @@ pub enum Input<T, C> {
 /// The inboxes of the roles of this node. Roles that it does not have are `None`.
 #[derive(Debug)]
 pub struct Inboxes {
-    /// Memory for what waits in them.
-    room: &'static Room,
+    /// The budget for messages that wait in them. While it is used up, the links wait, and so do
+    /// the senders.
+    budget: &'static MemoryBudget,
     /// The node, whose detours see messages before the roles do. It owns these inboxes.
     node: Weak<Shared>,
     /// The acceptor's thread.
@@ -95,15 +91,8 @@ impl Inboxes {
     /// Those of a node of `role`, without any yet.
     #[must_use]
     pub fn of(role: Role) -> Self {
-        let [proposers, acceptors, learners, clients] = &WAITING;
-        let room = match role {
-            Role::Proposer => proposers,
-            Role::Acceptor => acceptors,
-            Role::Learner => learners,
-            Role::Client => clients,
-        };
         Self {
-            room,
+            budget: Budgets::of_process().inbox(role),
             node: Weak::new(),
             acceptor: None,
             witness: None,
@@ -129,8 +118,8 @@ impl Inboxes {
             .with_detours(|detours, now, out| detours.receive(now, envelope, out))
     }
 
-    /// Passes messages of one neighbour to their roles, without waiting. Returns how many found no
-    /// room. Those are dropped; their senders repeat them if they matter.
+    /// Passes messages of one neighbour to their roles, without waiting. Returns how many did not
+    /// fit. Those are dropped; their senders repeat them if they matter.
     #[must_use]
     pub fn take(&self, messages: Vec<Envelope>) -> usize {
         let mut sorted = Sorted::default();
@@ -144,10 +133,10 @@ impl Inboxes {
             let taken = self.acceptor.as_ref().is_some_and(|it| it.offer(sorted.acceptor).is_ok());
             dropped += if taken { 0 } else { count };
         }
-        dropped += sorted.witness.offer(self.witness.as_ref(), self.room);
-        dropped += sorted.proposer.offer(self.proposer.as_ref(), self.room);
-        dropped += sorted.learner.offer(self.learner.as_ref(), self.room);
-        dropped + sorted.gateway.offer(self.gateway.as_ref(), self.room)
+        dropped += sorted.witness.offer(self.witness.as_ref(), self.budget);
+        dropped += sorted.proposer.offer(self.proposer.as_ref(), self.budget);
+        dropped += sorted.learner.offer(self.learner.as_ref(), self.budget);
+        dropped + sorted.gateway.offer(self.gateway.as_ref(), self.budget)
     }
 
     /// Tells every role that a link is up or down.
@@ -216,7 +205,7 @@ impl Deliver for Arc<Inboxes> {
             |role: &str| BadFrame(format!("a message for a {role}, but this node has none"));
         if !sorted.witness.is_empty() {
             let inbox = self.witness.as_ref().ok_or_else(|| missing("witness"))?;
-            forward(inbox, sorted.witness.input(self.room).await).await;
+            forward(inbox, sorted.witness.input(self.budget).await).await;
         }
         if !sorted.acceptor.is_empty() {
             let inbox = self.acceptor.as_ref().ok_or_else(|| missing("acceptor"))?;
@@ -228,15 +217,15 @@ impl Deliver for Arc<Inboxes> {
         }
         if !sorted.proposer.is_empty() {
             let inbox = self.proposer.as_ref().ok_or_else(|| missing("proposer"))?;
-            forward(inbox, sorted.proposer.input(self.room).await).await;
+            forward(inbox, sorted.proposer.input(self.budget).await).await;
         }
         if !sorted.learner.is_empty() {
             let inbox = self.learner.as_ref().ok_or_else(|| missing("learner"))?;
-            forward(inbox, sorted.learner.input(self.room).await).await;
+            forward(inbox, sorted.learner.input(self.budget).await).await;
         }
         if !sorted.gateway.is_empty() {
             let inbox = self.gateway.as_ref().ok_or_else(|| missing("gateway"))?;
-            forward(inbox, sorted.gateway.input(self.room).await).await;
+            forward(inbox, sorted.gateway.input(self.budget).await).await;
         }
         Ok(())
     }
@@ -281,23 +270,27 @@ impl<T> Sort<T> {
         self.messages.push(message);
     }
 
-    /// Passes the messages to a role if it has room now. Returns how many were dropped.
-    fn offer<C>(self, inbox: Option<&mpsc::Sender<Input<T, C>>>, room: &'static Room) -> usize {
+    /// Passes the messages to a role if they fit now. Returns how many were dropped.
+    fn offer<C>(
+        self,
+        inbox: Option<&mpsc::Sender<Input<T, C>>>,
+        budget: &'static MemoryBudget,
+    ) -> usize {
         let count = self.messages.len();
         if count == 0 {
             return 0;
         }
-        let is_taken = inbox.zip(room.try_take(self.bytes)).is_some_and(|(inbox, place)| {
-            let messages = Messages { messages: self.messages.into_iter(), _place: Some(place) };
+        let is_taken = inbox.zip(budget.try_take(self.bytes)).is_some_and(|(inbox, permit)| {
+            let messages = Messages { messages: self.messages.into_iter(), _permit: Some(permit) };
             inbox.try_send(Input::Messages(messages)).is_ok()
         });
         if is_taken { 0 } else { count }
     }
 
     /// The input for the role, as soon as there is memory for it.
-    async fn input<C>(self, room: &'static Room) -> Input<T, C> {
-        let place = room.take(self.bytes).await;
-        Input::Messages(Messages { messages: self.messages.into_iter(), _place: Some(place) })
+    async fn input<C>(self, budget: &'static MemoryBudget) -> Input<T, C> {
+        let permit = budget.take(self.bytes).await;
+        Input::Messages(Messages { messages: self.messages.into_iter(), _permit: Some(permit) })
     }
 }
 
@@ -369,15 +362,15 @@ mod tests {
 
     #[tokio::test]
     async fn messages_wait_for_memory_until_a_role_has_taken_earlier_ones() {
-        let room: &'static Room = Box::leak(Box::new(Room::new(1 << 20)));
+        let budget: &'static MemoryBudget = Box::leak(Box::new(MemoryBudget::new(1 << 20)));
         let sorted = |bytes| {
             let mut sorted = Sort::default();
             let message = ToWitness::IsLeaderAlive { nonce: 1 };
             sorted.push(Received { from: NodeId::new(1).unwrap(), epoch: None, message }, bytes);
             sorted
         };
-        let first: Input<_, ()> = sorted(8 << 20).input(room).await;
-        let mut second = Box::pin(sorted(1).input::<()>(room));
+        let first: Input<_, ()> = sorted(8 << 20).input(budget).await;
+        let mut second = Box::pin(sorted(1).input::<()>(budget));
         let soon = std::time::Duration::from_millis(20);
         assert!(tokio::time::timeout(soon, &mut second).await.is_err());
         let Input::Messages(messages) = first else { panic!("messages") };

@@ -83,8 +83,8 @@ impl Neighbours {
         }
     }
 
-    /// Passes messages to `node`, in their order. Never waits: what finds no room is dropped, as on
-    /// a link whose queue is full. Returns how many messages were dropped.
+    /// Passes messages to `node`, in their order. Never waits: messages that do not fit are
+    /// dropped, as on a link whose queue is full. Returns how many messages were dropped.
     #[must_use]
     pub fn send(&self, node: NodeId, messages: Vec<Envelope>) -> usize {
         let started = self.started.read().unwrap_or_else(PoisonError::into_inner);
@@ -140,7 +140,7 @@ mod tests {
         NodeId::new(id).unwrap()
     }
 
-    /// An acceptor whose witness has room for `inputs_max` inputs.
+    /// An acceptor whose witness can queue `inputs_max` inputs.
     fn acceptor(inputs_max: usize) -> (Arc<Inboxes>, Inbox) {
         let (witness, inbox) = mpsc::channel(inputs_max);
         let mut inboxes = Inboxes::of(Role::Acceptor);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_arrive_in_order_and_those_without_room_are_dropped() {
+    async fn messages_arrive_in_order_and_those_that_do_not_fit_are_dropped() {
         let neighbours = Neighbours::new(BTreeSet::from([node(1), node(2)]));
         let (inboxes, mut inbox) = acceptor(2);
         neighbours.start(node(2), inboxes, mpsc::channel(1).0).await;

@@ -15,11 +15,11 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::budget::hold;
 use crate::etcd::messages::TxnRequest;
 use crate::etcd::{Error, Frames, frame, message_in, unframe, weigh_json, weigh_txn};
 use crate::http::body::{BodySender, JSON, json_bytes};
 use crate::http::grpc::GRPC;
-use crate::http::room::hold;
 use crate::http::sse::unbuffered;
 use crate::http::{Body, grpc};
 

@@ -28,13 +28,14 @@ use self::error::error_of;
 pub(super) use self::error::refused;
 use self::format::{Answers, Format, Requests};
 use self::terms::{Terms, is_write};
+use crate::budget::Budgets;
 use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::body::{check_json, json_bytes, read};
-use crate::http::{Body, BodyLimit, MayWait, Needs, Right, Seldom, grpc};
+use crate::http::{Body, BodyLimit, MayWait, Needs, PollOnWake, Right, grpc};
 use crate::kv::{Content, KeyRange, Lookup, LookupResult, Range, Request as Change};
 use crate::node::Shared;
-use crate::node::client::{Changed, EVENTS, KvClient};
+use crate::node::client::{Changed, KvClient};
 use crate::types::Revision;
 
 /// The version of etcd whose API this is. Clients compare it, so it has digits and dots only.
@@ -257,7 +258,8 @@ impl Etcd {
         };
         // A snapshot may not wait for its caller, because a learner makes one at a time.
         if matches!(rpc, Rpc::Watch | Rpc::Observe) {
-            response.extensions_mut().insert(MayWait::UnlessNeeded(&EVENTS));
+            let events = &Budgets::of_process().watch_events;
+            response.extensions_mut().insert(MayWait::UnlessNeeded(events));
         } else if rpc != Rpc::Snapshot {
             response.extensions_mut().insert(MayWait::Always);
         }
@@ -265,7 +267,7 @@ impl Etcd {
         let stream = async move {
             let error = tokio::select! {
                 biased;
-                error = Seldom::new(terms.broken(&node)) => error,
+                error = PollOnWake::new(terms.broken(&node)) => error,
                 () = stream => return,
             };
             ending.end(Err(error)).await;

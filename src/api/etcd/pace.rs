@@ -5,32 +5,26 @@
 
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::error::too_many_requests;
+use crate::budget::{Budgets, Permit};
 use crate::etcd::Error;
 
 /// A write of up to this size never waits.
 const SHORT_BYTES_MAX: usize = 32 << 10;
 
-/// Bytes of longer writes that are in the cluster at the same time. The longest request fits.
-static IN_FLIGHT: Semaphore = Semaphore::const_new(4 << 20);
-
 /// How long a write waits for its turn.
 const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until a write of `bytes` may begin. Keep the permit until it has its answer.
-pub(super) async fn turn(bytes: usize) -> Result<Option<SemaphorePermit<'static>>, Error> {
+pub(super) async fn turn(bytes: usize) -> Result<Option<Permit>, Error> {
     if bytes <= SHORT_BYTES_MAX {
         return Ok(None);
     }
-    let permits = IN_FLIGHT.acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
+    let permit = Budgets::of_process().etcd_writes.take(bytes);
     // In a box, so that short writes need not carry its memory.
-    match Box::pin(timeout(TURN_TIMEOUT, permits)).await {
-        Ok(Ok(permit)) => Ok(Some(permit)),
-        Ok(Err(_)) | Err(_) => Err(too_many_requests()),
-    }
+    Box::pin(timeout(TURN_TIMEOUT, permit)).await.map(Some).map_err(|_| too_many_requests())
 }
 
 #[cfg(test)]

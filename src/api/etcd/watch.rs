@@ -18,7 +18,7 @@ use super::lease::stopped;
 use crate::etcd;
 use crate::etcd::messages::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::{Error, fragments};
-use crate::http::Seldom;
+use crate::http::PollOnWake;
 use crate::node::client::{Forgotten, Watched, Watching};
 use crate::types::Revision;
 
@@ -84,7 +84,7 @@ impl Etcd {
         };
         let ended = tokio::select! {
             biased;
-            () = Seldom::new(closing.cancelled()) => stopped(),
+            () = PollOnWake::new(closing.cancelled()) => stopped(),
             error = stream.run(requests) => error,
         };
         drop(stream.reports);

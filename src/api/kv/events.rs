@@ -13,8 +13,8 @@ use super::json::{decoded, describe};
 use crate::api::problem::RETRY;
 use crate::api::request::timeout_of;
 use crate::api::response::HttpResult;
+use crate::budget::{Budgets, hold};
 use crate::http::body::BodySender;
-use crate::http::room::{Room, hold};
 use crate::http::{Body, Problem, Query, sse};
 use crate::kv;
 use crate::kv::{KeyRange, Watch};
@@ -24,10 +24,7 @@ use crate::types::Revision;
 /// Events that wait for their reader. Each has one revision.
 const CHUNKS_MAX: usize = 1;
 
-/// Memory for the text of events that callers have not read yet.
-static TEXTS: Room = Room::new(64 << 20);
-
-/// The longest text that does not count as such memory.
+/// The longest text that needs no permit of [`Budgets::event_texts`].
 const SHORT_BYTES: usize = 16 << 10;
 
 /// The least time between two events that only say how far the stream is, in milliseconds: the
@@ -86,7 +83,8 @@ async fn pass_on(first: Watched, mut watching: Watching, quiet: Duration, to: &m
         for changes in watched.events.events.chunk_by(|one, other| revision(one) == revision(other))
         {
             let bytes = 2 * changes.iter().map(kv::Event::bytes).sum::<usize>();
-            let permit = if bytes > SHORT_BYTES { Some(TEXTS.take(bytes).await) } else { None };
+            let budget = &Budgets::of_process().event_texts;
+            let permit = if bytes > SHORT_BYTES { Some(budget.take(bytes).await) } else { None };
             let text = hold(event(changes).to_text().into(), permit);
             if to.send_data(text).await.is_err() {
                 return;

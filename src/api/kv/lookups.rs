@@ -12,8 +12,8 @@ use super::StoreService;
 use crate::api::problem::{RETRY, refused};
 use crate::api::request::node_body;
 use crate::api::response::{HttpResult, abort_unless};
+use crate::budget::{Budgets, hold};
 use crate::http::body::BodySender;
-use crate::http::room::{Room, hold};
 use crate::http::{Body, Problem, Query};
 use crate::kv::{Lookup, LookupContent, LookupResult, Request as Change, Store, Watch};
 use crate::node::learner::{Call, WATCHES_MAX};
@@ -32,10 +32,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// About how many bytes of events one message has. One revision is never split.
 const EVENTS_BYTES: usize = 256 << 10;
 
-/// Memory for events that gateways have not read yet.
-static EVENTS: Room = Room::new(64 << 20);
-
-/// The longest message that does not count as such memory.
+/// The longest message that needs no permit of [`Budgets::learner_events`].
 const SHORT_BYTES: usize = 16 << 10;
 
 /// How long a quorum may take to confirm that nothing has changed. After that, the gateway
@@ -169,7 +166,8 @@ impl StoreService {
 /// Sends a message, after its length. Returns `None` if the gateway has gone.
 async fn send(found: LookupResult, bytes: usize, to: &mut BodySender) -> Option<()> {
     // Short ones never wait for others.
-    let permit = if bytes > SHORT_BYTES { Some(EVENTS.take(bytes).await) } else { None };
+    let budget = &Budgets::of_process().learner_events;
+    let permit = if bytes > SHORT_BYTES { Some(budget.take(bytes).await) } else { None };
     let message = found.to_bytes();
     drop(found);
     let length = u32::try_from(message.len()).expect("events are far below 4 GiB");

@@ -35,18 +35,15 @@ use super::{ListService, Write};
 use crate::api::problem::{RETRY, not_applied, stopping};
 use crate::api::request::check_coding;
 use crate::api::response::HttpResult;
+use crate::budget::{Budgets, MemoryBudget, OwnedPermit, Permit};
 use crate::http::body::{BodySender, DISCARD_BYTES_MAX, NDJSON, discard, incomplete, with_ok};
 use crate::http::lines::{Line, Splitter, Text};
-use crate::http::room::{Place, Room};
 use crate::http::{Body, Problem, Query, sse};
 use crate::node::client::{CallError, Settled, Submitted};
 use crate::types::IdempotencyKey;
 
 /// Lines of one request whose answers are not sent yet.
 const LINES_IN_FLIGHT_MAX: usize = 256;
-
-/// What the lines of all requests hold until their outcome is known.
-static LINES: Room = Room::new(64 << 20);
 
 /// Bytes that a line holds beside its value.
 const LINE_BYTES: usize = 1 << 10;
@@ -78,7 +75,7 @@ struct Answered {
     /// Its text, with the newline.
     text: Vec<u8>,
     /// One of [`LINES_IN_FLIGHT_MAX`], until the answer is sent.
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// The answer to a line whose value was taken.
@@ -110,13 +107,13 @@ struct Reader {
     key: Option<Vec<u8>>,
     wait: bool,
     timeout_ms: Option<u64>,
-    /// Places for lines whose answers are not sent.
-    places: Arc<Semaphore>,
-    /// Room for the bytes of the lines whose outcome is open.
-    room: Arc<Semaphore>,
-    room_bytes_max: usize,
+    /// Permits for lines whose answers are not sent.
+    permits: Arc<Semaphore>,
+    /// This request's budget for the values whose outcome is open. They also count in
+    /// [`Budgets::lines`].
+    budget: Arc<MemoryBudget>,
     replies: mpsc::Sender<Reply>,
-    /// The node stops, or the body broke off: what waits for room waits no more.
+    /// Cancelled when the node stops or the body breaks off. Lines then stop retrying.
     ending: CancellationToken,
 }
 
@@ -164,9 +161,8 @@ impl ListService {
             key,
             wait,
             timeout_ms,
-            places: Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX)),
-            room: Arc::new(Semaphore::new(limits.request_bytes)),
-            room_bytes_max: limits.request_bytes,
+            permits: Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX)),
+            budget: Arc::new(MemoryBudget::new(limits.request_bytes)),
             replies: sender,
             ending: self.shared.closing.child_token(),
         };
@@ -233,7 +229,7 @@ impl Reader {
             format!("nothing from line {number} on was taken: send it again")
         };
         let last = refused(number, not_applied(problem).hint(hint));
-        let last = Answered { text: last, _place: None };
+        let last = Answered { text: last, _permit: None };
         let Self { mut body, replies, .. } = self;
         // The writer ends before this one only when the caller has gone.
         drop(replies.send(Box::pin(std::future::ready(last))).await);
@@ -274,26 +270,24 @@ impl Reader {
         }
     }
 
-    /// Hands a line on, once there is room for it.
+    /// Submits a line as soon as it has its permits.
     async fn take(&mut self, line: &Line) -> Result<(), End> {
         let value = value_of(line, self.value_bytes_max).transpose();
         let Some(value) = value else { return Ok(()) };
-        // First of all: who does not read his answers waits here, and holds no room that others
-        // need.
-        let place = self.places.clone().acquire_owned().await.map_err(|_| End::Gone)?;
+        // This comes first, so that a caller who does not read its answers waits here, and holds no
+        // memory that others need.
+        let permit = self.permits.clone().acquire_owned().await.map_err(|_| End::Gone)?;
         let value = match value {
             Ok(value) => value,
             Err(problem) => {
                 let text = refused(line.number, not_applied(problem));
-                let answered = Answered { text, _place: Some(place) };
+                let answered = Answered { text, _permit: Some(permit) };
                 let reply = Box::pin(std::future::ready(answered));
                 return self.replies.send(reply).await.map_err(|_| End::Gone);
             }
         };
-        let bytes = value.len().min(self.room_bytes_max);
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = self.room.clone().acquire_many_owned(bytes).await.map_err(|_| End::Gone)?;
-        let held = held(value.len() + LINE_BYTES).await.map_err(End::Failed)?;
+        let own = self.budget.take_owned(value.len()).await;
+        let shared = shared_permit(value.len() + LINE_BYTES).await.map_err(End::Failed)?;
         let next = self.replies.reserve().await.map_err(|_| End::Gone)?;
         let write = Write {
             values: vec![value],
@@ -303,35 +297,35 @@ impl Reader {
             is_list: false,
         };
         let submitted = self.service.submit(write.clone()).await;
-        next.send(self.reply(line.number, submitted, write, place, (room, held)));
+        next.send(self.reply(line.number, submitted, write, permit, (own, shared)));
         Ok(())
     }
 
-    /// The reply to a line that was handed on; `room` is held until then.
+    /// The reply to a submitted line. It holds `memory` until the outcome is known.
     fn reply(
         &self,
         number: u64,
         submitted: Result<Submitted, CallError>,
         write: Write,
-        place: OwnedSemaphorePermit,
-        room: (OwnedSemaphorePermit, Place),
+        permit: OwnedSemaphorePermit,
+        memory: (OwnedPermit, Permit),
     ) -> Reply {
         let (service, ending) = (self.service.clone(), self.ending.clone());
         Box::pin(async move {
             let settled = service.line_settled(submitted, write, &ending).await;
-            drop(room);
+            drop(memory);
             let text = match settled {
                 Ok(settled) => accepted(number, &Written::of(settled, "value sent", false)),
                 Err(error) => refused(number, error.into()),
             };
-            Answered { text, _place: Some(place) }
+            Answered { text, _permit: Some(permit) }
         })
     }
 }
 
-/// Waits while the lines of other requests hold all there is for them.
-async fn held(bytes: usize) -> Result<Place, Problem> {
-    timeout(IDLE_TIMEOUT, LINES.take(bytes)).await.map_err(|_| {
+/// Waits for a permit of the budget that the lines of all requests share.
+async fn shared_permit(bytes: usize) -> Result<Permit, Problem> {
+    timeout(IDLE_TIMEOUT, Budgets::of_process().lines.take(bytes)).await.map_err(|_| {
         Problem::too_many_requests("Too many lines in flight", RETRY)
             .detail("the lines of other requests take all the memory there is for them")
     })
@@ -341,7 +335,7 @@ impl Writer {
     async fn run(mut self) {
         let mut text = Vec::new();
         // Those whose answers are in `text`.
-        let mut places = Vec::new();
+        let mut permits = Vec::new();
         loop {
             let answered = tokio::select! {
                 biased;
@@ -351,13 +345,13 @@ impl Writer {
                     if !self.send(std::mem::take(&mut text)).await {
                         return;
                     }
-                    places.clear();
+                    permits.clear();
                     continue;
                 }
             };
-            let Some(Answered { text: more, _place: place }) = answered else { break };
+            let Some(Answered { text: more, _permit: permit }) = answered else { break };
             text.extend_from_slice(&more);
-            places.push(place);
+            permits.push(permit);
         }
         if !text.is_empty() {
             // Whether the caller still reads changes nothing any more.
@@ -482,8 +476,8 @@ fn value_of(line: &Line, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
     let value: &RawValue = serde_json::from_slice(text).map_err(|error| {
         // It knows this line alone, as line 1.
         let said = error.to_string();
-        let place = format!(" at line {} column {}", error.line(), error.column());
-        let what = said.strip_suffix(&place).unwrap_or(&said);
+        let position = format!(" at line {} column {}", error.line(), error.column());
+        let what = said.strip_suffix(&position).unwrap_or(&said);
         Problem::bad_request("Malformed JSON")
             .detail(format!("{what} at line {number} column {}", error.column()))
             .member("column", error.column())
@@ -557,7 +551,7 @@ mod tests {
     }
 
     fn answered(text: &str) -> Answered {
-        Answered { text: text.into(), _place: None }
+        Answered { text: text.into(), _permit: None }
     }
 
     #[tokio::test]
@@ -607,29 +601,29 @@ mod tests {
     async fn the_lines_of_a_caller_who_takes_no_answers_are_finished() {
         let (sender, replies) = mpsc::channel::<Reply>(LINES_IN_FLIGHT_MAX);
         let (to, _, mut body) = Body::channel(1);
-        let places = Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX));
-        let (room, is_free) = mpsc::channel::<()>(1);
+        let permits = Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX));
+        let (memory, is_free) = mpsc::channel::<()>(1);
         // Each answer fills a chunk, so that the first ones already wait for the caller.
         let text = "x".repeat(CHUNK_BYTES);
         for _ in 0..LINES_IN_FLIGHT_MAX {
-            let place = places.clone().acquire_owned().await.unwrap();
-            let (room, text) = (room.clone(), text.clone());
+            let permit = permits.clone().acquire_owned().await.unwrap();
+            let (memory, text) = (memory.clone(), text.clone());
             let reply = async move {
                 tokio::task::yield_now().await;
-                drop(room);
-                Answered { _place: Some(place), ..answered(&text) }
+                drop(memory);
+                Answered { _permit: Some(permit), ..answered(&text) }
             };
             sender.send(Box::pin(reply)).await.unwrap();
         }
-        drop((sender, room));
+        drop((sender, memory));
         let writer = tokio::spawn(Writer { replies: Replies::new(replies), to }.run());
         let mut is_free = is_free;
         timeout(Duration::from_secs(10), is_free.recv()).await.expect("all lines are finished");
-        assert!(places.available_permits() < 8, "answers that are not sent keep their places");
+        assert!(permits.available_permits() < 8, "answers that are not sent keep their permits");
         while let Some(frame) = body.frame().await {
             assert_eq!(frame.unwrap().into_data().unwrap(), text);
         }
         writer.await.unwrap();
-        assert_eq!(places.available_permits(), LINES_IN_FLIGHT_MAX);
+        assert_eq!(permits.available_permits(), LINES_IN_FLIGHT_MAX);
     }
 }

@@ -20,8 +20,8 @@ use crate::types::Index;
 const CHUNKS_MAX: usize = 1;
 
 impl ValuesService {
-    /// Answers with `text`, which begins where `plan` says. A long one that finds no room within
-    /// `timeout` is refused.
+    /// Answers with `text`, which begins where `plan` says. A long answer that gets no memory
+    /// within `timeout` is refused.
     pub(in crate::api) async fn respond_with(
         &self,
         mut text: Text,
@@ -127,16 +127,16 @@ fn no_memory() -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::body::within_room;
+    use crate::http::body::within_budget;
 
     #[test]
-    fn an_answer_of_one_piece_needs_no_room_among_the_others() {
+    fn an_answer_of_one_piece_is_not_counted_twice() {
         let text = |bytes| Bytes::from(vec![b'\n'; bytes]);
-        let others = within_room(json_bytes(StatusCode::OK, text(64 << 20)));
+        let others = within_budget(json_bytes(StatusCode::OK, text(64 << 20)));
         assert_eq!(others.status(), StatusCode::OK);
         let long = || text(100 << 10);
-        let one_more = within_room(json_bytes(StatusCode::OK, long()));
+        let one_more = within_budget(json_bytes(StatusCode::OK, long()));
         assert_eq!(one_more.status(), StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(within_room(in_one_piece(long())).status(), StatusCode::OK);
+        assert_eq!(within_budget(in_one_piece(long())).status(), StatusCode::OK);
     }
 }

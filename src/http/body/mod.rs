@@ -25,7 +25,7 @@ pub use self::json::{
 };
 pub(super) use self::request::reserve_message;
 pub use self::request::{BodyLimit, DISCARD_BYTES_MAX, discard, incomplete, read, read_json};
-pub use self::response::{within_budget, within_budget as within_room};
+pub use self::response::within_budget;
 use super::sse::EventStream;
 
 /// A body up to this size needs no permit. Most bodies are shorter, and every connection may have
@@ -172,6 +172,13 @@ impl HttpBody for Body {
             Kind::Events(_) | Kind::Trailed(..) => SizeHint::default(),
         }
     }
+}
+
+/// The former name of [`within_budget`].
+#[deprecated = "use `within_budget`"]
+#[must_use]
+pub fn within_room(response: hyper::Response<Body>) -> hyper::Response<Body> {
+    within_budget(response)
 }
 
 /// The bytes of a body that is complete.

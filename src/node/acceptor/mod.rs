@@ -5,7 +5,6 @@ mod idle;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -15,6 +14,7 @@ use tracing::{Span, error, info, warn};
 use self::idle::Idle;
 use super::Shared;
 use super::inbox::{Input, Received};
+use crate::budget::{Budgets, MemoryBudget, OwnedPermit};
 pub use crate::former::handlers::*;
 use crate::paxos::acceptor::{AcceptorConfig, IdleAcceptor, Reply, Request, Standing};
 use crate::paxos::durable::Durable;
@@ -42,18 +42,16 @@ pub type Turn = Vec<(Caller, Request)>;
 /// Turns that may wait for the disk.
 const TURNS_WAITING_MAX: usize = 1024;
 
-/// Bytes of values that may wait for the disk. A single request may be longer.
-const BYTES_WAITING_MAX: usize = 64 << 20;
-
 /// Bytes that a segment needs besides one batch: its summary, and the heads of the records.
 const AROUND_BATCH_BYTES: u64 = 4 << 10;
 
 /// The queue of requests for an acceptor.
 #[derive(Debug, Clone)]
 pub struct AcceptorInbox {
-    turns: mpsc::Sender<Turn>,
-    /// Bytes of the requests that have no answer yet.
-    bytes: Arc<AtomicUsize>,
+    turns: mpsc::Sender<(Turn, OwnedPermit)>,
+    /// Each request holds a permit until the status covers it, so an unused budget means that the
+    /// acceptor is idle.
+    budget: Arc<MemoryBudget>,
     idle: Option<Idle>,
 }
 
@@ -62,9 +60,10 @@ pub struct AcceptorInbox {
 pub struct Overloaded;
 
 impl AcceptorInbox {
-    fn new() -> (Self, mpsc::Receiver<Turn>) {
+    fn new() -> (Self, mpsc::Receiver<(Turn, OwnedPermit)>) {
         let (turns, receiver) = mpsc::channel(TURNS_WAITING_MAX);
-        (Self { turns, bytes: Arc::default(), idle: None }, receiver)
+        let budget = Budgets::of_process().acceptor_queue.create();
+        (Self { turns, budget, idle: None }, receiver)
     }
 
     /// Queues requests that arrived together.
@@ -72,18 +71,18 @@ impl AcceptorInbox {
     /// # Errors
     /// When the queue is full, or the disk has failed.
     pub fn offer(&self, turn: Turn) -> Result<(), Overloaded> {
-        let idle = self.idle.as_ref().filter(|_| self.bytes.load(Ordering::Acquire) == 0);
+        let idle = self.idle.as_ref().filter(|_| self.is_idle());
         if idle.is_some_and(|idle| idle.answers(&turn)) {
             return Ok(());
         }
-        let bytes = turn_bytes(&turn);
-        let waiting = self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let is_too_much = waiting > 0 && waiting.saturating_add(bytes) > BYTES_WAITING_MAX;
-        if is_too_much || self.turns.try_send(turn).is_err() {
-            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-            return Err(Overloaded);
-        }
-        Ok(())
+        let permit = self.budget.try_take_owned(turn_bytes(&turn)).ok_or(Overloaded)?;
+        self.turns.try_send((turn, permit)).map_err(|_| Overloaded)
+    }
+
+    /// Whether the status covers all requests so far. A thread that fails drops its permits too,
+    /// but only after it has closed the queue.
+    fn is_idle(&self) -> bool {
+        self.budget.used_bytes() == 0 && !self.turns.is_closed()
     }
 }
 
@@ -235,8 +234,8 @@ pub fn start(
             }
             let (sender, status) =
                 watch::channel(status_of(&durable, shared.config().journal.max_bytes));
-            let waiting = inbox.bytes.clone();
-            let worker = Worker { shared: shared.clone(), me, turns, waiting, status: sender };
+            let permits = Vec::new();
+            let worker = Worker { shared: shared.clone(), me, turns, permits, status: sender };
             let (failed, span) = (shared.failed.clone(), Span::current());
             std::thread::Builder::new()
                 .name("acceptor".to_owned())
@@ -324,25 +323,28 @@ fn status_of(durable: &Durable<Segments>, journal_bytes_max: u64) -> AcceptorSta
 struct Worker {
     shared: Arc<Shared>,
     me: AcceptorId,
-    turns: mpsc::Receiver<Turn>,
-    /// Bytes of the requests that `status` does not cover yet.
-    waiting: Arc<AtomicUsize>,
+    turns: mpsc::Receiver<(Turn, OwnedPermit)>,
+    /// The permits of the requests that `status` does not cover yet. This field must come after
+    /// `turns`, so that it is dropped later: see [`AcceptorInbox::is_idle`].
+    permits: Vec<OwnedPermit>,
     status: watch::Sender<AcceptorStatus>,
 }
 
 impl Worker {
     fn run(mut self, mut durable: Durable<Segments>) -> Result<(), JournalError> {
         let mut warned = None;
-        while let Some(mut turn) = self.turns.blocking_recv() {
+        while let Some((mut turn, permit)) = self.turns.blocking_recv() {
             let config = self.shared.config();
             let settings = &config.acceptor;
             durable.set_limits(settings.promise_page_bytes, settings.accept_window_slots);
             let bytes_max = settings.turn_bytes_max;
-            let mut bytes = turn_bytes(&turn);
+            let mut bytes = permit.bytes();
+            self.permits.push(permit);
             while bytes < bytes_max
-                && let Ok(more) = self.turns.try_recv()
+                && let Ok((more, permit)) = self.turns.try_recv()
             {
-                bytes += turn_bytes(&more);
+                bytes += permit.bytes();
+                self.permits.push(permit);
                 turn.extend(more);
             }
             if let Some((slot, bytes)) = drop_too_large(&mut turn, config.journal.segment_bytes)
@@ -363,7 +365,7 @@ impl Worker {
             }
             // The witness must know of a promise before anybody can act on it.
             self.status.send_replace(status_of(&durable, config.journal.max_bytes));
-            self.waiting.fetch_sub(bytes, Ordering::Release);
+            self.permits.clear();
             let mut out = Vec::new();
             let mut epoch = durable.acceptor().epoch();
             // Sent from this thread, which has just come from the disk. Waking the links' tasks
@@ -563,12 +565,15 @@ mod tests {
     #[test]
     fn the_queue_takes_one_request_of_any_length_and_then_limits_the_bytes() {
         let (inbox, mut turns) = AcceptorInbox::new();
-        assert_eq!(inbox.offer(accept(BYTES_WAITING_MAX)), Ok(()));
+        assert_eq!(inbox.offer(accept(inbox.budget.bytes_max())), Ok(()));
         assert_eq!(inbox.offer(accept(1)), Err(Overloaded));
         let taken = turns.try_recv().unwrap();
-        inbox.bytes.fetch_sub(turn_bytes(&taken), Ordering::Relaxed);
+        assert!(!inbox.is_idle());
+        drop(taken);
+        assert!(inbox.is_idle());
         assert_eq!(inbox.offer(accept(1)), Ok(()));
         drop(turns);
+        assert!(!inbox.is_idle(), "the status of a failed acceptor may be out of date");
         assert_eq!(inbox.offer(accept(1)), Err(Overloaded));
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::KvClient;
 use super::watching::{SILENCE, Watched};
-use crate::http::room::{Place, Room};
+use crate::budget::{Budgets, Permit};
 use crate::kv::{Event, Events, KeyRange, Watch};
 
 use crate::types::Revision;
@@ -28,9 +28,6 @@ const WATCHES_MIN: usize = 16;
 
 /// Messages that a watch may leave unread before it loses its subscription.
 const UNREAD_MAX: usize = 64;
-
-/// Memory for events that not everybody has read. When it is full, all subscriptions end.
-static EVENTS: Room = Room::new(64 << 20);
 
 /// How often a watch without events is told how far it is.
 const PROGRESS: Duration = Duration::from_millis(500);
@@ -72,7 +69,7 @@ struct Message {
     /// The newest revision of the keys.
     revision: Revision,
     events: Events,
-    permit: Option<Arc<Place>>,
+    permit: Option<Arc<Permit>>,
 }
 
 /// A message until all have read it, or until its group ends.
@@ -213,7 +210,9 @@ async fn share(client: &KvClient, first: Ask, asks: &mut mpsc::Receiver<Ask>) {
             next = watched.recv() => {
                 let Some(Ok(Watched { revision, events, .. })) = next else { break };
                 let bytes = events.bytes();
-                let permit = EVENTS.try_take(bytes).map(Arc::new);
+                // When this budget is used up, all subscriptions end.
+                let budget = &Budgets::of_process().shared_events;
+                let permit = budget.try_take(bytes).map(Arc::new);
                 if permit.is_none() {
                     break;
                 }
@@ -305,7 +304,7 @@ impl Groups {
         &mut self,
         revision: Revision,
         events: Events,
-        permit: Option<&Arc<Place>>,
+        permit: Option<&Arc<Permit>>,
         now: Instant,
     ) {
         let Events { events, next, through } = events;
@@ -375,6 +374,7 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::budget::MemoryBudget;
     use crate::kv::{Op, Put, Request, Store, Txn};
 
     fn one(key: &str) -> Watch {
@@ -498,12 +498,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_that_stalls_keeps_no_memory_after_the_feed_has_ended() {
-        static ROOM: Room = Room::new(1);
+        static BUDGET: MemoryBudget = MemoryBudget::new(1);
         let mut lab = Lab::new();
         let mut reader = subscribe(&mut lab.groups, one("a"));
         let revision = lab.put("a");
         let events = lab.store.events(&one("a"), revision, usize::MAX).unwrap();
-        let permit = Arc::new(ROOM.try_take(1).unwrap());
+        let permit = Arc::new(BUDGET.try_take(1).unwrap());
         lab.groups.pass_on(revision, events, Some(&permit), lab.now);
         assert_eq!(Arc::strong_count(&permit), 2);
         drop(lab);

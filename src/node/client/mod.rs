@@ -24,4 +24,4 @@ pub(crate) use self::list::Described;
 pub use self::list::{Delivery, ListClient, Settled, Submitted};
 pub use self::local::{LocalLearner, NOT_CAUGHT_UP};
 pub(crate) use self::sizes::node_call_bytes_max;
-pub(crate) use self::watching::{EVENTS, Forgotten, Watched, Watching};
+pub(crate) use self::watching::{Forgotten, Watched, Watching};

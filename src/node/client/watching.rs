@@ -13,16 +13,13 @@ use super::KvClient;
 use super::feed::Subscriber;
 use super::kv::MESSAGE_BYTES_MAX;
 use super::learners::post;
-use crate::http::room::{Place, Room};
+use crate::budget::{Budgets, Permit};
 use crate::http::{Body, ClientError};
 use crate::kv::{Events, LookupContent, LookupResult, Watch};
 
 use crate::types::{LearnerId, Revision};
 
-/// Memory for events that callers have not read yet.
-pub(crate) static EVENTS: Room = Room::new(64 << 20);
-
-/// The longest message with events that does not count as such memory.
+/// The longest message with events that needs no permit of [`Budgets::watch_events`].
 const SHORT_BYTES: usize = 16 << 10;
 
 /// A learner that says nothing for this long is replaced by another one.
@@ -45,7 +42,7 @@ pub(crate) struct Watched {
     /// The events, maybe none.
     pub(crate) events: Events,
     /// The memory that the events take. Whoever keeps them in another form keeps it too.
-    pub(crate) permit: Option<Arc<Place>>,
+    pub(crate) permit: Option<Arc<Permit>>,
 }
 
 /// A watch cannot continue, because its revision is compacted.
@@ -77,7 +74,7 @@ struct Stream {
     response: Response<Body>,
     unread: BytesMut,
     /// The memory for the message that arrives, if it is long.
-    permit: Option<Place>,
+    permit: Option<Permit>,
 }
 
 impl KvClient {
@@ -186,14 +183,14 @@ impl Watching {
 
 impl Stream {
     /// The next message, with its memory. `None` if the learner is silent, or says something else.
-    async fn next(&mut self) -> Option<(LookupResult, Option<Place>)> {
+    async fn next(&mut self) -> Option<(LookupResult, Option<Permit>)> {
         loop {
             if let Some(length) = length(&self.unread) {
                 if length > MESSAGE_BYTES_MAX {
                     return None;
                 }
                 if length > SHORT_BYTES && self.permit.is_none() {
-                    self.permit = Some(EVENTS.take(length).await);
+                    self.permit = Some(Budgets::of_process().watch_events.take(length).await);
                 }
                 if self.unread.len() >= 4 + length {
                     self.unread.advance(4);

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tokio::sync::mpsc::error::TryRecvError;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Notify, mpsc};
 use tracing::error;
 
+use crate::budget::{Budgets, MemoryBudget, OwnedPermit};
 use crate::node::Shared;
 use crate::node::clock::Jumps;
 use crate::paxos::codec::snapshot::Snapshot;
@@ -18,10 +19,6 @@ use crate::types::{Epoch, Slot};
 
 /// Batches of entries that may wait for the disk.
 const KEEPS_WAITING_MAX: usize = 1024;
-
-/// Bytes of entries that may wait for the disk. A single batch may be longer. A learner that
-/// catches up receives data faster than any disk writes it.
-const KEEP_BYTES_MAX: usize = 4 << 20;
 
 /// Bytes that are enough for one sync. The entries of one turn of the learner stay together. Data
 /// that is written together has one checksum, so a reader of a part must read all of it.
@@ -38,8 +35,8 @@ const GATHER: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 enum LogWrite {
     Epoch(Epoch),
-    /// With the queue room that they take.
-    Entries(Vec<Entry>, OwnedSemaphorePermit),
+    /// With the permit for their memory.
+    Entries(Vec<Entry>, OwnedPermit),
     Checkpoint(Snapshot),
     /// A snapshot of another learner, after which the log continues.
     Restore(Snapshot),
@@ -112,7 +109,7 @@ impl Progress {
 pub(super) struct LogWriter {
     keeps: mpsc::Sender<LogWrite>,
     /// Limits the bytes that wait in `keeps`.
-    room: Arc<Semaphore>,
+    budget: Arc<MemoryBudget>,
     progress: Arc<Progress>,
 }
 
@@ -124,8 +121,8 @@ impl LogWriter {
         store: LogFile<Segments>,
     ) -> anyhow::Result<Self> {
         let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
-        let room = Arc::new(Semaphore::new(KEEP_BYTES_MAX));
-        let mut backlog = Backlog { keeps, room: room.clone() };
+        let budget = Budgets::of_process().log_queue.create();
+        let mut backlog = Backlog { keeps, budget: budget.clone() };
         let progress = Arc::new(Progress::of(&store));
         let (shared, theirs) = (shared.clone(), progress.clone());
         let mut directory = directory;
@@ -138,7 +135,7 @@ impl LogWriter {
             }
         });
         spawned.context("start the log's thread")?;
-        Ok(Self { keeps: sender, room, progress })
+        Ok(Self { keeps: sender, budget, progress })
     }
 
     pub(super) fn progress(&self) -> Arc<Progress> {
@@ -165,8 +162,8 @@ impl LogWriter {
     }
 
     pub(super) async fn entries(&self, entries: Vec<Entry>) {
-        let room = self.room.clone().acquire_many_owned(room_of(&entries)).await;
-        self.keep(LogWrite::Entries(entries, room.expect("it is never closed"))).await;
+        let permit = self.budget.take_owned(bytes_of(&entries)).await;
+        self.keep(LogWrite::Entries(entries, permit)).await;
     }
 
     async fn keep(&self, keep: LogWrite) {
@@ -176,20 +173,19 @@ impl LogWriter {
     }
 }
 
-/// The queue room for `entries`, at most all there is.
-fn room_of(entries: &[Entry]) -> u32 {
+/// The memory that `entries` take.
+fn bytes_of(entries: &[Entry]) -> usize {
     let bytes = |Entry { delivered, .. }: &Entry| {
         ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.deliveries[..])
     };
-    let bytes: usize = entries.iter().map(bytes).sum();
-    u32::try_from(bytes.min(KEEP_BYTES_MAX)).unwrap_or(u32::MAX)
+    entries.iter().map(bytes).sum()
 }
 
 /// The writes that wait for the disk.
 #[derive(Debug)]
 struct Backlog {
     keeps: mpsc::Receiver<LogWrite>,
-    room: Arc<Semaphore>,
+    budget: Arc<MemoryBudget>,
 }
 
 impl Backlog {
@@ -214,7 +210,7 @@ impl Backlog {
 
     /// Whether enough for one turn is waiting.
     fn has_enough(&self) -> bool {
-        KEEP_BYTES_MAX - self.room.available_permits() >= TURN_BYTES
+        self.budget.bytes_max() - self.budget.free_bytes() >= TURN_BYTES
     }
 
     /// The next write of a turn that has `bytes` so far.
@@ -231,7 +227,7 @@ fn keep_all(
     backlog: &mut Backlog,
     progress: &Progress,
 ) -> anyhow::Result<()> {
-    let (mut entries, mut rooms) = (Vec::new(), Vec::new());
+    let (mut entries, mut permits) = (Vec::new(), Vec::new());
     let mut jumps = Jumps::default();
     let (mut saving, mut checkpoints) = (None, 0);
     loop {
@@ -252,10 +248,10 @@ fn keep_all(
         let (mut next, mut bytes) = (Some(first), 0);
         while let Some(keep) = next.take() {
             match keep {
-                LogWrite::Entries(more, room) => {
+                LogWrite::Entries(more, permit) => {
                     entries.extend(more);
-                    bytes += room.num_permits();
-                    rooms.push(room);
+                    bytes += permit.bytes();
+                    permits.push(permit);
                     next = backlog.next(bytes);
                 }
                 LogWrite::Epoch(epoch) => {
@@ -264,7 +260,7 @@ fn keep_all(
                 }
                 LogWrite::Checkpoint(snapshot) => {
                     store = append(shared, store, &mut entries, progress)?;
-                    rooms.clear();
+                    permits.clear();
                     let (retention, now_ms) = retention_now(shared, &mut jumps);
                     assert!(saving.is_none(), "the learner waits until a checkpoint is written");
                     saving = store.begin_save(directory, &snapshot, retention, now_ms)?;
@@ -273,7 +269,7 @@ fn keep_all(
                 LogWrite::Restore(snapshot) => {
                     // It covers all entries before it.
                     entries.clear();
-                    rooms.clear();
+                    permits.clear();
                     saving = None;
                     store = store.restore(directory, &snapshot, shared.clock.unix_ms())?;
                     progress.update(|kept| {
@@ -286,7 +282,7 @@ fn keep_all(
             }
         }
         store = append(shared, store, &mut entries, progress)?;
-        rooms.clear();
+        permits.clear();
         let (retention, now_ms) = retention_now(shared, &mut jumps);
         let is_save_due = store.is_save_due(retention, now_ms);
         progress.update(|kept| {
@@ -349,18 +345,18 @@ mod tests {
 
     fn backlog() -> (mpsc::Sender<LogWrite>, Backlog) {
         let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
-        (sender, Backlog { keeps, room: Arc::new(Semaphore::new(KEEP_BYTES_MAX)) })
+        (sender, Backlog { keeps, budget: Budgets::of_process().log_queue.create() })
     }
 
     /// Queues entries that take `bytes`.
     fn put(sender: &mpsc::Sender<LogWrite>, backlog: &Backlog, bytes: usize) {
-        let room = backlog.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap());
-        sender.try_send(LogWrite::Entries(Vec::new(), room.unwrap())).unwrap();
+        let permit = backlog.budget.try_take_owned(bytes);
+        sender.try_send(LogWrite::Entries(Vec::new(), permit.unwrap())).unwrap();
     }
 
-    fn room(keep: LogWrite) -> OwnedSemaphorePermit {
+    fn permit(keep: LogWrite) -> OwnedPermit {
         match keep {
-            LogWrite::Entries(_, room) => room,
+            LogWrite::Entries(_, permit) => permit,
             LogWrite::Epoch(_)
             | LogWrite::Checkpoint(_)
             | LogWrite::Restore(_)
@@ -389,11 +385,11 @@ mod tests {
         for bytes in [1, TURN_BYTES / 2, TURN_BYTES / 2, 1] {
             put(&sender, &backlog, bytes);
         }
-        let first = room(backlog.first().unwrap());
-        let (mut bytes, mut turn) = (first.num_permits(), vec![first]);
+        let first = permit(backlog.first().unwrap());
+        let (mut bytes, mut turn) = (first.bytes(), vec![first]);
         while let Some(keep) = backlog.next(bytes) {
-            turn.push(room(keep));
-            bytes += turn.last().unwrap().num_permits();
+            turn.push(permit(keep));
+            bytes += turn.last().unwrap().bytes();
         }
         assert_eq!(turn.len(), 3, "the last one is left for the next turn");
         assert!(backlog.next(0).is_some() && backlog.next(0).is_none());
@@ -409,13 +405,12 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_larger_than_the_room_takes_all_of_it() {
-        let all = u32::try_from(KEEP_BYTES_MAX).unwrap();
-        let entry = |bytes| entry_of(1, vec![0; bytes].into());
-        assert_eq!(room_of(&[entry(KEEP_BYTES_MAX)]), all);
-        assert!((1000..2000).contains(&room_of(&[entry(1000)])));
+    fn a_batch_larger_than_the_budget_takes_all_of_it() {
         let (_, backlog) = backlog();
-        let room = backlog.room.clone().try_acquire_many_owned(all);
-        assert!(room.is_ok() && backlog.has_enough());
+        let entry = |bytes| entry_of(1, vec![0; bytes].into());
+        assert!((1000..2000).contains(&bytes_of(&[entry(1000)])));
+        let bytes = bytes_of(&[entry(backlog.budget.bytes_max())]);
+        let _permit = backlog.budget.try_take_owned(bytes).unwrap();
+        assert!(backlog.budget.free_bytes() == 0 && backlog.has_enough());
     }
 }

@@ -56,7 +56,7 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Adds a line, or counts it as dropped if there is no room.
+    /// Adds a line, or counts it as dropped if the queue is full.
     pub(super) fn push(&self, line: &[u8]) {
         let mut state = self.lock();
         if state.dropped > 0 || state.text.len() + line.len() > BYTES_MAX {

@@ -5,52 +5,49 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::http::room::hold;
-
-/// Bytes of long answers that wait for their callers, all together.
-const ROOM_BYTES: usize = 64 << 20;
+use crate::budget::{Budgets, MemoryBudget, OwnedPermit, hold};
 
 /// The longest piece of an answer.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// The shortest piece that is not the last: for each one from the disk a whole batch of the log is
-/// read again.
+/// The shortest piece, except for the last one of an answer. Each piece from the disk reads a whole
+/// batch of the log again.
 const PIECE_BYTES_MIN: usize = 64 << 10;
 
-/// A piece takes one of so many parts of the room that is free, so that hundreds of slow callers
-/// leave room for the next one.
+/// A piece takes the free memory divided by this, so that hundreds of slow callers still leave some
+/// for the next one.
 const PARTS: usize = 64;
 
-/// The room that all readers of a node share.
+/// The budget that all readers of a learner share for the pieces of long answers.
 #[derive(Debug, Clone)]
-pub struct Room(Arc<Semaphore>);
+pub struct Room(Arc<MemoryBudget>);
 
-/// One caller, who has one piece at a time: the next is made when the socket has taken the last.
+/// One reader. It has one piece at a time: the next is made when the socket has taken the last.
 #[derive(Debug)]
 pub struct Caller {
-    room: Room,
+    budget: Arc<MemoryBudget>,
     turn: Arc<Semaphore>,
 }
 
-/// Room for one piece.
+/// The right to make one piece, and the memory for it.
 #[derive(Debug)]
 pub(super) struct Share {
     _turn: OwnedSemaphorePermit,
     /// `None` for a short piece: one for each connection is little.
-    room: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedPermit>,
 }
 
 impl Default for Room {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(ROOM_BYTES)))
+        Self(Budgets::of_process().response_pieces.create())
     }
 }
 
 impl Room {
-    /// Somebody who begins to read.
+    /// A new reader.
     #[must_use]
     pub fn caller(&self) -> Caller {
-        Caller { room: self.clone(), turn: Arc::new(Semaphore::new(1)) }
+        Caller { budget: self.0.clone(), turn: Arc::new(Semaphore::new(1)) }
     }
 }
 
@@ -58,37 +55,30 @@ impl Caller {
     /// Waits until the last piece is taken.
     pub(super) async fn turn(&self) -> Share {
         let turn = self.turn.clone().acquire_owned().await;
-        Share { _turn: turn.expect("it is never closed"), room: None }
+        Share { _turn: turn.expect("it is never closed"), permit: None }
     }
 
-    /// Waits for room for a long piece, behind those who have waited longer.
+    /// Waits for the memory of a long piece, after earlier waiters.
     pub(super) async fn room(&self, share: Share) -> Share {
-        let bytes = self.room.0.available_permits() / PARTS;
-        let bytes = permits(bytes.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX));
-        let room = self.room.0.clone().acquire_many_owned(bytes).await;
-        Share { room: Some(room.expect("it is never closed")), ..share }
+        let bytes = (self.budget.free_bytes() / PARTS).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+        Share { permit: Some(self.budget.take_owned(bytes).await), ..share }
     }
 }
 
 impl Share {
     /// Bytes of the piece.
     pub(super) fn bytes(&self) -> usize {
-        self.room.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+        self.permit.as_ref().map_or(0, OwnedPermit::bytes)
     }
 
-    /// The piece, which takes its room until the socket has it.
+    /// The piece, which keeps its permit until the socket has taken it.
     pub(super) fn hold(mut self, mut text: Vec<u8>) -> Bytes {
         text.shrink_to_fit();
-        if let Some(room) = &mut self.room {
-            let unused = room.num_permits().saturating_sub(text.len());
-            drop(room.split(unused));
+        if let Some(permit) = &mut self.permit {
+            permit.shrink_to(text.len());
         }
         hold(Bytes::from(text), self)
     }
-}
-
-fn permits(bytes: usize) -> u32 {
-    u32::try_from(bytes.min(ROOM_BYTES)).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
@@ -99,7 +89,7 @@ mod tests {
 
     /// What `future` gives, if it does now.
     async fn now<F: Future>(future: Pin<&mut F>) -> Option<F::Output> {
-        // Else a task that has been busy for long is told to wait.
+        // Otherwise tokio makes a task yield after it has been busy for long.
         let mut future = tokio::task::unconstrained(future);
         std::future::poll_fn(|cx| {
             Poll::Ready(match Pin::new(&mut future).poll(cx) {
@@ -110,7 +100,7 @@ mod tests {
         .await
     }
 
-    /// The next piece of `caller`, if there is room for it now.
+    /// The next piece of `caller`, if there is memory for it now.
     async fn piece(caller: &Caller) -> Option<Bytes> {
         let share = now(pin!(async { caller.room(caller.turn().await).await })).await?;
         let text = vec![b'x'; share.bytes()];
@@ -118,28 +108,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slow_callers_leave_room_for_others() {
+    async fn slow_callers_leave_memory_for_others() {
         let room = Room::default();
         let callers: Vec<Caller> = (0..200).map(|_| room.caller()).collect();
         let mut held = Vec::new();
         for caller in &callers {
-            held.push(piece(caller).await.expect("there is room for one more"));
-            assert!(piece(caller).await.is_none(), "he has not taken his last piece");
+            held.push(piece(caller).await.expect("one more fits"));
+            assert!(piece(caller).await.is_none(), "it has not taken its last piece");
         }
         assert_eq!(held[0].len(), PIECE_BYTES_MAX);
-        assert!(held.iter().map(Bytes::len).sum::<usize>() <= ROOM_BYTES);
+        assert!(held.iter().map(Bytes::len).sum::<usize>() <= room.0.bytes_max());
         drop(held);
-        assert_eq!(room.0.available_permits(), ROOM_BYTES);
+        assert_eq!(room.0.used_bytes(), 0);
     }
 
     #[tokio::test]
-    async fn who_finds_no_room_gets_what_the_next_one_gives_back() {
+    async fn a_caller_waits_until_another_one_frees_memory() {
         let room = Room::default();
         let mut held = Vec::new();
         while let Some(piece) = piece(&room.caller()).await {
             held.push(piece);
         }
-        assert!(held.iter().map(Bytes::len).sum::<usize>() <= ROOM_BYTES);
+        assert!(held.iter().map(Bytes::len).sum::<usize>() <= room.0.bytes_max());
         let late = room.caller();
         let mut waiting = pin!(async { late.room(late.turn().await).await });
         assert!(now(waiting.as_mut()).await.is_none());
