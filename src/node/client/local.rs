@@ -11,7 +11,7 @@ use crate::http::QuorumState;
 use crate::kv::Store;
 use crate::node::Shared;
 use crate::node::learner::{
-    Asker, Call, Caller, LearnerHandle, Missing, Place, Plan, Text, TooManyReads, Wanted,
+    Asker, Call, Caller, LearnerHandle, Missing, Plan, Text, TooManyReads, ValueSource, Wanted,
 };
 use crate::paxos::journal::JournalError;
 use crate::paxos::learner::{Inquiry, ReadKind, ReadRefusal, Readiness, Verdict};
@@ -92,8 +92,8 @@ impl LocalLearner {
     pub async fn check_kept(&self, from: Index) -> Result<(), CallError> {
         let plan = self.handle.ask(|reply| Call::Find(from, from.next(), reply)).await;
         match plan.ok_or(CallError::Stopping)?.place {
-            Place::Deleted(oldest) => Err(CallError::Deleted { from, oldest }),
-            Place::Memory(_) | Place::Disk(..) => Ok(()),
+            ValueSource::Deleted(oldest) => Err(CallError::Deleted { from, oldest }),
+            ValueSource::Memory(_) | ValueSource::Disk(..) => Ok(()),
         }
     }
 
@@ -206,8 +206,8 @@ impl From<TooManyReads> for CallError {
 
 fn unless_deleted(plan: Plan) -> Result<Plan, CallError> {
     match plan.place {
-        Place::Deleted(oldest) => Err(CallError::Deleted { from: plan.from, oldest }),
-        Place::Memory(_) | Place::Disk(..) => Ok(plan),
+        ValueSource::Deleted(oldest) => Err(CallError::Deleted { from: plan.from, oldest }),
+        ValueSource::Memory(_) | ValueSource::Disk(..) => Ok(plan),
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::log_writer::Progress;
-use super::read::{Plan, Room};
+use super::read::{PieceBudget, Plan};
 use crate::kv::{Lookup, Store};
 use crate::node::inbox::Input;
 use crate::paxos::learner::{Known, LearnerStatus};
@@ -98,7 +98,7 @@ pub struct LearnerHandle {
     /// Why the learner must not serve reads; `None` while it may.
     pub fault: watch::Receiver<Option<String>>,
     /// Limits the memory of answers that callers have not read yet.
-    pub room: Room,
+    pub room: PieceBudget,
     /// Whether the learner has caught up once. It never becomes false again.
     pub(super) caught_up: watch::Receiver<bool>,
     /// What the log's thread has written and deleted.

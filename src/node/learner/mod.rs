@@ -24,7 +24,7 @@ use self::catching_up::Marker;
 pub(crate) use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::LogWriter;
-pub use self::read::{Caller, Missing, Origin, Place, Plan, Room, Text, Wanted};
+pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
 use self::read::{Pages, Tail};
 use self::start::settings_of;
 pub use self::start::start;
@@ -379,6 +379,14 @@ impl Task {
         ENTRIES_BYTES_MAX.min(self.shared.config().limits.frame_bytes_max / 2)
     }
 }
+
+/// The former name of [`ValueSource`].
+#[deprecated = "use `Location`"]
+pub type Place = ValueSource;
+
+/// The former name of [`PieceBudget`].
+#[deprecated = "use `PieceBudget`"]
+pub type Room = PieceBudget;
 
 /// The former name of [`FoundCommand`].
 #[deprecated = "use `FoundCommand`"]

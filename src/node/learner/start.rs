@@ -10,7 +10,7 @@ use tracing::info;
 
 use super::catching_up::Marker;
 use super::log_writer::LogWriter;
-use super::read::{Pages, Room, Tail};
+use super::read::{Pages, PieceBudget, Tail};
 use super::{Call, LearnerHandle, READING_MAX, Task, WATCHES_MAX};
 use crate::config::Config;
 use crate::node::Shared;
@@ -131,7 +131,7 @@ impl Task {
             keys: self.keys.clone(),
             reader: self.reader.clone(),
             fault: self.fault.subscribe(),
-            room: Room::default(),
+            room: PieceBudget::default(),
             caught_up: self.caught_up.subscribe(),
             progress: self.log_writer.progress(),
             searching: Arc::new(Semaphore::new(1)),

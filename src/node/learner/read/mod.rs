@@ -1,12 +1,12 @@
 //! How a learner answers reads: it plans where the values are, and writes the answer in pieces.
 //!
 //! [`tail`] holds the newest values, and marks say where older ones are on disk. [`text`]
-//! writes them, and [`room`] bounds the memory of answers that their callers read slowly. Short
+//! writes them, and [`pieces`] bounds the memory of answers that their callers read slowly. Short
 //! answers to gateways leave over links ([`pages`]), all others over HTTP.
 
 mod newest;
 mod pages;
-mod room;
+mod pieces;
 mod search;
 mod tail;
 mod text;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use self::newest::Newest;
 pub use self::newest::Wanted;
 pub(super) use self::pages::{Pages, short};
-pub use self::room::{Caller, Room};
+pub use self::pieces::{Caller, PieceBudget};
 pub(super) use self::tail::Tail;
 #[cfg(test)]
 pub(super) use self::tail::tests::entry_of;
@@ -30,8 +30,8 @@ use crate::paxos::log_file::{Mark, Search, StoredEntry, ValueAt};
 use crate::storage::scan;
 use crate::types::Index;
 
-/// A longer answer waits for its room, unless it goes over a link: there it would hold up the
-/// protocol, and goes over HTTP instead.
+/// A longer answer needs a permit of the [`PieceBudget`]. It never goes over a link, where it would
+/// delay the protocol, but over HTTP.
 pub(super) const SHORT_BYTES_MAX: usize = 16 << 10;
 
 /// Where the values of an answer are.
@@ -46,12 +46,12 @@ pub struct Plan {
     /// The highest index delivered.
     pub delivered: Index,
     /// Where the first of them are.
-    pub place: Place,
+    pub place: ValueSource,
 }
 
 /// Where the first values of an answer are.
 #[derive(Debug, Clone)]
-pub enum Place {
+pub enum ValueSource {
     /// In memory. Who holds this holds the values, so it is for those who read them at once.
     Memory(Vec<Arc<StoredEntry>>),
     /// On disk, from this mark on, up to an index that memory holds.
@@ -78,7 +78,7 @@ impl Plan {
     /// The values, if they make a short `text` and memory holds them all.
     #[must_use]
     pub fn short(&self, text: &Text) -> Option<Vec<ValueAt>> {
-        let Place::Memory(entries) = &self.place else { return None };
+        let ValueSource::Memory(entries) = &self.place else { return None };
         let (mut values, mut bytes) = (Vec::new(), 0);
         for value in entries.iter().flat_map(|entry| entry.values_in(self.from, self.until)) {
             bytes += text.bytes_of(value.value.len());
@@ -94,7 +94,7 @@ impl Plan {
 
 impl LearnerHandle {
     /// The next piece of `text`, whose values are delivered. Waits until the caller has taken the
-    /// last one, and there is room for this one. `None` while the node stops.
+    /// last piece, and until there is memory for this one. `None` while the node stops.
     ///
     /// # Errors
     /// When the next value was deleted, or the log cannot be read.
@@ -108,11 +108,11 @@ impl LearnerHandle {
             text.write(values, &mut piece, usize::MAX);
             return Some(Ok(share.hold(piece)));
         }
-        // What it holds must not wait for room.
+        // The plan holds values, so it must not live through the wait for memory.
         drop(plan);
-        let share = caller.room(share).await;
+        let share = caller.reserve(share).await;
         match self.ask(find).await?.place {
-            Place::Memory(entries) => {
+            ValueSource::Memory(entries) => {
                 let mut piece = Vec::new();
                 for entry in &entries {
                     if !text.write_entry(entry, &mut piece, share.bytes()) {
@@ -122,8 +122,8 @@ impl LearnerHandle {
                 // Without progress nobody may ask for ever.
                 (!piece.is_empty()).then(|| Ok(share.hold(piece)))
             }
-            Place::Deleted(oldest) => Some(Err(Missing::Deleted { from, oldest })),
-            Place::Disk(mark, until) => {
+            ValueSource::Deleted(oldest) => Some(Err(Missing::Deleted { from, oldest })),
+            ValueSource::Disk(mark, until) => {
                 let turn = self.reading.clone().acquire_owned().await.ok()?;
                 let (learner, mut rest) = (self.clone(), text.clone());
                 let read = tokio::task::spawn_blocking(move || {
@@ -147,8 +147,8 @@ impl LearnerHandle {
     async fn why_missing(&self, from: Index, until: Index, error: JournalError) -> Option<Missing> {
         let plan = self.ask(|reply| Call::Find(from, until, reply)).await?;
         Some(match plan.place {
-            Place::Deleted(oldest) => Missing::Deleted { from, oldest },
-            Place::Memory(_) | Place::Disk(..) => Missing::Unreadable(error),
+            ValueSource::Deleted(oldest) => Missing::Deleted { from, oldest },
+            ValueSource::Memory(_) | ValueSource::Disk(..) => Missing::Unreadable(error),
         })
     }
 
@@ -301,7 +301,7 @@ mod tests {
             reader: kept.reader.clone(),
             keys: watch::Sender::new(None),
             fault: watch::channel(None).1,
-            room: Room::default(),
+            room: PieceBudget::default(),
             caught_up: watch::channel(true).1,
             progress: Arc::default(),
             searching: Arc::new(Semaphore::new(1)),

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{Place, Plan};
+use super::{Plan, ValueSource};
 use crate::paxos::log_file::{Entry, Mark, StoredEntry};
 use crate::paxos::message::Reading;
 use crate::paxos::state_machine::Gaps;
@@ -119,14 +119,14 @@ impl Tail {
         let until = self.gaps.next_gap(kept).map_or(until, |gap| until.min(gap));
         let first = self.entries.get(self.position(from)).map(|entry| entry.first_index);
         let mark = marks.partition_point(|mark| mark.index <= from).checked_sub(1);
-        let place = match mark.and_then(|mark| marks.get(mark)) {
-            _ if from < until && from < kept => Place::Deleted(kept),
+        let source = match mark.and_then(|mark| marks.get(mark)) {
+            _ if from < until && from < kept => ValueSource::Deleted(kept),
             Some(&mark) if from < until && first.is_none_or(|first| first > from) => {
-                Place::Disk(mark, first.map_or(until, |first| first.min(until)))
+                ValueSource::Disk(mark, first.map_or(until, |first| first.min(until)))
             }
-            Some(_) | None => Place::Memory(self.between(from, until)),
+            Some(_) | None => ValueSource::Memory(self.between(from, until)),
         };
-        Plan { linearizable: false, from, until, delivered, place }
+        Plan { linearizable: false, from, until, delivered, place: source }
     }
 
     /// The entries from `from` on and before `until`, as far as a plan may hold them.
@@ -220,9 +220,9 @@ pub(super) mod tests {
             tail.push(&entry(number));
         }
         tail.delete_through(Index::new(4));
-        let place = |from| tail.plan(&[], &two_from(Some(Index::new(from)))).place;
-        assert!(matches!(place(4), Place::Deleted(oldest) if oldest == Index::new(5)));
-        assert!(matches!(place(5), Place::Memory(_)));
+        let source = |from| tail.plan(&[], &two_from(Some(Index::new(from)))).place;
+        assert!(matches!(source(4), ValueSource::Deleted(oldest) if oldest == Index::new(5)));
+        assert!(matches!(source(5), ValueSource::Memory(_)));
         // The newest values are those that are left.
         assert_eq!(found(&tail.plan(&[], &two_from(None))), [5]);
         assert_eq!(found(&tail.plan(&[], &two_from(Some(Index::new(6))))), [0; 0]);
@@ -245,9 +245,9 @@ pub(super) mod tests {
         for number in 6..=7 {
             tail.push(&entry(number));
         }
-        let place = |from| tail.plan(&[], &two_from(Some(Index::new(from)))).place;
+        let source = |from| tail.plan(&[], &two_from(Some(Index::new(from)))).place;
         for missing in [1, 5] {
-            assert!(matches!(place(missing), Place::Deleted(next) if next == Index::new(6)));
+            assert!(matches!(source(missing), ValueSource::Deleted(next) if next == Index::new(6)));
         }
         let newest = Reading { limit: 9, ..two_from(None) };
         assert_eq!(found(&tail.plan(&[], &newest)), [6, 7]);

@@ -183,11 +183,11 @@ impl Text {
             self.write_before(value, piece);
         }
         let rest = value.value.get(self.written..).unwrap_or_default();
-        let room = bytes_max.saturating_sub(piece.len());
+        let bytes_left = bytes_max.saturating_sub(piece.len());
         self.written += if self.form == Form::Event {
-            write_lines(rest, piece, room)
+            write_lines(rest, piece, bytes_left)
         } else {
-            let (part, _) = rest.split_at(rest.len().min(room));
+            let (part, _) = rest.split_at(rest.len().min(bytes_left));
             piece.extend_from_slice(part);
             part.len()
         };
@@ -226,9 +226,9 @@ impl Text {
 }
 
 /// Writes the beginning of `text` as data of an event, whose lines each need a name, into about
-/// `room` bytes. Returns how much of `text` that is.
-fn write_lines(text: &[u8], piece: &mut Vec<u8>, room: usize) -> usize {
-    let end = piece.len() + room;
+/// `bytes_left` bytes. Returns how much of `text` that is.
+fn write_lines(text: &[u8], piece: &mut Vec<u8>, bytes_left: usize) -> usize {
+    let end = piece.len() + bytes_left;
     let mut written = 0;
     for line in text.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
         let (part, _) = line.split_at(line.len().min(end.saturating_sub(piece.len())));
@@ -250,7 +250,7 @@ fn write_lines(text: &[u8], piece: &mut Vec<u8>, room: usize) -> usize {
 mod tests {
     use super::super::entry_of;
     use super::*;
-    use crate::node::learner::Place;
+    use crate::node::learner::ValueSource;
 
     /// Values of many lengths, also over several lines.
     fn values() -> Vec<ValueAt> {
@@ -263,8 +263,8 @@ mod tests {
 
     fn plan(from: u64, until: u64) -> Plan {
         let (from, until) = (Index::new(from), Index::new(until));
-        let place = Place::Memory(Vec::new());
-        Plan { linearizable: false, from, until, delivered: Index::new(9), place }
+        let source = ValueSource::Memory(Vec::new());
+        Plan { linearizable: false, from, until, delivered: Index::new(9), place: source }
     }
 
     /// The whole of `text`, in pieces of about `bytes_max` bytes.

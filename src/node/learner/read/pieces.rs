@@ -20,7 +20,7 @@ const PARTS: usize = 64;
 
 /// The budget that all readers of a learner share for the pieces of long answers.
 #[derive(Debug, Clone)]
-pub struct Room(Arc<MemoryBudget>);
+pub struct PieceBudget(Arc<MemoryBudget>);
 
 /// One reader. It has one piece at a time: the next is made when the socket has taken the last.
 #[derive(Debug)]
@@ -37,13 +37,13 @@ pub(super) struct Share {
     permit: Option<OwnedPermit>,
 }
 
-impl Default for Room {
+impl Default for PieceBudget {
     fn default() -> Self {
         Self(Budgets::of_process().response_pieces.create())
     }
 }
 
-impl Room {
+impl PieceBudget {
     /// A new reader.
     #[must_use]
     pub fn caller(&self) -> Caller {
@@ -59,7 +59,7 @@ impl Caller {
     }
 
     /// Waits for the memory of a long piece, after earlier waiters.
-    pub(super) async fn room(&self, share: Share) -> Share {
+    pub(super) async fn reserve(&self, share: Share) -> Share {
         let bytes = (self.budget.free_bytes() / PARTS).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
         Share { permit: Some(self.budget.take_owned(bytes).await), ..share }
     }
@@ -102,36 +102,36 @@ mod tests {
 
     /// The next piece of `caller`, if there is memory for it now.
     async fn piece(caller: &Caller) -> Option<Bytes> {
-        let share = now(pin!(async { caller.room(caller.turn().await).await })).await?;
+        let share = now(pin!(async { caller.reserve(caller.turn().await).await })).await?;
         let text = vec![b'x'; share.bytes()];
         Some(share.hold(text))
     }
 
     #[tokio::test]
     async fn slow_callers_leave_memory_for_others() {
-        let room = Room::default();
-        let callers: Vec<Caller> = (0..200).map(|_| room.caller()).collect();
+        let budget = PieceBudget::default();
+        let callers: Vec<Caller> = (0..200).map(|_| budget.caller()).collect();
         let mut held = Vec::new();
         for caller in &callers {
             held.push(piece(caller).await.expect("one more fits"));
             assert!(piece(caller).await.is_none(), "it has not taken its last piece");
         }
         assert_eq!(held[0].len(), PIECE_BYTES_MAX);
-        assert!(held.iter().map(Bytes::len).sum::<usize>() <= room.0.bytes_max());
+        assert!(held.iter().map(Bytes::len).sum::<usize>() <= budget.0.bytes_max());
         drop(held);
-        assert_eq!(room.0.used_bytes(), 0);
+        assert_eq!(budget.0.used_bytes(), 0);
     }
 
     #[tokio::test]
     async fn a_caller_waits_until_another_one_frees_memory() {
-        let room = Room::default();
+        let budget = PieceBudget::default();
         let mut held = Vec::new();
-        while let Some(piece) = piece(&room.caller()).await {
+        while let Some(piece) = piece(&budget.caller()).await {
             held.push(piece);
         }
-        assert!(held.iter().map(Bytes::len).sum::<usize>() <= room.0.bytes_max());
-        let late = room.caller();
-        let mut waiting = pin!(async { late.room(late.turn().await).await });
+        assert!(held.iter().map(Bytes::len).sum::<usize>() <= budget.0.bytes_max());
+        let late = budget.caller();
+        let mut waiting = pin!(async { late.reserve(late.turn().await).await });
         assert!(now(waiting.as_mut()).await.is_none());
         drop(held.pop());
         assert_eq!(waiting.await.bytes(), PIECE_BYTES_MIN);
