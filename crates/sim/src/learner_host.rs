@@ -389,11 +389,15 @@ impl LearnerHost {
             store = store.restore(&mut files, &snapshot, now_ms(now))?;
         }
         let (mut store, marks) = store.append(&std::mem::take(&mut self.backlog.entries))?;
+        self.write_checkpoint(&mut store, now);
+        Ok((store, marks))
+    }
+
+    fn write_checkpoint(&mut self, store: &mut LogFile<SimStorage>, now: Instant) {
         if let Some(snapshot) = self.backlog.checkpoint.take() {
-            let saved = store.save(&mut files, &snapshot, self.retention, now_ms(now));
+            let saved = store.save(&mut self.files(), &snapshot, self.retention, now_ms(now));
             saved.expect("simulated files can be written");
         }
-        Ok((store, marks))
     }
 
     /// A part of a snapshot, read from the disk.
