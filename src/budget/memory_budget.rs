@@ -71,7 +71,8 @@ impl MemoryBudget {
     /// Takes `bytes` if they fit now, even ahead of waiters.
     #[must_use]
     pub fn try_take(&'static self, bytes: usize) -> Option<Permit> {
-        self.try_add(bytes).then(|| Permit { budget: self, bytes })
+        // Not `then_some`: a permit that is made and dropped would free bytes that it never took.
+        if self.try_add(bytes) { Some(Permit { budget: self, bytes }) } else { None }
     }
 
     /// Takes `bytes` as soon as they fit, after all earlier waiters. Cancel-safe.
