@@ -1,4 +1,4 @@
-//! `paxosd check`: checks a configuration file, and the tokens, keys and certificates it names.
+//! `paxosd check`: checks a configuration file, and the files with secrets that it names.
 
 use super::args::CheckArgs;
 use super::endpoint::config_file;
@@ -11,7 +11,7 @@ use crate::node::access::Inspection;
 const FILES_MAX: usize = 6;
 
 /// Prints what the file describes, or fails with all its mistakes. A file that cannot be read is
-/// only worth a warning: each machine has the keys of its own nodes, and only for their user.
+/// only worth a warning: each machine has only the private keys of its nodes, for their user.
 pub(super) fn check(args: &CheckArgs, env: &Env) -> Result<(), Failure> {
     let file = config_file(args.file.as_deref(), env);
     let summary = config::check(&file, env)?;

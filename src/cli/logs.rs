@@ -35,7 +35,7 @@ const NEWEST: u32 = 10;
 /// Lines of the screen that are not for events: the heading, and the prompt that follows.
 const OTHER_LINES: usize = 2;
 
-/// A terminal with this many columns has room for the date and the kind of an event.
+/// A terminal with this many columns is wide enough for the date and the kind of an event.
 const COLUMNS_FOR_ALL: usize = 120;
 
 /// The heading of the first column.
@@ -160,13 +160,13 @@ fn nobody(pages: Vec<Paged>) -> Failure {
 
 /// Keeps only the newest `lines`, as many as fit on a screen with this `height`.
 fn keep_newest(lines: &mut Vec<String>, height: Option<usize>) {
-    let Some(mut room) = height.map(|height| height.saturating_sub(OTHER_LINES).max(1)) else {
+    let Some(mut rows_left) = height.map(|height| height.saturating_sub(OTHER_LINES).max(1)) else {
         return;
     };
     let fits = |line: &&String| {
         let rows = line.lines().count();
-        let fits = rows <= room;
-        room = room.saturating_sub(rows);
+        let fits = rows <= rows_left;
+        rows_left = rows_left.saturating_sub(rows);
         fits
     };
     let kept = lines.iter().rev().take_while(fits).count();
@@ -182,7 +182,7 @@ fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failu
 }
 
 impl Layout {
-    /// Whether the terminal has no room for the date and the kind of an event.
+    /// Whether the terminal is too narrow for the date and the kind of an event.
     fn is_narrow(self) -> bool {
         self.columns.is_some_and(|columns| columns < COLUMNS_FOR_ALL)
     }
@@ -234,12 +234,12 @@ async fn pages(sources: &[Source], args: &LogsArgs) -> Vec<Paged> {
     let since = args.since.map(|since| format!("&since={since}")).unwrap_or_default();
     let query = format!("limit={limit}{since}");
     let mut asking = JoinSet::new();
-    for (place, source) in sources.iter().cloned().enumerate() {
+    for (position, source) in sources.iter().cloned().enumerate() {
         let query = query.clone();
-        asking.spawn(async move { (place, source.page(&query).await) });
+        asking.spawn(async move { (position, source.page(&query).await) });
     }
     let mut pages = asking.join_all().await;
-    pages.sort_by_key(|(place, _)| *place);
+    pages.sort_by_key(|(position, _)| *position);
     pages.into_iter().map(|(_, page)| page).collect()
 }
 

@@ -253,8 +253,8 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         cells.all(|cell| cell.text == NOTHING)
     }
 
-    /// The widths of the columns that fit into `room`; the others are `None`.
-    fn kept(&self, widths: [usize; COLUMNS], room: usize) -> [Option<usize>; COLUMNS] {
+    /// The widths of the columns that fit into `width_max`; the others are `None`.
+    fn kept(&self, widths: [usize; COLUMNS], width_max: usize) -> [Option<usize>; COLUMNS] {
         let mut columns: Vec<(u8, usize, usize)> =
             self.ranks.iter().zip(widths).enumerate().map(|(at, (r, w))| (*r, at, w)).collect();
         columns.sort_unstable();
@@ -265,7 +265,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
                 continue;
             }
             let more = if used == 0 { width } else { width + GAP.len() };
-            if rank > 0 && more > room.saturating_sub(used) {
+            if rank > 0 && more > width_max.saturating_sub(used) {
                 continue;
             }
             used += more;
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_column_without_room_makes_way_for_a_smaller_one() {
+    fn a_column_that_does_not_fit_makes_way_for_a_smaller_one() {
         let mut table = Table::new([("NAME", 0), ("ADDRESS", 1), ("ROLE", 2)]);
         let host = "acceptor1.acceptors.paxos.svc.cluster.local:4001";
         table.row(["acceptor1".into(), host.into(), "acceptor".into()]);

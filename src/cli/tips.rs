@@ -62,15 +62,15 @@ mod tests {
     use super::*;
     use crate::cli::args::Cli;
 
-    fn told(line: &[&str]) -> String {
-        let mut error = Cli::parse_line(["paxosd"].iter().chain(line)).unwrap_err();
-        add(&mut error, line[0]);
+    fn told(args: &[&str]) -> String {
+        let mut error = Cli::parse_line(["paxosd"].iter().chain(args)).unwrap_err();
+        add(&mut error, args[0]);
         error.to_string()
     }
 
     #[test]
     fn a_wrong_word_leads_to_the_command_that_was_meant() {
-        for (line, tip) in [
+        for (args, tip) in [
             (&["write", "hello"][..], "tip: `paxosd send VALUE`"),
             (&["start"], "tip: `paxosd dev` starts"),
             (&["statsu"], "tip: a similar subcommand exists: 'status'"),
@@ -81,8 +81,8 @@ mod tests {
             (&["status", "acceptor1"], "tip: `paxosd logs acceptor1`"),
             (&["get", "client1"], "tip: for example, `paxosd get client1 /health`"),
         ] {
-            let told = told(line);
-            assert!(told.contains(tip) && told.matches("tip:").count() == 1, "{line:?}: {told}");
+            let told = told(args);
+            assert!(told.contains(tip) && told.matches("tip:").count() == 1, "{args:?}: {told}");
         }
     }
 

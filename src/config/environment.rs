@@ -93,11 +93,11 @@ fn setting(key: &str, value: &str) -> Result<KeyPath, String> {
     if name == "nodes" {
         return Err("nodes can only be set in the file; list them there".to_owned());
     }
-    let Some(keys) = section(name) else {
+    let Some(known) = section(name) else {
         let sections = SECTIONS.iter().map(|(known, _)| *known);
         return Err(format!("unknown section `{name}`{}", did_you_mean(name, sections)));
     };
-    let kind: Kind = kind_of(keys, key).ok_or_else(|| unknown(key, &words(keys)))?;
+    let kind: Kind = kind_of(known, key).ok_or_else(|| unknown(key, &words(known)))?;
     check_text(key, value, kind)?;
     Ok(KeyPath::top(name).key(key))
 }
@@ -105,10 +105,10 @@ fn setting(key: &str, value: &str) -> Result<KeyPath, String> {
 /// The error message for a variable without a section whose `key` is not at the top of the file.
 fn not_at_the_top(key: &str) -> String {
     match section(key) {
-        Some(keys) => format!(
+        Some(known) => format!(
             "`{key}` is a section; write {PREFIX}{SEPARATOR}{}{SEPARATOR} followed by one of {}",
             key.to_uppercase(),
-            words(keys).join(", ").to_uppercase()
+            words(known).join(", ").to_uppercase()
         ),
         None if key == "nodes" => "nodes can only be set in the file; list them there".to_owned(),
         None => unknown(key, &words(TOP)),

@@ -84,8 +84,8 @@ fn parse_role(text: &str) -> Result<Role, String> {
     text.to_ascii_lowercase().parse().map_err(|error: RoleError| error.to_string())
 }
 
-fn refusal(place: Location, message: String) -> ConfigError {
-    ConfigError { place, key: String::new(), message }
+fn refusal(location: Location, message: String) -> ConfigError {
+    ConfigError { place: location, key: String::new(), message }
 }
 
 /// The sources that tell which node this is. The first one wins.
@@ -97,11 +97,11 @@ enum Says {
 }
 
 impl Says {
-    fn place(self, config: &Config) -> Location {
+    fn location(self, config: &Config) -> Location {
         match self {
             Self::Flag => Location::CommandLine,
             Self::Variable(name) => Location::Variable(name.to_owned()),
-            Self::File => config.source.place(&KeyPath::top("name")),
+            Self::File => config.source.location(&KeyPath::top("name")),
         }
     }
 }
@@ -207,7 +207,7 @@ impl Config {
                 "{first} says `{name}`, but {other} says `{another}`; make them equal, or set only \
                  one"
             );
-            errors.push(refusal(other.place(self), message));
+            errors.push(refusal(other.location(self), message));
         }
         Some((first, name))
     }
@@ -286,7 +286,7 @@ impl Config {
 
     /// The error for a `name` that is not in the file.
     fn unlisted(&self, says: Says, name: &str) -> ConfigError {
-        refusal(says.place(self), self.lists_no(name))
+        refusal(says.location(self), self.lists_no(name))
     }
 
     /// Says that no node is called `name`, and what they are called.

@@ -1,4 +1,4 @@
-//! Finds the line and column of a setting, so that every error can show its place.
+//! Finds the line and column of a setting, so that every error can show its location.
 //!
 //! The YAML reader tells positions only in its errors. So this code reads the text again, goes to
 //! the setting, and causes an error there. The reader handles all styles, comments, quotes and
@@ -64,7 +64,7 @@ impl fmt::Display for KeyPath {
 }
 
 /// The line and column of `path` in `text`. Both start at 1. If the setting is not there, returns
-/// the place of the section or list around it. `text` must be valid YAML.
+/// the location of the section or list around it. `text` must be valid YAML.
 pub(super) fn locate(text: &str, path: &KeyPath) -> (usize, usize) {
     for length in (1..=path.0.len()).rev() {
         let steps = path.0.get(..length).unwrap_or_default();

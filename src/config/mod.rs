@@ -7,7 +7,7 @@
 //! - `formed`: how the file differs from what the cluster was formed with.
 //! - `environment`: variables such as `PAXOSD__SECTION__KEY`. `identity`: which node this is, and
 //!   seeds. `together`: which nodes share a process.
-//! - `locate`, `source`, `error`: the place of each value in the file, and the errors that show it.
+//! - `locate`, `source`, `error`: where each value is in the file, and the errors that show it.
 //! - `text`, `written`: other encodings and spellings that people use.
 
 mod change;
@@ -187,7 +187,7 @@ pub fn check(path: &Path, env: &Env) -> Result<String, ConfigErrors> {
 /// Reads the file at `path` as text.
 fn read(path: &Path) -> Result<String, ConfigErrors> {
     let file = path.display().to_string();
-    let refusal = |place, message| ConfigError { place, key: String::new(), message };
+    let refusal = |location, message| ConfigError { place: location, key: String::new(), message };
     let bytes = fs::read(path).map_err(|error| {
         let message = format!("cannot be read: {error}; write the path of a YAML file");
         refusal(Location::File { file: file.clone() }, message)
@@ -221,13 +221,13 @@ fn unreadable(source: &Source, error: &serde_yaml::Error) -> ConfigErrors {
     let file = source.file.clone();
     let at = error.location().map(|at| (at.line(), at.column()));
     let slip = unseen(&source.text, at.map(|(line, _)| line));
-    let place = match at.or(slip.map(|(line, _)| (line, 1))) {
+    let location = match at.or(slip.map(|(line, _)| (line, 1))) {
         Some((line, column)) => Location::Line { file, line, column },
         None => Location::File { file },
     };
     let slip = slip.map(|(line, slip)| format!("; line {line} {slip}")).unwrap_or_default();
     let message = format!("this is not valid YAML: {error}{slip}");
-    ConfigError { place, key: String::new(), message }.into()
+    ConfigError { place: location, key: String::new(), message }.into()
 }
 
 /// Finds a mistake that editors do not show: in the line `at` of the error or the one before, or in

@@ -12,7 +12,7 @@ use crate::types::Role;
 /// reserve.
 const ENVELOPE_BYTES: u64 = 65_536;
 
-/// How many additional bytes each value of a request needs, for its length and its place in the
+/// How many additional bytes each value of a request needs, for its length and its position in the
 /// batch.
 const PER_VALUE_BYTES: u64 = 16;
 
@@ -83,7 +83,7 @@ impl Rules<'_> {
         }
     }
 
-    /// Checks that `setting` leaves enough room in a message of size `frame`: for the message's own
+    /// Checks that `setting` leaves enough bytes in a message of size `frame`: for its own
     /// fields, and a ninth for additional data of each command. A message that is too large could
     /// never be sent.
     fn within_frame(&mut self, setting: &Setting, frame: &Setting) {

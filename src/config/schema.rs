@@ -97,7 +97,7 @@ macro_rules! section {
         }
 
         impl $name {
-            const KEYS: Settings = &[$((stringify!($key), kind!($($kind)+))),+];
+            const SETTINGS: Settings = &[$((stringify!($key), kind!($($kind)+))),+];
 
             /// Returns the section that a running node with `self` uses after the file has changed
             /// to `new`. Adds the changed settings to `changes`.
@@ -412,7 +412,7 @@ pub struct NodeConfig {
 
 impl NodeConfig {
     /// The values that each field of a node can have. All fields are required.
-    pub(super) const KEYS: Settings = &[
+    pub(super) const SETTINGS: Settings = &[
         ("name", kind!(text)),
         ("id", kind!(1..=99)),
         ("role", kind!("proposer" | "acceptor" | "learner" | "client")),
@@ -495,29 +495,29 @@ pub(super) const TOP: Settings =
 
 /// The sections of the file, with their settings.
 pub(super) const SECTIONS: &[(&str, Settings)] = &[
-    ("cluster", Cluster::KEYS),
-    ("election", Election::KEYS),
-    ("proposer", Proposer::KEYS),
-    ("acceptor", Acceptor::KEYS),
-    ("learner", Learner::KEYS),
-    ("client", Client::KEYS),
-    ("journal", Journal::KEYS),
-    ("gossip", Gossip::KEYS),
-    ("limits", Limits::KEYS),
-    ("api", Api::KEYS),
-    ("tls", Tls::KEYS),
-    ("log", Log::KEYS),
-    ("events", Events::KEYS),
+    ("cluster", Cluster::SETTINGS),
+    ("election", Election::SETTINGS),
+    ("proposer", Proposer::SETTINGS),
+    ("acceptor", Acceptor::SETTINGS),
+    ("learner", Learner::SETTINGS),
+    ("client", Client::SETTINGS),
+    ("journal", Journal::SETTINGS),
+    ("gossip", Gossip::SETTINGS),
+    ("limits", Limits::SETTINGS),
+    ("api", Api::SETTINGS),
+    ("tls", Tls::SETTINGS),
+    ("log", Log::SETTINGS),
+    ("events", Events::SETTINGS),
 ];
 
-/// The values that the setting `key` can have, if `keys` contains it.
-pub(super) fn kind_of(keys: Settings, key: &str) -> Option<Kind> {
-    keys.iter().find(|(known, _)| *known == key).map(|(_, kind)| *kind)
+/// The values that the setting `key` can have, if `known` contains it.
+pub(super) fn kind_of(known: Settings, key: &str) -> Option<Kind> {
+    known.iter().find(|(name, _)| *name == key).map(|(_, kind)| *kind)
 }
 
 /// The settings of the section `name`.
 pub(super) fn section(name: &str) -> Option<Settings> {
-    SECTIONS.iter().find(|(known, _)| *known == name).map(|(_, keys)| *keys)
+    SECTIONS.iter().find(|(known, _)| *known == name).map(|(_, settings)| *settings)
 }
 
 /// Reads and writes a node id as a number.

@@ -47,8 +47,8 @@ impl Shape<'_> {
             let path = root.key(key);
             if key == "nodes" {
                 self.nodes(&path, value);
-            } else if let Some(keys) = section(key) {
-                self.settings(&path, value, keys);
+            } else if let Some(known) = section(key) {
+                self.settings(&path, value, known);
             } else if let Some(kind) = kind_of(TOP, key) {
                 self.value(&path, value, kind);
             } else {
@@ -69,16 +69,16 @@ impl Shape<'_> {
         };
         for (at, node) in nodes.iter().enumerate() {
             let path = path.item(at);
-            let Value::Mapping(keys) = node else {
+            let Value::Mapping(fields) = node else {
                 self.refuse(
                     &path,
                     format!("{} is not a node; write it like {NODE_EXAMPLE}", shown(node)),
                 );
                 continue;
             };
-            self.settings(&path, node, NodeConfig::KEYS);
-            for (key, kind) in NodeConfig::KEYS {
-                if !keys.contains_key(*key) {
+            self.settings(&path, node, NodeConfig::SETTINGS);
+            for (key, kind) in NodeConfig::SETTINGS {
+                if !fields.contains_key(*key) {
                     let message = format!("`{key}` is missing; write {}", wanted(key, *kind));
                     self.refuse(&path, message);
                 }
@@ -86,9 +86,9 @@ impl Shape<'_> {
         }
     }
 
-    /// Checks that `value` contains only settings in `keys`. An empty section is allowed and has
+    /// Checks that `value` contains only settings in `known`. An empty section is allowed and has
     /// the defaults.
-    fn settings(&mut self, path: &KeyPath, value: &Value, keys: Settings) {
+    fn settings(&mut self, path: &KeyPath, value: &Value, known: Settings) {
         let settings = match value {
             Value::Mapping(settings) => settings,
             Value::Null => return,
@@ -97,7 +97,7 @@ impl Shape<'_> {
             | Value::String(_)
             | Value::Sequence(_)
             | Value::Tagged(_) => {
-                let list = words(keys).join(", ");
+                let list = words(known).join(", ");
                 let message = format!(
                     "{} is not a section; write one or more of its settings: {list}",
                     shown(value)
@@ -108,9 +108,9 @@ impl Shape<'_> {
         for (key, value) in settings {
             let Some(key) = self.word(path, key) else { continue };
             let path = path.key(key);
-            match kind_of(keys, key) {
+            match kind_of(known, key) {
                 Some(kind) => self.value(&path, value, kind),
-                None => self.refuse(&path, unknown(key, &words(keys))),
+                None => self.refuse(&path, unknown(key, &words(known))),
             }
         }
     }
@@ -210,7 +210,7 @@ fn wanted(key: &str, kind: Kind) -> String {
 pub(super) fn unknown(key: &str, known: &[&str]) -> String {
     let elsewhere: Vec<String> = SECTIONS
         .iter()
-        .filter(|(_, keys)| kind_of(keys, key).is_some())
+        .filter(|(_, known)| kind_of(known, key).is_some())
         .map(|(section, _)| format!("`{section}:`"))
         .collect();
     if elsewhere.is_empty() {
@@ -226,9 +226,9 @@ pub(super) fn top_words() -> Vec<&'static str> {
     TOP.iter().map(|(key, _)| *key).chain(["nodes"]).chain(sections).collect()
 }
 
-/// The names of the settings in `keys`.
-pub(super) fn words(keys: Settings) -> Vec<&'static str> {
-    keys.iter().map(|(key, _)| *key).collect()
+/// The names of the settings in `known`.
+pub(super) fn words(known: Settings) -> Vec<&'static str> {
+    known.iter().map(|(key, _)| *key).collect()
 }
 
 /// A value as error messages show it.

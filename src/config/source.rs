@@ -18,7 +18,7 @@ pub(super) struct Source {
 
 impl Source {
     /// Where to correct the value of `path`.
-    pub(super) fn place(&self, path: &KeyPath) -> Location {
+    pub(super) fn location(&self, path: &KeyPath) -> Location {
         if let Some(variable) = self.variables.get(path) {
             return Location::Variable(variable.clone());
         }
@@ -28,6 +28,6 @@ impl Source {
 
     /// An error for the setting `path`.
     pub(super) fn error(&self, path: &KeyPath, message: String) -> ConfigError {
-        ConfigError { place: self.place(path), key: path.to_string(), message }
+        ConfigError { place: self.location(path), key: path.to_string(), message }
     }
 }

@@ -52,7 +52,9 @@ pub(in crate::config) fn with_new_settings(shipped: &str) -> String {
     let is_new = |line: &str| {
         let key = line.strip_prefix("  # ").and_then(|rest| rest.split_once(": "));
         key.is_some_and(|(key, _)| {
-            schema::SECTIONS.iter().any(|(_, keys)| keys.iter().any(|(name, _)| *name == key))
+            schema::SECTIONS
+                .iter()
+                .any(|(_, settings)| settings.iter().any(|(name, _)| *name == key))
         })
     };
     // The whole section is new.
@@ -104,8 +106,8 @@ mod the_shipped_file {
         assert_eq!(config, defaults);
 
         let written: Value = serde_yaml::from_str(&with_new_settings(SHIPPED)).unwrap();
-        for (section, keys) in schema::SECTIONS {
-            for (key, _) in *keys {
+        for (section, settings) in schema::SECTIONS {
+            for (key, _) in *settings {
                 assert!(written[*section].get(*key).is_some(), "{section}.{key} is not shown");
             }
         }

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_text_is_reported_with_its_place() {
+    fn invalid_text_is_reported_with_its_location() {
         for (encoding, bytes, at) in [
             (Encoding::Utf8, &b"gr\xF6\xDFe"[..], 2),
             // The last byte is missing. Then, one half of a surrogate pair.

@@ -278,8 +278,8 @@ mod tests {
 
     use super::*;
 
-    fn parse(line: &[&str]) -> Result<Verb, clap::Error> {
-        Cli::parse_line(["paxosd"].iter().chain(line)).map(|cli| cli.verb)
+    fn parse(args: &[&str]) -> Result<Verb, clap::Error> {
+        Cli::parse_line(["paxosd"].iter().chain(args)).map(|cli| cli.verb)
     }
 
     #[test]
@@ -315,8 +315,8 @@ mod tests {
 
     #[test]
     fn options_stand_before_and_after_a_value() {
-        for line in [["send", "--key", "k", "x"], ["send", "x", "--key", "k"]] {
-            let Verb::Send(send) = parse(&line).unwrap() else { panic!("not send") };
+        for args in [["send", "--key", "k", "x"], ["send", "x", "--key", "k"]] {
+            let Verb::Send(send) = parse(&args).unwrap() else { panic!("not send") };
             assert_eq!((send.value.as_str(), send.key.as_deref()), ("x", Some("k")));
         }
         let Verb::Send(send) = parse(&["send", "-5", "--json"]).unwrap() else {
@@ -339,8 +339,8 @@ mod tests {
 
     #[test]
     fn urls_may_be_given_again_but_not_beside_a_file() {
-        let line = ["read", "--url", "http://a:1", "--url", "b:2", "--from", "3", "--stale"];
-        let Verb::Read(read) = parse(&line).unwrap() else { panic!("not read") };
+        let args = ["read", "--url", "http://a:1", "--url", "b:2", "--from", "3", "--stale"];
+        let Verb::Read(read) = parse(&args).unwrap() else { panic!("not read") };
         let urls: Vec<String> = read.gateways.urls.iter().map(ToString::to_string).collect();
         assert_eq!(urls, ["http://a:1", "http://b:2"]);
         assert_eq!((read.from, read.limit, read.stale), (Some(3), None, true));
@@ -352,9 +352,9 @@ mod tests {
 
     #[test]
     fn dev_takes_its_directory_before_and_after_an_order() {
-        for line in [&["dev", "--data", "d", "kill", "a"][..], &["dev", "kill", "a", "--data", "d"]]
+        for args in [&["dev", "--data", "d", "kill", "a"][..], &["dev", "kill", "a", "--data", "d"]]
         {
-            let Verb::Dev(dev) = parse(line).unwrap() else { panic!("not dev") };
+            let Verb::Dev(dev) = parse(args).unwrap() else { panic!("not dev") };
             assert_eq!(dev.data, PathBuf::from("d"));
             assert!(matches!(dev.order, Some(Order::Kill { name }) if name == "a"));
         }

@@ -100,10 +100,10 @@ pub(super) async fn run(load: &Rc<Load>, callers: u32) {
 
 async fn call(load: Rc<Load>, first: usize) {
     let mut nth = first;
-    let mut line = None;
+    let mut connection = None;
     while let Some((number, since)) = load.schedule.next().await {
         let Some(endpoint) = load.endpoints.get(nth % load.endpoints.len()) else { return };
-        let asking = exchange(&load, number, endpoint, &mut line);
+        let asking = exchange(&load, number, endpoint, &mut connection);
         let outcome = match tokio::time::timeout(load.timeout + MARGIN, asking).await {
             Ok(outcome) => outcome,
             Err(_) => Err(Setback::Lost("no answer in time")),
@@ -116,7 +116,7 @@ async fn call(load: Rc<Load>, first: usize) {
         let is_failed = outcome.is_err();
         load.note(number, since, outcome);
         if is_lost {
-            line = None;
+            connection = None;
             nth += 1;
         }
         if is_failed {
@@ -222,15 +222,15 @@ async fn exchange(
     load: &Load,
     number: u64,
     endpoint: &Endpoint,
-    line: &mut Option<Connection>,
+    connection: &mut Option<Connection>,
 ) -> Result<(), Setback> {
-    let line = match line {
-        Some(line) if !line.is_closed() => line,
+    let connection = match connection {
+        Some(connection) if !connection.is_closed() => connection,
         Some(_) | None => {
-            line.insert(Connection::open(endpoint, &load.tls, load.requests.api).await?)
+            connection.insert(Connection::open(endpoint, &load.tls, load.requests.api).await?)
         }
     };
-    line.ask(load.requests.request(number, endpoint, &line.host)).await
+    connection.ask(load.requests.request(number, endpoint, &connection.host)).await
 }
 
 #[cfg(test)]

@@ -237,8 +237,8 @@ fn rounded(number: f64) -> String {
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (position, digit) in digits.chars().enumerate() {
+        if position > 0 && (digits.len() - position).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -254,13 +254,13 @@ mod tests {
 
     use crate::cli::args::{Cli, Verb};
 
-    fn args(line: &[&str]) -> BenchArgs {
-        let cli = Cli::parse_line(["paxosd", "bench"].iter().chain(line)).unwrap();
+    fn args(options: &[&str]) -> BenchArgs {
+        let cli = Cli::parse_line(["paxosd", "bench"].iter().chain(options)).unwrap();
         let Verb::Bench(args) = cli.verb else { panic!("not bench") };
         args
     }
 
-    fn report(line: &[&str], acceptors: Vec<Synced>) -> Report {
+    fn report(options: &[&str], acceptors: Vec<Synced>) -> Report {
         let start = Instant::now();
         let ms = |ms| start + Duration::from_millis(ms);
         let mut tally = Tally::new(start, &[Kind::Write]);
@@ -269,7 +269,7 @@ mod tests {
         }
         tally.note(Kind::Write, ms(0), ms(1_990), Err("status 503".to_owned()));
         let (seen, counted) = tally.close(ms(2_000));
-        Report::new(&args(line), seen, counted, acceptors)
+        Report::new(&args(options), seen, counted, acceptors)
     }
 
     #[test]

@@ -39,23 +39,23 @@ pub(super) struct Ended {
 }
 
 impl Child {
-    /// Starts `process` of the cluster at `place`. When it ends, `ended` gets a message.
+    /// Starts `process` of the cluster at `folder`. When it ends, `ended` gets a message.
     ///
     /// # Errors
     /// When its log cannot be opened, or the process cannot be started.
     pub(super) fn start(
         process: &Process,
-        place: &Folder,
+        folder: &Folder,
         ended: mpsc::Sender<Ended>,
         tasks: &TaskTracker,
     ) -> io::Result<Self> {
         let Process { name, .. } = process;
-        let log = File::options().create(true).append(true).open(place.log_file(name))?;
+        let log = File::options().create(true).append(true).open(folder.log_file(name))?;
         let mut command = Command::new(program()?);
         command
             .arg("run")
             .arg("--config")
-            .arg(place.config_file())
+            .arg(folder.config_file())
             .args(["--name", &process.node_names()])
             .args(["--parent", &std::process::id().to_string()])
             .stdin(Stdio::null())
@@ -75,7 +75,7 @@ impl Child {
         }
         let mut running = command.spawn()?;
         let pid = running.id().ok_or_else(|| io::Error::other("it ended before it began"))?;
-        fs::write(place.pid_file(name), format!("{pid}\n"))?;
+        fs::write(folder.pid_file(name), format!("{pid}\n"))?;
         let (signals, mut to_send) = mpsc::channel(SIGNALS_MAX);
         let (tell, end) = watch::channel(None);
         let child = Self { name: name.clone(), pid, signals, end };

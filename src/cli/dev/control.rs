@@ -80,10 +80,10 @@ fn socket(run_dir: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}/dev.sock", run_dir.as_raw_fd()))
 }
 
-/// Opens the socket of the cluster at `place`, which must be claimed.
-pub(super) fn listen(place: &Folder) -> Result<UnixListener, Failure> {
+/// Opens the socket of the cluster at `folder`, which must be claimed.
+pub(super) fn listen(folder: &Folder) -> Result<UnixListener, Failure> {
     let open = || {
-        let run_dir = File::open(place.run_dir())?;
+        let run_dir = File::open(folder.run_dir())?;
         let path = socket(&run_dir);
         match fs::remove_file(&path) {
             // A `paxosd dev` that was killed leaves its socket behind.
@@ -93,14 +93,14 @@ pub(super) fn listen(place: &Folder) -> Result<UnixListener, Failure> {
         UnixListener::bind(&path)
     };
     open().map_err(|error| {
-        Failure::io(format_args!("take orders in {}", place.run_dir().display()), &error)
+        Failure::io(format_args!("take orders in {}", folder.run_dir().display()), &error)
     })
 }
 
 /// Removes the socket.
-pub(super) fn close(place: &Folder) {
+pub(super) fn close(folder: &Folder) {
     // A socket that stays is removed at the next start.
-    drop(fs::remove_file(place.run_dir().join("dev.sock")));
+    drop(fs::remove_file(folder.run_dir().join("dev.sock")));
 }
 
 /// Passes on the commands that arrive at `listener`, for ever.
@@ -139,10 +139,10 @@ async fn take(stream: UnixStream, orders: mpsc::Sender<Asked>) -> io::Result<()>
     write.write_all(&line).await
 }
 
-/// Sends a request to the `paxosd dev` that runs at `place`; `None` if none does.
-pub(super) fn tell(place: &Folder, request: &Request) -> Result<Option<Reply>, Failure> {
+/// Sends a request to the `paxosd dev` that runs at `folder`; `None` if none does.
+pub(super) fn tell(folder: &Folder, request: &Request) -> Result<Option<Reply>, Failure> {
     let exchange = || -> io::Result<Reply> {
-        let run_dir = File::open(place.run_dir())?;
+        let run_dir = File::open(folder.run_dir())?;
         let mut stream = blocking::UnixStream::connect(socket(&run_dir))?;
         stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         let mut line = serde_json::to_vec(request)?;
@@ -160,7 +160,7 @@ pub(super) fn tell(place: &Folder, request: &Request) -> Result<Option<Reply>, F
             Ok(None)
         }
         Err(error) => {
-            let message = format!("`paxosd dev` in {} does not answer: {error}", place.shown());
+            let message = format!("`paxosd dev` in {} does not answer: {error}", folder.shown());
             Err(Failure::new(Exit::Error, message))
         }
     }
@@ -173,23 +173,23 @@ mod tests {
     #[tokio::test]
     async fn an_order_is_answered_however_long_the_path_is() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Folder::at(&dir.path().join("deep".repeat(40))).unwrap();
-        assert_eq!(tell(&place, &Request::Status).unwrap(), None);
-        let claim = place.claim().unwrap();
-        assert_eq!(tell(&place, &Request::Status).unwrap(), None);
+        let folder = Folder::at(&dir.path().join("deep".repeat(40))).unwrap();
+        assert_eq!(tell(&folder, &Request::Status).unwrap(), None);
+        let claim = folder.claim().unwrap();
+        assert_eq!(tell(&folder, &Request::Status).unwrap(), None);
         let (orders, mut asked) = mpsc::channel(ORDERS_MAX);
-        let serving = tokio::spawn(serve(listen(&place).unwrap(), orders, TaskTracker::new()));
+        let serving = tokio::spawn(serve(listen(&folder).unwrap(), orders, TaskTracker::new()));
         let kill = || Request::Kill { node: "a".to_owned() };
         let telling = {
-            let place = place.clone();
-            tokio::task::spawn_blocking(move || tell(&place, &kill()).unwrap())
+            let folder = folder.clone();
+            tokio::task::spawn_blocking(move || tell(&folder, &kill()).unwrap())
         };
         let (heard, reply) = asked.recv().await.unwrap();
         assert_eq!(heard, kill());
         reply.send(Reply::refused("no\nsuch node")).unwrap();
         assert_eq!(telling.await.unwrap(), Some(Reply::refused("no\nsuch node")));
         serving.abort();
-        close(&place);
+        close(&folder);
         drop(claim);
     }
 }

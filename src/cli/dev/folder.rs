@@ -54,7 +54,7 @@ pub(super) struct Folder {
     given: PathBuf,
 }
 
-/// The lock on a place. It is held until this is dropped.
+/// The lock on a folder. It is held until this is dropped.
 #[derive(Debug)]
 pub(super) struct Claim(File);
 
@@ -66,7 +66,7 @@ impl Drop for Claim {
 }
 
 impl Folder {
-    /// The place at the path `given`. It does not have to exist yet.
+    /// The folder at the path `given`. It does not have to exist yet.
     pub(super) fn at(given: &Path) -> Result<Self, Failure> {
         let dir = std::path::absolute(given)
             .map_err(|error| Failure::io(format_args!("find {}", given.display()), &error))?;
@@ -87,7 +87,7 @@ impl Folder {
         self.given.join(LOGS).display().to_string()
     }
 
-    /// The option that makes a command use this place; empty for the default one.
+    /// The option that makes a command use this folder; empty for the default one.
     pub(super) fn flag(&self) -> String {
         if self.given == Path::new(DATA_DEFAULT) {
             return String::new();
@@ -115,7 +115,7 @@ impl Folder {
         self.run_dir().join("dev.pid")
     }
 
-    /// Creates the directories and locks the place for this process.
+    /// Creates the directories and locks the folder for this process.
     ///
     /// # Errors
     /// When another process has the lock, or the disk fails.
@@ -180,9 +180,9 @@ impl Folder {
             Failure::new(Exit::Error, format!("cannot write {}: {error}", path.display()))
         };
         let mut document = serde_yaml::to_value(config).map_err(unwritable)?;
-        if let Value::Mapping(keys) = &mut document {
+        if let Value::Mapping(settings) = &mut document {
             // The nodes would refuse a key without a value as a mistake.
-            keys.retain(|_, value| !value.is_null());
+            settings.retain(|_, value| !value.is_null());
         }
         let text = serde_yaml::to_string(&document).map_err(unwritable)?;
         fs::write(&path, config_head(file) + &text)
@@ -211,17 +211,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_has_one_holder_and_names_it() {
+    fn a_folder_has_one_holder_and_names_it() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Folder::at(dir.path()).unwrap();
-        let claim = place.claim().unwrap();
-        let failure = place.claim().unwrap_err();
+        let folder = Folder::at(dir.path()).unwrap();
+        let claim = folder.claim().unwrap();
+        let failure = folder.claim().unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
         assert!(failure.message.contains(&format!("(pid {})", std::process::id())), "{failure}");
         assert!(failure.hint.unwrap().contains("paxosd dev stop --data "));
         drop(claim);
-        place.wait_until_free().unwrap();
-        drop(place.claim().unwrap());
+        folder.wait_until_free().unwrap();
+        drop(folder.claim().unwrap());
     }
 
     #[test]
@@ -234,11 +234,11 @@ mod tests {
     #[test]
     fn the_last_words_are_the_last_lines_of_the_log() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Folder::at(dir.path()).unwrap();
-        assert!(place.last_words("a", 2).is_empty());
-        drop(place.claim().unwrap());
+        let folder = Folder::at(dir.path()).unwrap();
+        assert!(folder.last_words("a", 2).is_empty());
+        drop(folder.claim().unwrap());
         let long = format!("{}\ntwo\nthree\n", "x".repeat(10_000));
-        fs::write(place.log_file("a"), long).unwrap();
-        assert_eq!(place.last_words("a", 2), ["two", "three"]);
+        fs::write(folder.log_file("a"), long).unwrap();
+        assert_eq!(folder.last_words("a", 2), ["two", "three"]);
     }
 }

@@ -12,7 +12,7 @@
 //! Each one is a child of the same `paxosd dev`, also after a restart. So the kernel can end it
 //! when that process ends.
 //!
-//! - `place`: the directory and its lock. `ports`: are they free. `process`: who runs which nodes.
+//! - `folder`: the directory and its lock. `ports`: are they free. `process`: who runs which nodes.
 //!   `child`: a process that runs.
 //! - `supervisor`: starts, watches and stops them. `control`: orders from other terminals.
 
@@ -47,26 +47,26 @@ const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts a cluster and runs until it stops, or sends a command to a running one.
 pub(super) fn dev(args: &DevArgs, env: &Env) -> Result<(), Failure> {
-    let place = Folder::at(&args.data)?;
-    let Some(order) = &args.order else { return stay(args, place, env) };
+    let folder = Folder::at(&args.data)?;
+    let Some(order) = &args.order else { return stay(args, folder, env) };
     if args.config.is_some() || !args.nodes.is_empty() {
         return Err(Failure::new(
             Exit::Usage,
             "--config and --nodes only work when a cluster is started",
         ));
     }
-    tell(order, &place)
+    tell(order, &folder)
 }
 
 /// The configuration file of the cluster that runs in the default directory, if one does.
 pub(super) fn running_config() -> Option<PathBuf> {
-    let place = Folder::at(Path::new(DATA_DEFAULT)).ok()?;
-    control::tell(&place, &Request::Status).ok()??;
-    Some(place.config_file())
+    let folder = Folder::at(Path::new(DATA_DEFAULT)).ok()?;
+    control::tell(&folder, &Request::Status).ok()??;
+    Some(folder.config_file())
 }
 
-/// Sends `order` to the cluster that runs at `place`.
-fn tell(order: &Order, place: &Folder) -> Result<(), Failure> {
+/// Sends `order` to the cluster that runs at `folder`.
+fn tell(order: &Order, folder: &Folder) -> Result<(), Failure> {
     let (request, stops_all) = match order {
         Order::Start { name } => (Request::Start { node: name.clone() }, false),
         Order::Kill { name } => (Request::Kill { node: name.clone() }, false),
@@ -74,12 +74,12 @@ fn tell(order: &Order, place: &Folder) -> Result<(), Failure> {
         Order::Stop { name: None } => (Request::StopAll, true),
         Order::Status => (Request::Status, false),
     };
-    let Some(Reply { done, text }) = control::tell(place, &request)? else {
-        let message = format!("no `paxosd dev` runs in {}", place.shown());
+    let Some(Reply { done, text }) = control::tell(folder, &request)? else {
+        let message = format!("no `paxosd dev` runs in {}", folder.shown());
         if stops_all {
             return output::line(&message);
         }
-        let hint = format!("start one with `paxosd dev{}`", place.flag());
+        let hint = format!("start one with `paxosd dev{}`", folder.flag());
         return Err(Failure::new(Exit::Unavailable, message).hint(hint));
     };
     if !done {
@@ -87,20 +87,20 @@ fn tell(order: &Order, place: &Folder) -> Result<(), Failure> {
     }
     if stops_all {
         // When the command returns, the cluster can be started again at once.
-        place.wait_until_free()?;
+        folder.wait_until_free()?;
     }
     output::line(&text)
 }
 
 /// Starts the cluster and runs until it is told to stop.
-fn stay(args: &DevArgs, place: Folder, env: &Env) -> Result<(), Failure> {
+fn stay(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
     let (base, file) = dev_base(args.config.as_deref(), env)?;
-    let mut config = for_place(&base, &place)?;
+    let mut config = for_folder(&base, &folder)?;
     let processes = process::processes(&base, &config);
     let names = chosen(&config, &processes, &args.nodes)?;
-    let claim = place.claim()?;
+    let claim = folder.claim()?;
     if args.tls {
-        config.tls = certs::for_dev(&place.dir().join(folder::TLS), &config)?;
+        config.tls = certs::for_dev(&folder.dir().join(folder::TLS), &config)?;
     }
     let client = client_of(&config)?;
     let started = Instant::now();
@@ -121,14 +121,14 @@ fn stay(args: &DevArgs, place: Folder, env: &Env) -> Result<(), Failure> {
         }
         std::thread::sleep(Duration::from_millis(20));
     }
-    place.write_config(&config, file.as_deref())?;
+    folder.write_config(&config, file.as_deref())?;
     // The nodes must be started on this thread: the kernel ends them when the thread that started
     // them ends.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::io("start the runtime", &error))?;
-    let cluster = supervisor::Parts { place, config, processes, client };
+    let cluster = supervisor::Parts { folder, config, processes, client };
     let ended = runtime.block_on(supervisor::run(cluster, names, output::takes_colour(env)));
     drop(claim);
     ended
@@ -142,11 +142,11 @@ fn client_of(config: &Config) -> Result<HttpClient, Failure> {
 }
 
 /// The configuration `base`, changed so that all nodes run on this machine and keep their data at
-/// `place`.
+/// `folder`.
 ///
 /// If no two nodes of `base` share a port, the monitor ports stay as they are. So a second cluster
 /// can have its own ports.
-fn for_place(base: &Config, place: &Folder) -> Result<Config, Failure> {
+fn for_folder(base: &Config, folder: &Folder) -> Result<Config, Failure> {
     let mut config = base.for_dev()?;
     let ports: BTreeSet<u16> =
         base.nodes.iter().flat_map(|node| [node.api_port, node.monitor_port]).collect();
@@ -165,7 +165,7 @@ fn for_place(base: &Config, place: &Folder) -> Result<Config, Failure> {
     // Each node gets its name as an option, and the cluster has no other nodes.
     config.name = None;
     config.seeds.clear();
-    place.dir().clone_into(&mut config.data_dir);
+    folder.dir().clone_into(&mut config.data_dir);
     Ok(config)
 }
 
@@ -200,14 +200,14 @@ mod tests {
     #[test]
     fn the_derived_file_reads_back_as_what_it_was_derived_from() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Folder::at(&dir.path().join("data")).unwrap();
+        let folder = Folder::at(&dir.path().join("data")).unwrap();
         let mut base = shipped_dev().unwrap();
         base.name = Some("acceptor1".to_owned());
         base.journal.max_bytes = 1 << 30;
-        let config = for_place(&base, &place).unwrap();
-        let claim = place.claim().unwrap();
-        place.write_config(&config, None).unwrap();
-        let read = Config::load(&place.config_file(), &Env::new()).unwrap();
+        let config = for_folder(&base, &folder).unwrap();
+        let claim = folder.claim().unwrap();
+        folder.write_config(&config, None).unwrap();
+        let read = Config::load(&folder.config_file(), &Env::new()).unwrap();
         assert_eq!(read.nodes, config.nodes);
         assert_eq!(read.journal, config.journal);
         assert_eq!(read.data_dir, dir.path().join("data"));
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn monitor_ports_that_nobody_shares_stay() {
-        let place = Folder::at(Path::new("data")).unwrap();
+        let folder = Folder::at(Path::new("data")).unwrap();
         let mut base = shipped_dev().unwrap();
         let ports = |config: &Config| -> Vec<u16> {
             config.nodes.iter().map(|node| node.monitor_port).collect()
@@ -226,16 +226,16 @@ mod tests {
         for (node, port) in base.nodes.iter_mut().zip(9000..) {
             node.monitor_port = port;
         }
-        assert_eq!(ports(&for_place(&base, &place).unwrap())[..3], [9000, 9001, 9002]);
+        assert_eq!(ports(&for_folder(&base, &folder).unwrap())[..3], [9000, 9001, 9002]);
         base.nodes[1].monitor_port = 9000;
-        assert_eq!(ports(&for_place(&base, &place).unwrap())[..3], [8001, 8002, 8003]);
+        assert_eq!(ports(&for_folder(&base, &folder).unwrap())[..3], [8001, 8002, 8003]);
     }
 
     #[test]
     fn a_node_named_like_a_directory_of_ours_is_refused() {
         let mut base = shipped_dev().unwrap();
         "logs".clone_into(&mut base.nodes[3].name);
-        let failure = for_place(&base, &Folder::at(Path::new("data")).unwrap()).unwrap_err();
+        let failure = for_folder(&base, &Folder::at(Path::new("data")).unwrap()).unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
     }
 

@@ -60,7 +60,7 @@ const ENDS_MAX: usize = 99;
 
 /// What there is before anything runs.
 pub(super) struct Parts {
-    pub(super) place: Folder,
+    pub(super) folder: Folder,
     pub(super) config: Config,
     pub(super) processes: Vec<Process>,
     pub(super) client: HttpClient,
@@ -68,7 +68,7 @@ pub(super) struct Parts {
 
 /// A cluster of child processes.
 struct Supervisor {
-    place: Folder,
+    folder: Folder,
     config: Config,
     processes: Vec<Process>,
     colour: bool,
@@ -92,22 +92,22 @@ enum Stop {
     Failed,
 }
 
-/// Runs the processes `names` until a signal or a command ends it. Their place is locked.
+/// Runs the processes `names` until a signal or a command ends it. Their folder is locked.
 pub(super) async fn run(
-    Parts { place, config, processes, client }: Parts,
+    Parts { folder, config, processes, client }: Parts,
     names: Vec<String>,
     colour: bool,
 ) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let tasks = TaskTracker::new();
     let (orders, asked) = mpsc::channel(control::ORDERS_MAX);
-    let listener = control::listen(&place)?;
+    let listener = control::listen(&folder)?;
     let serving = tokio::spawn(control::serve(listener, orders.clone(), tasks.clone()));
     let (ended, ends) = mpsc::channel(ENDS_MAX);
     let (closing, paused) = (CancellationToken::new(), Paused::default());
     let page = page::start(&config, &client, paused.clone(), orders, closing.clone(), &tasks).await;
     let mut supervisor = Supervisor {
-        place,
+        folder,
         config,
         processes,
         colour,
@@ -125,7 +125,7 @@ pub(super) async fn run(
         Err(failure) => Err(failure),
     };
     let survivors = supervisor.stop_all(&mut signals).await;
-    control::close(&supervisor.place);
+    control::close(&supervisor.folder);
     let stopped = if survivors.is_empty() {
         Reply::done("All nodes have stopped. Their data is kept.")
     } else {
@@ -143,7 +143,7 @@ pub(super) async fn run(
             Ok(())
         }
         Ok(Stop::Failed) => Err(Failure::new(Exit::Error, "all nodes ended right after the start")
-            .hint(format!("their logs are in {}", supervisor.place.shown_logs()))),
+            .hint(format!("their logs are in {}", supervisor.folder.shown_logs()))),
         Err(failure) => Err(failure),
     };
     serving.abort();
@@ -167,8 +167,8 @@ impl Supervisor {
         say(&format!(
             "Starting {count} of {} nodes{shared}. Data: {}, logs: {}.",
             self.config.nodes.len(),
-            self.place.shown(),
-            self.place.shown_logs()
+            self.folder.shown(),
+            self.folder.shown_logs()
         ));
         wanted.iter().try_for_each(|process| {
             self.spawn(process).map(drop).map_err(|text| Failure::new(Exit::Error, text))
@@ -177,9 +177,9 @@ impl Supervisor {
 
     fn spawn(&mut self, process: &Process) -> Result<Child, String> {
         let name = &process.name;
-        let child = Child::start(process, &self.place, self.ended.clone(), &self.tasks);
+        let child = Child::start(process, &self.folder, self.ended.clone(), &self.tasks);
         let child = child.map_err(|error| {
-            let log = self.place.log_file(name);
+            let log = self.folder.log_file(name);
             format!("cannot start {name} with its log {}: {error}", log.display())
         })?;
         self.children.insert(name.clone(), child.clone());
@@ -233,16 +233,16 @@ impl Supervisor {
             self.children.remove(name);
             self.set_paused(name, false);
             // The file would name a process that does not exist any more.
-            drop(fs::remove_file(self.place.pid_file(name)));
+            drop(fs::remove_file(self.folder.pid_file(name)));
         }
         if self.doomed.remove(pid) {
             return say(&format!("{name} (pid {pid}) has ended, as requested: {status}"));
         }
         let mut text = format!("{name} (pid {pid}) has ended unexpectedly: {status}");
-        for line in self.place.last_words(name, LAST_WORDS) {
+        for line in self.folder.last_words(name, LAST_WORDS) {
             text = format!("{text}\n    {line}");
         }
-        let flag = self.place.flag();
+        let flag = self.folder.flag();
         say(&format!("{text}\n  start it again with `paxosd dev start {name}{flag}`"));
     }
 
@@ -250,9 +250,9 @@ impl Supervisor {
         match self.begin(name) {
             Ok((child, process)) => {
                 say(&format!("{} (pid {}) has started", child.name, child.pid));
-                let (client, place) = (self.client.clone(), self.place.clone());
+                let (client, folder) = (self.client.clone(), self.folder.clone());
                 self.tasks.spawn(async move {
-                    drop(reply.send(first_health(&client, &process, &child, &place).await));
+                    drop(reply.send(first_health(&client, &process, &child, &folder).await));
                 });
             }
             Err(refusal) => drop(reply.send(refusal)),
@@ -363,7 +363,7 @@ impl Supervisor {
         }
         let is_shared = self.processes.iter().any(|process| process.nodes.len() > 1);
         let (whose, name) = if is_shared { ("host", "HOST") } else { ("node", "NAME") };
-        let logs = self.place.log_file(name).display().to_string();
+        let logs = self.folder.log_file(name).display().to_string();
         let page = match &self.page {
             Some(page) => format!("\n\nThe cluster in a browser:\nhttp://{page}/"),
             None => String::new(),
@@ -395,7 +395,7 @@ impl Supervisor {
             drop(timeout_at(deadline, child.end()).await);
         }
         for child in self.children.values() {
-            drop(fs::remove_file(self.place.pid_file(&child.name)));
+            drop(fs::remove_file(self.folder.pid_file(&child.name)));
         }
         survivors.into_iter().map(|child| child.name.clone()).collect()
     }
@@ -419,10 +419,10 @@ impl Supervisor {
         text.push_str("\nIn another terminal:");
         // The other verbs find the nodes of the shipped configuration by themselves.
         if shipped_dev().is_ok_and(|shipped| shipped.nodes != self.config.nodes) {
-            let file = self.place.config_file();
+            let file = self.folder.config_file();
             text = format!("{text}\n  export PAXOSD_CONFIG={}", file.display());
         }
-        let flag = self.place.flag();
+        let flag = self.folder.flag();
         let name = self.config.with_role(Role::Acceptor).next().map_or("NAME", |node| &node.name);
         text = format!(
             "{text}\n  paxosd send hello; paxosd read; paxosd status\
@@ -495,7 +495,7 @@ async fn first_health(
     client: &HttpClient,
     process: &Process,
     child: &Child,
-    place: &Folder,
+    folder: &Folder,
 ) -> Reply {
     let well = async {
         for node in &process.nodes {
@@ -514,7 +514,7 @@ async fn first_health(
         () = well => Reply::done(format!("{said} is running")),
         _ = child.end() => {
             let mut text = format!("{said} ended right after the start");
-            for line in place.last_words(&child.name, LAST_WORDS) {
+            for line in folder.last_words(&child.name, LAST_WORDS) {
                 text = format!("{text}\n    {line}");
             }
             Reply::refused(text)

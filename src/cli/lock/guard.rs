@@ -40,11 +40,11 @@ pub(super) const LOOK_SOON: Duration = Duration::from_millis(20);
 /// starting another one and ending.
 pub(super) const EMPTY_SEARCHES: u8 = 5;
 
-/// The signals that keys of a terminal send to all processes of a group.
-const FROM_KEYS: [Signal; 2] = [Signal::INT, Signal::QUIT];
+/// The signals that the keyboard of a terminal sends to all processes of a group.
+const FROM_KEYBOARD: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
 /// How much later than `paxosd lock` the guard may notice such a signal.
-const KEY_DELAY: Duration = Duration::from_millis(100);
+const KEYBOARD_DELAY: Duration = Duration::from_millis(100);
 
 /// The signals with which a terminal stops a job. The guard must go on.
 const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
@@ -77,7 +77,7 @@ struct Guard {
     empty_searches: u8,
 }
 
-/// Runs the command that `args` name: as its guard if there are orders, else in place of this
+/// Runs the command that `args` name: as its guard if there are orders, else instead of this
 /// process.
 pub(in crate::cli) fn under(args: &UnderArgs) -> Result<(), Failure> {
     if let Some(orders) = &args.orders {
@@ -115,7 +115,7 @@ fn has_terminal() -> bool {
 async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
     // With its usual name it works too.
     std::fs::write("/proc/self/comm", NAME).ok();
-    let mut keys = Signals::listen(&FROM_KEYS)?;
+    let mut keyboard = Signals::listen(&FROM_KEYBOARD)?;
     // `paxosd lock` gets these too, and decides.
     let _others = (Signals::listen(&PASSED_ON)?, Signals::listen(&STOPS)?);
     let orders = pipe::OpenOptions::new().open_receiver(orders);
@@ -142,7 +142,7 @@ async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
         tokio::select! {
             line = orders.next_line(), if !is_late => {
                 match line.ok().flatten().as_deref().and_then(Order::parse) {
-                    Some(Order::Signal(signal)) => guard.pass_on(signal, &mut keys).await,
+                    Some(Order::Signal(signal)) => guard.pass_on(signal, &mut keyboard).await,
                     Some(Order::KillAt(at)) => kill_at = at,
                     // Nobody renews the lease any more.
                     None => kill_at = Duration::ZERO,
@@ -166,13 +166,13 @@ impl Guard {
         })
     }
 
-    /// Passes on a signal that `paxosd lock` got. `keys` are those that this process got.
-    async fn pass_on(&self, signal: Signal, keys: &mut Signals) {
+    /// Passes on a signal that `paxosd lock` got. `keyboard` are those that this process got.
+    async fn pass_on(&self, signal: Signal, keyboard: &mut Signals) {
         // If the guard got it too, it went to the whole group, as with Ctrl-C. Many programs take a
         // second one as the order to end without cleaning up.
-        if self.has_terminal && FROM_KEYS.contains(&signal) {
-            let same = async { while keys.next().await != signal {} };
-            let is_for_group = timeout(KEY_DELAY, same).await.is_ok();
+        if self.has_terminal && FROM_KEYBOARD.contains(&signal) {
+            let same = async { while keyboard.next().await != signal {} };
+            let is_for_group = timeout(KEYBOARD_DELAY, same).await.is_ok();
             if is_for_group && self.descendants.shares_group(self.command) {
                 return;
             }

@@ -102,7 +102,7 @@ impl Lease {
 
     /// Renews the lease until a node says that it has ended, and returns what it says. While
     /// nothing runs, nothing is lost if no node answers for some time.
-    pub(super) async fn keep_place(&mut self) -> String {
+    pub(super) async fn keep_alive(&mut self) -> String {
         loop {
             if self.left() <= self.ttl * 2 / 3
                 && let Err(failure) = self.renew().await

@@ -55,11 +55,11 @@ pub(super) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
     let mut lease = Lease::grant(nodes.clone(), args.ttl).await?;
     let turn = tokio::select! {
         turn = turn(&mut nodes, &args.name, lease.id(), until) => turn,
-        why = lease.keep_place() => Err(lost(&args.name, &why)),
+        why = lease.keep_alive() => Err(lost(&args.name, &why)),
         signal = signals.next() => Err(ended_by(signal)),
     };
     let outcome = match turn {
-        Ok(place) => run(&args, &place, nodes, &mut lease, &mut signals).await,
+        Ok(entry) => run(&args, &entry, nodes, &mut lease, &mut signals).await,
         Err(failure) => Err(failure),
     };
     lease.end().await;
@@ -73,9 +73,9 @@ async fn turn(
     lease: i64,
     until: Option<Instant>,
 ) -> Result<QueueEntry, Failure> {
-    let place = QueueEntry::take(nodes, name, lease).await?;
-    if place.comes_first(nodes, until).await? {
-        return Ok(place);
+    let entry = QueueEntry::take(nodes, name, lease).await?;
+    if entry.comes_first(nodes, until).await? {
+        return Ok(entry);
     }
     Err(Failure::new(Exit::Unavailable, format!("the lock {name} is taken"))
         .hint("wait longer with --wait"))
@@ -84,20 +84,20 @@ async fn turn(
 /// Runs the command, and ends it if the lock may be lost.
 async fn run(
     args: &LockArgs,
-    place: &QueueEntry,
+    entry: &QueueEntry,
     nodes: Failover,
     lease: &mut Lease,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let variables =
-        [(PAXOSD_LOCK_KEY, place.key.clone()), (PAXOSD_LOCK_REVISION, place.created.to_string())];
+        [(PAXOSD_LOCK_KEY, entry.key.clone()), (PAXOSD_LOCK_REVISION, entry.created.to_string())];
     // There may have been no answer for long.
     lease.renew().await.map_err(|failure| match failure.status() {
         Some(404) => lost(&args.name, &failure.message),
         Some(_) | None => failure,
     })?;
     let mut command = Command::start(&args.command, variables, lease.expires())?;
-    let mut removed = pin!(place.until_removed(nodes));
+    let mut removed = pin!(entry.until_removed(nodes));
     let loss = loop {
         tokio::select! {
             code = command.end() => match code {

@@ -39,7 +39,7 @@ struct Listed {
     keys: Vec<KeyFields>,
 }
 
-/// A place in the queue.
+/// An entry in the queue.
 #[derive(Debug)]
 pub(super) struct QueueEntry {
     pub(super) key: String,
@@ -49,7 +49,7 @@ pub(super) struct QueueEntry {
 }
 
 impl QueueEntry {
-    /// Takes the last place in the queue for the lock `name`.
+    /// Adds an entry at the end of the queue for the lock `name`.
     pub(super) async fn take(
         nodes: &mut Failover,
         name: &str,
@@ -110,7 +110,7 @@ impl QueueEntry {
         }
     }
 
-    /// Returns when the key is no place in the queue any more, with the reason.
+    /// Returns when the key is not in the queue any more, with the reason.
     pub(super) async fn until_removed(&self, mut nodes: Failover) -> String {
         // The key is the first one with this prefix, and only a list names the current revision.
         let key = percent_encode(self.key.as_bytes(), SPECIAL);
@@ -131,7 +131,7 @@ impl QueueEntry {
         }
     }
 
-    /// Whether `found` is this place. The others pass a key that was written without its lease.
+    /// Whether `found` is this entry. The others pass a key that was written without its lease.
     fn is(&self, found: &KeyFields) -> bool {
         found.created_revision == self.created && found.lease == Some(self.lease)
     }
@@ -155,7 +155,7 @@ impl QueueEntry {
             for found in page.keys {
                 after = found.bytes_of_key()?;
                 is_there |= self.is(&found);
-                // A key without a lease is no place in the queue.
+                // A key without a lease is not in the queue.
                 let is_older = found.lease.is_some() && found.created_revision < self.created;
                 let newest = before.as_ref().map_or(0, |it| it.created_revision);
                 if is_older && found.created_revision > newest {

@@ -299,8 +299,8 @@ impl<'a> Pages<'a> {
             (path, Request::new(Full::default()))
         };
         let asked = ask_with(client, &self.endpoints, timeout, Effect::None, request);
-        let (place, reply) = asked.await?;
-        self.endpoints.rotate_left(place);
+        let (position, reply) = asked.await?;
+        self.endpoints.rotate_left(position);
         Ok(reply)
     }
 }

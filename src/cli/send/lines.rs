@@ -265,7 +265,7 @@ impl Tally {
         if self.values == 0 && failure.exit != Exit::Unknown {
             return failure;
         }
-        // Keys are forgotten at some time, so the beginning of a long file is not sent again.
+        // Idempotency keys expire, so the beginning of a long file is not sent again.
         failure.also_hint(&format!(
             "continue with --from-line {} --key {key}\n    No line is then written twice.",
             self.next_line

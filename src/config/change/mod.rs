@@ -187,8 +187,8 @@ impl Config {
         for was in self.nodes.iter().filter(|was| new.node(was.id).is_none()) {
             changes.taken.push(format!("nodes: {} removed", describe(was)));
         }
-        let nodes = (0..).zip(&new.nodes).map(|(place, node)| {
-            let at = list.item(place);
+        let nodes = (0..).zip(&new.nodes).map(|(position, node)| {
+            let at = list.item(position);
             if let Some(other) = self.named(&node.name).filter(|other| other.id != node.id) {
                 let message =
                     format!("{} cannot get another id; write {1}", describe(other), other.id);

@@ -92,15 +92,15 @@ fn settings_that_wait_for_the_next_start_keep_their_value() {
 }
 
 #[test]
-fn a_change_of_a_fixed_setting_is_refused_with_its_place() {
+fn a_change_of_a_fixed_setting_is_refused_with_its_location() {
     assert_eq!(
         refusal(&altered("name: paxos", "name: other")),
         "c.yaml:1:11: cluster.name: paxos cannot change to other, because it was fixed when the \
          cluster was formed; write paxos again"
     );
     let told = refusal(&format!("{FILE}limits:\n  session_window: 5\n  sessions_max: 7\n"));
-    let places: Vec<&str> = told.lines().filter_map(|line| line.split(": ").next()).collect();
-    assert_eq!(places, ["c.yaml:8:3", "c.yaml:9:3"], "{told}");
+    let locations: Vec<&str> = told.lines().filter_map(|line| line.split(": ").next()).collect();
+    assert_eq!(locations, ["c.yaml:8:3", "c.yaml:9:3"], "{told}");
 }
 
 #[test]
@@ -192,8 +192,8 @@ fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
     let shipped = with_new_settings(include_str!("../../../config/cluster.yaml"));
     let running = parse(&shipped);
     let me = running.named("client1").unwrap();
-    for (section, keys) in SECTIONS {
-        for (key, _) in *keys {
+    for (section, settings) in SECTIONS {
+        for (key, _) in *settings {
             let setting = format!("{section}.{key}");
             let was = shipped
                 .lines()

@@ -34,7 +34,7 @@ impl Config {
     fn unlike_nodes(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
         let list = KeyPath::top("nodes");
         let mut unlike = Vec::new();
-        for (place, node) in (0..).zip(&self.nodes) {
+        for (position, node) in (0..).zip(&self.nodes) {
             let formed = if epoch.acceptors.contains_key(&AcceptorId(node.id)) {
                 Some(Role::Acceptor)
             } else if epoch.learners.contains(&LearnerId(node.id)) {
@@ -55,7 +55,7 @@ impl Config {
                 }
                 Some(_) | None => continue,
             };
-            let mut error = self.source.error(&list.item(place), message);
+            let mut error = self.source.error(&list.item(position), message);
             error.key = describe(node);
             unlike.push(error);
         }

@@ -23,7 +23,7 @@ fn the_file_that_formed_the_cluster_agrees() {
 }
 
 #[test]
-fn every_difference_is_reported_with_its_place_and_what_to_write() {
+fn every_difference_is_reported_with_its_location_and_what_to_write() {
     let limits = LogLimits { session_window: 9, ..config().log_limits() };
     let unlike = config().agrees_with(&epoch(&[4, 6, 7], &[1], limits)).unwrap_err();
     assert_eq!(
