@@ -222,6 +222,7 @@ impl Cluster {
     }
 
     /// The node `id`.
+    #[deprecated(note = "search `nodes` instead")]
     pub fn node_mut(&mut self, id: NodeId) -> Option<&mut Node> {
         self.nodes.iter_mut().find(|node| node.id == id.get())
     }
