@@ -254,6 +254,19 @@ fn a_process_that_may_not_be_signalled_does_not_hold_the_lock() {
     fs::write(cluster.data_dir().join("seen"), "").unwrap();
     assert_eq!((code_in_time(&cluster, &mut holder), runs(other)), (Some(7), true));
     kill_process(other, Signal::KILL).unwrap();
+
+    // As in `sudo daemon & exit`: it changes its user only after the command has ended.
+    let script = "exec 3<&0; echo $$ > command
+        sh -c 'echo $$ > other; read go <&3; exec setpriv --reuid 65533 sleep 50' & exit 7";
+    let line = [&user[..], &[PAXOSD, "lock", "a", "--", "sh", "-c", script]].concat();
+    let mut holder = start(&cluster, &line, Stdio::piped());
+    let (command, other) = (process_in(&cluster, "command"), process_in(&cluster, "other"));
+    cluster.poll("the command has ended", || (!runs(command)).then_some(()));
+    std::thread::sleep(Duration::from_millis(500));
+    assert_eq!(queue(&cluster, "a").len(), 1, "so far it holds the lock");
+    holder.stdin.take().unwrap().write_all(b"go\n").unwrap();
+    assert_eq!((code_in_time(&cluster, &mut holder), runs(other)), (Some(7), true));
+    kill_process(other, Signal::KILL).unwrap();
 }
 
 #[test]

@@ -19,7 +19,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
-use super::processes::{Descendants, Process, code_of};
+use super::processes::{Descendants, Process, code_of, may_signal};
 use super::signals::{PASSED_ON, Signals};
 use super::{UnderArgs, ended_with, uptime};
 use crate::cli::daemon::die_with;
@@ -71,8 +71,8 @@ struct Guard {
     has_terminal: bool,
     /// The exit code of the command, once it has ended.
     code: Option<u8>,
-    /// A process that has outlived the command. While it runs, no search is needed.
-    leftover: Option<Process>,
+    /// A process that has outlived the command. While it holds the lock, no search is needed.
+    leftover: Option<(Pid, Process)>,
     /// How many searches in a row have found none.
     empty_searches: u8,
 }
@@ -201,8 +201,10 @@ impl Guard {
         if self.has_terminal || !has_children {
             return Some(code);
         }
-        if !self.leftover.as_ref().is_some_and(Process::is_unchanged) {
-            self.leftover = self.descendants.signalable().pop().map(|(_, process)| process);
+        // The leftover process may have changed its user since, as `sudo` does.
+        self.leftover.take_if(|(id, process)| !process.is_unchanged() || !may_signal(*id));
+        if self.leftover.is_none() {
+            self.leftover = self.descendants.signalable().pop();
         }
         // Processes that we may not signal do not hold the lock: nobody could stop them.
         self.empty_searches = if self.leftover.is_some() { 0 } else { self.empty_searches + 1 };

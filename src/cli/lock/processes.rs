@@ -80,7 +80,7 @@ impl Descendants {
     /// Those that run and that this process may signal, each with its id in our namespace.
     pub(super) fn signalable(&self) -> Vec<(Pid, Process)> {
         let mut all = self.list();
-        all.retain(|(id, _)| test_kill_process(*id).is_ok());
+        all.retain(|(id, _)| may_signal(*id));
         all
     }
 
@@ -167,6 +167,11 @@ impl Process {
             parent: field("PPid:")?.parse().ok()?,
         })
     }
+}
+
+/// Whether the process `id` exists, and this process may signal it.
+pub(super) fn may_signal(id: Pid) -> bool {
+    test_kill_process(id).is_ok()
 }
 
 /// The exit code for a process that ended like this, as shells have it.
