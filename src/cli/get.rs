@@ -32,7 +32,7 @@ pub(super) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
     };
     match args.pick {
         None => output::raw(reply),
-        Some(pointer) => output::bytes(part(&reply?.body, &pointer)?.as_bytes()),
+        Some(pointer) => output::bytes(part(&reply?.body, &pointer, &args.fields)?.as_bytes()),
     }
 }
 
@@ -53,7 +53,7 @@ async fn follow(mut stream: Body, args: &GetArgs) -> Result<(), Failure> {
         if let Some(pointer) = &args.pick {
             let events = reader.read(&bytes).map_err(|error| broken(&error.to_string()))?;
             let parts: Result<String, Failure> =
-                events.iter().map(|event| part(event.as_bytes(), pointer)).collect();
+                events.iter().map(|event| part(event.as_bytes(), pointer, &args.fields)).collect();
             bytes = parts?.into();
         }
         if !output::bytes_if_read(&bytes)? {
@@ -62,16 +62,19 @@ async fn follow(mut stream: Body, args: &GetArgs) -> Result<(), Failure> {
     }
 }
 
-/// The part of `body` at `pointer`, as lines.
-fn part(body: &[u8], pointer: &str) -> Result<String, Failure> {
+/// The part of `body` at `pointer`, as lines. With `fields`, each object is one line.
+fn part(body: &[u8], pointer: &str, fields: &[String]) -> Result<String, Failure> {
     let whole: &RawValue = serde_json::from_slice(body)
         .map_err(|error| Failure::new(Exit::Error, format!("the answer is not JSON: {error}")))?;
     let part = pointed(whole, pointer).ok_or_else(|| {
         Failure::new(Exit::Error, format!("the answer has nothing at `{pointer}`"))
     })?;
     let text = part.get();
-    let mut lines: Vec<String> = if let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(text)
-    {
+    let elements = serde_json::from_str::<Vec<&RawValue>>(text);
+    let mut lines: Vec<String> = if !fields.is_empty() {
+        let objects = elements.unwrap_or_else(|_| vec![part]);
+        objects.iter().map(|object| record(object, fields)).collect::<Result<_, _>>()?
+    } else if let Ok(elements) = elements {
         elements.iter().map(|element| output::json_line(element.get())).collect()
     } else if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(text) {
         let line = |(name, value): (&String, &&RawValue)| {
@@ -86,6 +89,14 @@ fn part(body: &[u8], pointer: &str) -> Result<String, Failure> {
         lines.push(String::new());
     }
     Ok(lines.join("\n"))
+}
+
+/// The members `fields` of `object`, with tabs between them. A missing member is `null`.
+fn record(object: &RawValue, fields: &[String]) -> Result<String, Failure> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(object.get())
+        .map_err(|_| Failure::new(Exit::Error, "--fields needs an object, or an array of them"))?;
+    let member = |name| output::json_line(members.get(name).map_or("null", |value| value.get()));
+    Ok(fields.iter().map(member).collect::<Vec<_>>().join("\t"))
 }
 
 /// The value that a JSON pointer (RFC 6901) names. It keeps its text, to the last digit.
@@ -122,19 +133,28 @@ mod tests {
             ("//a~1b", "null\n"),
             ("//c~0", "\"\\u009b\"\n"),
         ] {
-            assert_eq!(part(BODY, pointer).unwrap(), lines, "{pointer}");
+            assert_eq!(part(BODY, pointer, &[]).unwrap(), lines, "{pointer}");
         }
-        assert_eq!(part(BODY, "").unwrap().lines().count(), 3);
-        assert_eq!(part(b"{\"empty\":[]}", "/empty").unwrap(), "");
+        assert_eq!(part(BODY, "", &[]).unwrap().lines().count(), 3);
+        assert_eq!(part(b"{\"empty\":[]}", "/empty", &[]).unwrap(), "");
+    }
+
+    #[test]
+    fn the_fields_of_each_object_are_printed_in_the_order_asked_for() {
+        let body = b"{\"all\":[{\"a\":1.10,\"b\":[\"x\\ty\",\t2],\"c\":3},{\"b\":\"\"}]}";
+        let fields = ["b", "a"].map(str::to_owned);
+        assert_eq!(part(body, "/all", &fields).unwrap(), "[\"x\\ty\", 2]\t1.10\n\"\"\tnull\n");
+        assert_eq!(part(body, "/all/1", &fields).unwrap(), "\"\"\tnull\n");
+        assert_eq!(part(body, "/all/0/a", &fields).unwrap_err().exit, Exit::Error);
     }
 
     #[test]
     fn a_part_that_is_not_there_is_an_error() {
         for pointer in ["n", "/m", "/list/2", "/list/x", "/n/a"] {
-            let failure = part(BODY, pointer).unwrap_err();
+            let failure = part(BODY, pointer, &[]).unwrap_err();
             assert_eq!(failure.exit, Exit::Error);
             assert!(failure.message.contains(&format!("`{pointer}`")), "{failure}");
         }
-        assert_eq!(part(b"# HELP", "").unwrap_err().exit, Exit::Error);
+        assert_eq!(part(b"# HELP", "", &[]).unwrap_err().exit, Exit::Error);
     }
 }

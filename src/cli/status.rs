@@ -4,7 +4,7 @@ use super::args::{StatusArgs, StatusFormat};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output;
-use super::survey::{check_writes, headline, remarks, state_of, strangers, table};
+use super::survey::{check_writes, headline, records, remarks, state_of, strangers, table};
 use crate::config::Env;
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
@@ -30,6 +30,7 @@ pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
             })?;
             output::line(&json)?;
         }
+        StatusFormat::Lines => output::bytes(records(&cluster).as_bytes())?,
     }
     check_writes(&cluster)
 }

@@ -1,4 +1,4 @@
-//! Gets the state of the cluster, and shows it as a table.
+//! Gets the state of the cluster, and shows it as a table or as records for scripts.
 
 use super::endpoint::{Answers, Endpoint, Nodes, Source, host_of};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
@@ -6,7 +6,7 @@ use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
 use crate::config::{Config, Env, NodeConfig, variable};
 use crate::http::{Address, HttpClient};
 use crate::node::clock::rfc3339;
-use crate::survey::cluster::{Node, Severity};
+use crate::survey::cluster::{Node, Severity, Votes};
 use crate::survey::{Cluster, Kind, Plan, Surveyor, Target};
 use crate::types::{NodeId, Role};
 
@@ -270,6 +270,41 @@ pub(super) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
     format!("{}{gap}{reasons}", table.render(colour, width))
 }
 
+/// The state for shell scripts, in the format that `docs/cli.md` promises. New fields go to the end
+/// of a record.
+pub(super) fn records(cluster: &Cluster) -> String {
+    let number = |number: Option<u64>| number.map(|it| it.to_string()).unwrap_or_default();
+    let Votes { need, have, missing } = &cluster.quorum;
+    let leader = cluster.leader.iter().map(|leader| record(&["leader", &leader.name]));
+    let quorum = record(&["quorum", &need.to_string(), &have.to_string()]);
+    let missing = missing.iter().map(|name| record(&["missing", name]));
+    let nodes = cluster.nodes.iter().map(|node| {
+        record(&[
+            "node",
+            &node.name,
+            &node.id.to_string(),
+            node.role.as_str(),
+            &node.api,
+            node.monitor.as_deref().unwrap_or_default(),
+            &node.healthy.to_string(),
+            &node.state,
+            &number(node.slot),
+            &number(node.trimmed_slot),
+            &number(node.delivered_index),
+            &number(node.in_flight),
+            node.reason.as_deref().unwrap_or_default(),
+        ])
+    });
+    leader.chain([quorum]).chain(missing).chain(nodes).collect()
+}
+
+/// One line with tabs between `fields`. No field is empty, because a shell's `read` would skip it.
+fn record(fields: &[&str]) -> String {
+    let fields =
+        fields.iter().map(|field| printable(if field.is_empty() { NOTHING } else { field }));
+    fields.collect::<Vec<_>>().join("\t") + "\n"
+}
+
 fn tone(node: &Node) -> Tone {
     match node.state.as_str() {
         _ if !node.healthy => Tone::Bad,
@@ -283,7 +318,7 @@ fn tone(node: &Node) -> Tone {
 mod tests {
     use super::*;
     use crate::cli::endpoint::shipped_dev;
-    use crate::survey::cluster::{Leader, Votes};
+    use crate::survey::cluster::Leader;
 
     /// The shipped nodes, each with its state, its slot and its index; those not listed are down.
     fn cluster(states: &[(&str, &str, u64, Option<u64>)]) -> Cluster {
@@ -318,6 +353,24 @@ mod tests {
             nodes: config.nodes.iter().map(node).collect(),
             ..Cluster::default()
         }
+    }
+
+    #[test]
+    fn the_records_for_scripts_keep_their_format() {
+        let mut cluster = cluster(&[("proposer1", "unhealthy", 12, Some(17))]);
+        cluster.nodes.truncate(2);
+        let [first, second] = &mut cluster.nodes[..] else { panic!("two nodes") };
+        (first.trimmed_slot, first.in_flight) = (Some(3), Some(4));
+        first.reason = Some("a \"b\"\tc\n".to_owned());
+        (second.api, second.monitor) = (String::new(), None);
+        assert_eq!(
+            records(&cluster),
+            "leader\tproposer1\nquorum\t2\t1\nmissing\tacceptor2\nmissing\tacceptor3\n\
+             node\tproposer1\t1\tproposer\thttp://127.0.0.1:3001\thttp://127.0.0.1:8001\tfalse\t\
+             unhealthy\t12\t3\t17\t4\ta \"b\"\\u0009c\\u000a\n\
+             node\tproposer2\t2\tproposer\t-\t-\tfalse\tdown\t-\t-\t-\t-\t-\n"
+        );
+        assert_eq!(records(&Cluster::default()), "quorum\t0\t0\n");
     }
 
     #[test]

@@ -105,6 +105,9 @@ pub struct GetArgs {
     /// /events/0. Arrays and objects are printed one element per line.
     #[arg(long, value_name = "POINTER")]
     pub pick: Option<String>,
+    /// With --pick: print only these members of each object, as JSON with tabs between them.
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', requires = "pick")]
+    pub fields: Vec<String>,
     /// The cluster to ask.
     #[command(flatten)]
     pub at: UrlArgs,
@@ -143,6 +146,8 @@ pub enum StatusFormat {
     Table,
     /// One JSON document.
     Json,
+    /// For shell scripts: one record per line, with tabs between its fields.
+    Lines,
 }
 
 /// Whose trouble to explain.
