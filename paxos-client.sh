@@ -123,14 +123,15 @@ read_values() {
     return "$code"
 }
 
-response='^\{"learner_id":([0-9]+),"proposal_number":([0-9]+),"value":(.*),'
-response+='"learned_at":"([^"]*)","received_at":"([^"]*)","index":([0-9]+),'
-response+='"request_id":"([^"]*)"\}$'
-
 responses() {
-    local answer line code=0
-    answer=$(at "$client" get "$client" /get-responses --pick /responses </dev/null 2>"$errors") ||
+    local answer index value learned_at learner code=0
+    local ask=(at "$client" get "$client" /get-responses --pick /responses)
+    answer=$("${ask[@]}" --fields index,value,learned_at,learner_id </dev/null 2>"$errors") ||
         code=$?
+    if ((code == unknown_option)); then
+        code=0
+        answer=$("${ask[@]}" </dev/null 2>"$errors" | fields_of_responses) || code=$?
+    fi
     if ((code != 0)); then
         explain not_asked "$client"
         return "$code"
@@ -139,10 +140,8 @@ responses() {
         return
     fi
     say newest_responses "$shown_max" "$client"
-    tail -n "$shown_max" <<<"$answer" | while IFS= read -r line; do
-        [[ $line =~ $response ]] || continue
-        text response "${BASH_REMATCH[6]}" "${BASH_REMATCH[3]}" "${BASH_REMATCH[4]}" \
-            "${name_of[${BASH_REMATCH[1]}]:-${BASH_REMATCH[1]}}"
+    tail -n "$shown_max" <<<"$answer" | while IFS=$'\t' read -r index value learned_at learner; do
+        text response "$index" "$value" "${learned_at//\"/}" "${name_of[$learner]:-$learner}"
         printf '\n'
     done | shorten
 }

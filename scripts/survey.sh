@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # The scripts share variables across files.
-# Asks for the state of all nodes with one `paxosd status -o json`, and shows it.
+# Asks for the state of all nodes with one `paxosd status -o lines`, and shows it.
 
-# The value of a JSON member, where it is neither a list nor an object.
-plain_value='(null|true|false|[0-9]+|"(([^"\\]|\\.)*)")'
+# shellcheck source=scripts/older.sh
+source "$root/scripts/older.sh"
 
 declare -a nodes=() missing=()
 declare -A role_of=() api_of=() monitor_of=() state_of=() reason_of=() slot_of=() trimmed_of=()
@@ -11,52 +11,41 @@ declare -A index_of=() in_flight_of=() well_of=() name_of=()
 # survey: asks the cluster, and sets the variables above, `leader`, `quorum_need`, `quorum_have` and
 # `missing`. Fails if no node can be asked.
 survey() {
-    local document rest node name value
-    anywhere status -o json || true
-    document=$answer
+    local code=0
+    local -a fields
+    anywhere status -o lines || code=$?
+    ((code != unknown_option)) || status_of_older
     nodes=()
     leader='' missing=()
     quorum_need=0 quorum_have=0
-    [[ $document =~ \"quorum\":\{\"need\":([0-9]+),\"have\":([0-9]+),\"missing\":\[([^]]*)\] ]] ||
-        return 1
-    quorum_need=${BASH_REMATCH[1]} quorum_have=${BASH_REMATCH[2]}
-    # A member that no file lists has a space in its name.
-    IFS=, read -ra missing <<<"${BASH_REMATCH[3]//\"/}"
-    if [[ $document =~ ^\{\"leader\":\{\"id\":[0-9]+,\"name\":\"([^\"]*)\"\} ]]; then
-        leader=${BASH_REMATCH[1]}
-    fi
-    rest=${document#*\"nodes\":\[}
-    while [[ $rest == '{"name":"'* ]]; do
-        node=${rest%%'},{"name":"'*}
-        member name
-        name=$value
-        nodes+=("$name")
-        member id; name_of[$value]=$name
-        member role; role_of[$name]=$value
-        member api; api_of[$name]=$value
-        [[ -z $value ]] || scheme=${value%%://*}
-        member monitor; monitor_of[$name]=$value
-        member healthy; well_of[$name]=$value
-        member state; state_of[$name]=${value// /_}
-        member reason; reason_of[$name]=$(safe "$value")
-        member slot; slot_of[$name]=${value:--}
-        member trimmed_slot; trimmed_of[$name]=${value:--}
-        member delivered_index; index_of[$name]=${value:--}
-        member in_flight; in_flight_of[$name]=${value:--}
-        rest=${rest:${#node}+2}
-    done
+    while IFS=$'\t' read -ra fields; do
+        case ${fields[0]:-} in
+            leader) leader=${fields[1]} ;;
+            quorum) quorum_need=${fields[1]} quorum_have=${fields[2]} ;;
+            missing) missing+=("${fields[1]}") ;;
+            node) add_node "${fields[@]:1}" ;;
+        esac
+    done <<<"$answer"
     ((${#nodes[@]} > 0))
 }
 
-# member KEY: sets `value` to that member of `node`, or to nothing if it is null.
-member() {
-    value=
-    [[ $node =~ \"$1\":$plain_value ]] || return 0
-    value=${BASH_REMATCH[1]}
-    case $value in
-        null) value= ;;
-        \"*) value=${BASH_REMATCH[2]} ;;
-    esac
+# add_node FIELD...: remembers the fields of a record `node`; docs/cli.md lists them.
+add_node() {
+    local name=$1
+    nodes+=("$name")
+    name_of[$2]=$name
+    role_of[$name]=$3
+    api_of[$name]=${4#-}
+    [[ $4 == - ]] || scheme=${4%%://*}
+    monitor_of[$name]=${5#-}
+    well_of[$name]=$6
+    state_of[$name]=${7// /_}
+    slot_of[$name]=$8
+    trimmed_of[$name]=$9
+    index_of[$name]=${10}
+    in_flight_of[$name]=${11}
+    reason_of[$name]=
+    [[ ${12} == - ]] || reason_of[$name]=$(safe "${12}")
 }
 
 # of_role ROLE: the names of its nodes, a line each.
