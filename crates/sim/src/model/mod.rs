@@ -1,9 +1,10 @@
 //! Model checking: visits every state that the roles can reach within small bounds, and checks the
 //! rules in each.
 //!
-//! The code under test is that of the real program: [`Durable`](paxosd_core::paxos::durable::Durable)
-//! with a journal on a simulated disk, and [`Proposer`](paxosd_core::paxos::proposer::Proposer). The
-//! model adds the network, the crashes and the counting of votes. stateright does the search.
+//! The code under test is that of the real program:
+//! [`Durable`](paxosd_core::paxos::durable::Durable) with a journal on a simulated disk, and
+//! [`Proposer`](paxosd_core::paxos::proposer::Proposer). The model adds the network, the crashes
+//! and the counting of votes. stateright does the search.
 //!
 //! - `ground`: the nodes, and the one moment at which everything happens.
 //! - `acceptor`, `proposer`: each role, with what the model records about it.
