@@ -36,6 +36,8 @@ macro_rules! calls {
 calls! {
     /// Reads keys.
     Range "/v3/kv/range" "/etcdserverpb.KV/Range",
+    /// Streams the same keys in several messages.
+    RangeStream "/v3/kv/rangestream" "/etcdserverpb.KV/RangeStream",
     /// Writes a key.
     Put "/v3/kv/put" "/etcdserverpb.KV/Put",
     /// Deletes keys.

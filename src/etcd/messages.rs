@@ -34,6 +34,7 @@ messages! {
     RangeResponse {
         1 header: Option<ResponseHeader>, 2 kvs: Vec<KeyValue>, 3 more: bool, 4 count: i64,
     }
+    RangeStreamResponse { 1 range_response: Option<RangeResponse> }
 
     /// Writes a key.
     PutRequest {

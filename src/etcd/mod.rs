@@ -3,7 +3,7 @@
 //! - `messages` has the messages. Each is written as protobuf and as JSON, out of one definition:
 //!   `schema` makes both out of the types of the fields, which `field` has.
 //! - `requests` translates requests for the keys, and `answers` the answers. `weight` refuses
-//!   requests that would take too much memory.
+//!   requests that would take too much memory. [`ranges`] writes long answers part by part.
 //! - [`Rpc`] lists the calls, and [`Error`] is every error. [`Frames`] cuts a gRPC stream into its
 //!   messages.
 //! - [`Snapshot`] writes a file that etcd can restore, [`Saved`] reads one, and `bolt` has their
@@ -18,6 +18,7 @@ mod error;
 mod field;
 mod frames;
 pub mod messages;
+pub mod ranges;
 mod requests;
 mod schema;
 mod snapshot;

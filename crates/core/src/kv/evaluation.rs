@@ -29,6 +29,8 @@ pub(super) struct Evaluation<'a> {
     grown: u64,
     freed: u64,
     answer_bytes: usize,
+    /// Whether the answer counts only keys and values, without the memory around them.
+    is_read: bool,
 }
 
 impl<'a> Evaluation<'a> {
@@ -38,7 +40,13 @@ impl<'a> Evaluation<'a> {
         is_alive: &'a dyn Fn(LeaseId) -> bool,
     ) -> Self {
         let (written, changes) = (BTreeMap::new(), Vec::new());
-        Self { versions, at, is_alive, written, changes, grown: 0, freed: 0, answer_bytes: 0 }
+        Self { versions, at, is_alive, written, changes, grown: 0, freed: 0, answer_bytes: 0, is_read: false }
+    }
+
+    /// For a transaction that does not go through the log. Those in the log must keep their way of
+    /// counting the answer, or learners of different versions would differ.
+    pub(super) fn only_reading(self) -> Self {
+        Self { is_read: true, ..self }
     }
 
     /// Evaluates a transaction. It must have passed [`Txn::check`].
@@ -144,12 +152,18 @@ impl<'a> Evaluation<'a> {
     }
 
     fn answer(&mut self, entry: &Entry) -> Result<(), Refusal> {
-        self.answer_bytes += entry.bytes();
+        let content = entry.key().as_bytes().len() + entry.value().len();
+self.answer_bytes += if self.is_read { content } else { entry.bytes() };
         if self.answer_bytes > ANSWER_BYTES_MAX { Err(Refusal::AnswerTooLarge) } else { Ok(()) }
     }
 }
 
 impl Range {
+    /// Whether the filters let `entry` through.
+    pub(super) fn lets_through(&self, entry: &Entry) -> bool {
+        self.created.contains(entry.head().created) && self.modified.contains(entry.modified())
+    }
+
     /// Filters first, then sorts, then cuts at the limit.
     fn select<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> RangeAnswer {
         let limit = self.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
@@ -162,11 +176,7 @@ impl Range {
         let (mut count, mut found) = (0, Vec::new());
         for entry in entries {
             count += 1;
-            let Head { created, modified, .. } = *entry.head();
-            if found.len() < needed
-                && self.created.contains(created)
-                && self.modified.contains(modified)
-            {
+            if found.len() < needed && self.lets_through(entry) {
                 found.push(entry);
             }
         }

@@ -4,6 +4,7 @@
 //! `versions` has the keys with their history, and `leases` the leases with the time of the log.
 //! `evaluation` finds out what a transaction does, `watch` reads events off the history, `lookup`
 //! answers gateways, and `check` says what is wrong with a request that no store would apply.
+//! `short` finds the lookups that are cheap, and `scan` reads ranges of any size.
 
 mod answer;
 mod check;
@@ -12,6 +13,8 @@ mod evaluation;
 mod leases;
 mod lookup;
 mod request;
+mod scan;
+mod short;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -31,6 +34,7 @@ pub use self::request::{
     SortBy, Target, Txn, Window,
 };
 pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring};
+pub use self::scan::{Extent, NextPage, PageCounts, Scan};
 use self::versions::{Versions, count};
 pub use self::watch::{Event, Events, Watch};
 use crate::types::{Bug, Revision, planted};
@@ -252,7 +256,7 @@ impl Store {
     pub fn read(&self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
         txn.check()?;
         assert!(txn.is_read_only(), "a transaction that writes goes through the log");
-        Evaluation::new(&self.versions, self.revision(), &|_| false).run(txn)
+        Evaluation::new(&self.versions, self.revision(), &|_| false).only_reading().run(txn)
     }
 
     /// The events of a watch from the revision `from` on, until they have `bytes_max` bytes.

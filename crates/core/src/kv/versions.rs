@@ -29,6 +29,18 @@ pub(super) struct Versions {
     bytes: u64,
     /// Memory that `older` and `changes` take, in bytes.
     history_bytes: u64,
+    dropped: Dropped,
+}
+
+/// The bytes of all versions that this store has dropped since it was loaded. It is no part of the
+/// replicated state, so it makes no difference between two stores.
+#[derive(Debug, Clone, Copy, Default, Eq)]
+struct Dropped(u64);
+
+impl PartialEq for Dropped {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl Default for Versions {
@@ -41,6 +53,7 @@ impl Default for Versions {
             changes: Vector::new(),
             bytes: 0,
             history_bytes: 0,
+dropped: Dropped::default(),
         }
     }
 }
@@ -64,6 +77,11 @@ impl Versions {
     /// Memory that the history takes, in bytes.
     pub(super) const fn history_bytes(&self) -> u64 {
         self.history_bytes
+    }
+
+    /// The bytes of all versions that were dropped since this store was loaded.
+    pub(super) const fn dropped_bytes(&self) -> u64 {
+        self.dropped.0
     }
 
     /// How many keys there are.
@@ -174,6 +192,7 @@ impl Versions {
     fn forget(&mut self, place: &(Key, Revision)) {
         if let Some(entry) = self.older.remove(place) {
             self.history_bytes -= bytes_of(&entry);
+self.dropped.0 += bytes_of(&entry);
         }
     }
 

@@ -4,6 +4,7 @@
 mod history;
 mod leases;
 mod model;
+mod reads;
 mod transactions;
 
 use bytes::Bytes;

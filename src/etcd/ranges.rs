@@ -1,0 +1,199 @@
+//! Writes the answer to a range part by part, so that no node needs all of it in memory.
+//!
+//! A *part* is a `RangeResponse` in protobuf that has only keys. Protobuf merges messages that
+//! follow each other, so the header, the parts and the totals together are the whole answer.
+
+use bytes::{BufMut as _, Bytes};
+use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use serde::Serialize;
+
+use super::error::{Code, Error};
+use super::messages::{RangeResponse, ResponseHeader};
+use crate::kv::{Entry, Extent, Head, LeaseId};
+
+/// The tags of `RangeResponse.kvs`, and of the key and the value in a `KeyValue`.
+const KVS: u32 = 2;
+const KEY: u32 = 1;
+const VALUE: u32 = 5;
+
+/// The bytes that `entry` takes in a part.
+#[must_use]
+pub fn part_bytes(entry: &Entry, with_value: bool) -> u64 {
+    field_bytes(entry_bytes(entry, with_value))
+}
+
+/// Encodes a part. `bytes` is the sum of [`part_bytes`]. Each value is copied once.
+#[must_use]
+pub fn part(entries: &[Entry], with_values: bool, bytes: usize) -> Bytes {
+    let mut to = Vec::with_capacity(bytes);
+    for entry in entries {
+        encode_key(KVS, WireType::LengthDelimited, &mut to);
+        encode_varint(entry_bytes(entry, with_values), &mut to);
+        let [created, modified, version, lease] = numbers(entry);
+        put_bytes(KEY, entry.key().as_bytes(), &mut to);
+        for number in [created, modified, version] {
+            put_number(number, &mut to);
+        }
+        put_bytes(VALUE, value(entry, with_values), &mut to);
+        put_number(lease, &mut to);
+    }
+    to.into()
+}
+
+/// Decodes a part. Its keys and values share the memory of `part`.
+///
+/// # Errors
+/// When it is no `RangeResponse`, which no learner sends.
+pub fn decode_part(part: Bytes) -> Result<RangeResponse, Error> {
+    RangeResponse::decode(part).map_err(|error| Error::new(Code::Internal, error.to_string()))
+}
+
+/// The fields of an answer that come after its keys.
+#[must_use]
+pub fn totals(extent: &Extent) -> RangeResponse {
+    let count = i64::try_from(extent.count).unwrap_or(i64::MAX);
+    RangeResponse { more: extent.has_more, count, ..RangeResponse::default() }
+}
+
+/// What stands before and after the parts in one gRPC message.
+///
+/// # Errors
+/// When the message would be longer than the 4 GiB that gRPC allows.
+pub fn around_grpc(header: Option<ResponseHeader>, extent: &Extent) -> Result<(Bytes, Bytes), Error> {
+    let header = RangeResponse { header, ..RangeResponse::default() }.encode_to_vec();
+    let end = totals(extent).encode_to_vec();
+    let length = u32::try_from(extent.bytes + wide(header.len() + end.len())).map_err(|_| {
+        let text = "the answer is longer than the 4 GiB of a gRPC message; read it in pages";
+        Error::new(Code::ResourceExhausted, text)
+    })?;
+    Ok(([&[0], &length.to_be_bytes()[..], &header].concat().into(), end.into()))
+}
+
+/// What stands before and after the keys in one line of JSON.
+#[must_use]
+pub fn around_json(header: Option<ResponseHeader>, extent: &Extent) -> (Bytes, Bytes) {
+    let fields = |message: &RangeResponse| {
+        let object = json(message);
+        object.get(1..object.len() - 1).unwrap_or_default().to_owned()
+    };
+    let header = fields(&RangeResponse { header, ..RangeResponse::default() });
+    let (open, close) = if extent.bytes > 0 { (",\"kvs\":[", "]") } else { ("", "") };
+    let totals = fields(&totals(extent));
+    let comma = if totals.is_empty() { "" } else { "," };
+    (format!("{{{header}{open}").into(), format!("{close}{comma}{totals}}}\n").into())
+}
+
+/// The keys of a part in JSON. `is_first` says that no key stands before them.
+///
+/// # Errors
+/// As [`decode_part`].
+pub fn part_in_json(part: Bytes, is_first: bool) -> Result<Bytes, Error> {
+    let mut text = Vec::with_capacity(part.len() * 3 / 2);
+    for entry in &decode_part(part)?.kvs {
+        if !(is_first && text.is_empty()) {
+            text.push(b',');
+        }
+        serde_json::to_writer(&mut text, entry).expect("messages have only texts and numbers");
+    }
+    Ok(text.into())
+}
+
+fn json(message: &impl Serialize) -> String {
+    serde_json::to_string(message).expect("messages have only texts and numbers")
+}
+
+/// The length of a `KeyValue`. Each tag takes one byte, and a field without content is left out.
+fn entry_bytes(entry: &Entry, with_value: bool) -> u64 {
+    let texts = [entry.key().as_bytes(), value(entry, with_value)].into_iter();
+    let texts = texts.filter(|it| !it.is_empty()).map(|it| field_bytes(wide(it.len())));
+    let numbers = numbers(entry).into_iter().filter(|(_, number)| *number != 0);
+    texts.chain(numbers.map(|(_, number)| 1 + wide(encoded_len_varint(number)))).sum()
+}
+
+/// The bytes of a field whose content has `length` bytes.
+fn field_bytes(length: u64) -> u64 {
+    1 + wide(encoded_len_varint(length)) + length
+}
+
+/// The numbers of a `KeyValue`, each with its tag.
+fn numbers(entry: &Entry) -> [(u32, u64); 4] {
+    let Head { created, modified, version, lease } = *entry.head();
+    let lease = lease.map_or(0, LeaseId::get).cast_unsigned();
+    [(2, created.get()), (3, modified.get()), (4, version), (6, lease)]
+}
+
+fn value(entry: &Entry, with_value: bool) -> &[u8] {
+    if with_value { entry.value() } else { &[] }
+}
+
+fn put_bytes(tag: u32, bytes: &[u8], to: &mut Vec<u8>) {
+    if !bytes.is_empty() {
+        encode_key(tag, WireType::LengthDelimited, to);
+        encode_varint(wide(bytes.len()), to);
+        to.put_slice(bytes);
+    }
+}
+
+fn put_number((tag, number): (u32, u64), to: &mut Vec<u8>) {
+    if number != 0 {
+        encode_key(tag, WireType::Varint, to);
+        encode_varint(number, to);
+    }
+}
+
+fn wide(number: usize) -> u64 {
+    u64::try_from(number).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::etcd::{Member, frame};
+    use crate::kv::{Key, RangeAnswer};
+    use crate::types::Revision;
+
+    proptest! {
+        #[test]
+        fn the_parts_make_the_same_bytes_as_the_whole_answer(
+            entries in prop::collection::vec(any_entry(), 0..6),
+            with_values: bool,
+            has_more: bool,
+            count in 0..300_u64,
+        ) {
+            let header = Member { cluster_id: 7, member_id: 9 }.header(Revision::new(5));
+            let bytes = entries.iter().map(|entry| part_bytes(entry, with_values)).sum();
+            let extent = Extent { revision: Revision::new(5), count, has_more, bytes };
+            let parts: Vec<Bytes> = entries.chunks(2).map(|it| part(it, with_values, 0)).collect();
+            let shown = |it: &Entry| if with_values { it.clone() } else { it.without_value() };
+            let whole = RangeAnswer { entries: entries.iter().map(shown).collect(), has_more, count };
+            let whole = RangeResponse { header: header.clone(), ..whole.into() };
+
+            let (before, after) = around_grpc(header.clone(), &extent).unwrap();
+            prop_assert_eq!([before, parts.concat().into(), after].concat(), frame(&whole));
+
+            let (before, after) = around_json(header, &extent);
+            let texts = parts.into_iter().enumerate().map(|(at, it)| part_in_json(it, at == 0).unwrap());
+            let text = [before, texts.collect::<Vec<_>>().concat().into(), after].concat();
+            prop_assert_eq!(String::from_utf8(text).unwrap(), json(&whole) + "\n");
+        }
+    }
+
+    #[test]
+    fn an_answer_above_4_gib_is_refused() {
+        let extent = |bytes| Extent { revision: Revision::FIRST, count: 1, has_more: false, bytes };
+        assert!(around_grpc(None, &extent((4 << 30) - 3)).is_ok());
+        assert_eq!(around_grpc(None, &extent(4 << 30)).unwrap_err().code, Code::ResourceExhausted);
+    }
+
+    fn any_entry() -> impl Strategy<Value = Entry> {
+        let bytes = |least| prop::collection::vec(any::<u8>(), least..200);
+        let lease = prop_oneof![Just(0), any::<i64>()];
+        (bytes(1), bytes(0), 1..1_u64 << 60, 1..300_u64, lease).prop_map(|(key, value, at, version, lease)| {
+            let (created, modified) = (Revision::new(version), Revision::new(at));
+            Entry::new(Key::new(&key), Head { created, modified, version, lease: LeaseId::new(lease) }, &value)
+        })
+    }
+}
