@@ -30,8 +30,8 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to check whether they are.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Streams a backup of the slots that are delivered now. Unless the caller takes less, it has
-/// every write that was answered before.
+/// Streams a backup of the slots that are delivered now. It has every write that was confirmed
+/// before, unless the caller asks for a stale read.
 pub(in crate::api) async fn backup(
     shared: &Shared,
     local: &LocalLearner,

@@ -27,8 +27,8 @@ use crate::types::{AcceptorId, Epoch, LearnerId, NodeId, Role};
 /// How often a change is polled until it is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a caller waits for this proposer to be elected, if no other one leads, and to hear of
-/// the format version.
+/// How long a caller waits for this proposer to be elected and to learn the format version. The
+/// caller does not wait if another proposer leads.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 /// How long a caller waits for a change, unless it says otherwise.
@@ -43,10 +43,10 @@ struct MembersBody {
     /// Those among them that vote now, but have a new directory.
     #[serde(default)]
     renewed: Vec<String>,
-    /// The learners whose copies count. Default: those of today.
+    /// The learners whose copies count. Default: the current ones.
     #[serde(default)]
     learners: Option<Vec<String>>,
-    /// The number of the epoch that the caller has seen. Default: that of today.
+    /// The number of the epoch that the caller has seen. Default: the current epoch.
     #[serde(default)]
     epoch: Option<u64>,
 }

@@ -52,7 +52,7 @@ impl Etcd {
         }
     }
 
-    /// What the holder of a lease is told, whose request arrived at `begin`.
+    /// The TTL to report to the holder of a lease, whose request arrived at `begin`.
     fn told(&self, ttl: u64, begin: Duration) -> Result<i64, Error> {
         let elapsed = self.service.shared.clock.uptime().saturating_sub(begin);
         let ttl = told_ttl(ttl, elapsed).ok_or_else(Error::timed_out)?;
@@ -142,7 +142,7 @@ impl Etcd {
         };
         let header = self.member().header(revision);
         let Some(status) = status else {
-            // So etcd says that it has ended.
+            // This is how etcd reports an expired lease.
             let ended =
                 LeaseTimeToLiveResponse { header, ID: request.ID, TTL: -1, ..Default::default() };
             return Ok(ended);

@@ -46,7 +46,7 @@ impl KvService {
         self.hold(lease, grant, received, &request).await
     }
 
-    /// Lets a lease begin again.
+    /// Renews a lease.
     pub(in crate::api) async fn renew_lease(
         &self,
         id: &str,

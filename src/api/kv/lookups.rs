@@ -156,7 +156,7 @@ impl StoreService {
         }
     }
 
-    /// The keys as they are now, unless the learner does not get them in time.
+    /// A copy of the store. `None` if the learner does not provide it within [`CONFIRMED_WITHIN`].
     async fn store_soon(&self, is_linearizable: bool) -> Option<Store> {
         let asked = self.learner.serving().ok()?.ask(|reply| Call::Keys(is_linearizable, reply));
         timeout(CONFIRMED_WITHIN, asked).await.ok()??.ok()

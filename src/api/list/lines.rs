@@ -52,13 +52,13 @@ const LINE_BYTES: usize = 1 << 10;
 /// a queue full, does not delay the next one.
 const LINES_AWAITED_MAX: usize = 16;
 
-/// How long nothing may arrive while more is waited for. An empty line keeps a stream alive.
+/// How long the reader waits for more of the body. An empty line keeps a stream alive.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Between two attempts of a line that found a queue full.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long what is still sent to a stream that has ended is read and thrown away.
+/// How long the reader discards the rest of the body after the stream has failed.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Answers that are ready leave together, in about so many bytes.
@@ -101,9 +101,9 @@ struct Reader {
     splitter: Splitter,
     /// The number of the first line that is not taken.
     next_line: u64,
-    /// Bytes of one value, under the configuration of the beginning.
+    /// The longest value, in bytes, as configured when the request began.
     value_bytes_max: usize,
-    /// The key of the header, of which every line gets its own.
+    /// The request's `Idempotency-Key`. Each line derives its own key from it.
     key: Option<Vec<u8>>,
     wait: bool,
     timeout_ms: Option<u64>,
@@ -128,7 +128,7 @@ struct Replies {
     queue: mpsc::Receiver<Reply>,
     /// Those out of the queue.
     awaited: VecDeque<Awaited>,
-    /// How many of them go on.
+    /// How many of the replies in `awaited` are still pending.
     pending: usize,
     /// No more will come into the queue.
     has_ended: bool,
@@ -166,7 +166,8 @@ impl ListService {
             replies: sender,
             ending: self.shared.closing.child_token(),
         };
-        // `100 Continue` is only said while no answer has begun, so the body comes first there.
+        // The server sends `100 Continue` only before the response begins. So if the caller expects
+        // it, read from the body first.
         let first = if is_waited_for { reader.chunk().await? } else { Some(Bytes::new()) };
         let (to, gone, body) = Body::channel(CHUNKS_WAITING_MAX);
         let writer = Writer { replies: Replies::new(replies), to };
@@ -207,8 +208,8 @@ impl Reader {
     /// Takes lines, of which `first` is the beginning, until there are no more.
     async fn run(mut self, first: Option<Bytes>) {
         let closing = self.service.shared.closing.clone();
-        // Between handing a line on, queueing its reply and counting it nothing is awaited, so none
-        // is lost or counted twice where this ends.
+        // Nothing is awaited between submitting a line, queueing its reply and counting it. So
+        // cancellation never loses a line or counts it twice.
         let ended = closing.run_until_cancelled(self.take_all(first)).await;
         let problem = match ended {
             Some(Ok(()) | Err(End::Gone)) => return,
@@ -234,7 +235,8 @@ impl Reader {
         // The writer ends before this one only when the caller has gone.
         drop(replies.send(Box::pin(std::future::ready(last))).await);
         drop(replies);
-        // A caller who is still sending would meet a cut connection before the answers.
+        // Drain the body. Otherwise a caller that is still sending loses its connection before it
+        // has read the answers.
         drop(timeout(DISCARD_TIMEOUT, discard(&mut body, DISCARD_BYTES_MAX)).await);
     }
 
@@ -340,7 +342,7 @@ impl Writer {
             let answered = tokio::select! {
                 biased;
                 answered = self.replies.next(), if text.len() < CHUNK_BYTES => answered,
-                // What is ready leaves before what is not is waited for.
+                // Send the answers that are ready before waiting for the next one.
                 () = std::future::ready(()), if !text.is_empty() => {
                     if !self.send(std::mem::take(&mut text)).await {
                         return;
@@ -359,8 +361,8 @@ impl Writer {
         }
     }
 
-    /// Sends a part of the answer, and has the lines behind it go on meanwhile. Whether the caller
-    /// is still there.
+    /// Sends a part of the response, and polls the later lines meanwhile. Returns whether the
+    /// caller is still connected.
     async fn send(&mut self, text: Vec<u8>) -> bool {
         tokio::select! {
             biased;
@@ -375,12 +377,12 @@ impl Replies {
         Self { queue, awaited: VecDeque::new(), pending: 0, has_ended: false }
     }
 
-    /// The next answer; it may be given up and asked for again.
+    /// The next answer. This is cancel-safe.
     async fn next(&mut self) -> Option<Answered> {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Has the lines go on, without an end, while nobody takes their answers.
+    /// Polls the pending lines without taking their answers. It never returns.
     async fn go_on(&mut self) -> Infallible {
         std::future::poll_fn(|cx| {
             self.poll_all(cx);
@@ -402,7 +404,7 @@ impl Replies {
         }
     }
 
-    /// Takes replies out of the queue as long as few go on, and has those go on.
+    /// Takes replies from the queue until [`LINES_AWAITED_MAX`] are pending, and polls them.
     fn poll_all(&mut self, cx: &mut Context<'_>) {
         loop {
             while self.pending < LINES_AWAITED_MAX && !self.has_ended {
@@ -449,13 +451,13 @@ fn idle() -> Problem {
         .detail(format!("nothing arrived for {} ms", IDLE_TIMEOUT.as_millis()))
 }
 
-/// The key of one line under the key of its request: the same when both are sent again, and a
-/// single write may use it as well.
+/// Derives the idempotency key of a line from the key of its request. A repeated request gets the
+/// same keys, and a single write may use such a key too.
 fn key_of_line(key: &[u8], number: u64) -> IdempotencyKey {
     IdempotencyKey::of(&[key, b"/", number.to_string().as_bytes()].concat())
 }
 
-/// The value that a line is, as it was written; `None` of an empty line.
+/// The value in a line, exactly as the caller wrote it. `None` for an empty line.
 ///
 /// # Errors
 /// 400 that names line and column, 413 over the limit of a value.
@@ -488,7 +490,7 @@ fn value_of(line: &Line, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
     if value.get().len() > bytes_max {
         return Err(too_long(u64::try_from(value.get().len()).unwrap_or(u64::MAX)));
     }
-    // Copied, since what is kept of it must not keep its whole chunk.
+    // Copy the value, so that it does not keep its whole chunk in memory.
     Ok(Some(Bytes::copy_from_slice(value.get().as_bytes())))
 }
 

@@ -117,7 +117,7 @@ fn response(body: Body) -> Response<Body> {
     response
 }
 
-/// The refusal while so many callers take their answers slowly that none of any length can begin.
+/// The error when slow callers have used up the memory budget for responses.
 fn no_memory() -> Problem {
     Problem::too_many_requests("Too many answers wait for their callers", RETRY)
         .detail("the memory for answers is in use by callers who read slowly")

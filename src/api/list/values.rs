@@ -119,7 +119,7 @@ impl<'a> ValueBody<'a> {
     }
 }
 
-/// What a gateway that has restarted is told.
+/// The response of `/deliveries/{client}`, for a gateway that has restarted.
 #[derive(Serialize)]
 struct DeliveriesBody<'a> {
     learner_id: u8,

@@ -26,7 +26,7 @@ struct LearnBody<'a> {
     value: Option<&'a RawValue>,
 }
 
-/// The learner believes nothing: it asks that acceptor for its votes.
+/// The learner does not trust the request. It asks the named acceptor for its votes.
 pub(in crate::api) async fn learn(
     shared: &Shared,
     learner: &LocalLearner,

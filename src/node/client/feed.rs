@@ -159,7 +159,7 @@ impl Subscriber {
 }
 
 impl Message {
-    /// What a watch has not seen yet that has everything before `next`.
+    /// The events that are new to a watch which has received everything before `next`.
     fn after(&self, next: Revision) -> Watched {
         let Events { events, next: end, through } = &self.events;
         let is_new = |event: &&Event| event.entry.modified() >= next;
@@ -295,7 +295,7 @@ impl Groups {
             groups.push(Group { watch, from: next, events: Vec::new(), to, sent: VecDeque::new() });
             (next, messages)
         };
-        // Whoever has gone meanwhile is forgotten with the next events.
+        // If the subscriber has gone meanwhile, the next events remove it.
         drop(reply.send(Subscription { from, messages }));
     }
 

@@ -37,7 +37,8 @@ pub struct KvClient {
 /// A change that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changed {
-    /// The answer. Absent if it was lost: then the change was applied, but nobody knows more.
+    /// The store's answer. `None` if it was lost: the change was applied, but its details are
+    /// unknown.
     pub answer: Option<Answer>,
     /// The revision before it.
     pub before: Revision,

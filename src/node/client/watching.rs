@@ -158,7 +158,7 @@ impl Watching {
         }
     }
 
-    /// Opens a stream of the first learner that answers. The one before it comes last.
+    /// Opens a stream at the first learner that answers. The previous learner is asked last.
     async fn open(&mut self) {
         let from = self.next.map_or_else(String::new, |next| format!("&from={next}"));
         let path = format!("/watch?timeout_ms={}{from}", SILENCE.as_millis() / 2);
