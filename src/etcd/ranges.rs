@@ -60,7 +60,10 @@ pub fn totals(extent: &Extent) -> RangeResponse {
 ///
 /// # Errors
 /// When the message would be longer than the 4 GiB that gRPC allows.
-pub fn around_grpc(header: Option<ResponseHeader>, extent: &Extent) -> Result<(Bytes, Bytes), Error> {
+pub fn around_grpc(
+    header: Option<ResponseHeader>,
+    extent: &Extent,
+) -> Result<(Bytes, Bytes), Error> {
     let header = RangeResponse { header, ..RangeResponse::default() }.encode_to_vec();
     let end = totals(extent).encode_to_vec();
     let length = u32::try_from(extent.bytes + wide(header.len() + end.len())).map_err(|_| {
@@ -191,9 +194,15 @@ mod tests {
     fn any_entry() -> impl Strategy<Value = Entry> {
         let bytes = |least| prop::collection::vec(any::<u8>(), least..200);
         let lease = prop_oneof![Just(0), any::<i64>()];
-        (bytes(1), bytes(0), 1..1_u64 << 60, 1..300_u64, lease).prop_map(|(key, value, at, version, lease)| {
-            let (created, modified) = (Revision::new(version), Revision::new(at));
-            Entry::new(Key::new(&key), Head { created, modified, version, lease: LeaseId::new(lease) }, &value)
-        })
+        (bytes(1), bytes(0), 1..1_u64 << 60, 1..300_u64, lease).prop_map(
+            |(key, value, at, version, lease)| {
+                let (created, modified) = (Revision::new(version), Revision::new(at));
+                Entry::new(
+                    Key::new(&key),
+                    Head { created, modified, version, lease: LeaseId::new(lease) },
+                    &value,
+                )
+            },
+        )
     }
 }

@@ -84,7 +84,7 @@ pub fn prepare(
     config: &Config,
     me: &NodeConfig,
     clock: super::clock::Clock,
-    rng: u64,
+    random: u64,
     seed: [u8; 32],
 ) -> anyhow::Result<(Prepared, GossipHandle, watch::Receiver<Directory>)> {
     let member = Member {
@@ -93,7 +93,7 @@ pub fn prepare(
         address: address(&me.host, me.api_port)?,
         monitor_port: NonZeroU16::new(me.monitor_port),
     };
-    let low = u8::try_from(rng & 0xff).unwrap_or(0);
+    let low = u8::try_from(random & 0xff).unwrap_or(0);
     let incarnation = incarnation_at(clock.unix_ms(), low);
     let (now, seeds) = (clock.now(), seeds(config)?);
     let gossip = Gossip::new(now, settings_of(config), member, incarnation, &seeds, seed)

@@ -27,7 +27,7 @@ use crate::paxos::message::{Outbound, ToGateway, ToProposer};
 use crate::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
 
 /// A leader is no longer shown after this many election timeouts without a sign of it.
-const LEADER_TIMEOUT: u32 = 4;
+const LEADER_TIMEOUTS: u32 = 4;
 
 /// How long a read may still take on a node that is cut off. Reads need no leader, so they work if
 /// only the proposers are gone.
@@ -193,7 +193,7 @@ impl Shared {
     #[must_use]
     pub fn leader(&self) -> Option<Ballot> {
         let Seen { ballot, at } = (*self.leader.borrow())?;
-        let timeout = Duration::from_millis(self.config().election.timeout_ms) * LEADER_TIMEOUT;
+        let timeout = Duration::from_millis(self.config().election.timeout_ms) * LEADER_TIMEOUTS;
         let leader = ballot.proposer.node();
         let can_be_reached = leader == self.me.id
             || self.peers.is_up(leader)

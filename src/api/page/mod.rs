@@ -70,9 +70,10 @@ mod tests {
         let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/page");
         for entry in std::fs::read_dir(folder).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
-            assert!(name == "index.html" || file(&name).is_ok(), "{name} is missing in FILES");
+            let is_other = name == "index.html" || name == "mod.rs";
+            assert!(is_other || file(&name).is_ok(), "{name} is missing in FILES");
         }
-        assert_eq!(file("../page.rs").unwrap_err().status(), 404);
+        assert_eq!(file("mod.rs").unwrap_err().status(), 404);
         assert_eq!(index().headers()[CONTENT_SECURITY_POLICY], POLICY);
     }
 }

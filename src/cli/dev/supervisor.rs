@@ -460,10 +460,10 @@ async fn stop_in_order(running: &[Child], processes: &[Process]) {
         for child in &stage {
             ask_to_stop(child);
         }
-        let timeout = (Instant::now() + STAGE_TIMEOUT).min(deadline);
+        let until = (Instant::now() + STAGE_TIMEOUT).min(deadline);
         for child in stage {
             // A slow node does not delay the next role any longer. It is waited for at the end.
-            drop(timeout_at(timeout, child.end()).await);
+            drop(timeout_at(until, child.end()).await);
         }
     }
     for child in running {

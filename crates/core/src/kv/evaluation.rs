@@ -40,7 +40,17 @@ impl<'a> Evaluation<'a> {
         is_alive: &'a dyn Fn(LeaseId) -> bool,
     ) -> Self {
         let (written, changes) = (BTreeMap::new(), Vec::new());
-        Self { versions, at, is_alive, written, changes, grown: 0, freed: 0, answer_bytes: 0, is_read: false }
+        Self {
+            versions,
+            at,
+            is_alive,
+            written,
+            changes,
+            grown: 0,
+            freed: 0,
+            answer_bytes: 0,
+            is_read: false,
+        }
     }
 
     /// For a transaction that does not go through the log. Those in the log must keep their way of
@@ -153,7 +163,7 @@ impl<'a> Evaluation<'a> {
 
     fn answer(&mut self, entry: &Entry) -> Result<(), Refusal> {
         let content = entry.key().as_bytes().len() + entry.value().len();
-self.answer_bytes += if self.is_read { content } else { entry.bytes() };
+        self.answer_bytes += if self.is_read { content } else { entry.bytes() };
         if self.answer_bytes > ANSWER_BYTES_MAX { Err(Refusal::AnswerTooLarge) } else { Ok(()) }
     }
 }

@@ -98,8 +98,17 @@ impl Scan {
             let answer = store.range(&range)?;
             let (count_all, left) = (answer.count, count(answer.entries.len()));
             let bytes = answer.entries.iter().map(measure).sum();
-            let extent = Extent { revision: store.revision(), count: count_all, has_more: answer.has_more, bytes };
-            return Ok((Self { store, range, left, sorted: Some(answer.entries.into_iter()) }, extent, None));
+            let extent = Extent {
+                revision: store.revision(),
+                count: count_all,
+                has_more: answer.has_more,
+                bytes,
+            };
+            return Ok((
+                Self { store, range, left, sorted: Some(answer.entries.into_iter()) },
+                extent,
+                None,
+            ));
         }
         let (extent, left, next) = survey(&store, &range, known_count, measure)?;
         Ok((Self { store, range, left, sorted: None }, extent, next))
@@ -184,8 +193,14 @@ fn survey(
     let all = known_count.unwrap_or_else(|| seen + count(entries.count()));
     let at = range.at.unwrap_or(store.revision());
     let next = last
-        .filter(|(entry, _)| has_more && entry.key().as_bytes().len() + range.keys.end_bytes() <= PAGE_KEY_BYTES_MAX)
-        .map(|(entry, through)| NextPage { at, keys: after(&range.keys, entry), count: all - through });
+        .filter(|(entry, _)| {
+            has_more && entry.key().as_bytes().len() + range.keys.end_bytes() <= PAGE_KEY_BYTES_MAX
+        })
+        .map(|(entry, through)| NextPage {
+            at,
+            keys: after(&range.keys, entry),
+            count: all - through,
+        });
     Ok((Extent { revision: store.revision(), count: all, has_more, bytes }, taken, next))
 }
 

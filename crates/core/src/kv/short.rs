@@ -20,7 +20,9 @@ impl Store {
         let fits = match lookup {
             Lookup::Range(range) => left.range(self, range),
             Lookup::Txn(txn) => left.txn(self, txn),
-            Lookup::Lease(id) => self.leases.keys(*id).try_for_each(|key| left.spend(key.as_bytes().len())),
+            Lookup::Lease(id) => {
+                self.leases.keys(*id).try_for_each(|key| left.spend(key.as_bytes().len()))
+            }
             Lookup::Leases => return self.leases.len() <= VISITS_MAX,
             Lookup::Size => return true,
             Lookup::Hash(_) => return false,

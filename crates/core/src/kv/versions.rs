@@ -53,7 +53,7 @@ impl Default for Versions {
             changes: Vector::new(),
             bytes: 0,
             history_bytes: 0,
-dropped: Dropped::default(),
+            dropped: Dropped::default(),
         }
     }
 }
@@ -192,7 +192,7 @@ impl Versions {
     fn forget(&mut self, place: &(Key, Revision)) {
         if let Some(entry) = self.older.remove(place) {
             self.history_bytes -= bytes_of(&entry);
-self.dropped.0 += bytes_of(&entry);
+            self.dropped.0 += bytes_of(&entry);
         }
     }
 

@@ -37,7 +37,8 @@ proptest! {
 fn the_next_page_knows_its_count_only_at_the_same_revision() {
     let mut store = numbered(100, 1);
     let mut counts = PageCounts::default();
-    let page = |first: &'static [u8]| Range { limit: Some(10), ..Range::of(KeyRange::From(first.into())) };
+    let page =
+        |first: &'static [u8]| Range { limit: Some(10), ..Range::of(KeyRange::From(first.into())) };
     scanned(&store, &page(b"k"), 1000, &mut counts).unwrap();
     let (second, at) = (page(b"k00009\0"), Some(store.revision()));
     assert_eq!(counts.get(&store, &second), Some(90));
@@ -58,8 +59,10 @@ fn a_filter_that_lets_few_keys_through_gives_empty_parts() {
     let modified = Window { first: Some(store.revision()), last: None };
     let measured = Cell::new(0);
     let measure = |_: &Entry| u64::from(measured.replace(measured.get() + 1) == 0);
-    let (mut scan, extent, _) = Scan::begin(store, Range { modified, ..all() }, None, measure).unwrap();
-    let parts: Vec<usize> = std::iter::from_fn(|| scan.next_part(1 << 20)).map(|it| it.len()).collect();
+    let (mut scan, extent, _) =
+        Scan::begin(store, Range { modified, ..all() }, None, measure).unwrap();
+    let parts: Vec<usize> =
+        std::iter::from_fn(|| scan.next_part(1 << 20)).map(|it| it.len()).collect();
     assert_eq!((parts, extent.count, extent.bytes), (vec![0, 0, 1], 10_001, 1));
 }
 
@@ -107,20 +110,30 @@ fn a_transaction_that_only_reads_counts_keys_and_values_alone() {
     let read = Txn::of(vec![Op::Range(all())]);
     assert!(store.read(&read).is_ok());
     let write = Txn::of(vec![Op::Range(all()), Op::Put(Put::new("a", ""))]);
-    assert_eq!(store.apply(&Request::Txn(write)), Err(Refusal::AnswerTooLarge), "as in all formats");
+    assert_eq!(
+        store.apply(&Request::Txn(write)),
+        Err(Refusal::AnswerTooLarge),
+        "as in all formats"
+    );
     put(&mut store, "l", "");
     assert_eq!(store.read(&read), Err(Refusal::AnswerTooLarge));
 }
 
 /// Reads `range` part by part, and checks the size that the first pass has measured.
-fn scanned(store: &Store, range: &Range, bytes_max: usize, counts: &mut PageCounts) -> Result<RangeAnswer, Refusal> {
+fn scanned(
+    store: &Store,
+    range: &Range,
+    bytes_max: usize,
+    counts: &mut PageCounts,
+) -> Result<RangeAnswer, Refusal> {
     let measure = |entry: &Entry| count(entry.key().as_bytes().len());
     let known = counts.get(store, range);
     let (mut scan, extent, next) = Scan::begin(store.clone(), range.clone(), known, measure)?;
     if let Some(next) = next {
         counts.insert(next);
     }
-    let mut entries: Vec<Entry> = std::iter::from_fn(|| scan.next_part(bytes_max)).flatten().collect();
+    let mut entries: Vec<Entry> =
+        std::iter::from_fn(|| scan.next_part(bytes_max)).flatten().collect();
     assert_eq!(entries.iter().map(measure).sum::<u64>(), extent.bytes);
     if !scan.has_values() {
         entries = entries.iter().map(Entry::without_value).collect();
@@ -146,17 +159,21 @@ fn any_key() -> impl Strategy<Value = Bytes> {
 }
 
 fn any_store() -> impl Strategy<Value = Store> {
-    prop::collection::vec((any_key(), option::weighted(0.8, "[a-c]{0,3}")), 0..60).prop_map(|changes| {
-        let mut store = Store::default();
-        for (key, value) in changes {
-            let op = match value {
-                Some(value) => Op::Put(Put::new(key, value)),
-                None => Op::Delete(Delete { keys: KeyRange::One(key), returns_previous: false }),
-            };
-            store.apply(&Request::Txn(Txn::of(vec![op]))).unwrap();
-        }
-        store
-    })
+    prop::collection::vec((any_key(), option::weighted(0.8, "[a-c]{0,3}")), 0..60).prop_map(
+        |changes| {
+            let mut store = Store::default();
+            for (key, value) in changes {
+                let op = match value {
+                    Some(value) => Op::Put(Put::new(key, value)),
+                    None => {
+                        Op::Delete(Delete { keys: KeyRange::One(key), returns_previous: false })
+                    }
+                };
+                store.apply(&Request::Txn(Txn::of(vec![op]))).unwrap();
+            }
+            store
+        },
+    )
 }
 
 fn any_range() -> impl Strategy<Value = Range> {
@@ -170,6 +187,22 @@ fn any_range() -> impl Strategy<Value = Range> {
     let by = prop::sample::select(&[SortBy::Key, SortBy::Modified, SortBy::Value][..]);
     let sort = (by, any::<bool>()).prop_map(|(by, is_descending)| Sort { by, is_descending });
     let content = prop::sample::select(&[Content::Whole, Content::Keys, Content::Count][..]);
-    (keys, revision(), option::of(1..8_u64), option::weighted(0.3, sort), window(), window(), content)
-        .prop_map(|(keys, at, limit, sort, modified, created, content)| Range { keys, at, limit, sort, modified, created, content })
+    (
+        keys,
+        revision(),
+        option::of(1..8_u64),
+        option::weighted(0.3, sort),
+        window(),
+        window(),
+        content,
+    )
+        .prop_map(|(keys, at, limit, sort, modified, created, content)| Range {
+            keys,
+            at,
+            limit,
+            sort,
+            modified,
+            created,
+            content,
+        })
 }

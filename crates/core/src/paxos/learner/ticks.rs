@@ -83,7 +83,7 @@ impl Ticks {
         } else if self.due.is_none() || keys.ticks() != self.counted {
             self.counted = keys.ticks();
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock);
-            let due = if is_mine { self.proposed_at + PERIOD } else { self.timeout(now) };
+            let due = if is_mine { self.proposed_at + PERIOD } else { self.takeover_at(now) };
             self.due = Some(due);
         }
     }
@@ -92,10 +92,10 @@ impl Ticks {
     fn propose(&mut self, now: Instant) {
         self.proposed += 1;
         self.proposed_at = now;
-        self.due = Some(self.timeout(now));
+        self.due = Some(self.takeover_at(now));
     }
 
-    fn timeout(&mut self, now: Instant) -> Instant {
+    fn takeover_at(&mut self, now: Instant) -> Instant {
         now + TIMEOUT + Duration::from_millis(self.rng.next_u64() % (SPREAD_MS + 1))
     }
 }
