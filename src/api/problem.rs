@@ -55,7 +55,9 @@ fn problem(error: CallError) -> Problem {
         ),
         CallError::OtherCluster(_) => Problem::unavailable("No learners available", RETRY)
             .hint("correct the addresses of the learners in this node's configuration"),
-        CallError::LookupFailed(_) => Problem::unavailable("No learner could answer", RETRY),
+        CallError::LookupFailed(_) | CallError::RangeAborted => {
+            Problem::unavailable("No learner could answer", RETRY)
+        }
         CallError::UnreadableAnswer => Problem::unavailable(error.to_string(), RETRY)
             .hint("run the same version of paxosd on all nodes"),
         CallError::CutOff(quorum) => {

@@ -43,6 +43,7 @@ pub(super) enum Endpoint {
     Keys,
     Key,
     LookUpKeys,
+    ScanRange,
     RecallAnswer,
     SaveKeys,
     WatchKeys,
@@ -123,6 +124,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/keys", READ, Endpoint::Keys),
             (Method::GET, "/keys/{*key}", READ, Endpoint::Key),
             (Method::POST, "/keys", Needs::Node, Endpoint::LookUpKeys),
+            (Method::POST, "/ranges", Needs::Node, Endpoint::ScanRange),
             (Method::POST, "/answers", Needs::Node, Endpoint::RecallAnswer),
             (Method::POST, "/watch", Needs::Node, Endpoint::WatchKeys),
             (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
@@ -196,6 +198,7 @@ impl Endpoint {
             Self::Keys
             | Self::Key
             | Self::LookUpKeys
+            | Self::ScanRange
             | Self::RecallAnswer
             | Self::SaveKeys
             | Self::ReadKeys
@@ -220,6 +223,7 @@ impl Endpoint {
 const ETCD: &[Route] = &[
     (Method::GET, "/version", OPEN, Endpoint::EtcdVersion),
     route(Rpc::Range, READ),
+    route(Rpc::RangeStream, READ),
     route(Rpc::Put, WRITE),
     route(Rpc::DeleteRange, WRITE),
     // What it needs depends on its operations.
@@ -318,6 +322,7 @@ mod tests {
         ("PUT /keys/{*key}", "write"),
         ("DELETE /keys/{*key}", "write"),
         ("POST /keys", "node"),
+        ("POST /ranges", "node"),
         ("POST /answers", "node"),
         ("POST /watch", "node"),
         ("POST /saved-keys", "node"),
@@ -331,6 +336,7 @@ mod tests {
         ("DELETE /leases/{id}", "write"),
         ("GET /version", ""),
         ("POST /v3/kv/range", "read"),
+        ("POST /v3/kv/rangestream", "read"),
         ("POST /v3/kv/put", "write"),
         ("POST /v3/kv/deleterange", "write"),
         ("POST /v3/kv/txn", "read write"),

@@ -146,6 +146,7 @@ impl Services {
             Endpoint::PutKey => Box::pin(of(self.kv.as_ref()).put_key(request)),
             Endpoint::DeleteKey => Box::pin(of(self.kv.as_ref()).delete_key(request)),
             Endpoint::LookUpKeys => Box::pin(of(self.store.as_ref()).look_up_keys(request)),
+            Endpoint::ScanRange => Box::pin(of(self.store.as_ref()).scan_range(request)),
             Endpoint::RecallAnswer => Box::pin(of(self.store.as_ref()).recall_answer(request)),
             Endpoint::WatchKeys => Box::pin(of(self.store.as_ref()).watch_keys(request)),
             Endpoint::SaveKeys => {

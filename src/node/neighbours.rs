@@ -2,17 +2,18 @@
 //! a value is not copied.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use tokio::sync::mpsc;
 use tracing::debug;
 
 use super::inbox::Inboxes;
+use super::learner::LearnerHandle;
 use crate::http::link::LinkEvent;
 use crate::paxos::message::{
     Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
 };
-use crate::types::NodeId;
+use crate::types::{LearnerId, NodeId};
 
 /// Who runs in this process, and how to reach those that have started.
 #[derive(Debug)]
@@ -20,6 +21,7 @@ pub struct Neighbours {
     nodes: BTreeSet<NodeId>,
     /// Locked only to look something up, never while waiting.
     started: RwLock<BTreeMap<NodeId, Neighbour>>,
+    learner: OnceLock<(LearnerId, LearnerHandle)>,
 }
 
 #[derive(Debug, Clone)]
@@ -32,7 +34,7 @@ impl Neighbours {
     /// The nodes that this process runs. None has started.
     #[must_use]
     pub fn new(nodes: BTreeSet<NodeId>) -> Self {
-        Self { nodes, started: RwLock::default() }
+        Self { nodes, started: RwLock::default(), learner: OnceLock::new() }
     }
 
     /// How many nodes this process runs.
@@ -57,6 +59,16 @@ impl Neighbours {
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         self.started.read().unwrap_or_else(PoisonError::into_inner).contains_key(&node)
+    }
+
+    /// The learner of this process that started first. Gateways beside it read long answers from it.
+    pub(super) fn learner(&self) -> Option<&(LearnerId, LearnerHandle)> {
+        self.learner.get()
+    }
+
+    /// Notes that a learner has started.
+    pub(super) fn add_learner(&self, id: LearnerId, handle: &LearnerHandle) {
+        self.learner.get_or_init(|| (id, handle.clone()));
     }
 
     /// Lets `node` take messages from now on. It and those that have started before get the events

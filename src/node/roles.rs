@@ -15,7 +15,7 @@ use super::proposer::{self, ProposerHandle};
 use super::shared::Local;
 use crate::paxos::learner::LearnerStatus;
 use crate::paxos::proposer::ProposerStatus;
-use crate::types::Role;
+use crate::types::{LearnerId, Role};
 
 /// Inputs that may wait for a role.
 const INPUTS_WAITING_MAX: usize = 4096;
@@ -84,6 +84,7 @@ pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxe
         Role::Learner => {
             let (sender, inbox) = mpsc::channel(inputs_max);
             let learner = learner::start(shared, &sender, inbox)?;
+            shared.neighbours.add_learner(LearnerId(shared.me.id), &learner);
             inboxes.learner = Some(sender);
             roles.learner = Some(learner);
         }

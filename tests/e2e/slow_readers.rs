@@ -36,7 +36,7 @@ fn readers_who_take_nothing_cost_a_learner_little() {
     let learner = cluster.node_caller("learner1");
     let path = format!("/get-values?after={VALUES}&limit=10000");
     assert!(learner.get(&path).unwrap().json["values"] == Value::Array(values));
-    let before = memory_mib(&cluster);
+    let before = cluster.memory_mib("learner1");
     let port = cluster.node("learner1").api_port;
     let readers: Vec<TcpStream> = ["/watch?from=1", "/get-values?from=1&limit=10000"]
         .into_iter()
@@ -46,7 +46,7 @@ fn readers_who_take_nothing_cost_a_learner_little() {
         .collect();
     let newest = learner.get("/get-values?limit=1").unwrap();
     assert_eq!(newest.json["next_index"], VALUES + 1);
-    let growth = memory_mib(&cluster).saturating_sub(before);
+    let growth = cluster.memory_mib("learner1").saturating_sub(before);
     assert!(growth <= GROWTH_MIB_MAX, "{growth} MiB for {} readers", readers.len());
 }
 
@@ -60,12 +60,4 @@ fn begin(port: u16, path: &str) -> TcpStream {
     stream.read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 200 OK");
     stream
-}
-
-/// The memory of the process of learner1.
-fn memory_mib(cluster: &Cluster) -> u64 {
-    let status = format!("/proc/{}/status", cluster.running["learner1"].id());
-    let status = std::fs::read_to_string(status).unwrap();
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-    resident.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() / 1024
 }

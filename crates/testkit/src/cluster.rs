@@ -513,6 +513,15 @@ impl<C: Schema> Cluster<C> {
         kill_process(self.pid(name), signal).unwrap();
     }
 
+    /// The resident memory of the process of a node, in MiB.
+    pub fn memory_mib(&self, name: &str) -> u64 {
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", self.pid(name).as_raw_nonzero()))
+                .unwrap();
+        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+        resident.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() / 1024
+    }
+
     /// The process of a node that runs.
     pub fn pid(&self, name: &str) -> Pid {
         Pid::from_raw(i32::try_from(self.running[&self.process_of(name)].id()).unwrap()).unwrap()

@@ -1,4 +1,4 @@
-//! Reads and writes of keys.
+//! Writes of keys, transactions and compaction.
 
 use prost::Message as _;
 
@@ -6,7 +6,7 @@ use super::{Etcd, unexpected};
 use crate::etcd::Error;
 use crate::etcd::messages::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    PutResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use crate::kv::{Answer, Lookup, LookupContent, Op, OpAnswer, Request as Change, Txn, TxnAnswer};
 use crate::node::client::Changed;
@@ -16,14 +16,6 @@ use crate::types::Revision;
 const WRITE_BYTES_MAX: usize = 3 << 19;
 
 impl Etcd {
-    pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
-        let is_linearizable = !request.serializable;
-        let lookup = Lookup::Range(request.try_into()?);
-        let found = self.look_up(lookup, is_linearizable).await?;
-        let LookupContent::Range(answer) = found.content else { return Err(unexpected()) };
-        Ok(RangeResponse { header: self.member().header(found.revision), ..answer.into() })
-    }
-
     pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Error> {
         let wants_previous = request.prev_kv;
         self.check_rights(wants_previous, true)?;

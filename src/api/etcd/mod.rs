@@ -9,6 +9,7 @@ mod kv;
 mod lease;
 mod locks;
 mod pace;
+mod range;
 mod snapshot;
 mod terms;
 mod watch;
@@ -134,14 +135,16 @@ impl Etcd {
             return Err(Error::unimplemented("this call"));
         }
         terms.check(&self.service.shared)?;
-        if matches!(rpc, Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch)
-            || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
+        if matches!(
+            rpc,
+            Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch | Rpc::RangeStream
+        ) || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
         {
             return Box::pin(self.stream(rpc, format, terms, request)).await;
         }
         let body = self.body(format, &mut request).await?;
         let _turn = if is_write(rpc) { pace::turn(body.len()).await? } else { None };
-        self.answer(rpc, format, body).await
+        self.answer(rpc, format, terms, body).await
     }
 
     /// The body of a request. Programs need not declare it, but pages in a browser must declare
@@ -172,11 +175,12 @@ impl Etcd {
         &self,
         rpc: Rpc,
         format: Format,
+        terms: Terms,
         owned: Bytes,
     ) -> Result<Response<Body>, Error> {
         let body = &owned;
         Ok(match rpc {
-            Rpc::Range => format.answer(&self.range(format.read(body)?).await?),
+            Rpc::Range => self.range(format.read(body)?, format, terms).await?,
             Rpc::Put => format.answer(&self.put(format.read(body)?).await?),
             Rpc::DeleteRange => format.answer(&self.delete(format.read(body)?).await?),
             Rpc::Txn => format.answer(&self.txn(format.read_txn(body)?).await?),
@@ -211,7 +215,12 @@ impl Etcd {
             Rpc::Leader => format.answer(&Box::pin(self.leader(&format.read(body)?)).await?),
             Rpc::Resign => format.answer(&Box::pin(self.resign(format.read(body)?)).await?),
             Rpc::HealthCheck => format.answer(&self.check_health(&format.read(body)?)?),
-            Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch | Rpc::Unknown => {
+            Rpc::Watch
+            | Rpc::Observe
+            | Rpc::Snapshot
+            | Rpc::HealthWatch
+            | Rpc::RangeStream
+            | Rpc::Unknown => {
                 return Err(Error::unimplemented("this call"));
             }
         })
@@ -252,15 +261,17 @@ impl Etcd {
             let body = Bytes::copy_from_slice(&self.body(format, &mut request).await?);
             if rpc == Rpc::Observe {
                 Box::pin(self.observe(format.read(&body)?, answers))
+            } else if rpc == Rpc::RangeStream {
+                Box::pin(self.range_stream(format.read(&body)?, answers))
             } else {
                 Box::pin(self.watch_health(format.read(&body)?, answers))
             }
         };
-        // A snapshot may not wait for its caller, because a learner makes one at a time.
+        // A snapshot and a range may not wait for their callers: they hold a copy of the store.
         if matches!(rpc, Rpc::Watch | Rpc::Observe) {
             let events = &Budgets::of_process().watch_events;
             response.extensions_mut().insert(MayWait::UnlessNeeded(events));
-        } else if rpc != Rpc::Snapshot {
+        } else if !matches!(rpc, Rpc::Snapshot | Rpc::RangeStream) {
             response.extensions_mut().insert(MayWait::Always);
         }
         let node = shared.clone();

@@ -10,12 +10,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::StoreService;
 use crate::api::problem::{RETRY, refused};
-use crate::api::request::node_body;
+use crate::api::request::{is_linearizable, node_body, timeout_of};
 use crate::api::response::{HttpResult, abort_unless};
-use crate::budget::{Budgets, hold};
+use crate::budget::Budgets;
 use crate::http::body::BodySender;
 use crate::http::{Body, Problem, Query};
 use crate::kv::{Lookup, LookupContent, LookupResult, Request as Change, Store, Watch};
+use crate::node::client::{permit_for, range_of, send_message};
 use crate::node::learner::{Call, WATCHES_MAX};
 use crate::types::Revision;
 
@@ -31,9 +32,6 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// About how many bytes of events one message has. One revision is never split.
 const EVENTS_BYTES: usize = 256 << 10;
-
-/// The longest message that needs no permit of [`Budgets::learner_events`].
-const SHORT_BYTES: usize = 16 << 10;
 
 /// How long a quorum may take to confirm that nothing has changed. After that, the gateway
 /// continues at another learner.
@@ -53,6 +51,16 @@ impl StoreService {
             return Ok(found(&store.look_up(&lookup)));
         }
         self.read_blocking(query, move || found(&store.look_up(&lookup))).await
+    }
+
+    /// Streams a range of any size to a gateway.
+    pub(in crate::api) async fn scan_range(&self, mut request: Request<Incoming>) -> HttpResult {
+        // A copy, because the scan must not keep memory that is reserved for requests.
+        let range =
+            range_of(Bytes::copy_from_slice(&node_body(&self.shared, &mut request).await?))?;
+        let query = Query::of(request.uri());
+        let timeout = timeout_of(&self.shared, query)?;
+        Ok(self.learner.serve_range(range, is_linearizable(query)?, timeout).await?)
     }
 
     /// Builds the answer to a change again, which was applied after the revision `?before=`.
@@ -163,20 +171,12 @@ impl StoreService {
     }
 }
 
-/// Sends a message, after its length. Returns `None` if the gateway has gone.
+/// Sends events of about `bytes` bytes. Returns `None` if the gateway has gone.
 async fn send(found: LookupResult, bytes: usize, to: &mut BodySender) -> Option<()> {
-    // Short ones never wait for others.
-    let budget = &Budgets::of_process().learner_events;
-    let permit = if bytes > SHORT_BYTES { Some(budget.take(bytes).await) } else { None };
+    let permit = permit_for(&Budgets::of_process().learner_events, bytes).await;
     let message = found.to_bytes();
     drop(found);
-    let length = u32::try_from(message.len()).expect("events are far below 4 GiB");
-    if permit.is_none() {
-        // In one piece, it wakes the gateway only once.
-        return to.send_data([&length.to_le_bytes(), &message[..]].concat().into()).await.ok();
-    }
-    to.send_data(Bytes::copy_from_slice(&length.to_le_bytes())).await.ok()?;
-    to.send_data(hold(message, permit)).await.ok()
+    send_message(to, message, permit).await
 }
 
 fn found(found: &LookupResult) -> Response<Body> {

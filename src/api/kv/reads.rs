@@ -43,9 +43,11 @@ impl KvService {
         else {
             return Err(UseHttp::default());
         };
-        let lookup = Lookup::Range(range).to_bytes();
-        let (learner, found) =
-            self.learners.look_up_over_link(lookup, linearizable, timeout).await?;
+        let lookup = Lookup::Range(range);
+        let (learner, found) = self
+            .learners
+            .look_up_over_link(&lookup, lookup.to_bytes(), linearizable, timeout)
+            .await?;
         let Ok(LookupResult { content: LookupContent::Range(found), .. }) =
             LookupResult::decode(found)
         else {

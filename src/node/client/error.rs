@@ -72,6 +72,9 @@ pub enum CallError {
     /// A learner's answer cannot be decoded.
     #[error("A learner's answer cannot be read")]
     UnreadableAnswer,
+    /// A learner failed in the middle of a long answer, or gave it up.
+    #[error("the learner broke off a long answer; read it again, or in pages")]
+    RangeAborted,
     /// This node cannot serve a linearizable read. A learner may have described the quorum.
     #[error("this node is cut off from the leader and from a quorum of acceptors")]
     CutOff(Option<Value>),

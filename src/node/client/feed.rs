@@ -20,7 +20,6 @@ use super::KvClient;
 use super::watching::{SILENCE, Watched};
 use crate::budget::{Budgets, Permit};
 use crate::kv::{Event, Events, KeyRange, Watch};
-
 use crate::types::Revision;
 
 /// With fewer watches than this, none is shared: most changes would be sent here in vain.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::{Response, StatusCode};
 use tokio::time::timeout;
 
-use super::learners::{GRACE, Unanswered, post};
+use super::learners::{GRACE, Unanswered, UseHttp, post};
 use super::sizes::{check_change, check_lookup};
 use super::watching::STREAM;
 use super::{CallError, Feed, LearnerClient};
@@ -92,15 +92,29 @@ impl KvClient {
     ) -> Result<LookupResult, CallError> {
         let body = lookup.to_bytes();
         check_lookup(&self.shared.config(), &body)?;
-        let mut slow = None;
-        if lookup.is_quick() {
-            match self.learners.look_up_over_link(body.clone(), is_linearizable, timeout).await {
-                Ok((_, found)) => return decoded(found),
-                Err(use_http) => slow = use_http.slow,
+        let use_http = match self
+            .learners
+            .look_up_over_link(lookup, body.clone(), is_linearizable, timeout)
+            .await
+        {
+            Ok((_, found)) => return decoded(found),
+            Err(use_http) => use_http,
+        };
+        let long = async {
+            match self.learners.local_store(use_http, is_linearizable, timeout).await {
+                Ok((learner, store)) => {
+                    let lookup = lookup.clone();
+                    unless_refused(
+                        learner.read_blocking(timeout, move || store.look_up(&lookup)).await?,
+                    )
+                }
+                Err(UseHttp { slow }) => {
+                    self.look_up_over_http(body, slow, is_linearizable, timeout).await
+                }
             }
-        }
+        };
         // In a box, so that short lookups need not carry its memory.
-        Box::pin(self.look_up_over_http(body, slow, is_linearizable, timeout)).await
+        Box::pin(long).await
     }
 
     /// The keys as a file that etcd can restore, with every change that was confirmed before.
@@ -134,21 +148,20 @@ impl KvClient {
         Answer::decode(reply.body).ok()
     }
 
-    async fn look_up_over_http(
+    pub(super) async fn look_up_over_http(
         &self,
         body: Bytes,
         slow: Option<LearnerId>,
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<LookupResult, CallError> {
-        let consistency = if is_linearizable { "linearizable" } else { "stale" };
-        let path = format!("/keys?consistency={consistency}&timeout_ms={}", timeout.as_millis());
+        let path = path("/keys", is_linearizable, timeout);
         let asked = self.post_to_learners(slow, &path, body, timeout);
         let asked = self.learners.unless_without_quorum(is_linearizable, timeout, asked);
         match asked.await? {
             Ok(reply) => decoded(reply.body),
             Err(Unanswered { last, .. }) => {
-                Err(CallError::LookupFailed(last.as_ref().and_then(reason)))
+                Err(CallError::LookupFailed(last.and_then(|it| reason(&it.body))))
             }
         }
     }
@@ -186,9 +199,18 @@ fn encoded(request: Change) -> Result<Bytes, CallError> {
     Ok(bytes)
 }
 
+/// The path of a learner's `route`, with the options of a read.
+pub(super) fn path(route: &str, is_linearizable: bool, timeout: Duration) -> String {
+    let consistency = if is_linearizable { "linearizable" } else { "stale" };
+    format!("{route}?consistency={consistency}&timeout_ms={}", timeout.as_millis())
+}
+
 /// Decodes what a learner has found.
-fn decoded(answer: Bytes) -> Result<LookupResult, CallError> {
-    let found = LookupResult::decode(answer).map_err(|_| CallError::UnreadableAnswer)?;
+pub(super) fn decoded(answer: Bytes) -> Result<LookupResult, CallError> {
+    unless_refused(LookupResult::decode(answer).map_err(|_| CallError::UnreadableAnswer)?)
+}
+
+fn unless_refused(found: LookupResult) -> Result<LookupResult, CallError> {
     if let LookupContent::Refused(refusal) = found.content {
         return Err(CallError::Refused(refusal));
     }
@@ -196,8 +218,8 @@ fn decoded(answer: Bytes) -> Result<LookupResult, CallError> {
 }
 
 /// The reason that a learner gives in an error response.
-fn reason(reply: &Reply) -> Option<String> {
-    let body: serde_json::Value = serde_json::from_slice(&reply.body).ok()?;
+pub(super) fn reason(body: &[u8]) -> Option<String> {
+    let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     Some(body.get("detail").or_else(|| body.get("error"))?.as_str()?.to_owned())
 }
 

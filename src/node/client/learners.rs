@@ -11,8 +11,9 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::CallError;
+use super::{CallError, LocalLearner};
 use crate::http::{Address, Body, ClientError, HttpClient, Reply};
+use crate::kv::{Lookup, Store};
 use crate::node::Shared;
 use crate::node::gateway::{Call, GatewayHandle};
 use crate::node::peers::{Directory, Peer};
@@ -77,21 +78,25 @@ impl LearnerClient {
         Ok((learner, body.ok_or(UseHttp { slow })?))
     }
 
-    /// Sends an encoded lookup over the link to the nearest learner.
+    /// Sends `lookup`, which is `encoded` already, over the link to the nearest learner.
     ///
     /// # Errors
     /// When that learner does not answer soon, or answers this lookup only over HTTP.
     pub async fn look_up_over_link(
         &self,
-        lookup: Bytes,
+        lookup: &Lookup,
+        encoded: Bytes,
         linearizable: bool,
         timeout: Duration,
     ) -> OverLink {
         let learner = nearest_learner(&self.shared).ok_or_else(UseHttp::default)?;
-        if self.shared.peers.is_too_old(learner.node(), || FormatVersion::MANY_KEYS) {
+        // A released learner would answer a long lookup too, and stop delivering meanwhile.
+        let needs =
+            || if lookup.is_quick() { FormatVersion::MANY_KEYS } else { FormatVersion::JUMPS };
+        if self.shared.peers.is_too_old(learner.node(), needs) {
             return Err(UseHttp::default());
         }
-        let subject = Subject::Keys { linearizable, lookup };
+        let subject = Subject::Keys { linearizable, lookup: encoded };
         let body = self.ask_over_link(learner, subject, timeout).await?;
         Ok((learner, body.ok_or_else(UseHttp::default)?))
     }
@@ -132,6 +137,24 @@ impl LearnerClient {
             Err(Unanswered { strangers, .. }) if strangers.is_empty() => Err(CallError::NoLearners),
             Err(Unanswered { strangers, .. }) => Err(CallError::OtherCluster(strangers)),
         }
+    }
+
+    /// The learner of this process, and a copy of its store.
+    ///
+    /// # Errors
+    /// When there is none, or it was slow or does not serve soon.
+    pub(super) async fn local_store(
+        &self,
+        use_http: UseHttp,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<(LocalLearner, Store), UseHttp> {
+        let neighbour =
+            self.shared.neighbours.learner().filter(|(id, _)| use_http.slow != Some(*id));
+        let (id, handle) = neighbour.ok_or(use_http)?;
+        let learner = LocalLearner::new(self.shared.clone(), handle.clone());
+        let store = learner.store(is_linearizable, HEDGE.min(timeout / 2)).await;
+        Ok((learner, store.map_err(|_| UseHttp { slow: Some(*id) })?))
     }
 
     /// Sends `GET path` to one learner after the other, until one responds with 200.

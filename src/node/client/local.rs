@@ -26,8 +26,8 @@ pub const NOT_CAUGHT_UP: &str =
 /// Reads values and keys for the callers of a learner.
 #[derive(Debug, Clone)]
 pub struct LocalLearner {
-    shared: Arc<Shared>,
-    handle: LearnerHandle,
+    pub(super) shared: Arc<Shared>,
+    pub(super) handle: LearnerHandle,
 }
 
 impl LocalLearner {

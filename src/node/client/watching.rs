@@ -4,23 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf as _, BytesMut};
-use http_body_util::BodyExt as _;
 use hyper::{Response, StatusCode};
 use tokio::time::{sleep, timeout};
 
 use super::KvClient;
 use super::feed::Subscriber;
-use super::kv::MESSAGE_BYTES_MAX;
 use super::learners::post;
+use super::messages::Messages;
 use crate::budget::{Budgets, Permit};
 use crate::http::{Body, ClientError};
 use crate::kv::{Events, LookupContent, LookupResult, Watch};
-
 use crate::types::{LearnerId, Revision};
-
-/// The longest message with events that needs no permit of [`Budgets::watch_events`].
-const SHORT_BYTES: usize = 16 << 10;
 
 /// A learner that says nothing for this long is replaced by another one.
 pub(super) const SILENCE: Duration = Duration::from_secs(4);
@@ -63,18 +57,9 @@ pub(crate) struct Watching {
     next: Option<Revision>,
     /// The learner that was asked last.
     learner: Option<LearnerId>,
-    stream: Option<Stream>,
+    stream: Option<Messages>,
     /// Its way to the events that many watches share. `None` if it never shares any.
     subscriber: Option<Subscriber>,
-}
-
-/// The messages of one learner.
-#[derive(Debug)]
-struct Stream {
-    response: Response<Body>,
-    unread: BytesMut,
-    /// The memory for the message that arrives, if it is long.
-    permit: Option<Permit>,
 }
 
 impl KvClient {
@@ -115,7 +100,9 @@ impl Watching {
                 Box::pin(self.open()).await;
             }
             let found = match &mut self.stream {
-                Some(stream) => stream.next().await,
+                Some(stream) => stream.next().await.and_then(|(message, permit)| {
+                    Some((LookupResult::decode(message).ok()?, permit))
+                }),
                 None => None,
             };
             match found {
@@ -176,77 +163,11 @@ impl Watching {
         );
         if let Ok((learner, response)) = asked.await {
             self.learner = Some(learner);
-            self.stream = Some(Stream { response, unread: BytesMut::new(), permit: None });
-        }
-    }
-}
-
-impl Stream {
-    /// The next message, with its memory. `None` if the learner is silent, or says something else.
-    async fn next(&mut self) -> Option<(LookupResult, Option<Permit>)> {
-        loop {
-            if let Some(length) = length(&self.unread) {
-                if length > MESSAGE_BYTES_MAX {
-                    return None;
-                }
-                if length > SHORT_BYTES && self.permit.is_none() {
-                    self.permit = Some(Budgets::of_process().watch_events.take(length).await);
-                }
-                if self.unread.len() >= 4 + length {
-                    self.unread.advance(4);
-                    let message = self.unread.split_to(length).freeze();
-                    if self.unread.is_empty() {
-                        // It would keep the memory of its longest message.
-                        self.unread = BytesMut::new();
-                    }
-                    return Some((LookupResult::decode(message).ok()?, self.permit.take()));
-                }
-            }
-            let frame = timeout(SILENCE, self.response.body_mut().frame()).await.ok()??.ok()?;
-            if let Ok(data) = frame.into_data() {
-                self.unread.extend_from_slice(&data);
-            }
-        }
-    }
-}
-
-/// The length of the message that `unread` begins with, if it is there already.
-fn length(unread: &[u8]) -> Option<usize> {
-    let length = u32::from_le_bytes(unread.get(..4)?.try_into().ok()?);
-    Some(usize::try_from(length).unwrap_or(usize::MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn events_are_read_wherever_their_bytes_are_cut() {
-        let found = |revision| LookupResult {
-            revision: Revision::new(revision),
-            compacted: Revision::ZERO,
-            content: LookupContent::Events(Events::none(Revision::new(revision + 1))),
-        };
-        let mut bytes = Vec::new();
-        for revision in [7, 8] {
-            let message = found(revision).to_bytes();
-            bytes.extend(u32::try_from(message.len()).unwrap().to_le_bytes());
-            bytes.extend(message);
-        }
-        for chunk in 1..bytes.len() {
-            let (mut to, _gone, body) = Body::channel(bytes.len());
-            for part in bytes.chunks(chunk) {
-                to.send_data(Bytes::copy_from_slice(part)).await.unwrap();
-            }
-            drop(to);
-            let unread = BytesMut::new();
-            let mut stream = Stream { response: Response::new(body), unread, permit: None };
-            for revision in [7, 8] {
-                assert_eq!(stream.next().await.unwrap().0, found(revision), "{chunk}");
-            }
-            assert!(stream.next().await.is_none());
+            self.stream = Some(Messages::new(
+                response.into_body(),
+                &Budgets::of_process().watch_events,
+                SILENCE,
+            ));
         }
     }
 }

@@ -157,12 +157,10 @@ impl Task {
         self.reads.waiting() >= most
     }
 
-    /// Whether the answer would be too long for a link, if it were given now. Then the gateway
-    /// should use HTTP at once, and not wait for a quorum twice.
+    /// Whether the lookup would take too long for this task, or its answer be too long for a link.
+    /// This is checked before the quorum round too, so that the gateway need not wait for two.
     fn is_long(&self, lookup: &Lookup) -> bool {
-        let (Some(log), Lookup::Range(range)) = (self.learner.log(), lookup) else { return false };
-        let found = log.store().range(range);
-        found.is_ok_and(|found| found.entries.iter().any(|it| it.value().len() > SHORT_BYTES_MAX))
+        self.learner.log().is_some_and(|log| !log.store().is_short(lookup, SHORT_BYTES_MAX))
     }
 
     /// Answers `read` when the acceptors have confirmed it, and the index `after` is delivered.
@@ -184,7 +182,7 @@ impl Task {
                 }
             }
             Read::Lookup(lookup, gateway, number) => {
-                let log = self.learner.log();
+                let log = self.learner.log().filter(|_| !self.is_long(&lookup));
                 let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
                 // A long answer needs a memory budget, and only HTTP has one.
                 let body = found.filter(|found| found.len() <= SHORT_BYTES_MAX);

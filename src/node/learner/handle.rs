@@ -1,13 +1,13 @@
 //! The learner as the rest of the node sees it: its handle, and the calls to its task.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::log_writer::Progress;
 use super::read::{PieceBudget, Plan};
-use crate::kv::{Lookup, Store};
+use crate::kv::{Lookup, PageCounts, Store};
 use crate::node::inbox::Input;
 use crate::paxos::learner::{Known, LearnerStatus};
 use crate::paxos::log_file::{Cut, Mark, Search};
@@ -109,6 +109,8 @@ pub struct LearnerHandle {
     pub(crate) reading: Arc<Semaphore>,
     /// Limits how many gateways watch keys.
     pub(crate) watches: Arc<Semaphore>,
+    /// How many keys follow the pages that were read last. Locked only to get or add one.
+    pub(crate) page_counts: Arc<Mutex<PageCounts>>,
     /// The backup that is being made.
     pub(crate) backups: Arc<Semaphore>,
 }

@@ -137,6 +137,7 @@ impl Task {
             searching: Arc::new(Semaphore::new(1)),
             reading: Arc::new(Semaphore::new(READING_MAX)),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
+            page_counts: Arc::default(),
             backups: Arc::new(Semaphore::new(1)),
         }
     }

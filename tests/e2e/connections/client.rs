@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Buf as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -104,16 +105,38 @@ impl Call {
         self.runtime.block_on(requests.send_data(frame(request))).unwrap();
     }
 
+    /// Waits until the response has begun.
+    pub(super) fn begin(&mut self) {
+        let Some(begun) = self.begun.take() else { return };
+        let response = self.runtime.block_on(async { timeout(TIMEOUT, begun).await });
+        let response = response.expect("an answer comes").unwrap().unwrap();
+        assert_eq!(response.status(), 200);
+        assert_eq!(response.headers()["content-type"], "application/grpc");
+        self.response = Some(response);
+    }
+
+    /// The only message, of any length, or the status if that is an error.
+    pub(super) fn whole<T: Message + Default>(mut self) -> Result<T, Status> {
+        self.begin();
+        let (head, body) = self.response.take().unwrap().into_parts();
+        let body = self.runtime.block_on(async { timeout(TIMEOUT, body.collect()).await });
+        let body = body.expect("the answer ends").unwrap();
+        let status = status(body.trailers().unwrap_or(&head.headers));
+        if status.0 != 0 {
+            return Err(status);
+        }
+        let mut bytes = body.to_bytes();
+        let (is_compressed, length) = (bytes.get_u8(), bytes.get_u32());
+        assert_eq!((is_compressed, usize::try_from(length).unwrap()), (0, bytes.len()));
+        Ok(T::decode(bytes).unwrap())
+    }
+
     /// The next message, or the status if there is none.
     pub(super) fn next<T: Message + Default>(&mut self) -> Result<T, Status> {
-        let Self { runtime, begun, response, frames, .. } = self;
+        self.begin();
+        let Self { runtime, response, frames, .. } = self;
         let next = async {
-            if let Some(begun) = begun.take() {
-                *response = Some(begun.await.unwrap().unwrap());
-            }
             let response = response.as_mut().unwrap();
-            assert_eq!(response.status(), 200);
-            assert_eq!(response.headers()["content-type"], "application/grpc");
             loop {
                 if let Some(message) = frames.take().unwrap() {
                     return Ok(message);

@@ -2,6 +2,7 @@
 
 mod client;
 mod leader;
+mod ranges;
 mod statuses;
 
 use std::thread::sleep;

@@ -33,7 +33,7 @@ pub use self::request::{
     Attach, Compare, Content, Delete, Grant, KeyRange, Op, Put, Range, Relation, Request, Sort,
     SortBy, Target, Txn, Window,
 };
-pub use self::scan::{Extent, NextPage, PageCounts, Scan};
+pub use self::scan::{CopyAge, Extent, NextPage, PageCounts, Scan};
 pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring};
 use self::versions::{Versions, count};
 pub use self::watch::{Event, Events, Watch};

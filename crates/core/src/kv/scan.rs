@@ -61,6 +61,23 @@ pub struct NextPage {
     count: u64,
 }
 
+/// Tells how much memory a scan's copy of the store may keep for itself.
+#[derive(Debug, Clone, Copy)]
+pub struct CopyAge {
+    bytes: u64,
+    dropped_before: u64,
+}
+
+impl CopyAge {
+    /// Whether the store has dropped too much by `now`. The scan's reader then loses its answer.
+    #[must_use]
+    pub fn keeps_too_much(self, now: &Store) -> bool {
+        // A lower number belongs to a snapshot, which has replaced everything.
+        let dropped = now.versions.dropped_bytes().checked_sub(self.dropped_before);
+        dropped.unwrap_or(self.bytes).min(self.bytes) > DROPPED_BYTES_MAX
+    }
+}
+
 impl PageCounts {
     /// The number of keys that `range` has in `store`, if it is known.
     #[must_use]
@@ -153,14 +170,11 @@ impl Scan {
         self.range.content == Content::Whole
     }
 
-    /// Whether this scan may keep too much in memory that the store has dropped by `now`. Its
-    /// reader then loses its answer.
+    /// The age of its copy of the store.
     #[must_use]
-    pub fn keeps_too_much(&self, now: &Store) -> bool {
-        let held = self.store.bytes() + self.store.history_bytes();
-        // A lower number belongs to a snapshot, which has replaced everything.
-        let dropped = now.versions.dropped_bytes().checked_sub(self.store.versions.dropped_bytes());
-        dropped.unwrap_or(held).min(held) > DROPPED_BYTES_MAX
+    pub fn age(&self) -> CopyAge {
+        let bytes = self.store.bytes() + self.store.history_bytes();
+        CopyAge { bytes, dropped_before: self.store.versions.dropped_bytes() }
     }
 }
 

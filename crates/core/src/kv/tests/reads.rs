@@ -71,7 +71,7 @@ fn a_scan_ends_when_it_may_keep_more_than_128_mib_of_dropped_values() {
     let value = "v".repeat(1 << 20);
     let mut store = Store::default();
     store.apply(&Request::Limit(Limits { history_bytes: 0, ..Limits::raised() })).unwrap();
-    let begin = |store: &Store| Scan::begin(store.clone(), all(), None, |_| 0).unwrap().0;
+    let begin = |store: &Store| Scan::begin(store.clone(), all(), None, |_| 0).unwrap().0.age();
     let of_empty_store = begin(&store);
     for number in 0..130 {
         put(&mut store, &format!("k{number}"), &value);

@@ -1,0 +1,119 @@
+//! Messages in the body of a learner's response. Each has its length before it.
+
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http_body_util::BodyExt as _;
+use tokio::time::timeout;
+
+use super::kv::MESSAGE_BYTES_MAX;
+use crate::budget::{MemoryBudget, Permit, hold};
+use crate::http::Body;
+use crate::http::body::BodySender;
+
+/// A message of up to this size needs no permit, so it never waits for other readers.
+const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
+
+const LENGTH_BYTES: usize = 4;
+
+/// Reads the messages of one response.
+#[derive(Debug)]
+pub(super) struct Messages {
+    body: Body,
+    budget: &'static MemoryBudget,
+    /// How long the learner may send nothing.
+    silence: Duration,
+    unread: BytesMut,
+    /// The permit of the message that is arriving.
+    permit: Option<Permit>,
+}
+
+impl Messages {
+    pub(super) fn new(body: Body, budget: &'static MemoryBudget, silence: Duration) -> Self {
+        Self { body, budget, silence, unread: BytesMut::new(), permit: None }
+    }
+
+    /// The next message, with its permit. `None` if the body ends, or the learner is silent.
+    /// Cancel-safe.
+    pub(super) async fn next(&mut self) -> Option<(Bytes, Option<Permit>)> {
+        loop {
+            if let Some(length) = self.next_length() {
+                if length > MESSAGE_BYTES_MAX {
+                    return None;
+                }
+                if self.permit.is_none() {
+                    self.permit = permit_for(self.budget, length).await;
+                }
+                if self.unread.len() >= LENGTH_BYTES + length {
+                    self.unread.advance(LENGTH_BYTES);
+                    let message = self.unread.split_to(length).freeze();
+                    if self.unread.is_empty() {
+                        // The buffer would keep the memory of its longest message.
+                        self.unread = BytesMut::new();
+                    }
+                    return Some((message, self.permit.take()));
+                }
+            }
+            let frame = timeout(self.silence, self.body.frame()).await.ok()??.ok()?;
+            if let Ok(data) = frame.into_data() {
+                self.unread.extend_from_slice(&data);
+            }
+        }
+    }
+
+    fn next_length(&self) -> Option<usize> {
+        let length = u32::from_le_bytes(*self.unread.first_chunk()?);
+        Some(usize::try_from(length).unwrap_or(usize::MAX))
+    }
+}
+
+/// Waits until `budget` has memory for a message of `bytes`, unless the message is short.
+pub(crate) async fn permit_for(budget: &'static MemoryBudget, bytes: usize) -> Option<Permit> {
+    if bytes > UNCOUNTED_BYTES_MAX { Some(budget.take(bytes).await) } else { None }
+}
+
+/// Sends a message, and keeps `permit` until the socket has it. `None` if the reader has gone.
+pub(crate) async fn send_message(
+    to: &mut BodySender,
+    message: Bytes,
+    permit: Option<Permit>,
+) -> Option<()> {
+    let length = u32::try_from(message.len()).expect("messages are far below 4 GiB").to_le_bytes();
+    if message.len() <= UNCOUNTED_BYTES_MAX {
+        // In one chunk, it wakes the reader only once.
+        return to.send_data([&length, &message[..]].concat().into()).await.ok();
+    }
+    to.send_data(Bytes::copy_from_slice(&length)).await.ok()?;
+    to.send_data(hold(message, permit)).await.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn messages_are_read_wherever_their_bytes_are_cut() {
+        static BUDGET: MemoryBudget = MemoryBudget::new(1 << 20);
+        let sent = [Bytes::from("first"), Bytes::new(), vec![7; UNCOUNTED_BYTES_MAX + 1].into()];
+        let (mut to, _gone, body) = Body::channel(8);
+        for message in sent.clone() {
+            send_message(&mut to, message, None).await.unwrap();
+        }
+        drop(to);
+        let bytes = body.collect().await.unwrap().to_bytes();
+        for chunk in (1..20).chain([bytes.len()]) {
+            let (mut to, _gone, body) = Body::channel(bytes.len());
+            for part in bytes.chunks(chunk) {
+                to.send_data(Bytes::copy_from_slice(part)).await.unwrap();
+            }
+            drop(to);
+            let mut messages = Messages::new(body, &BUDGET, Duration::from_secs(10));
+            for message in &sent {
+                let (read, permit) = messages.next().await.unwrap();
+                assert_eq!(read, message, "{chunk}");
+                assert_eq!(permit.is_some(), message.len() > UNCOUNTED_BYTES_MAX);
+            }
+            assert!(messages.next().await.is_none());
+        }
+    }
+}
