@@ -1,5 +1,6 @@
 //! HTTP bodies. All kinds of responses share the type [`Body`], and [`read`] reads a request's.
 
+mod channel;
 mod collect;
 mod json;
 mod request;
@@ -13,12 +14,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use http_body_util::channel::{Channel, Sender};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::header::HeaderMap;
 use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::channel::BodyReceiver;
+pub use self::channel::{BodySender, ReaderGone};
 pub(super) use self::collect::{CollectError, collect};
 pub use self::json::{
     JSON, NDJSON, check_json, is_ndjson, json, json_bytes, parse_json, pretty, with_ok,
@@ -46,10 +48,7 @@ enum Kind {
     Counted(Full<Bytes>),
     /// A complete body with trailers.
     Trailed(Full<Bytes>, Option<HeaderMap>),
-    Channel(
-        Channel<Bytes, BodyError>,
-        #[expect(dead_code, reason = "it acts when it is dropped")] DropGuard,
-    ),
+    Channel(BodyReceiver, #[expect(dead_code, reason = "it acts when it is dropped")] DropGuard),
     Relay(Relay),
     Events(EventStream),
 }
@@ -74,9 +73,6 @@ pub enum BodyError {
     #[error("the other node took too long")]
     Late,
 }
-
-/// Writes a body while it is being sent.
-pub type BodySender = Sender<Bytes, BodyError>;
 
 impl Body {
     /// A complete body.
@@ -107,7 +103,7 @@ impl Body {
     /// cancelled when the body is sent or its reader has disconnected, so that the writer can stop.
     #[must_use]
     pub fn channel(chunks_max: usize) -> (BodySender, CancellationToken, Self) {
-        let (sender, channel) = Channel::new(chunks_max);
+        let (sender, channel) = channel::channel(chunks_max);
         let gone = CancellationToken::new();
         let guard = gone.clone().drop_guard();
         (sender, gone, Self(Kind::Channel(channel, guard)))
@@ -140,7 +136,7 @@ impl HttpBody for Body {
                 let frame = frame.map(|frame| frame.map_err(|never| match never {}));
                 Poll::Ready(frame.or_else(|| trailers.take().map(|it| Ok(Frame::trailers(it)))))
             }
-            Kind::Channel(body, _) => Pin::new(body).poll_frame(cx),
+            Kind::Channel(body, _) => body.poll_frame(cx),
             Kind::Relay(relay) => {
                 if let Poll::Ready(frame) = Pin::new(&mut relay.body).poll_frame(cx) {
                     return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)));
@@ -158,18 +154,18 @@ impl HttpBody for Body {
         match &self.0 {
             Kind::Full(body) | Kind::Counted(body) => body.is_end_stream(),
             Kind::Trailed(_, trailers) => trailers.is_none(),
-            Kind::Channel(body, _) => body.is_end_stream(),
+
             Kind::Relay(relay) => relay.body.is_end_stream(),
-            Kind::Events(_) => false,
+            Kind::Channel(..) | Kind::Events(_) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             Kind::Full(body) | Kind::Counted(body) => body.size_hint(),
-            Kind::Channel(body, _) => body.size_hint(),
+
             Kind::Relay(relay) => relay.body.size_hint(),
-            Kind::Events(_) | Kind::Trailed(..) => SizeHint::default(),
+            Kind::Channel(..) | Kind::Events(_) | Kind::Trailed(..) => SizeHint::default(),
         }
     }
 }

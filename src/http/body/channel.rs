@@ -1,0 +1,130 @@
+//! The channel between the writer of a streamed body and its connection.
+//!
+//! `http_body_util` has one too, but it can lose the last frame when the writer runs on another
+//! thread: it looks for a frame, and then separately for the end.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use hyper::body::Frame;
+use tokio::sync::mpsc;
+
+use super::BodyError;
+
+/// Writes a body while it is being sent. Dropping it ends the body.
+#[derive(Debug)]
+pub struct BodySender {
+    frames: mpsc::Sender<Frame<Bytes>>,
+    error: Arc<Mutex<Option<BodyError>>>,
+}
+
+/// The reader of a body has gone.
+#[derive(Debug, thiserror::Error)]
+#[error("the reader of the body has gone")]
+pub struct ReaderGone;
+
+/// The other end of a [`BodySender`].
+#[derive(Debug)]
+pub(super) struct BodyReceiver {
+    frames: mpsc::Receiver<Frame<Bytes>>,
+    error: Arc<Mutex<Option<BodyError>>>,
+}
+
+/// A channel in which at most `frames_max` frames wait.
+pub(super) fn channel(frames_max: usize) -> (BodySender, BodyReceiver) {
+    let ((sender, frames), error) = (mpsc::channel(frames_max), Arc::default());
+    (BodySender { frames: sender, error: Arc::clone(&error) }, BodyReceiver { frames, error })
+}
+
+impl BodySender {
+    /// Sends a frame, as soon as few enough wait.
+    ///
+    /// # Errors
+    /// When the reader has gone.
+    pub async fn send(&mut self, frame: Frame<Bytes>) -> Result<(), ReaderGone> {
+        self.frames.send(frame).await.map_err(|_| ReaderGone)
+    }
+
+    /// Sends bytes.
+    ///
+    /// # Errors
+    /// When the reader has gone.
+    pub async fn send_data(&mut self, data: Bytes) -> Result<(), ReaderGone> {
+        self.send(Frame::data(data)).await
+    }
+
+    /// Sends trailers.
+    ///
+    /// # Errors
+    /// When the reader has gone.
+    pub async fn send_trailers(&mut self, trailers: HeaderMap) -> Result<(), ReaderGone> {
+        self.send(Frame::trailers(trailers)).await
+    }
+
+    /// Ends the body with `error`, after the frames that wait.
+    pub fn abort(self, error: BodyError) {
+        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+    }
+}
+
+impl BodyReceiver {
+    /// The next frame. The end comes through the same queue, so it cannot overtake a frame.
+    pub(super) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        Poll::Ready(match ready!(self.frames.poll_recv(cx)) {
+            Some(frame) => Some(Ok(frame)),
+            None => self.error.lock().unwrap_or_else(PoisonError::into_inner).take().map(Err),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+    use std::task::Waker;
+    use std::thread;
+
+    use futures_util::FutureExt as _;
+    use hyper::body::Body as _;
+
+    use super::*;
+    use crate::http::Body;
+
+    #[test]
+    fn the_end_never_overtakes_the_last_frame_of_another_thread() {
+        let (senders, to_write) = std::sync::mpsc::sync_channel::<BodySender>(1);
+        let writer = thread::spawn(move || {
+            for mut to in to_write {
+                to.send_data("last".into()).now_or_never().unwrap().unwrap();
+            }
+        });
+        for round in 0..2000 {
+            let (to, _gone, mut body) = Body::channel(1);
+            senders.send(to).unwrap();
+            let mut cx = Context::from_waker(Waker::noop());
+            let first = loop {
+                match Pin::new(&mut body).poll_frame(&mut cx) {
+                    Poll::Ready(first) => break first,
+                    Poll::Pending => thread::yield_now(),
+                }
+            };
+            assert!(first.is_some(), "round {round} has lost its frame");
+        }
+        drop(senders);
+        writer.join().unwrap();
+    }
+
+    #[test]
+    fn an_abort_comes_after_the_frames_that_wait() {
+        let (mut to, mut from) = channel(1);
+        to.send_data("first".into()).now_or_never().unwrap().unwrap();
+        to.abort(BodyError::Late);
+        let mut next = || from.poll_frame(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(next(), Poll::Ready(Some(Ok(_)))));
+        assert!(matches!(next(), Poll::Ready(Some(Err(BodyError::Late)))));
+    }
+}
