@@ -42,16 +42,14 @@ pub struct Budgets {
     /// Clients: the text of events for `/watch/keys`, until its caller has read it.
     pub event_texts: MemoryBudget,
 
-    /// Clients: parts of ranges from other processes, until their callers have read them.
-    pub received_ranges: MemoryBudget,
+    /// Clients: long values of ranges in JSON, until their callers have read them.
+    pub range_texts: MemoryBudget,
 
     /// Acceptors: requests that wait for the disk.
     pub acceptor_queue: PerNode,
 
     /// Learners: events that client nodes have not read yet.
     pub learner_events: MemoryBudget,
-    /// Learners: parts of ranges, until a client node or its caller has read them.
-    pub scanned_ranges: MemoryBudget,
     /// Learners: pieces of long responses, until their callers have read them.
     pub response_pieces: PerNode,
     /// Learners: entries that wait for the disk. A learner that catches up receives them faster
@@ -81,8 +79,7 @@ impl Budgets {
             watch_events: MemoryBudget::new(64 * MIB),
             shared_events: MemoryBudget::new(64 * MIB),
             event_texts: MemoryBudget::new(64 * MIB),
-            received_ranges: MemoryBudget::new(32 * MIB),
-            scanned_ranges: MemoryBudget::new(32 * MIB),
+            range_texts: MemoryBudget::new(64 * MIB),
             acceptor_queue: PerNode { bytes_max: 64 * MIB },
             learner_events: MemoryBudget::new(64 * MIB),
             response_pieces: PerNode { bytes_max: 64 * MIB },
@@ -127,8 +124,7 @@ impl Budgets {
             watch_events,
             shared_events,
             event_texts,
-            received_ranges,
-            scanned_ranges,
+            range_texts,
             acceptor_queue,
             learner_events,
             response_pieces,
@@ -141,10 +137,9 @@ impl Budgets {
             let (shared, own) = match role {
                 Role::Proposer => (0, 0),
                 Role::Acceptor => (0, acceptor_queue.bytes_max),
-                Role::Learner => (
-                    sum(&[learner_events, scanned_ranges]),
-                    response_pieces.bytes_max + log_queue.bytes_max,
-                ),
+                Role::Learner => {
+                    (learner_events.bytes_max(), response_pieces.bytes_max + log_queue.bytes_max)
+                }
                 Role::Client => (
                     sum(&[
                         lines,
@@ -152,7 +147,7 @@ impl Budgets {
                         watch_events,
                         shared_events,
                         event_texts,
-                        received_ranges,
+                        range_texts,
                     ]),
                     0,
                 ),

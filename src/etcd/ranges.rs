@@ -17,28 +17,54 @@ const KVS: u32 = 2;
 const KEY: u32 = 1;
 const VALUE: u32 = 5;
 
+/// The tag of `RangeStreamResponse.range_response`.
+const RANGE_RESPONSE: u32 = 1;
+
+/// The longest key or value that is copied into a part.
+const COPIED_BYTES_MAX: usize = 16 << 10;
+
 /// The bytes that `entry` takes in a part.
 #[must_use]
 pub fn part_bytes(entry: &Entry, with_value: bool) -> u64 {
     field_bytes(entry_bytes(entry, with_value))
 }
 
-/// Encodes a part. `bytes` is the sum of [`part_bytes`]. Each value is copied once.
+/// Encodes a part, in chunks. Long keys and values are chunks of their own, which share the memory
+/// of the store. So a reader holds little, however long they are.
 #[must_use]
-pub fn part(entries: &[Entry], with_values: bool, bytes: usize) -> Bytes {
-    let mut to = Vec::with_capacity(bytes);
+pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
+    let is_copied = |bytes: &u64| *bytes <= wide(COPIED_BYTES_MAX);
+    let copied: u64 = entries.iter().map(|it| part_bytes(it, with_values)).filter(is_copied).sum();
+    let mut to =
+        Chunks { done: Vec::new(), open: Vec::with_capacity(usize::try_from(copied).unwrap_or(0)) };
     for entry in entries {
-        encode_key(KVS, WireType::LengthDelimited, &mut to);
-        encode_varint(entry_bytes(entry, with_values), &mut to);
+        encode_key(KVS, WireType::LengthDelimited, &mut to.open);
+        encode_varint(entry_bytes(entry, with_values), &mut to.open);
         let [created, modified, version, lease] = numbers(entry);
-        put_bytes(KEY, entry.key().as_bytes(), &mut to);
+        to.put_bytes(KEY, entry, |entry| entry.key().as_bytes());
         for number in [created, modified, version] {
-            put_number(number, &mut to);
+            put_number(number, &mut to.open);
         }
-        put_bytes(VALUE, value(entry, with_values), &mut to);
-        put_number(lease, &mut to);
+        if with_values {
+            to.put_bytes(VALUE, entry, Entry::value);
+        }
+        put_number(lease, &mut to.open);
     }
-    to.into()
+    to.close();
+    to.done
+}
+
+/// What stands before a part of `bytes` bytes in a message of `RangeStream` in gRPC.
+///
+/// # Panics
+/// When the part has 4 GiB, which no part has.
+#[must_use]
+pub fn before_streamed_part(bytes: usize) -> Bytes {
+    let length = u32::try_from(field_bytes(wide(bytes))).expect("a part is far below 4 GiB");
+    let mut head = [&[0], &length.to_be_bytes()[..]].concat();
+    encode_key(RANGE_RESPONSE, WireType::LengthDelimited, &mut head);
+    encode_varint(wide(bytes), &mut head);
+    head.into()
 }
 
 /// Decodes a part. Its keys and values share the memory of `part`.
@@ -130,11 +156,40 @@ fn value(entry: &Entry, with_value: bool) -> &[u8] {
     if with_value { entry.value() } else { &[] }
 }
 
-fn put_bytes(tag: u32, bytes: &[u8], to: &mut Vec<u8>) {
-    if !bytes.is_empty() {
-        encode_key(tag, WireType::LengthDelimited, to);
-        encode_varint(wide(bytes.len()), to);
-        to.put_slice(bytes);
+/// The chunks of a part that is being encoded.
+struct Chunks {
+    done: Vec<Bytes>,
+    open: Vec<u8>,
+}
+
+/// The key or the value of an entry.
+struct Shared(Entry, fn(&Entry) -> &[u8]);
+
+impl Chunks {
+    fn put_bytes(&mut self, tag: u32, entry: &Entry, field: fn(&Entry) -> &[u8]) {
+        let bytes = field(entry);
+        if bytes.is_empty() {
+            return;
+        }
+        encode_key(tag, WireType::LengthDelimited, &mut self.open);
+        encode_varint(wide(bytes.len()), &mut self.open);
+        if bytes.len() <= COPIED_BYTES_MAX {
+            return self.open.put_slice(bytes);
+        }
+        self.close();
+        self.done.push(Bytes::from_owner(Shared(entry.clone(), field)));
+    }
+
+    fn close(&mut self) {
+        if !self.open.is_empty() {
+            self.done.push(std::mem::take(&mut self.open).into());
+        }
+    }
+}
+
+impl AsRef<[u8]> for Shared {
+    fn as_ref(&self) -> &[u8] {
+        self.1(&self.0)
     }
 }
 
@@ -154,6 +209,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::etcd::messages::RangeStreamResponse;
     use crate::etcd::{Member, frame};
     use crate::kv::{Key, RangeAnswer};
     use crate::types::Revision;
@@ -169,10 +225,17 @@ mod tests {
             let header = Member { cluster_id: 7, member_id: 9 }.header(Revision::new(5));
             let bytes = entries.iter().map(|entry| part_bytes(entry, with_values)).sum();
             let extent = Extent { revision: Revision::new(5), count, has_more, bytes };
-            let parts: Vec<Bytes> = entries.chunks(2).map(|it| part(it, with_values, 0)).collect();
+            let parts: Vec<Bytes> = entries.chunks(2).map(|it| part(it, with_values).concat().into()).collect();
             let shown = |it: &Entry| if with_values { it.clone() } else { it.without_value() };
             let whole = RangeAnswer { entries: entries.iter().map(shown).collect(), has_more, count };
             let whole = RangeResponse { header: header.clone(), ..whole.into() };
+
+            for (part, entries) in parts.iter().zip(entries.chunks(2)) {
+                let kvs = entries.iter().map(|it| (&shown(it)).into()).collect();
+                let range_response = Some(RangeResponse { kvs, ..RangeResponse::default() });
+                let streamed = [before_streamed_part(part.len()), part.clone()].concat();
+                prop_assert_eq!(streamed, frame(&RangeStreamResponse { range_response }));
+            }
 
             let (before, after) = around_grpc(header.clone(), &extent).unwrap();
             prop_assert_eq!([before, parts.concat().into(), after].concat(), frame(&whole));
@@ -192,7 +255,8 @@ mod tests {
     }
 
     fn any_entry() -> impl Strategy<Value = Entry> {
-        let bytes = |least| prop::collection::vec(any::<u8>(), least..200);
+        let long = (COPIED_BYTES_MAX - 1..COPIED_BYTES_MAX + 3).prop_map(|length| vec![7; length]);
+        let bytes = |least| prop_oneof![9 => prop::collection::vec(any::<u8>(), least..200), 1 => long.clone()];
         let lease = prop_oneof![Just(0), any::<i64>()];
         (bytes(1), bytes(0), 1..1_u64 << 60, 1..300_u64, lease).prop_map(
             |(key, value, at, version, lease)| {

@@ -147,6 +147,7 @@ impl AdminService {
                     }
                 };
                 let missing = voters.iter().filter(|acceptor| is_missing(acceptor));
+let missing = missing.map(|acceptor| self.shared.name_of(acceptor.node()));
                 Fields::of(json!({
                     "is_leader": status.is_leader,
                     "in_election": status.in_election,
@@ -155,7 +156,7 @@ impl AdminService {
                     "epoch_number": 0,
                     "voters": [],
                     "missing_acceptors":
-                        missing.map(|acceptor| self.shared.name_of(acceptor.node())).collect::<Vec<_>>(),
+                        missing.collect::<Vec<_>>(),
                 }))
             }
             Role::Acceptor => {

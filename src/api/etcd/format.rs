@@ -195,7 +195,12 @@ impl Answers {
             Format::Json => line(&json_result(message)),
             Format::Grpc => frame(message),
         };
-        drop(self.to.lock().await.send_data(hold(bytes, permit)).await);
+        self.send_encoded(hold(bytes, permit)).await;
+    }
+
+    /// Sends bytes that are in the format of this answer already.
+    pub(super) async fn send_encoded(&mut self, bytes: Bytes) {
+        drop(self.to.lock().await.send_data(bytes).await);
     }
 
     /// Ends the answer, maybe with an error.

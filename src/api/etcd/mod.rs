@@ -262,7 +262,7 @@ impl Etcd {
             if rpc == Rpc::Observe {
                 Box::pin(self.observe(format.read(&body)?, answers))
             } else if rpc == Rpc::RangeStream {
-                Box::pin(self.range_stream(format.read(&body)?, answers))
+                Box::pin(self.range_stream(format.read(&body)?, format, answers))
             } else {
                 Box::pin(self.watch_health(format.read(&body)?, answers))
             }

@@ -7,16 +7,22 @@ use hyper::header::CONTENT_TYPE;
 use super::Etcd;
 use super::format::{Answers, Format};
 use super::terms::Terms;
-use crate::budget::hold;
+use crate::budget::{Budgets, hold};
 use crate::etcd::Error;
 use crate::etcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse};
-use crate::etcd::ranges::{around_grpc, around_json, decode_part, part_in_json, totals};
+use crate::etcd::ranges::{
+    around_grpc, around_json, before_streamed_part, decode_part, part_in_json, totals,
+};
 use crate::http::body::{BodyError, BodySender, JSON};
 use crate::http::{Body, PollOnWake, grpc};
-use crate::node::client::{Parts, RangeRead};
+use crate::kv::{Entry, RangeAnswer};
+use crate::node::client::{Parts, RangeRead, permit_for};
 
 /// A JSON answer of up to this size in protobuf is sent in one piece, which `?pretty` needs.
 const WHOLE_JSON_BYTES_MAX: u64 = 256 << 10;
+
+/// The bytes in one message of `RangeStream`, if the learner gives the answer whole.
+const MESSAGE_BYTES: usize = 64 << 10;
 
 /// Chunks of an answer that wait for the connection.
 const CHUNKS_WAITING_MAX: usize = 2;
@@ -40,20 +46,24 @@ impl Etcd {
     }
 
     /// Answers with a message for each part. The last message has the header and the totals.
-    pub(super) async fn range_stream(self, request: RangeRequest, mut answers: Answers) {
-        let message = |part| RangeStreamResponse { range_response: Some(part) };
+    pub(super) async fn range_stream(
+        self,
+        request: RangeRequest,
+        format: Format,
+        mut answers: Answers,
+    ) {
         let sent = async {
             let (revision, last) = match self.read_range(request).await? {
-                RangeRead::Whole(revision, answer) => (revision, answer.into()),
+                RangeRead::Whole(revision, answer) => {
+                    (revision, stream_whole(answer, &mut answers).await)
+                }
                 RangeRead::Parts(mut parts) => {
-                    while let Some(part) = parts.next().await? {
-                        answers.send_holding(&message(decode_part(part.clone())?), part).await;
-                    }
+                    stream_parts(&mut parts, format, &mut answers).await?;
                     (parts.extent.revision, totals(&parts.extent))
                 }
             };
             let header = self.member().header(revision);
-            answers.send(&message(RangeResponse { header, ..last })).await;
+            answers.send(&streamed(RangeResponse { header, ..last })).await;
             Ok(())
         };
         let sent = sent.await;
@@ -74,8 +84,10 @@ impl Etcd {
         let header = self.member().header(parts.extent.revision);
         if format == Format::Json && parts.extent.bytes <= WHOLE_JSON_BYTES_MAX {
             let mut all = Vec::new();
-            while let Some(part) = parts.next().await? {
-                all.extend_from_slice(&part);
+            while parts.begin().await?.is_some() {
+                while let Some(chunk) = parts.chunk().await? {
+                    all.extend_from_slice(&chunk);
+                }
             }
             let kvs = decode_part(all.into())?.kvs;
             return Ok(format.answer(&RangeResponse { header, kvs, ..totals(&parts.extent) }));
@@ -109,14 +121,21 @@ async fn send_parts(
     to: &mut BodySender,
 ) -> Result<(), Error> {
     drop(to.send_data(before).await);
-    let mut is_first = true;
-    while let Some(part) = parts.next().await? {
-        let chunk = match format {
-            Format::Grpc => part,
-            Format::Json => hold(part_in_json(part.clone(), is_first)?, part),
-        };
-        is_first = false;
-        drop(to.send_data(chunk).await);
+    match format {
+        Format::Grpc => {
+            while parts.begin().await?.is_some() {
+                while let Some(chunk) = parts.chunk().await? {
+                    drop(to.send_data(chunk).await);
+                }
+            }
+        }
+        Format::Json => {
+            let mut is_first = true;
+            while let Some(part) = parts.next_whole().await? {
+                let text = part_in_json(part.clone(), std::mem::take(&mut is_first))?;
+                drop(to.send_data(hold(text, part)).await);
+            }
+        }
     }
     if !after.is_empty() {
         drop(to.send_data(after).await);
@@ -134,4 +153,49 @@ async fn end(mut to: BodySender, format: Format, sent: Result<(), Error>) {
         (Format::Json, Ok(())) => {}
         (Format::Json, Err(error)) => to.abort(BodyError::Abandoned(error.text.to_string())),
     }
+}
+
+/// Sends each part as a message of `RangeStream`.
+async fn stream_parts(
+    parts: &mut Parts,
+    format: Format,
+    answers: &mut Answers,
+) -> Result<(), Error> {
+    if format == Format::Json {
+        while let Some(part) = parts.next_whole().await? {
+            answers.send_holding(&streamed(decode_part(part.clone())?), part).await;
+        }
+        return Ok(());
+    }
+    while let Some(length) = parts.begin().await? {
+        answers.send_encoded(before_streamed_part(length)).await;
+        while let Some(chunk) = parts.chunk().await? {
+            answers.send_encoded(chunk).await;
+        }
+    }
+    Ok(())
+}
+
+/// Sends the keys of a released learner's long answer in several messages. Returns the last one.
+async fn stream_whole(mut answer: RangeAnswer, answers: &mut Answers) -> RangeResponse {
+    let bytes = answer.entries.iter().map(Entry::bytes).sum();
+    if bytes > MESSAGE_BYTES {
+        let _permit = permit_for(&Budgets::of_process().range_texts, bytes).await;
+        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        let mut entries = std::mem::take(&mut answer.entries).into_iter().peekable();
+        while let Some(entry) = entries.next() {
+            bytes += entry.bytes();
+            kvs.push((&entry).into());
+            if bytes >= MESSAGE_BYTES || entries.peek().is_none() {
+                let kvs = std::mem::take(&mut kvs);
+                answers.send(&streamed(RangeResponse { kvs, ..RangeResponse::default() })).await;
+                bytes = 0;
+            }
+        }
+    }
+    answer.into()
+}
+
+fn streamed(part: RangeResponse) -> RangeStreamResponse {
+    RangeStreamResponse { range_response: Some(part) }
 }

@@ -60,7 +60,10 @@ impl StoreService {
             range_of(Bytes::copy_from_slice(&node_body(&self.shared, &mut request).await?))?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
-        Ok(self.learner.serve_range(range, is_linearizable(query)?, timeout).await?)
+        Ok(self
+            .learner
+            .serve_range(range, query.parse("skip")?.unwrap_or(0), is_linearizable(query)?, timeout)
+            .await?)
     }
 
     /// Builds the answer to a change again, which was applied after the revision `?before=`.

@@ -133,7 +133,7 @@ async fn long_bodies_do_not_use_the_memory_of_short_ones() {
 #[tokio::test]
 async fn a_body_of_unknown_length_releases_the_memory_that_it_does_not_need() {
     let budget = budget(64 << 20);
-    let (mut sender, mut body) = Channel::<Bytes, BodyError>::new(4);
+    let (mut sender, mut body) = http_body_util::Channel::<Bytes, BodyError>::new(4);
     for _ in 0..2 {
         sender.send_data(Bytes::from(vec![b'1'; UNCOUNTED_BYTES_MAX])).await.unwrap();
     }

@@ -54,11 +54,37 @@ impl Messages {
                     return Some((message, self.permit.take()));
                 }
             }
-            let frame = timeout(self.silence, self.body.frame()).await.ok()??.ok()?;
-            if let Ok(data) = frame.into_data() {
-                self.unread.extend_from_slice(&data);
-            }
+            let data = self.receive().await?;
+            self.unread.extend_from_slice(&data);
         }
+    }
+
+    /// Begins the next message without waiting for all of it, and returns its length. Read it with
+    /// [`chunk`](Self::chunk).
+    pub(super) async fn begin(&mut self) -> Option<usize> {
+        loop {
+            if let Some(length) = self.next_length() {
+                self.unread.advance(LENGTH_BYTES);
+                return Some(length);
+            }
+            let data = self.receive().await?;
+            self.unread.extend_from_slice(&data);
+        }
+    }
+
+    /// The next bytes of a message that has begun, at most `bytes_max`.
+    pub(super) async fn chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
+        if !self.unread.is_empty() {
+            return Some(self.unread.split_to(bytes_max.min(self.unread.len())).freeze());
+        }
+        let mut data = self.receive().await?;
+        let chunk = data.split_to(bytes_max.min(data.len()));
+        self.unread = BytesMut::from(&data[..]);
+        Some(chunk)
+    }
+
+    async fn receive(&mut self) -> Option<Bytes> {
+        timeout(self.silence, self.body.frame()).await.ok()??.ok()?.into_data().ok()
     }
 
     fn next_length(&self) -> Option<usize> {
@@ -72,13 +98,18 @@ pub(crate) async fn permit_for(budget: &'static MemoryBudget, bytes: usize) -> O
     if bytes > UNCOUNTED_BYTES_MAX { Some(budget.take(bytes).await) } else { None }
 }
 
+/// What stands before a message of so many bytes.
+pub(super) fn length_of(bytes: usize) -> [u8; LENGTH_BYTES] {
+    u32::try_from(bytes).expect("messages are far below 4 GiB").to_le_bytes()
+}
+
 /// Sends a message, and keeps `permit` until the socket has it. `None` if the reader has gone.
 pub(crate) async fn send_message(
     to: &mut BodySender,
     message: Bytes,
     permit: Option<Permit>,
 ) -> Option<()> {
-    let length = u32::try_from(message.len()).expect("messages are far below 4 GiB").to_le_bytes();
+    let length = length_of(message.len());
     if message.len() <= UNCOUNTED_BYTES_MAX {
         // In one chunk, it wakes the reader only once.
         return to.send_data([&length, &message[..]].concat().into()).await.ok();

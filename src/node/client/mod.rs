@@ -14,6 +14,7 @@ mod local;
 mod messages;
 mod ranges;
 mod responses;
+mod scans;
 mod sizes;
 mod watching;
 

@@ -1,45 +1,34 @@
-//! Reads ranges of any size. A learner scans a copy of its store, and the parts reach the caller
-//! one by one: directly inside a process, and over HTTP between processes.
+//! The client node's side of a range of any size. Its parts come from the scan of a learner:
+//! directly inside a process, and over HTTP between processes. If that learner fails, another one
+//! continues at the same revision.
+//!
+//! Parts pass through in chunks, so a reader holds little memory, and never waits for another one.
 
-use std::sync::PoisonError;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use std::vec;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
-use hyper::header::HeaderName;
 use hyper::{Response, StatusCode};
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
-use tracing::warn;
+use tokio::time::timeout;
 
-use super::kv::decoded;
+use super::kv::{decoded, path};
 use super::learners::{GRACE, Unanswered, UseHttp, post};
-use super::messages::{Messages, permit_for, send_message};
+use super::messages::{Messages, permit_for};
+use super::scans::{PARTS_BYTES, Scanned};
 use super::sizes::check_lookup;
-use super::watching::STREAM;
-use super::{CallError, KvClient, LocalLearner};
+use super::watching::{SILENCE, STREAM};
+use super::{CallError, KvClient};
 use crate::budget::{Budgets, hold};
-use crate::etcd::ranges::{part, part_bytes};
-use crate::http::body::{BodyError, BodySender};
 use crate::http::{Body, ClientError};
-use crate::kv::{
-    Content, CopyAge, Extent, Lookup, LookupContent, LookupResult, Range, RangeAnswer, Refusal,
-    Scan, Store,
-};
-use crate::types::Revision;
+use crate::kv::{Extent, Lookup, LookupContent, LookupResult, Range, RangeAnswer, Refusal};
+use crate::types::{LearnerId, Revision};
 
-/// The bytes of keys and values in one part, unless a single key has more.
-const PART_BYTES: usize = 64 << 10;
+/// The longest error response of a learner that is read.
+const REASON_BYTES_MAX: usize = 64 << 10;
 
-/// How long a learner may send nothing. It may wait for memory until stalled readers lose theirs.
-const SILENCE: Duration = Duration::from_secs(45);
-
-/// How often a scan checks how much memory its copy of the store keeps.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The header in which a learner tells the total size of the parts.
-const PARTS_BYTES: HeaderName = HeaderName::from_static("paxos-parts-bytes");
+/// A part of up to this size needs no permit to be decoded. Only a long value makes it longer.
+const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 
 /// The answer to a range.
 #[derive(Debug)]
@@ -50,61 +39,137 @@ pub enum RangeRead {
     Parts(Box<Parts>),
 }
 
-/// The keys of a range, as [parts](crate::etcd::ranges). Each part holds a permit for its memory.
+/// The keys of a range, as [parts](crate::etcd::ranges).
 #[derive(Debug)]
 pub struct Parts {
     /// What is known about the whole answer.
     pub extent: Extent,
+    /// The bytes of the parts that have not begun.
     bytes_left: u64,
+    /// How many parts have begun.
+    begun: u64,
+    /// The length of the part that began last, and how much of it was read.
+    part: (usize, usize),
     source: Source,
+    /// What another learner needs to continue: the encoded lookup, and the time to find one.
+    resume: (KvClient, Bytes, Duration),
 }
 
 #[derive(Debug)]
 enum Source {
-    /// The task that scans, in this process.
-    Scan(mpsc::Receiver<Bytes>),
+    /// The task that scans in this process, and the unread chunks of its last part.
+    Scan(Scanned, vec::IntoIter<Bytes>),
     /// A learner in another process.
-    Learner(Messages),
+    Learner(LearnerId, Messages),
 }
 
 impl Parts {
-    /// The next part, which is never empty. `None` after the last one.
+    /// Begins the next part, and returns its length. `None` after the last one. Read the part with
+    /// [`chunk`](Self::chunk).
     ///
     /// # Errors
-    /// When the learner fails, or has given up this read.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
+    /// When the learner has failed, and no other one can continue.
+    pub async fn begin(&mut self) -> Result<Option<usize>, CallError> {
         if self.bytes_left == 0 {
             return Ok(None);
         }
-        let part = match &mut self.source {
-            Source::Scan(parts) => parts.recv().await,
-            Source::Learner(messages) => messages.next().await.map(|(it, permit)| hold(it, permit)),
+        let length = match self.source.begin().await {
+            Some(length) => length,
+            None => Box::pin(self.resume_at(self.begun)).await?,
         };
-        let part = part.ok_or(CallError::RangeAborted)?;
-        let bytes = u64::try_from(part.len()).unwrap_or(u64::MAX);
+        let bytes = u64::try_from(length).unwrap_or(u64::MAX);
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(CallError::UnreadableAnswer)?;
-        Ok(Some(part))
+        self.begun += 1;
+        self.part = (length, 0);
+        Ok(Some(length))
     }
 
-    /// Reads the beginning of the response that [`LocalLearner::serve_range`] makes.
-    async fn of_response(response: Response<Body>) -> Result<Self, CallError> {
-        let bytes =
-            response.headers().get(PARTS_BYTES).and_then(|it| it.to_str().ok()?.parse().ok());
-        let budget = &Budgets::of_process().received_ranges;
-        let mut messages = Messages::new(response.into_body(), budget, SILENCE);
-        let (first, _) = messages.next().await.ok_or(CallError::RangeAborted)?;
-        let (revision, RangeAnswer { has_more, count, .. }) = range_in(decoded(first)?)?;
-        let bytes = bytes.ok_or(CallError::UnreadableAnswer)?;
-        let extent = Extent { revision, count, has_more, bytes };
-        Ok(Self { extent, bytes_left: bytes, source: Source::Learner(messages) })
-    }
-
-    /// Sends all parts to a client node. `None` if that failed.
-    async fn send(&mut self, to: &mut BodySender) -> Option<()> {
-        while let Some(part) = self.next().await.ok()? {
-            send_message(to, part, None).await?;
+    /// The next bytes of the part that has begun. `None` at its end.
+    ///
+    /// # Errors
+    /// As [`begin`](Self::begin).
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, CallError> {
+        let (length, read) = self.part;
+        if read == length {
+            return Ok(None);
         }
-        Some(())
+        let chunk = match self.source.chunk(length - read).await {
+            Some(chunk) => chunk,
+            None => Box::pin(self.resume_in_part()).await?,
+        };
+        self.part.1 += chunk.len();
+        Ok(Some(chunk))
+    }
+
+    /// The next part in one piece, for those who decode it. A long one waits for a permit, and
+    /// holds it.
+    ///
+    /// # Errors
+    /// As [`begin`](Self::begin).
+    pub async fn next_whole(&mut self) -> Result<Option<Bytes>, CallError> {
+        let Some(length) = self.begin().await? else { return Ok(None) };
+        // Its text needs as much again.
+        let counted = if length > UNCOUNTED_BYTES_MAX { 2 * length } else { 0 };
+        let permit = permit_for(&Budgets::of_process().range_texts, counted).await;
+        let mut part = Vec::with_capacity(length);
+        while let Some(chunk) = self.chunk().await? {
+            part.extend_from_slice(&chunk);
+        }
+        Ok(Some(hold(part.into(), permit)))
+    }
+
+    /// Continues inside the part that has begun, and returns its next bytes.
+    async fn resume_in_part(&mut self) -> Result<Bytes, CallError> {
+        let (length, read) = self.part;
+        if self.resume_at(self.begun - 1).await? != length {
+            return Err(CallError::RangeAborted);
+        }
+        let mut skipped = 0;
+        while skipped < read {
+            skipped +=
+                self.source.chunk(read - skipped).await.ok_or(CallError::RangeAborted)?.len();
+        }
+        self.source.chunk(length - read).await.ok_or(CallError::RangeAborted)
+    }
+
+    /// Asks the learners for the same keys without the first `skipped` parts. Begins the next part,
+    /// and returns its length.
+    async fn resume_at(&mut self, skipped: u64) -> Result<usize, CallError> {
+        let (client, lookup, limit) = &self.resume;
+        let mut range = range_of(lookup.clone())?;
+        range.at = range.at.or(Some(self.extent.revision));
+        let failed =
+            if let Source::Learner(learner, _) = self.source { Some(learner) } else { None };
+        // Linearizable, so that the learner has reached that revision.
+        let path = format!("{}&skip={skipped}", path("/ranges", true, *limit));
+        let opened = client
+            .open_range(&path, &Lookup::Range(range).to_bytes(), failed, (true, *limit))
+            .await;
+        match opened {
+            Ok(Some((extent, source))) if extent.bytes == self.extent.bytes => self.source = source,
+            Ok(_) | Err(_) => return Err(CallError::RangeAborted),
+        }
+        self.source.begin().await.ok_or(CallError::RangeAborted)
+    }
+}
+
+/// Each function returns `None` if the learner has failed or given up.
+impl Source {
+    async fn begin(&mut self) -> Option<usize> {
+        match self {
+            Self::Scan(parts, chunks) => {
+                *chunks = parts.recv().await?.into_iter();
+                Some(chunks.as_slice().iter().map(Bytes::len).sum())
+            }
+            Self::Learner(_, messages) => messages.begin().await,
+        }
+    }
+
+    async fn chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
+        match self {
+            Self::Scan(_, chunks) => chunks.next(),
+            Self::Learner(_, messages) => messages.chunk(bytes_max).await,
+        }
     }
 }
 
@@ -123,166 +188,96 @@ impl KvClient {
         let lookup = Lookup::Range(range);
         let body = lookup.to_bytes();
         check_lookup(&self.shared.config(), &body)?;
-        let over_link =
-            self.learners.look_up_over_link(&lookup, body.clone(), is_linearizable, timeout);
-        match over_link.await {
+        match self.learners.look_up_over_link(&lookup, body.clone(), is_linearizable, timeout).await
+        {
             Ok((_, found)) => whole(decoded(found)?),
             // In a box, so that short reads need not carry its memory.
             Err(use_http) => {
-                drop(lookup);
                 Box::pin(self.long_range(body, use_http, is_linearizable, timeout)).await
             }
         }
     }
 
-    /// `body` is the encoded lookup. It shares no memory with the caller's request.
+    /// `lookup` is encoded, and so shares no memory with the caller's request.
     async fn long_range(
         &self,
-        body: Bytes,
+        lookup: Bytes,
         use_http: UseHttp,
         is_linearizable: bool,
         limit: Duration,
     ) -> Result<RangeRead, CallError> {
+        let parts = |(extent, source): (Extent, Source)| {
+            let resume = (self.clone(), lookup.clone(), limit);
+            let parts =
+                Parts { extent, bytes_left: extent.bytes, begun: 0, part: (0, 0), source, resume };
+            RangeRead::Parts(Box::new(parts))
+        };
         let UseHttp { slow } =
             match self.learners.local_store(use_http, is_linearizable, limit).await {
-                Ok((learner, store)) => {
-                    let parts = learner.scan(store, range_of(body)?, limit).await?;
-                    return Ok(RangeRead::Parts(Box::new(parts)));
-                }
+                Ok((learner, store)) => match learner
+                    .scan(store, range_of(lookup.clone())?, 0, limit)
+                    .await
+                {
+                    Ok((extent, scanned)) => {
+                        return Ok(parts((extent, Source::Scan(scanned, vec::IntoIter::default()))));
+                    }
+                    Err(CallError::NotServing(_)) => UseHttp::default(),
+                    Err(error) => return Err(error),
+                },
                 Err(use_http) => use_http,
             };
-        let path = super::kv::path("/ranges", is_linearizable, limit);
-        let lacks_route = AtomicBool::new(false);
+        let path = path("/ranges", is_linearizable, limit);
+        match self.open_range(&path, &lookup, slow, (is_linearizable, limit)).await? {
+            Some(opened) => Ok(parts(opened)),
+            // A released learner gives the whole answer, up to 64 MiB.
+            None => {
+                whole(self.look_up_over_http(lookup.clone(), slow, is_linearizable, limit).await?)
+            }
+        }
+    }
+
+    /// Posts `lookup` to the learners, and reads the beginning of the first response. `None` if
+    /// that learner is too old for it.
+    async fn open_range(
+        &self,
+        path: &str,
+        lookup: &Bytes,
+        slow: Option<LearnerId>,
+        (is_linearizable, limit): (bool, Duration),
+    ) -> Result<Option<(Extent, Source)>, CallError> {
         let asked = self.learners.ask(
             slow,
-            |http, _, to| {
-                let (path, request, after) = (path.clone(), post(&body), limit + GRACE);
+            |http, learner, to| {
+                let (path, request, after) = (path.to_owned(), post(lookup), limit + GRACE);
                 async move {
                     let opened = timeout(after, http.proxy(&to, &path, request, STREAM)).await;
-                    opened.map_err(|_| ClientError::Timeout { to: to.clone(), after })?
+                    Ok((
+                        learner,
+                        opened.map_err(|_| ClientError::Timeout { to: to.clone(), after })??,
+                    ))
                 }
             },
-            |response: &Response<Body>| {
-                lacks_route.fetch_or(response.status() == StatusCode::NOT_FOUND, Ordering::Relaxed);
-                response.status() == StatusCode::OK
+            |(_, response): &(_, Response<Body>)| {
+                matches!(response.status(), StatusCode::OK | StatusCode::NOT_FOUND)
             },
         );
-        match self.learners.unless_without_quorum(is_linearizable, limit, asked).await? {
-            Ok(response) => Ok(RangeRead::Parts(Box::new(Parts::of_response(response).await?))),
-            // A released learner gives the whole answer, up to 64 MiB.
-            Err(_) if lacks_route.load(Ordering::Relaxed) => {
-                whole(self.look_up_over_http(body, slow, is_linearizable, limit).await?)
-            }
-            Err(Unanswered { last, .. }) => Err(CallError::LookupFailed(reason_in(last).await)),
-        }
-    }
-}
-
-impl LocalLearner {
-    /// Answers a client node's range. The first message has the totals or a refusal, and
-    /// the parts follow.
-    ///
-    /// # Errors
-    /// When the learner does not serve it within `timeout`.
-    pub async fn serve_range(
-        &self,
-        range: Range,
-        is_linearizable: bool,
-        timeout: Duration,
-    ) -> Result<Response<Body>, CallError> {
-        let store = self.store(is_linearizable, timeout).await?;
-        let (revision, compacted) = (store.revision(), store.compacted());
-        let (content, parts) = match self.scan(store, range, timeout).await {
-            Ok(parts) => {
-                let Extent { has_more, count, .. } = parts.extent;
-                (
-                    LookupContent::Range(RangeAnswer { entries: Vec::new(), has_more, count }),
-                    Some(parts),
-                )
-            }
-            Err(CallError::Refused(refusal)) => (LookupContent::Refused(refusal), None),
-            Err(error) => return Err(error),
-        };
-        let first = LookupResult { revision, compacted, content }.to_bytes();
-        let (mut to, gone, body) = Body::channel(2);
-        let mut response = Response::new(body);
-        response
-            .headers_mut()
-            .extend(parts.as_ref().map(|it| (PARTS_BYTES, it.extent.bytes.into())));
-        self.shared.tracker.spawn(async move {
-            let send = async {
-                send_message(&mut to, first, None).await?;
-                if let Some(mut parts) = parts { parts.send(&mut to).await } else { Some(()) }
-            };
-            if gone.run_until_cancelled(send).await.flatten().is_none() {
-                to.abort(BodyError::Abandoned("the learner could not go on".to_owned()));
-            }
-        });
-        Ok(response)
-    }
-
-    /// Makes the first pass over `range`, and starts the task that encodes its parts.
-    async fn scan(
-        &self,
-        store: Store,
-        range: Range,
-        timeout: Duration,
-    ) -> Result<Parts, CallError> {
-        let counts = || self.handle.page_counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = counts().get(&store, &range);
-        let with_values = range.content == Content::Whole;
-        let begin = move || Scan::begin(store, range, known, |it| part_bytes(it, with_values));
-        let (scan, extent, next) =
-            self.read_blocking(timeout, begin).await?.map_err(CallError::Refused)?;
-        if let Some(next) = next {
-            counts().insert(next);
-        }
-        let (to, parts) = mpsc::channel(1);
-        let learner = self.clone();
-        self.shared.tracker.spawn(async move {
-            let age = scan.age();
-            tokio::select! {
-                biased;
-                () = to.closed() => {}
-                () = learner.shared.stop.cancelled() => {}
-                () = encode(scan, &to) => {}
-                () = learner.until_too_old(age) => {}
-            }
-        });
-        Ok(Parts { extent, bytes_left: extent.bytes, source: Source::Scan(parts) })
-    }
-
-    /// Returns when a scan must end: its copy keeps too much memory, or the learner has a fault.
-    async fn until_too_old(&self, copy: CopyAge) {
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            match self.store(false, CHECK_INTERVAL).await {
-                Ok(now) if copy.keeps_too_much(&now) => {
-                    return warn!(
-                        "a long read was aborted: its caller reads too slowly for so many writes"
-                    );
+        let (learner, response) =
+            match self.learners.unless_without_quorum(is_linearizable, limit, asked).await? {
+                Ok((_, response)) if response.status() == StatusCode::NOT_FOUND => return Ok(None),
+                Ok(served) => served,
+                Err(Unanswered { last, .. }) => {
+                    return Err(CallError::LookupFailed(reason_in(last.map(|it| it.1)).await));
                 }
-                Err(CallError::NotServing(_)) => return,
-                Ok(_) | Err(_) => {}
-            }
-        }
-    }
-}
-
-/// Encodes one part after the other. Readers take turns: each part waits for its permit.
-async fn encode(mut scan: Scan, to: &mpsc::Sender<Bytes>) {
-    let (budget, with_values) = (&Budgets::of_process().scanned_ranges, scan.has_values());
-    while let Ok(next) = to.reserve().await
-        && let Some(entries) = scan.next_part(PART_BYTES)
-    {
-        if entries.is_empty() {
-            tokio::task::yield_now().await;
-            continue;
-        }
-        let bytes: u64 = entries.iter().map(|entry| part_bytes(entry, with_values)).sum();
-        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        let permit = permit_for(budget, bytes).await;
-        next.send(hold(part(&entries, with_values, bytes), permit));
+            };
+        let bytes =
+            response.headers().get(PARTS_BYTES).and_then(|it| it.to_str().ok()?.parse().ok());
+        let mut messages =
+            Messages::new(response.into_body(), &Budgets::of_process().range_texts, SILENCE);
+        let (first, _) = messages.next().await.ok_or(CallError::RangeAborted)?;
+        let (revision, RangeAnswer { has_more, count, .. }) = range_in(decoded(first)?)?;
+        let extent =
+            Extent { revision, count, has_more, bytes: bytes.ok_or(CallError::UnreadableAnswer)? };
+        Ok(Some((extent, Source::Learner(learner, messages))))
     }
 }
 
@@ -310,6 +305,6 @@ fn range_in(found: LookupResult) -> Result<(Revision, RangeAnswer), CallError> {
 
 /// The reason in a learner's error response.
 async fn reason_in(response: Option<Response<Body>>) -> Option<String> {
-    let body = Limited::new(response?.into_body(), PART_BYTES).collect();
+    let body = Limited::new(response?.into_body(), REASON_BYTES_MAX).collect();
     super::kv::reason(&timeout(GRACE, body).await.ok()?.ok()?.to_bytes())
 }

@@ -33,14 +33,17 @@ fn many_callers_read_more_than_64_mib_at_once_in_little_memory() {
 
     // These callers read only the first bytes, and must not hold up the others.
     let mut stalled: Vec<Call> =
-        (0..8).map(|_| Connection::to(&cluster, "client1").call(RANGE, &page)).collect();
+        (0..40).map(|_| Connection::to(&cluster, "client1").call(RANGE, &page)).collect();
     stalled.iter_mut().for_each(Call::begin);
     for (node, before) in nodes.into_iter().zip(before) {
         let growth = cluster.memory_mib(node).saturating_sub(before);
         assert!(growth <= 100, "{node} has grown by {growth} MiB");
     }
+    let soon = connection.with("grpc-timeout", "15S");
+    let one = RangeRequest { key: key(0), ..RangeRequest::default() };
+    check(&soon.call(RANGE, &one).whole().unwrap(), 1, SECRET_BYTES);
     thread::scope(|scope| {
-        for _ in 0..4 {
+        for _ in 0..3 {
             let call = Connection::to(&cluster, "client1").call(RANGE, &page);
             scope.spawn(|| check(&call.whole().unwrap(), SECRETS, SECRET_BYTES));
         }
@@ -96,17 +99,27 @@ fn pages_streams_and_json_give_the_same_keys() {
 }
 
 #[test]
-fn a_long_answer_ends_with_an_error_when_its_learner_dies() {
+fn a_long_answer_continues_at_another_learner_and_fails_without_one() {
     apart("it kills only the learners");
     let (mut cluster, connection) = start_with(tolerate_load);
     fill(&connection, 40, SECRET_BYTES);
-    let mut call = connection.call(RANGE, &all());
-    call.begin();
-
+    let begin = || {
+        let mut call = connection.call(RANGE, &all());
+        call.begin();
+        call
+    };
+    // One of the two serves each call.
     for learner in ["learner1", "learner2"] {
+        let call = begin();
         cluster.kill9(learner);
+        check(&call.whole().unwrap(), 40, SECRET_BYTES);
+        cluster.start_node(learner);
+        cluster.wait_healthy(learner);
     }
 
+    let call = begin();
+    cluster.kill9("learner1");
+    cluster.kill9("learner2");
     assert_eq!(call.whole::<RangeResponse>().unwrap_err().0, 14);
 }
 

@@ -8,7 +8,7 @@ use std::vec;
 
 use bytes::Bytes;
 
-use super::versions::count;
+use super::versions::{Dropped, count};
 use super::{Content, Entry, KeyRange, Range, Refusal, Sort, SortBy, Store};
 use crate::types::Revision;
 
@@ -65,16 +65,18 @@ pub struct NextPage {
 #[derive(Debug, Clone, Copy)]
 pub struct CopyAge {
     bytes: u64,
-    dropped_before: u64,
+    before: Dropped,
 }
 
 impl CopyAge {
     /// Whether the store has dropped too much by `now`. The scan's reader then loses its answer.
     #[must_use]
     pub fn keeps_too_much(self, now: &Store) -> bool {
-        // A lower number belongs to a snapshot, which has replaced everything.
-        let dropped = now.versions.dropped_bytes().checked_sub(self.dropped_before);
-        dropped.unwrap_or(self.bytes).min(self.bytes) > DROPPED_BYTES_MAX
+        let now = now.versions.dropped();
+        // A snapshot has replaced everything.
+        let is_replaced = now.since != self.before.since;
+        self.bytes > DROPPED_BYTES_MAX
+            && (is_replaced || now.bytes.saturating_sub(self.before.bytes) > DROPPED_BYTES_MAX)
     }
 }
 
@@ -112,7 +114,10 @@ impl Scan {
         }
         let by_key = Sort { by: SortBy::Key, is_descending: false };
         if range.sort.is_some_and(|sort| sort != by_key) {
-            let answer = store.range(&range)?;
+            // With their values, the keys share the memory of the store.
+            let content =
+                if range.content == Content::Keys { Content::Whole } else { range.content };
+            let answer = store.range(&Range { content, ..range.clone() })?;
             let (count_all, left) = (answer.count, count(answer.entries.len()));
             let bytes = answer.entries.iter().map(measure).sum();
             let extent = Extent {
@@ -174,7 +179,7 @@ impl Scan {
     #[must_use]
     pub fn age(&self) -> CopyAge {
         let bytes = self.store.bytes() + self.store.history_bytes();
-        CopyAge { bytes, dropped_before: self.store.versions.dropped_bytes() }
+        CopyAge { bytes, before: self.store.versions.dropped() }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds out cheaply whether a lookup is short. A learner answers those within its task.
 
-use super::{Content, KeyRange, Lookup, Op, Range, Store, Txn};
+use super::{Content, KeyRange, Lookup, Op, Range, SortBy, Store, Txn};
 
 /// The most keys or leases that a short lookup looks at.
 const VISITS_MAX: usize = 256;
@@ -41,8 +41,10 @@ impl Allowance {
         }
         // A refusal is short.
         let Ok(mut entries) = store.entries(&range.keys, range.at) else { return Some(()) };
+        let compares_values = range.sort.is_some_and(|sort| sort.by == SortBy::Value);
+        let content = if compares_values { Content::Whole } else { range.content };
         entries.try_for_each(|entry| {
-            self.spend(match range.content {
+            self.spend(match content {
                 Content::Whole => entry.key().as_bytes().len() + entry.value().len(),
                 Content::Keys => entry.key().as_bytes().len(),
                 Content::Count => 0,

@@ -32,10 +32,14 @@ pub(super) struct Versions {
     dropped: Dropped,
 }
 
-/// The bytes of all versions that this store has dropped since it was loaded. It is no part of the
+/// What this store has dropped since it was loaded. It is no part of the
 /// replicated state, so it makes no difference between two stores.
 #[derive(Debug, Clone, Copy, Default, Eq)]
-struct Dropped(u64);
+pub(super) struct Dropped {
+    /// The revision at which it was loaded.
+    pub(super) since: Revision,
+    pub(super) bytes: u64,
+}
 
 impl PartialEq for Dropped {
     fn eq(&self, _: &Self) -> bool {
@@ -79,9 +83,9 @@ impl Versions {
         self.history_bytes
     }
 
-    /// The bytes of all versions that were dropped since this store was loaded.
-    pub(super) const fn dropped_bytes(&self) -> u64 {
-        self.dropped.0
+    /// What was dropped since this store was loaded.
+    pub(super) const fn dropped(&self) -> Dropped {
+        self.dropped
     }
 
     /// How many keys there are.
@@ -112,9 +116,18 @@ impl Versions {
         if at >= self.revision {
             return Box::new(newest);
         }
-        let newest = newest.filter(move |entry| entry.modified() <= at);
-        let entries = overlaid(self.older_range(keys, at), newest);
-        Box::new(entries.filter(|entry| !entry.is_deletion()))
+        // Both sides advance key by key. If one of them looked ahead for its next version of that
+        // revision, each page of a read could walk the whole rest of the range.
+        let (mut older, mut newest) = (self.older_keys(keys).peekable(), newest.peekable());
+        let versions = iter::from_fn(move || {
+            let key =
+                older.peek().copied().into_iter().chain(newest.peek().map(|it| it.key())).min()?;
+            let has_older = older.next_if(|it| *it == key).is_some();
+            let current = newest.next_if(|it| it.key() == key).filter(|it| it.modified() <= at);
+            let earlier = || has_older.then(|| self.older_version(&(key.clone(), at)))?;
+            Some(current.or_else(earlier))
+        });
+        Box::new(versions.flatten().filter(|entry| !entry.is_deletion()))
     }
 
     /// What each revision from `from` on has changed, in order.
@@ -192,7 +205,7 @@ impl Versions {
     fn forget(&mut self, place: &(Key, Revision)) {
         if let Some(entry) = self.older.remove(place) {
             self.history_bytes -= bytes_of(&entry);
-            self.dropped.0 += bytes_of(&entry);
+            self.dropped.bytes += bytes_of(&entry);
         }
     }
 
@@ -235,26 +248,16 @@ impl Versions {
         (*key == place.0).then_some(entry)
     }
 
-    /// The same for each key in `keys`, in order.
-    fn older_range<'a>(
-        &'a self,
-        keys: &'a KeyRange,
-        at: Revision,
-    ) -> impl Iterator<Item = &'a Entry> {
+    /// The keys in `keys` that have older versions, in order.
+    fn older_keys<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Key> {
         let mut next = (Key::new(keys.first()), Revision::ZERO);
         iter::from_fn(move || {
-            loop {
-                let ((key, _), _) = self.older.get_next(&next)?;
-                if !keys.contains(key.as_bytes()) {
-                    return None;
-                }
-                // Steps over all versions of this key, which may be many.
-                next = (key.clone(), Revision::new(u64::MAX));
-                if let Some(entry) = self.older_version(&(key.clone(), at)) {
-                    return Some(entry);
-                }
-            }
+            let ((key, _), _) = self.older.get_next(&next)?;
+            // Steps over all versions of this key, which may be many.
+            next = (key.clone(), Revision::new(u64::MAX));
+            keys.contains(key.as_bytes()).then_some(key)
         })
+        .fuse()
     }
 }
 
@@ -311,6 +314,7 @@ impl Restoring {
     pub(super) fn finish(mut self) -> Option<Versions> {
         self.commit()?;
         self.versions.revision = self.revision;
+        self.versions.dropped.since = self.revision;
         Some(self.versions)
     }
 }

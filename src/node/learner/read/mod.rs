@@ -307,6 +307,7 @@ mod tests {
             searching: Arc::new(Semaphore::new(1)),
             reading: Arc::new(Semaphore::new(READING_MAX)),
             watches: Arc::new(Semaphore::new(1)),
+            page_counts: Arc::default(),
             backups: Arc::new(Semaphore::new(1)),
         };
         (learner, kept)

@@ -77,6 +77,10 @@ fn a_scan_ends_when_it_may_keep_more_than_128_mib_of_dropped_values() {
         put(&mut store, &format!("k{number}"), &value);
     }
     let scan = begin(&store);
+    let mut pieces = store.pieces();
+    let mut restoring = Restoring::begin(&pieces.next().unwrap()).unwrap();
+    pieces.for_each(|piece| restoring.add(piece).unwrap());
+    assert!(scan.keeps_too_much(&restoring.finish().unwrap()), "a snapshot drops everything");
     let too_much_after = (1..=130).find(|number| {
         put(&mut store, &format!("k{}", number - 1), "");
         scan.keeps_too_much(&store)
@@ -100,6 +104,11 @@ fn a_lookup_is_short_by_its_keys_and_by_its_bytes() {
     assert!(!is_short(&long, all()));
     assert!(is_short(&long, Range { content: Content::Keys, ..all() }));
     assert!(!is_short(&numbered(3, 1), Range { at: Some(Revision::new(2)), ..all() }));
+    let sort = Some(Sort { by: SortBy::Value, is_descending: false });
+    assert!(
+        !is_short(&long, Range { content: Content::Keys, sort, ..all() }),
+        "it reads the values"
+    );
     assert!(!long.is_short(&Lookup::Hash(None), 10_000));
 }
 

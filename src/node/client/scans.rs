@@ -1,0 +1,150 @@
+//! The learner's side of a long range: a task scans a copy of the store, and encodes its parts.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Response;
+use hyper::header::HeaderName;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::messages::{length_of, send_message};
+use super::{CallError, LocalLearner};
+use crate::etcd::ranges::{part, part_bytes};
+use crate::http::Body;
+use crate::http::body::BodySender;
+use crate::kv::{
+    Content, CopyAge, Extent, LookupContent, LookupResult, Range, RangeAnswer, Scan, Store,
+};
+
+/// The bytes of keys and values in one part, without its last key. A client node that resumes a
+/// range counts parts, so all learners must use the same size.
+const PART_BYTES: usize = 32 << 10;
+
+/// How often a scan checks how much memory its copy of the store keeps.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The header in which a learner tells the total size of the parts.
+pub(super) const PARTS_BYTES: HeaderName = HeaderName::from_static("paxos-parts-bytes");
+
+/// The parts of a scan, each in its chunks.
+pub(super) type Scanned = mpsc::Receiver<Vec<Bytes>>;
+
+impl LocalLearner {
+    /// Answers a client node's range, without its first `skipped` parts. The first message has the
+    /// totals or a refusal, and each further one a part.
+    ///
+    /// # Errors
+    /// When the learner does not serve it within `timeout`.
+    pub async fn serve_range(
+        &self,
+        range: Range,
+        skipped: u64,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<Response<Body>, CallError> {
+        let store = self.store(is_linearizable, timeout).await?;
+        let (revision, compacted) = (store.revision(), store.compacted());
+        let (mut to, gone, body) = Body::channel(2);
+        let mut response = Response::new(body);
+        let (content, parts) = match self.scan(store, range, skipped, timeout).await {
+            Ok((Extent { has_more, count, bytes, .. }, parts)) => {
+                response.headers_mut().insert(PARTS_BYTES, bytes.into());
+                (
+                    LookupContent::Range(RangeAnswer { entries: Vec::new(), has_more, count }),
+                    Some(parts),
+                )
+            }
+            Err(CallError::Refused(refusal)) => (LookupContent::Refused(refusal), None),
+            Err(error) => return Err(error),
+        };
+        let first = LookupResult { revision, compacted, content }.to_bytes();
+        // The client node counts the bytes, so it notices a body that ends early.
+        let send = async move {
+            send_message(&mut to, first, None).await?;
+            send_parts(parts?, &mut to).await
+        };
+        self.shared.tracker.spawn(async move { gone.run_until_cancelled(send).await });
+        Ok(response)
+    }
+
+    /// Makes the first pass over `range`, and starts the task that encodes its parts.
+    pub(super) async fn scan(
+        &self,
+        store: Store,
+        range: Range,
+        skipped: u64,
+        timeout: Duration,
+    ) -> Result<(Extent, Scanned), CallError> {
+        let counts = || self.handle.page_counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = counts().get(&store, &range);
+        let with_values = range.content == Content::Whole;
+        let begin = move || {
+            let mut begun = Scan::begin(store, range, known, |it| part_bytes(it, with_values))?;
+            let parts = std::iter::from_fn(|| begun.0.next_part(PART_BYTES));
+            parts
+                .filter(|it| !it.is_empty())
+                .take(usize::try_from(skipped).unwrap_or(usize::MAX))
+                .for_each(drop);
+            Ok(begun)
+        };
+        let (scan, extent, next) =
+            self.read_blocking(timeout, begin).await?.map_err(CallError::Refused)?;
+        if let Some(next) = next {
+            counts().insert(next);
+        }
+        let (to, parts) = mpsc::channel(1);
+        let (learner, age) = (self.clone(), scan.age());
+        self.shared.tracker.spawn(async move {
+            tokio::select! {
+                biased;
+                () = learner.shared.stop.cancelled() => {}
+                () = learner.until_too_old(age) => {}
+                () = encode(scan, &to) => {}
+            }
+        });
+        Ok((extent, parts))
+    }
+
+    /// Returns when a scan must end: its copy keeps too much memory, or the learner has a fault.
+    async fn until_too_old(&self, copy: CopyAge) {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            match self.store(false, CHECK_INTERVAL).await {
+                Ok(now) if copy.keeps_too_much(&now) => {
+                    return warn!(
+                        "a long read was aborted: its caller reads too slowly for so many writes"
+                    );
+                }
+                Err(CallError::NotServing(_)) => return,
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Encodes the next part whenever the reader has taken the last one.
+async fn encode(mut scan: Scan, to: &mpsc::Sender<Vec<Bytes>>) {
+    while let Ok(next) = to.reserve().await
+        && let Some(entries) = scan.next_part(PART_BYTES)
+    {
+        if entries.is_empty() {
+            tokio::task::yield_now().await;
+        } else {
+            next.send(part(&entries, scan.has_values()));
+        }
+    }
+}
+
+/// Sends each part as a message. `None` if the client node has gone.
+async fn send_parts(mut parts: Scanned, to: &mut BodySender) -> Option<()> {
+    while let Some(chunks) = parts.recv().await {
+        let length = length_of(chunks.iter().map(Bytes::len).sum());
+        for chunk in std::iter::once(Bytes::copy_from_slice(&length)).chain(chunks) {
+            to.send_data(chunk).await.ok()?;
+        }
+    }
+    Some(())
+}
