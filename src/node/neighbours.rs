@@ -61,7 +61,8 @@ impl Neighbours {
         self.started.read().unwrap_or_else(PoisonError::into_inner).contains_key(&node)
     }
 
-    /// The learner of this process that started first. Gateways beside it read long answers from it.
+    /// The learner of this process that started first. Gateways beside it read long answers from
+    /// it.
     pub(super) fn learner(&self) -> Option<&(LearnerId, LearnerHandle)> {
         self.learner.get()
     }

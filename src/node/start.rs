@@ -142,7 +142,8 @@ impl PreparedNode {
             inbound,
             link_events: (link_events, events),
         } = self;
-        // This reads the whole log. It runs on a thread of its own, so that signals are still handled.
+        // This reads the whole log. It runs on a thread of its own, so that signals are still
+        // handled.
         let starting = shared.clone();
         let starting = shared.tracker.spawn_blocking(move || start_roles(&starting));
         let (roles, inboxes) = starting.await.context("start the roles")??;

@@ -4,8 +4,8 @@
 //! The requests go through the messages of etcd's API, as those of clients do.
 //!
 //! Two differences are intended. The store refuses every transaction that could change a key twice;
-//! etcd overlooks some of them, which `generator` leaves out. And if a request has several errors, the
-//! two may name different ones.
+//! etcd overlooks some of them, which `generator` leaves out. And if a request has several errors,
+//! the two may name different ones.
 //!
 //! `PAXOSD_ETCD_REQUESTS` sets how many requests are sent, and `PAXOSD_ETCD_SEED` which ones.
 

@@ -147,7 +147,7 @@ impl AdminService {
                     }
                 };
                 let missing = voters.iter().filter(|acceptor| is_missing(acceptor));
-let missing = missing.map(|acceptor| self.shared.name_of(acceptor.node()));
+                let missing = missing.map(|acceptor| self.shared.name_of(acceptor.node()));
                 Fields::of(json!({
                     "is_leader": status.is_leader,
                     "in_election": status.in_election,

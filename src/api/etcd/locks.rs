@@ -351,8 +351,8 @@ impl Etcd {
     }
 }
 
-/// Creates the key of a waiter, or writes it again. It writes nothing if the waiter has got its lock
-/// through this process, and keeps its value.
+/// Creates the key of a waiter, or writes it again. It writes nothing if the waiter has got its
+/// lock through this process, and keeps its value.
 fn entry(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
     let put = |value| {
         let lease = Attach::To(lease);

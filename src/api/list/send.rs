@@ -39,8 +39,8 @@ pub(in crate::api) struct AcceptedBody {
 #[derive(Serialize)]
 pub(in crate::api) struct WrittenBody {
     status: &'static str,
-    /// The proposer, the proposal number and the slot are unknown for a repeated request whose value
-    /// is deleted.
+    /// The proposer, the proposal number and the slot are unknown for a repeated request whose
+    /// value is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     proposer_id: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]

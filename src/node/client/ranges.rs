@@ -214,16 +214,18 @@ impl KvClient {
         };
         let UseHttp { slow } =
             match self.learners.local_store(use_http, is_linearizable, limit).await {
-                Ok((learner, store)) => match learner
-                    .scan(store, range_of(lookup.clone())?, 0, limit)
-                    .await
-                {
-                    Ok((extent, scanned)) => {
-                        return Ok(parts((extent, Source::Scan(scanned, vec::IntoIter::default()))));
+                Ok((learner, store)) => {
+                    match learner.scan(store, range_of(lookup.clone())?, 0, limit).await {
+                        Ok((extent, scanned)) => {
+                            return Ok(parts((
+                                extent,
+                                Source::Scan(scanned, vec::IntoIter::default()),
+                            )));
+                        }
+                        Err(CallError::NotServing(_)) => UseHttp::default(),
+                        Err(error) => return Err(error),
                     }
-                    Err(CallError::NotServing(_)) => UseHttp::default(),
-                    Err(error) => return Err(error),
-                },
+                }
                 Err(use_http) => use_http,
             };
         let path = path("/ranges", is_linearizable, limit);

@@ -13,8 +13,8 @@ use crate::kv::{Refusal, Store};
 use crate::paxos::state_machine::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
 
 /// The file `checkpoint` of a learner, without its keys. Their pieces follow as the field 6, and at
-/// the end there is a digest of everything before it as the field 7. `log_file/checkpoint.rs` writes
-/// and reads both.
+/// the end there is a digest of everything before it as the field 7. `log_file/checkpoint.rs`
+/// writes and reads both.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct CheckpointBytes {
     #[prost(uint64, tag = "1")]
@@ -30,7 +30,8 @@ pub(in crate::paxos) struct CheckpointBytes {
     pub(in crate::paxos) deleted_index: u64,
 }
 
-/// The complete state of a log. [`StateMachine::snapshot`](crate::paxos::state_machine::StateMachine::snapshot) creates it.
+/// The complete state of a log.
+/// [`StateMachine::snapshot`](crate::paxos::state_machine::StateMachine::snapshot) creates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
     pub(in crate::paxos) log: LogBytes,

@@ -3,9 +3,9 @@
 //! It depends only on the chosen batches in slot order. So every learner gets the same indices,
 //! outcomes and hash, also after a restart.
 //!
-//! `sessions` and `idempotency` remember what was applied. `list` counts and hashes the values. Beside the
-//! list stands the [`Store`] of the keys that callers read and write. [`StateMachine::deliver`] is the one
-//! entrance to all of them.
+//! `sessions` and `idempotency` remember what was applied. `list` counts and hashes the values.
+//! Beside the list stands the [`Store`] of the keys that callers read and write.
+//! [`StateMachine::deliver`] is the one entrance to all of them.
 
 mod gaps;
 mod idempotency;
@@ -109,8 +109,8 @@ const NEWER: &str = "this version of paxosd cannot read: run the version of the 
 
 /// The state after all delivered slots, without the values. These are on disk.
 ///
-/// [`StateMachine::deliver`] is the only way to change it. Sessions and idempotency keys decide whether a
-/// command is applied. Then the list of values applies it, or the store of the keys.
+/// [`StateMachine::deliver`] is the only way to change it. Sessions and idempotency keys decide
+/// whether a command is applied. Then the list of values applies it, or the store of the keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateMachine {
     limits: LogLimits,
