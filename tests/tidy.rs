@@ -12,8 +12,8 @@ use testkit::documents::{commands, path, read};
 const FLOORS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("kv", &["types"]),
-    ("paxos", &["types", "kv"]),
-    ("watch", &["types", "kv", "paxos"]),
+    ("watch", &["types", "kv"]),
+    ("paxos", &["types", "kv", "watch"]),
     ("backup", &["types", "kv", "paxos"]),
     ("gossip", &["types"]),
     ("config", &["types"]),

@@ -36,7 +36,7 @@ pub use self::request::{
 pub use self::scan::{CopyAge, Extent, NextPage, PageCounts, Scan};
 pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring};
 use self::versions::{Versions, count};
-pub use self::watch::{Event, Events, Watch};
+pub use self::watch::{Changes, Event, Events, Watch};
 use crate::types::{Bug, Revision, planted};
 
 /// The longest time that a lease can last, in seconds.
@@ -162,20 +162,30 @@ impl Store {
     /// # Errors
     /// When it cannot be applied. It has changed nothing then.
     pub fn apply(&mut self, request: &Request) -> Result<Answer, Refusal> {
+        self.apply_recording(request, &mut Vec::new())
+    }
+
+    /// The same, and appends the revisions that it writes to `record`. Watches cannot rely on the
+    /// history for these: the next request may compact it.
+    pub(crate) fn apply_recording(
+        &mut self,
+        request: &Request,
+        record: &mut Vec<Changes>,
+    ) -> Result<Answer, Refusal> {
         request.check()?;
         let answer = match request {
-            Request::Txn(txn) => Answer::Txn(self.commit(txn)?),
+            Request::Txn(txn) => Answer::Txn(self.commit(txn, record)?),
             Request::Compact(to) => self.compact(*to)?,
             Request::Grant(grant) => self.grant(*grant)?,
             Request::Renew(lease) => Answer::Lease(self.renew(*lease)),
             Request::Revoke(lease) => {
                 self.leases.get(*lease).ok_or(Refusal::LeaseNotFound)?;
-                self.end(*lease);
+                self.end(*lease, record);
                 Answer::Done
             }
             Request::Tick(tick) => {
                 for lease in self.leases.tick(*tick) {
-                    self.end(lease);
+                    self.end(lease, record);
                 }
                 Answer::Done
             }
@@ -272,6 +282,18 @@ impl Store {
         watch.read(&self.versions, from, bytes_max)
     }
 
+    /// What each revision of the history from `from` on has written, in order.
+    pub(crate) fn history(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])> {
+        self.versions.changes_from(from).map(|(revision, entries)| (revision, &**entries))
+    }
+
+    /// A revision of the history, with the previous versions that are not compacted.
+    pub(crate) fn changes(&self, revision: Revision, entries: &[Entry]) -> Changes {
+        let previous = |entry| self.versions.previous(entry).cloned();
+        let events = entries.iter().map(|it| Event { entry: it.clone(), previous: previous(it) });
+        Changes { revision, events: events.collect() }
+    }
+
     /// A lease, if it exists.
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<LeaseStatus> {
@@ -312,7 +334,7 @@ impl Store {
         chained.digest128()
     }
 
-    fn commit(&mut self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
+    fn commit(&mut self, txn: &Txn, record: &mut Vec<Changes>) -> Result<TxnAnswer, Refusal> {
         let is_alive = |lease| self.leases.get(lease).is_some();
         let mut evaluation = Evaluation::new(&self.versions, self.revision(), &is_alive);
         let answer = evaluation.run(txn)?;
@@ -321,17 +343,23 @@ impl Store {
         if after > before && after > self.limits.bytes {
             return Err(Refusal::NoSpace);
         }
-        self.write(changes);
+        self.write(changes, record);
         Ok(answer)
     }
 
     /// Writes the changes of the next revision, if there are any.
-    fn write(&mut self, changes: Vec<Entry>) {
+    fn write(&mut self, changes: Vec<Entry>, record: &mut Vec<Changes>) {
         if changes.is_empty() {
             return;
         }
         let revision = self.revision().next();
-        self.versions.commit(revision, changes, |key, from, to| self.leases.attach(key, from, to));
+        let mut events = Vec::with_capacity(changes.len());
+        self.versions.commit(revision, changes, |entry, previous| {
+            let lease_before = previous.as_ref().and_then(|it| it.head().lease);
+            self.leases.attach(entry.key(), lease_before, entry.head().lease);
+            events.push(Event { entry: entry.clone(), previous });
+        });
+        record.push(Changes { revision, events });
     }
 
     fn compact(&mut self, to: Revision) -> Result<Answer, Refusal> {
@@ -375,10 +403,10 @@ impl Store {
     }
 
     /// Ends a lease, and deletes its keys in one revision.
-    fn end(&mut self, lease: LeaseId) {
+    fn end(&mut self, lease: LeaseId, record: &mut Vec<Changes>) {
         let keys = self.leases.end(lease);
         let revision = self.revision().next();
-        self.write(keys.into_iter().map(|key| Entry::deletion(key, revision)).collect());
+        self.write(keys.into_iter().map(|key| Entry::deletion(key, revision)).collect(), record);
     }
 
     /// Compacts what exceeds the limits of the history.

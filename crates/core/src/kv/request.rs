@@ -213,7 +213,7 @@ pub enum SortBy {
 type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// Keys that lie next to each other in their order.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyRange {
     /// One key.
     One(Bytes),

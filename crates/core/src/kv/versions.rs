@@ -7,7 +7,7 @@ use std::{iter, mem};
 
 use imbl::{OrdMap, Vector};
 
-use super::{Entry, Head, Key, KeyRange, LeaseId};
+use super::{Entry, Key, KeyRange};
 use crate::types::Revision;
 
 /// Memory that history takes for each change, besides the versions that it keeps.
@@ -102,6 +102,12 @@ impl Versions {
         self.older_version(&(Key::new(key), at)).filter(|entry| !entry.is_deletion())
     }
 
+    /// The version that `entry` has replaced, unless there was none or it is compacted.
+    pub(super) fn previous(&self, entry: &Entry) -> Option<&Entry> {
+        let before = entry.modified().previous();
+        (before >= self.compacted).then(|| self.get(entry.key().as_bytes(), before))?
+    }
+
     /// The keys in `keys` as they were at the revision `at`, in order.
     pub(super) fn range<'a>(
         &'a self,
@@ -162,26 +168,25 @@ impl Versions {
         self.revision = self.revision.max(to);
     }
 
-    /// Applies the changes of the next revision. `moved` gets each key with its old and new lease.
+    /// Applies the changes of the next revision. `observe` gets each with the version before it.
     pub(super) fn commit(
         &mut self,
         revision: Revision,
         changes: Vec<Entry>,
-        mut moved: impl FnMut(&Key, Option<LeaseId>, Option<LeaseId>),
+        mut observe: impl FnMut(&Entry, Option<Entry>),
     ) {
         let is_new = self.changes.back().is_none_or(|(last, _)| revision > *last);
         assert!(is_new && revision >= self.revision, "revisions only rise");
         self.revision = revision;
         for change in &changes {
-            let before = self.add(change.clone());
-            moved(change.key(), before.and_then(|head| head.lease), change.head().lease);
+            observe(change, self.add(change.clone()));
             self.history_bytes += CHANGE_BYTES;
         }
         self.changes.push_back((revision, changes.into()));
     }
 
-    /// Returns the head of the version that `entry` replaces.
-    fn add(&mut self, entry: Entry) -> Option<Head> {
+    /// Returns the version that `entry` replaces.
+    fn add(&mut self, entry: Entry) -> Option<Entry> {
         let key = entry.key().clone();
         let before = if entry.is_deletion() {
             self.keep((key.clone(), entry.modified()), entry);
@@ -190,10 +195,9 @@ impl Versions {
             self.bytes += bytes_of(&entry);
             self.newest.insert(key.clone(), entry)
         }?;
-        let head = *before.head();
         self.bytes -= bytes_of(&before);
-        self.keep((key, head.modified), before);
-        Some(head)
+        self.keep((key, before.modified()), before.clone());
+        Some(before)
     }
 
     fn keep(&mut self, place: (Key, Revision), entry: Entry) {
@@ -306,7 +310,7 @@ impl Restoring {
         }
         self.next = here.next();
         self.versions.revision = here;
-        self.versions.commit(here, changes, |_, _, _| {});
+        self.versions.commit(here, changes, |_, _| {});
         Some(())
     }
 

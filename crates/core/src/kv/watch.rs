@@ -30,6 +30,15 @@ pub struct Event {
     pub previous: Option<Entry>,
 }
 
+/// Everything that one revision has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Changes {
+    /// The revision.
+    pub revision: Revision,
+    /// Its events with their previous versions, in the order in which they happened.
+    pub events: Vec<Event>,
+}
+
 /// The next events of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Events {
@@ -69,6 +78,12 @@ impl Watch {
         is_wanted && self.keys.contains(entry.key().as_bytes())
     }
 
+    /// An event as this watch gets it: with the previous version only if it has asked for that.
+    pub(crate) fn view(&self, Event { entry, previous }: &Event) -> Event {
+        let previous = previous.as_ref().filter(|_| self.with_previous);
+        Event { entry: entry.clone(), previous: previous.cloned() }
+    }
+
     /// Reads the events of the revisions from `from` on, until they have `bytes_max` bytes. At
     /// least one revision is read completely, if there is one.
     pub(super) fn read(
@@ -105,9 +120,7 @@ impl Watch {
     }
 
     fn event(&self, versions: &Versions, entry: &Entry) -> Event {
-        let before = entry.modified().previous();
-        let is_known = self.with_previous && before >= versions.compacted();
-        let previous = if is_known { versions.get(entry.key().as_bytes(), before) } else { None };
+        let previous = if self.with_previous { versions.previous(entry) } else { None };
         Event { entry: entry.clone(), previous: previous.cloned() }
     }
 }

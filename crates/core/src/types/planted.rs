@@ -223,6 +223,29 @@ bugs! {
     /// The answer to a watch ends within a revision, and the next one begins after it.
     SplitRevision,
 
+    /// A current watch reads its events from the history.
+    CurrentReadsHistory,
+    /// A watch becomes current when it still lacks the hub's newest revision.
+    CurrentTooEarly,
+    /// A watch becomes current only after the hub's next revision.
+    CurrentTooLate,
+    /// A watch stays current when its learner takes over a snapshot.
+    CurrentAcrossSnapshot,
+    /// An announcement moves the position of a watch that is catching up.
+    AnnounceToAll,
+    /// A hub answers a request for progress although events of that stream are still to be sent.
+    ProgressOvertakes,
+    /// A client node forgets at a failover which revisions a stream was told.
+    ProgressFalls,
+    /// The progress of a stream can be lower than the revision before the start of a watch.
+    ProgressBelowStart,
+    /// A client node passes on other notices between the pieces of a revision.
+    NoticeBetweenPieces,
+    /// A stream borrows the whole budget, although its caller does not read.
+    BorrowWhileStalled,
+    /// A hub whose learner reaches no quorum keeps confirming its revision.
+    ConfirmWhileCutOff,
+
     /// A gateway says that a command was not applied, although it may have been proposed.
     DenyInDoubt,
     /// A gateway opens a session again while the first attempt may still be chosen.

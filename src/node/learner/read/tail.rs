@@ -175,6 +175,7 @@ pub(super) mod tests {
             deliveries: Vec::new(),
             format: FormatVersion::FIRST,
             begins: None,
+            changes: Vec::new(),
         };
         Entry { delivered, at_ms: 0 }
     }

@@ -19,13 +19,13 @@ const DEPTH_MAX: u32 = 128;
 
 /// The bytes that are left, and how many transactions they are inside of.
 #[derive(Debug)]
-struct Input {
+pub(super) struct Input {
     bytes: Bytes,
     depth: u32,
 }
 
 impl Input {
-    fn take<T: Coded>(&mut self) -> Result<T, DecodeError> {
+    pub(super) fn take<T: Coded>(&mut self) -> Result<T, DecodeError> {
         T::take(self)
     }
 
@@ -59,7 +59,7 @@ impl Input {
 }
 
 /// Something that has an encoding.
-trait Coded: Sized {
+pub(super) trait Coded: Sized {
     /// The length of its encoding, in bytes.
     fn size(&self) -> usize;
 
@@ -68,13 +68,13 @@ trait Coded: Sized {
     fn take(from: &mut Input) -> Result<Self, DecodeError>;
 }
 
-fn encode(value: &impl Coded) -> Bytes {
+pub(super) fn encode(value: &impl Coded) -> Bytes {
     let mut out = BytesMut::with_capacity(value.size());
     value.put(&mut out);
     out.freeze()
 }
 
-fn decode<T: Coded>(bytes: Bytes) -> Result<T, DecodeError> {
+pub(super) fn decode<T: Coded>(bytes: Bytes) -> Result<T, DecodeError> {
     let mut input = Input { bytes, depth: 0 };
     let value = input.take()?;
     if input.bytes.is_empty() { Ok(value) } else { Err(DecodeError::Trailing(input.bytes.len())) }
@@ -171,19 +171,24 @@ macro_rules! structures {
 
 /// The encoding of an alternative is its number, and then its fields.
 macro_rules! alternatives {
-    ($($type:ident { $($number:literal = $variant:ident $(($($field:ident),*))?),* })*) => {$(
+    ($($type:ident {
+        $($number:literal = $variant:ident $(($($field:ident),*))? $({ $($named:ident),* })?),*
+    })*) => {$(
         impl Coded for $type {
             fn size(&self) -> usize {
                 match self {
-                    $(Self::$variant $(($($field),*))? => 1 $($(+ $field.size())*)?,)*
+                    $(Self::$variant $(($($field),*))? $({ $($named),* })? => {
+                        1 $($(+ $field.size())*)? $($(+ $named.size())*)?
+                    })*
                 }
             }
 
             fn put(&self, out: &mut impl BufMut) {
                 match self {
-                    $(Self::$variant $(($($field),*))? => {
+                    $(Self::$variant $(($($field),*))? $({ $($named),* })? => {
                         out.put_u8($number);
                         $($($field.put(out);)*)?
+                        $($($named.put(out);)*)?
                     })*
                 }
             }
@@ -192,7 +197,7 @@ macro_rules! alternatives {
                 match from.take::<u8>()? {
                     $($number => {
                         $($(let $field = from.take()?;)*)?
-                        Ok(Self::$variant $(($($field),*))?)
+                        Ok(Self::$variant $(($($field),*))? $({ $($named: from.take()?),* })?)
                     })*
                     _ => Err(DecodeError::Keys),
                 }
@@ -200,6 +205,8 @@ macro_rules! alternatives {
         }
     )*};
 }
+
+pub(super) use {alternatives, messages, structures};
 
 structures! {
     Compare { keys, relation, target }

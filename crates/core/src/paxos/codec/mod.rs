@@ -7,6 +7,7 @@
 //! | [`record`] | records of journals and logs | segment files |
 //! | [`snapshot`] | the state of a learner's log | checkpoints |
 //! | [`frame`] | messages between nodes | links |
+//! | `watch` | messages between a client node and a hub | the channels of watches |
 //!
 //! A format never changes in place. What a program of the first release would misread needs a later
 //! [`FormatVersion`](crate::types::FormatVersion): docs/PROTOCOL.md, "Format versions".
@@ -16,3 +17,4 @@ pub mod frame;
 mod kv;
 pub mod record;
 pub mod snapshot;
+mod watch;

@@ -35,7 +35,7 @@ pub(super) use self::sessions::{Session, Touch};
 
 use super::codec::command::DecodeError;
 use super::codec::snapshot::{self, LogBytes, Snapshot, StoreBytes};
-use crate::kv::{Answer, Limits, REVISIONS_SKIPPED, Refusal, Request, Store};
+use crate::kv::{Answer, Changes, Limits, REVISIONS_SKIPPED, Refusal, Request, Store};
 
 /// The outcome of one delivered command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +71,8 @@ pub struct Delivered {
     pub format: FormatVersion,
     /// The epoch that begins after it, if it is a seal.
     pub begins: Option<Box<Epoch>>,
+    /// The revisions of the keys that it has written, for the hub of the watches.
+    pub changes: Vec<Changes>,
 }
 
 impl Delivered {
@@ -234,6 +236,7 @@ impl StateMachine {
         let mut skipped = Vec::new();
         let mut deliveries = Vec::new();
         let mut begins = None;
+        let mut changes = Vec::new();
         for (position, command) in (0_u32..).zip(batch.commands()) {
             let command = match command {
                 Ok(command) => command,
@@ -263,7 +266,7 @@ impl StateMachine {
             }
             if let Operation::Keys { request } = &command.operation {
                 skipped.push(position);
-                deliveries.extend(self.request(&command, request));
+                deliveries.extend(self.request(&command, request, &mut changes));
                 continue;
             }
             let before = self.index();
@@ -288,6 +291,7 @@ impl StateMachine {
             deliveries,
             format,
             begins,
+            changes,
         })
     }
 
@@ -366,10 +370,10 @@ impl StateMachine {
         self.format = before.max(version);
         if begins(FormatVersion::KEYS) && !self.gaps().is_empty() {
             // The cluster was restored from a backup without keys. It may have had some.
-            self.change(&self.skip_revisions()).ok();
+            self.change(&self.skip_revisions(), &mut Vec::new()).ok();
         }
         if begins(FormatVersion::MANY_KEYS) {
-            self.change(&Request::Limit(Limits::raised())).ok();
+            self.change(&Request::Limit(Limits::raised()), &mut Vec::new()).ok();
         }
     }
 
@@ -387,7 +391,12 @@ impl StateMachine {
 
     /// Applies a request to the keys, unless it was delivered before. Returns `None` if nobody
     /// waits for the outcome.
-    fn request(&mut self, command: &Command, request: &Bytes) -> Option<Delivery> {
+    fn request(
+        &mut self,
+        command: &Command,
+        request: &Bytes,
+        changes: &mut Vec<Changes>,
+    ) -> Option<Delivery> {
         let deliver = |outcome, answer: Option<Answer>| {
             let (id, origin, answer) = (command.id, command.origin, answer.map(Box::new));
             Some(Delivery { id, origin, outcome, answer })
@@ -397,7 +406,7 @@ impl StateMachine {
             && !request.has_session()
         {
             // Learners have no session. If such a request comes twice, the second one does nothing.
-            self.change(request).ok();
+            self.change(request, changes).ok();
             self.jumped_ms = Jump::counted_by(command.id).unwrap_or(self.jumped_ms);
             return None;
         }
@@ -412,7 +421,7 @@ impl StateMachine {
         self.requests += 1;
         let before = self.store.revision();
         let applied = match request {
-            Some(request) => self.change(&request),
+            Some(request) => self.change(&request, changes),
             None => Err(Refusal::Malformed),
         };
         let (outcome, answer) = match applied {
@@ -443,9 +452,9 @@ impl StateMachine {
             || planted(Bug::RaiseBeforeFormat)
     }
 
-    fn change(&mut self, request: &Request) -> Result<Answer, Refusal> {
+    fn change(&mut self, request: &Request, changes: &mut Vec<Changes>) -> Result<Answer, Refusal> {
         let before = self.store.revision();
-        let answer = self.store.apply(request)?;
+        let answer = self.store.apply_recording(request, changes)?;
         self.keys_hash = self.store.chain(self.keys_hash, before);
         Ok(answer)
     }

@@ -1,0 +1,341 @@
+//! The client node's end of the watches: its streams, and the channel that carries them.
+//!
+//! `stream` has the positions and keeps the notices in order, `credit` limits their memory, and
+//! `failover` chooses the hub. `receive` handles the hub's messages.
+
+mod credit;
+mod failover;
+mod notice;
+mod receive;
+mod stream;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use self::failover::Failover;
+pub use self::notice::{Notice, Reason};
+use self::stream::{Progress, Stream, Watcher};
+use super::{ChannelId, FromHub, Settings, StreamId, ToHub, WatchId};
+use crate::kv::Watch;
+use crate::types::{Instant, LearnerId, Revision};
+
+/// Inputs of a client. Those about a stream or a watch that has ended do nothing.
+#[derive(Debug)]
+pub enum Input {
+    /// A caller has opened a stream.
+    Open {
+        /// The stream.
+        id: StreamId,
+        /// Whether it ends when no learner serves. Otherwise it waits.
+        needs_leader: bool,
+    },
+    /// The caller has gone.
+    Close(StreamId),
+    /// The caller wants a watch.
+    Create {
+        /// The watch.
+        id: WatchId,
+        /// What it wants to know.
+        watch: Watch,
+        /// Its first revision. Without one, it begins after every write that was answered before.
+        from: Option<Revision>,
+        /// After this time without an event, it gets a [`Notice::Quiet`].
+        quiet: Option<Duration>,
+    },
+    /// The caller ends a watch.
+    Cancel(WatchId),
+    /// The caller wants a [`Notice::Progress`]. Requests that wait together get one answer.
+    AskProgress(StreamId),
+    /// The caller has taken notices with so many [`Notice::bytes`], and their copies are freed.
+    Read(StreamId, u64),
+    /// The learners that have a hub, the best one first.
+    Learners(Vec<LearnerId>),
+    /// A message has arrived.
+    Received(ChannelId, FromHub),
+    /// The channel is broken, or could not be opened.
+    Disconnected(ChannelId),
+}
+
+/// What the client's host must do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// Open a channel to the hub of this learner.
+    Connect(ChannelId, LearnerId),
+    /// Close the channel.
+    Disconnect(ChannelId),
+    /// Send this message. If that fails, close the channel: it must not lose a message.
+    Send(ChannelId, ToHub),
+    /// Queue this notice for the caller. Credit limits the events in that queue. The host limits
+    /// the rest: while the queue is long, it takes no requests of the caller, and drops
+    /// [`Notice::Quiet`].
+    Tell(StreamId, Notice),
+}
+
+/// The watches of one client node. It has a channel only while it has streams.
+#[derive(Debug)]
+pub struct Client {
+    settings: Settings,
+    failover: Failover,
+    streams: BTreeMap<StreamId, Stream>,
+    /// The hub has sent all events of current watches through this revision.
+    announced: Revision,
+    /// The part of the budget that no stream has borrowed, in bytes.
+    spare: u64,
+    /// The watches that the hub has not heard of.
+    unsent: BTreeSet<WatchId>,
+    /// The watches that were sent, and that the hub has not created yet.
+    creating: BTreeSet<WatchId>,
+    /// The streams that may have credit or a request for progress to send.
+    touched: BTreeSet<StreamId>,
+    /// When to check the streams next. Absent while the client has neither streams nor channels.
+    check_at: Option<Instant>,
+}
+
+impl Client {
+    /// A client without streams, which knows no learner yet.
+    ///
+    /// # Panics
+    /// When no watch or no piece could ever be sent with these settings.
+    #[must_use]
+    pub fn new(settings: Settings) -> Self {
+        assert!(settings.credit_bytes >= 2 * settings.piece_bytes, "credit lasts for two pieces");
+        assert!(settings.batch_watches > 0, "a batch is not empty");
+        Self {
+            failover: Failover::new(&settings),
+            streams: BTreeMap::new(),
+            announced: Revision::ZERO,
+            spare: settings.budget_bytes,
+            unsent: BTreeSet::new(),
+            creating: BTreeSet::new(),
+            touched: BTreeSet::new(),
+            check_at: None,
+            settings,
+        }
+    }
+
+    /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,
+    /// call [`Client::flush`].
+    ///
+    /// # Panics
+    /// When the host uses the number of a stream or a watch twice.
+    pub fn step(&mut self, now: Instant, input: Input, out: &mut Vec<Effect>) {
+        match input {
+            Input::Open { id, needs_leader } => {
+                let known = self.streams.insert(id, Stream::new(id, needs_leader));
+                assert!(known.is_none(), "each stream has a number of its own");
+                self.touched.insert(id);
+                self.check_at.get_or_insert(now + self.settings.heartbeat);
+            }
+            Input::Close(id) => self.remove_stream(id, out),
+            Input::Create { id, watch, from, quiet } => {
+                self.on_create(id, Watcher::new(watch, from, quiet));
+            }
+            Input::Cancel(id) => {
+                if let Some(watcher) = self.watcher(id) {
+                    watcher.is_canceled = true;
+                    self.finish_cancel(now, id, out);
+                }
+            }
+            Input::AskProgress(id) => {
+                if let Some(stream) = self.touch(id).filter(|it| it.progress != Progress::Asked) {
+                    stream.progress = Progress::Wanted;
+                }
+            }
+            Input::Read(id, bytes) => {
+                if let Some(stream) = self.touch(id) {
+                    stream.on_read(now, bytes);
+                }
+            }
+            Input::Learners(learners) => self.failover.set_learners(learners),
+            Input::Received(channel, message) => self.receive(now, channel, message, out),
+            Input::Disconnected(channel) => {
+                if self.failover.on_disconnected(now, channel) {
+                    self.on_channel_lost(out);
+                }
+            }
+        }
+    }
+
+    /// Ends a round of inputs: looks for a hub, or sends it credit, watches and requests.
+    pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        if !self.streams.is_empty() {
+            self.failover.search(now, out);
+        }
+        if let Some(channel) = self.failover.serving() {
+            // Credit comes first, so that no new watch falls behind for lack of it.
+            self.send_credit(channel, out);
+            self.send_watches(channel, out);
+            self.send_progress_requests(channel, out);
+        }
+    }
+
+    /// Handles what is due at `now`. Call [`Client::flush`] afterwards.
+    pub fn tick(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        if self.check_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        if self.streams.is_empty() {
+            return self.failover.stop(out);
+        }
+        self.check_at = Some(now + self.settings.heartbeat);
+        let searching_for = self.failover.searching_for(now);
+        let has_no_leader = searching_for.is_some_and(|it| it >= self.settings.leader_timeout);
+        let channel = self.failover.serving().filter(|_| searching_for.is_none());
+        let mut ended = Vec::new();
+        for (&id, stream) in &mut self.streams {
+            if stream.stalled_for(now) >= self.settings.stall_timeout {
+                ended.push((id, Reason::Stalled));
+            } else if stream.needs_leader && has_no_leader {
+                ended.push((id, Reason::NoLeader));
+            } else if let Some(channel) = channel {
+                stream.tell_quiet(now, self.announced, out);
+                let reclaim = stream.credit.idle_loan().map(|bytes| ToHub::Reclaim(id, bytes));
+                out.extend(reclaim.map(|message| Effect::Send(channel, message)));
+            }
+        }
+        for (id, reason) in ended {
+            self.end_stream(id, reason, out);
+        }
+    }
+
+    /// When to call [`Client::tick`] next.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        let attempt_at = (!self.streams.is_empty()).then(|| self.failover.deadline());
+        self.check_at.into_iter().chain(attempt_at).min()
+    }
+
+    /// The part of the budget that streams have borrowed, in bytes.
+    #[must_use]
+    pub const fn borrowed_bytes(&self) -> u64 {
+        self.settings.budget_bytes - self.spare
+    }
+
+    fn on_create(&mut self, id: WatchId, watcher: Watcher) {
+        let Some(stream) = self.streams.get_mut(&id.stream) else { return };
+        let is_last = stream.watchers.last_key_value().is_none_or(|(last, _)| *last < id.number);
+        assert!(is_last, "the numbers of a stream's watches rise");
+        stream.watchers.insert(id.number, watcher);
+        self.unsent.insert(id);
+    }
+
+    fn send_credit(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
+        for &id in &self.touched {
+            let Some(stream) = self.streams.get_mut(&id) else { continue };
+            stream.credit.borrow(&mut self.spare, &self.settings);
+            if let Some(bytes) = stream.credit.grant(&self.settings) {
+                out.push(Effect::Send(channel, ToHub::Credit(id, bytes)));
+            }
+        }
+    }
+
+    /// Sends a batch at most, so that 50,000 watches do not keep a learner from its slots.
+    fn send_watches(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
+        while self.creating.len() < self.settings.batch_watches
+            && let Some(id) = self.unsent.pop_first()
+        {
+            let Some(watcher) = self.watcher(id) else { continue };
+            let create = ToHub::Create { id, watch: watcher.watch.clone(), from: watcher.next };
+            out.push(Effect::Send(channel, create));
+            self.creating.insert(id);
+        }
+    }
+
+    fn send_progress_requests(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
+        for id in mem::take(&mut self.touched) {
+            let stream = self.streams.get_mut(&id);
+            let Some(stream) = stream.filter(|it| it.progress == Progress::Wanted) else {
+                continue;
+            };
+            // The hub's answer covers only the watches that it knows.
+            if self.unsent.range(watches_of(id)).next().is_some() {
+                self.touched.insert(id);
+                continue;
+            }
+            stream.progress = Progress::Asked;
+            out.push(Effect::Send(channel, ToHub::AskProgress(id, stream.progress_floor())));
+        }
+    }
+
+    /// Prepares all watches for the next hub. No other hub can finish a revision that has begun.
+    fn on_channel_lost(&mut self, out: &mut Vec<Effect>) {
+        let announced = mem::take(&mut self.announced);
+        let mut interrupted = Vec::new();
+        self.creating.clear();
+        for (&id, stream) in &mut self.streams {
+            interrupted.extend(stream.unfinished_watch().map(|_| id));
+            stream.on_channel_lost(announced);
+            self.unsent
+                .extend(stream.watchers.keys().map(|&number| WatchId { stream: id, number }));
+            self.touched.insert(id);
+        }
+        for id in interrupted {
+            self.end_stream(id, Reason::Interrupted, out);
+        }
+    }
+
+    /// Ends a watch that its caller has canceled, unless it has not begun or is inside a revision.
+    fn finish_cancel(&mut self, now: Instant, id: WatchId, out: &mut Vec<Effect>) {
+        let Some(stream) = self.streams.get(&id.stream) else { return };
+        let is_due =
+            stream.watchers.get(&id.number).is_some_and(|it| it.is_canceled && it.is_created);
+        if !is_due || stream.unfinished_watch() == Some(id.number) {
+            return;
+        }
+        let revision = stream.told();
+        self.send(ToHub::Cancel(id), out);
+        self.remove_watch(now, id, revision, Notice::Canceled(id, revision), out);
+    }
+
+    /// Removes a watch, with its last notice.
+    fn remove_watch(
+        &mut self,
+        now: Instant,
+        id: WatchId,
+        revision: Revision,
+        notice: Notice,
+        out: &mut Vec<Effect>,
+    ) {
+        self.unsent.remove(&id);
+        self.creating.remove(&id);
+        let Some(stream) = self.touch(id.stream) else { return };
+        if stream.watchers.remove(&id.number).is_some() {
+            // The request may wait for the start of this watch.
+            stream.ask_progress_again();
+            stream.tell(now, revision, notice, out);
+        }
+    }
+
+    fn end_stream(&mut self, id: StreamId, reason: Reason, out: &mut Vec<Effect>) {
+        self.remove_stream(id, out);
+        out.push(Effect::Tell(id, Notice::Ended(reason)));
+    }
+
+    fn remove_stream(&mut self, id: StreamId, out: &mut Vec<Effect>) {
+        let Some(stream) = self.streams.remove(&id) else { return };
+        self.spare += stream.credit.borrowed();
+        self.touched.remove(&id);
+        for number in stream.watchers.into_keys() {
+            self.unsent.remove(&WatchId { stream: id, number });
+            self.creating.remove(&WatchId { stream: id, number });
+        }
+        self.send(ToHub::Close(id), out);
+    }
+
+    /// A stream that the next flush has to look at.
+    fn touch(&mut self, id: StreamId) -> Option<&mut Stream> {
+        let stream = self.streams.get_mut(&id)?;
+        self.touched.insert(id);
+        Some(stream)
+    }
+
+    fn send(&self, message: ToHub, out: &mut Vec<Effect>) {
+        out.extend(self.failover.serving().map(|channel| Effect::Send(channel, message)));
+    }
+}
+
+const fn watches_of(stream: StreamId) -> RangeInclusive<WatchId> {
+    WatchId { stream, number: 0 }..=WatchId { stream, number: u64::MAX }
+}

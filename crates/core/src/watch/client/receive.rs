@@ -1,0 +1,142 @@
+//! What a client node does with the messages of its hub. Those about a watch or a stream that has
+//! ended meanwhile are dropped, but their credit counts.
+
+use std::collections::BTreeMap;
+
+use super::stream::{Progress, Watcher};
+use super::{Client, Effect, Notice};
+use crate::kv::Event;
+use crate::types::{Instant, Revision};
+use crate::watch::{ChannelId, Charge, FromHub, Match, StreamId, WatchId};
+
+impl Client {
+    pub(super) fn receive(
+        &mut self,
+        now: Instant,
+        channel: ChannelId,
+        message: FromHub,
+        out: &mut Vec<Effect>,
+    ) {
+        let is_confirmed = matches!(message, FromHub::Confirmed(_));
+        if is_confirmed && self.failover.on_confirmed(now, channel, out) {
+            self.on_channel_lost(out);
+        }
+        if self.failover.serving() != Some(channel) {
+            return;
+        }
+        match message {
+            FromHub::Confirmed(revision) | FromHub::Announced(revision) => {
+                self.announced = self.announced.max(revision);
+            }
+            FromHub::Created(id, revision) => self.on_created(now, id, revision, out),
+            FromHub::Current(id, next) => self.on_moved(id, next, true),
+            FromHub::Behind(id, next) => {
+                self.on_moved(id, next, false);
+                if let Some(stream) = self.touch(id.stream) {
+                    stream.credit.on_short();
+                }
+            }
+            FromHub::Compacted { id, revision, oldest } => {
+                self.remove_watch(
+                    now,
+                    id,
+                    revision,
+                    Notice::Compacted { id, revision, oldest },
+                    out,
+                );
+            }
+            FromHub::Events { matches, charges } => {
+                for charge in charges {
+                    self.on_charged(charge);
+                }
+                self.on_events(now, matches, out);
+            }
+            FromHub::Piece { id, piece, charge } => {
+                self.on_charged(Charge { stream: id.stream, bytes: charge });
+                if let Some(stream) = self.streams.get_mut(&id.stream) {
+                    stream.on_piece(now, id, piece, out);
+                }
+                self.finish_cancel(now, id, out);
+            }
+            FromHub::Returned(id, bytes) => {
+                if let Some(stream) = self.streams.get_mut(&id) {
+                    stream.credit.on_returned(bytes, &mut self.spare);
+                    self.touched.insert(id);
+                }
+            }
+            FromHub::Progress(id, revision) => self.on_progress(now, id, revision, out),
+        }
+    }
+
+    fn on_created(&mut self, now: Instant, id: WatchId, revision: Revision, out: &mut Vec<Effect>) {
+        self.creating.remove(&id);
+        let Some(stream) = self.streams.get_mut(&id.stream) else { return };
+        // After a failover, the caller knows already.
+        let Some(watcher) = stream.watchers.get_mut(&id.number).filter(|it| !it.is_created) else {
+            return;
+        };
+        watcher.is_created = true;
+        watcher.told_at = now;
+        watcher.next.get_or_insert(revision.next());
+        stream.tell(now, revision, Notice::Created(id, revision), out);
+        self.finish_cancel(now, id, out);
+    }
+
+    /// A watch has become current, or has fallen behind.
+    fn on_moved(&mut self, id: WatchId, next: Revision, is_current: bool) {
+        if let Some(watcher) = self.watcher(id) {
+            watcher.advance(next);
+            watcher.is_current = is_current;
+        }
+    }
+
+    fn on_charged(&mut self, Charge { stream: id, bytes }: Charge) {
+        if let Some(stream) = self.streams.get_mut(&id) {
+            stream.credit.on_charged(bytes, &self.settings);
+            self.touched.insert(id);
+        }
+    }
+
+    /// Gives each watch its events of one revision.
+    fn on_events(&mut self, now: Instant, matches: Vec<Match>, out: &mut Vec<Effect>) {
+        let Some(revision) = matches.first().map(|it| it.event.entry.modified()) else { return };
+        let mut events = BTreeMap::<WatchId, Vec<Event>>::new();
+        for Match { event, watches } in matches {
+            for id in watches {
+                let Some(watcher) = self.watcher(id) else { continue };
+                events.entry(id).or_default().push(watcher.watch.view(&event));
+                watcher.advance(revision.next());
+                watcher.told_at = now;
+            }
+        }
+        for (id, events) in events {
+            if let Some(stream) = self.streams.get_mut(&id.stream) {
+                stream.tell(now, revision, Notice::Events(id, events), out);
+            }
+        }
+    }
+
+    fn on_progress(
+        &mut self,
+        now: Instant,
+        id: StreamId,
+        revision: Revision,
+        out: &mut Vec<Effect>,
+    ) {
+        self.announced = self.announced.max(revision);
+        let Some(stream) = self.touch(id).filter(|it| it.progress != Progress::NotWanted) else {
+            return;
+        };
+        if revision < stream.progress_floor() {
+            // A watch with a later start was created after the request.
+            stream.ask_progress_again();
+            return;
+        }
+        stream.progress = Progress::NotWanted;
+        stream.tell(now, revision, Notice::Progress(revision), out);
+    }
+
+    pub(super) fn watcher(&mut self, id: WatchId) -> Option<&mut Watcher> {
+        self.streams.get_mut(&id.stream)?.watchers.get_mut(&id.number)
+    }
+}

@@ -1,0 +1,125 @@
+//! Sends one revision to the watches that it matches. Current watches and those that catch up get
+//! their events in the same way.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::index::Index;
+use super::stream::WatchKey;
+use super::transfer::Transfer;
+use super::{Effect, Hub};
+use crate::kv::{Changes, Event};
+use crate::watch::{ChannelId, Charge, FromHub, Match, StreamId, bytes};
+
+/// The events of a revision that one watch gets.
+#[derive(Debug, Default)]
+struct Selection {
+    /// Where they are in the revision.
+    positions: Vec<usize>,
+    /// The credit that they use.
+    bytes: u64,
+    with_previous: bool,
+}
+
+/// The message with the events of a revision for one channel, while it is put together.
+#[derive(Debug, Default)]
+struct Message {
+    matches: BTreeMap<usize, Match>,
+    charges: BTreeMap<StreamId, u64>,
+}
+
+impl Hub {
+    /// Sends a revision to the watches in `index`: whole if their credit allows it, else in pieces.
+    ///
+    /// Returns the watches whose streams can take neither. They have left the index, and continue
+    /// at this revision.
+    pub(super) fn offer(
+        &mut self,
+        changes: &Arc<Changes>,
+        index: &mut Index<WatchKey>,
+        out: &mut Vec<Effect>,
+    ) -> Vec<WatchKey> {
+        let (selections, too_large) = self.select(changes, index);
+        send_whole(&changes.events, selections, out);
+        let mut stopped = Vec::new();
+        for key in too_large {
+            let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
+            let is_ready = stream.is_ready(&self.settings);
+            let Some(watcher) = stream.watchers.get_mut(&key.number) else { continue };
+            if !is_ready {
+                watcher.next = changes.revision;
+                stopped.push(key);
+                continue;
+            }
+            index.insert(&watcher.watch.keys, key);
+            let (transfer, piece) =
+                Transfer::begin(key.number, &watcher.watch, changes, &self.settings);
+            out.push(key.stream.send(FromHub::Piece { id: key.id(), piece, charge: 0 }));
+            stream.transfer = Some(transfer);
+            stream.send_pieces(key.stream, &self.settings, out);
+        }
+        stopped
+    }
+
+    /// Finds the events of each watch, and charges its stream. Also returns the watches whose
+    /// events exceed the credit. These leave the index at once, so that a deletion of a million
+    /// keys is not matched against them a million times.
+    fn select(
+        &mut self,
+        changes: &Changes,
+        index: &mut Index<WatchKey>,
+    ) -> (BTreeMap<WatchKey, Selection>, Vec<WatchKey>) {
+        let mut selections = BTreeMap::<WatchKey, Selection>::new();
+        let (mut too_large, mut matching) = (Vec::new(), Vec::new());
+        for (position, event) in changes.events.iter().enumerate() {
+            matching.clear();
+            matching.extend(index.matching(event.entry.key().as_bytes()));
+            for &key in &matching {
+                let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
+                let Some(watcher) = stream.watchers.get(&key.number) else { continue };
+                if changes.revision < watcher.next || !watcher.watch.wants(&event.entry) {
+                    continue;
+                }
+                let with_previous = watcher.watch.with_previous;
+                let cost = bytes(if with_previous { event.bytes() } else { event.entry.bytes() });
+                if stream.can_take(cost) {
+                    stream.credit -= cost;
+                    let selection = selections.entry(key).or_default();
+                    selection.positions.push(position);
+                    selection.bytes += cost;
+                    selection.with_previous = with_previous;
+                } else {
+                    index.remove(&watcher.watch.keys, key);
+                    stream.credit += selections.remove(&key).map_or(0, |it| it.bytes);
+                    too_large.push(key);
+                }
+            }
+        }
+        (selections, too_large)
+    }
+}
+
+/// Sends one message on each channel, with each event once.
+fn send_whole(events: &[Event], selections: BTreeMap<WatchKey, Selection>, out: &mut Vec<Effect>) {
+    let mut messages = BTreeMap::<ChannelId, Message>::new();
+    for (key, selection) in selections {
+        let message = messages.entry(key.stream.channel).or_default();
+        *message.charges.entry(key.stream.id).or_default() += selection.bytes;
+        for position in selection.positions {
+            let Some(Event { entry, previous }) = events.get(position) else { continue };
+            let found = message.matches.entry(position).or_insert_with(|| Match {
+                event: Event { entry: entry.clone(), previous: None },
+                watches: Vec::new(),
+            });
+            found.watches.push(key.id());
+            if selection.with_previous && found.event.previous.is_none() {
+                found.event.previous.clone_from(previous);
+            }
+        }
+    }
+    for (channel, Message { matches, charges }) in messages {
+        let matches = matches.into_values().collect();
+        let charges = charges.into_iter().map(|(stream, bytes)| Charge { stream, bytes }).collect();
+        out.push(Effect::Send(channel, FromHub::Events { matches, charges }));
+    }
+}

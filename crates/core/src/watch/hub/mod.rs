@@ -1,0 +1,277 @@
+//! The learner's end of the watches. It has no queue of events, and never waits for a caller.
+//!
+//! `index` finds the watches of a key, and `matching` sends them a revision, whole or through a
+//! `transfer`. `catch_up` reads the history. `rounds` counts the confirmations by a quorum.
+
+mod catch_up;
+mod index;
+mod matching;
+mod rounds;
+mod stream;
+mod transfer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+
+use self::index::Index;
+use self::rounds::{Round, Rounds};
+use self::stream::{Requested, Stream, StreamKey, WatchKey, Watcher};
+use super::{ChannelId, FromHub, Settings, ToHub};
+use crate::kv::{Changes, Store};
+use crate::types::{Bug, Instant, Revision, planted};
+
+/// Inputs of a hub.
+#[derive(Debug)]
+pub enum Input {
+    /// A client node has opened a channel.
+    Connected(ChannelId),
+    /// The channel is closed, or broken.
+    Disconnected(ChannelId),
+    /// A message has arrived.
+    Received(ChannelId, ToHub),
+    /// The learner has applied the next revision. The hub needs every one, in order.
+    Applied(Changes),
+    /// The learner continues after a snapshot of another learner.
+    Restored,
+    /// The read of [`Effect::Confirm`] is ready.
+    Confirmed,
+}
+
+/// What the hub's host must do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// Send this message. If that fails, close the channel: it must not lose a message.
+    Send(ChannelId, FromHub),
+    /// Begin a linearizable read, and never give it up. The next one comes when this one is ready.
+    Confirm,
+}
+
+/// The watches that one learner serves.
+#[derive(Debug)]
+pub struct Hub {
+    settings: Settings,
+    /// Current watches have got everything through this revision.
+    revision: Revision,
+    channels: BTreeMap<ChannelId, Channel>,
+    streams: BTreeMap<StreamKey, Stream>,
+    /// The current watches.
+    current: Index<WatchKey>,
+    /// The streams that a flush has to look at. One that only waits for credit is not among them.
+    busy: BTreeSet<StreamKey>,
+    /// The first revision after the page of the history that was read last.
+    page_end: Revision,
+    rounds: Rounds,
+    heartbeat_at: Instant,
+}
+
+/// What a client node has been told.
+#[derive(Debug)]
+struct Channel {
+    /// The first round that it has not heard of, and that began after it had connected.
+    round: Round,
+    /// The last revision that was announced.
+    announced: Revision,
+}
+
+impl Hub {
+    /// A hub without channels.
+    ///
+    /// # Panics
+    /// When pieces or pages are empty by these settings.
+    #[must_use]
+    pub fn new(settings: Settings) -> Self {
+        assert!(settings.piece_bytes > 0, "a piece is not empty");
+        assert!(settings.page_changes > 0, "a page is not empty");
+        Self {
+            settings,
+            revision: Revision::ZERO,
+            channels: BTreeMap::new(),
+            streams: BTreeMap::new(),
+            current: Index::default(),
+            busy: BTreeSet::new(),
+            page_end: Revision::ZERO,
+            rounds: Rounds::default(),
+            heartbeat_at: Instant::default(),
+        }
+    }
+
+    /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,
+    /// call [`Hub::flush`].
+    pub fn step(&mut self, input: Input, out: &mut Vec<Effect>) {
+        match input {
+            Input::Connected(id) => {
+                let channel = Channel { round: self.rounds.request(), announced: Revision::ZERO };
+                self.channels.insert(id, channel);
+            }
+            Input::Disconnected(id) => self.on_disconnected(id),
+            Input::Received(id, message) if self.channels.contains_key(&id) => {
+                self.receive(id, message, out);
+            }
+            Input::Received(..) => {}
+            Input::Applied(changes) => self.on_applied(changes, out),
+            Input::Restored if planted(Bug::CurrentAcrossSnapshot) => {}
+            Input::Restored => self.demote_all(out),
+            Input::Confirmed => self.rounds.end(),
+        }
+    }
+
+    /// Ends a round of inputs. `store` has the keys after everything that the hub was told of.
+    ///
+    /// # Panics
+    /// When the store is older than that.
+    pub fn flush(&mut self, store: &Store, out: &mut Vec<Effect>) {
+        assert!(store.revision() >= self.revision, "revisions only rise");
+        // A snapshot or an import moves the revision without changes.
+        self.revision = store.revision();
+        self.announce(store, out);
+        for key in self.busy.clone() {
+            self.create_watches(key, out);
+        }
+        self.catch_up(store, out);
+        for key in mem::take(&mut self.busy) {
+            self.answer_progress(key, out);
+            if self.streams.get(&key).is_some_and(|stream| stream.is_busy(&self.settings)) {
+                self.busy.insert(key);
+            }
+        }
+        if self.rounds.begin() {
+            out.push(Effect::Confirm);
+        }
+    }
+
+    /// Handles what is due at `now`. Call [`Hub::flush`] afterwards.
+    pub fn tick(&mut self, now: Instant) {
+        if now < self.heartbeat_at || self.channels.is_empty() {
+            return;
+        }
+        self.heartbeat_at = now + self.settings.heartbeat;
+        if planted(Bug::ConfirmWhileCutOff) {
+            self.rounds.end();
+        }
+        self.rounds.request();
+    }
+
+    /// When to call [`Hub::tick`] next. This is in the past while watches can catch up.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        let mut busy = self.busy.iter().filter_map(|key| self.streams.get(key));
+        if busy.any(|stream| stream.can_catch_up(&self.settings)) {
+            return Some(Instant::default());
+        }
+        (!self.channels.is_empty()).then_some(self.heartbeat_at)
+    }
+
+    fn receive(&mut self, channel: ChannelId, message: ToHub, out: &mut Vec<Effect>) {
+        let key = StreamKey { channel, id: message.stream() };
+        self.busy.insert(key);
+        let stream = self.streams.entry(key).or_default();
+        match message {
+            ToHub::Create { id, watch, from } => {
+                let round = if from.is_some() { Round::default() } else { self.rounds.request() };
+                stream.requested.push_back(Requested { number: id.number, watch, from, round });
+            }
+            ToHub::Cancel(id) => self.remove_watch(key.watch(id.number)),
+            ToHub::Close(_) => self.remove_stream(key),
+            ToHub::Credit(_, bytes) => {
+                stream.credit = stream.credit.saturating_add(bytes);
+                stream.send_pieces(key, &self.settings, out);
+            }
+            ToHub::Reclaim(id, bytes) => {
+                let bytes = bytes.min(stream.credit);
+                stream.credit -= bytes;
+                out.push(key.send(FromHub::Returned(id, bytes)));
+            }
+            ToHub::AskProgress(_, floor) => stream.progress = Some(floor),
+        }
+    }
+
+    fn on_disconnected(&mut self, channel: ChannelId) {
+        self.channels.remove(&channel);
+        let keys = self.streams.keys().copied().filter(|key| key.channel == channel);
+        for key in keys.collect::<Vec<_>>() {
+            self.remove_stream(key);
+        }
+    }
+
+    fn on_applied(&mut self, changes: Changes, out: &mut Vec<Effect>) {
+        assert!(changes.revision > self.revision, "the hub gets each revision once");
+        if planted(Bug::CurrentReadsHistory) {
+            self.demote_all(&mut Vec::new());
+        }
+        self.revision = changes.revision;
+        if self.current.is_empty() {
+            return;
+        }
+        let mut current = mem::take(&mut self.current);
+        let stopped = self.offer(&Arc::new(changes), &mut current, out);
+        self.current = current;
+        for key in stopped {
+            self.demote(key, self.revision, out);
+        }
+    }
+
+    fn demote_all(&mut self, out: &mut Vec<Effect>) {
+        for key in mem::take(&mut self.current).into_watches() {
+            self.demote(key, self.revision.next(), out);
+        }
+    }
+
+    /// Tells the channels of a round that has ended. Between rounds, it announces the revision only
+    /// if a compaction has passed their positions: a failover would end their watches then.
+    fn announce(&mut self, store: &Store, out: &mut Vec<Effect>) {
+        let ended = self.rounds.ended();
+        for (&id, channel) in &mut self.channels {
+            let message = if channel.round <= ended {
+                channel.round = ended.next();
+                FromHub::Confirmed(self.revision)
+            } else if channel.announced.next() < store.compacted() {
+                FromHub::Announced(self.revision)
+            } else {
+                continue;
+            };
+            channel.announced = self.revision;
+            out.push(Effect::Send(id, message));
+        }
+    }
+
+    /// Creates the watches of a stream that wait for no round any more.
+    fn create_watches(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
+        let ended = self.rounds.ended();
+        while let Some(stream) = self.streams.get_mut(&key)
+            && stream.requested.front().is_some_and(|it| it.round <= ended)
+            && let Some(Requested { number, watch, from, .. }) = stream.requested.pop_front()
+        {
+            let next = from.unwrap_or(self.revision.next());
+            stream.watchers.insert(number, Watcher { watch, next });
+            stream.behind.insert(number);
+            out.push(key.send(FromHub::Created(key.watch(number).id(), self.revision)));
+            self.promote(key.watch(number), out);
+        }
+    }
+
+    fn answer_progress(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
+        let Some(stream) = self.streams.get_mut(&key) else { return };
+        let is_current = stream.is_current() || planted(Bug::ProgressOvertakes);
+        if stream.progress.take_if(|floor| is_current && *floor <= self.revision).is_some() {
+            out.push(key.send(FromHub::Progress(key.id, self.revision)));
+        }
+    }
+
+    fn watcher(&mut self, key: WatchKey) -> Option<&mut Watcher> {
+        self.streams.get_mut(&key.stream)?.watchers.get_mut(&key.number)
+    }
+
+    fn remove_watch(&mut self, key: WatchKey) {
+        let removed = self.streams.get_mut(&key.stream).and_then(|it| it.remove(key.number));
+        if let Some(watcher) = removed {
+            self.current.remove(&watcher.watch.keys, key);
+        }
+    }
+
+    fn remove_stream(&mut self, key: StreamKey) {
+        for (number, watcher) in self.streams.remove(&key).unwrap_or_default().watchers {
+            self.current.remove(&watcher.watch.keys, key.watch(number));
+        }
+    }
+}

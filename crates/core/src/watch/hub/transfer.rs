@@ -1,0 +1,94 @@
+//! Cuts one revision into pieces for one watch.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::kv::{Changes, Entry, Event, Watch};
+use crate::watch::{Outline, Piece, Settings, bytes};
+
+/// A revision that is on its way. The transfer holds it, so no compaction can interrupt it.
+#[derive(Debug)]
+pub(super) struct Transfer {
+    number: u64,
+    watch: Watch,
+    changes: Arc<Changes>,
+    /// Where the next event that the watch wants is in `changes`.
+    next: usize,
+    /// What is left of the values of the outlined event.
+    values: VecDeque<Bytes>,
+}
+
+/// Lets pieces share the memory of a value.
+struct SharedValue(Entry);
+
+impl AsRef<[u8]> for SharedValue {
+    fn as_ref(&self) -> &[u8] {
+        self.0.value()
+    }
+}
+
+impl Transfer {
+    /// Begins a transfer to the watch with this number. Also returns the first piece.
+    pub(super) fn begin(
+        number: u64,
+        watch: &Watch,
+        changes: &Arc<Changes>,
+        settings: &Settings,
+    ) -> (Self, Piece) {
+        let wanted = changes.events.iter().filter(|event| watch.wants(&event.entry));
+        let encoded_len = wanted.map(|event| bytes((settings.encoded_len)(&watch.view(event))));
+        let begin = Piece::Begin { revision: changes.revision, encoded_len: encoded_len.sum() };
+        let (watch, changes) = (watch.clone(), Arc::clone(changes));
+        let mut transfer = Self { number, watch, changes, next: 0, values: VecDeque::new() };
+        transfer.advance_to(0);
+        (transfer, begin)
+    }
+
+    /// The number of its watch.
+    pub(super) const fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Whether only [`Piece::End`] is left.
+    pub(super) fn is_sent(&self) -> bool {
+        self.values.is_empty() && self.next == self.changes.events.len()
+    }
+
+    /// The next piece, with at most `bytes_max` bytes unless its key is longer.
+    pub(super) fn next_piece(&mut self, bytes_max: u64) -> Piece {
+        let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+        if let Some(value) = self.values.front_mut() {
+            let part = value.split_to(value.len().min(bytes_max));
+            self.values.retain(|value| !value.is_empty());
+            return Piece::Value(part);
+        }
+        let (mut events, mut left) = (Vec::new(), bytes_max);
+        while let Some(event) = self.peek().filter(|event| event.bytes() <= left) {
+            left -= event.bytes();
+            events.push(event);
+            self.advance_to(self.next + 1);
+        }
+        if !events.is_empty() {
+            return Piece::Events(events);
+        }
+        let Some(event) = self.peek() else { return Piece::End };
+        self.advance_to(self.next + 1);
+        let outline = Outline::of(&event);
+        let entries = [event.entry].into_iter().chain(event.previous);
+        let values = entries.map(|entry| Bytes::from_owner(SharedValue(entry)));
+        self.values.extend(values.filter(|value| !value.is_empty()));
+        Piece::Outline(outline)
+    }
+
+    fn peek(&self) -> Option<Event> {
+        self.changes.events.get(self.next).map(|event| self.watch.view(event))
+    }
+
+    /// Moves to the first wanted event from `start` on.
+    fn advance_to(&mut self, start: usize) {
+        let rest = self.changes.events.get(start..).unwrap_or_default();
+        self.next = start + rest.iter().take_while(|it| !self.watch.wants(&it.entry)).count();
+    }
+}

@@ -1,0 +1,118 @@
+//! Tests of how a client node moves its watches to another learner.
+
+use super::*;
+
+fn learners_in_use(cluster: &Cluster) -> Vec<usize> {
+    cluster.channels.values().copied().collect()
+}
+
+#[test]
+fn watches_leave_a_learner_that_is_cut_off_and_miss_nothing() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.watch(stream, "a", None);
+    cluster.apply(&[put("a", 1)]);
+
+    cluster.learners[0].is_connected = false;
+    cluster.apply(&[put("a", 1)]);
+    cluster.wait(SECOND);
+
+    assert_eq!(learners_in_use(&cluster), [1]);
+    assert_eq!(cluster.read_revisions(stream), [2, 3]);
+}
+
+#[test]
+fn an_idle_watch_survives_a_failover_right_after_a_compaction() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.watch(stream, "a", None);
+    cluster.apply(&[put("b", 1), put("b", 1), compact(3)]);
+
+    cluster.break_channels(0);
+    cluster.apply(&[put("a", 1)]);
+
+    assert_eq!(cluster.read_revisions(stream), [4]);
+}
+
+#[test]
+fn a_watch_that_is_catching_up_continues_at_its_own_position() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.watch(stream, "a", None);
+    cluster.apply(&vec![put("a", 1_000); 100]);
+    cluster.wait(SECOND);
+
+    cluster.break_channels(0);
+    cluster.settle();
+
+    assert_eq!(cluster.read_revisions(stream), (2..=101).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_old_channel_stays_until_another_learner_confirms() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.watch(stream, "a", None);
+    cluster.sent.clear();
+
+    cluster.learners.iter_mut().for_each(|learner| learner.is_connected = false);
+    cluster.wait(SECOND);
+    assert_eq!(learners_in_use(&cluster), [0, 1]);
+
+    cluster.learners[0].is_connected = true;
+    cluster.apply(&[put("a", 1)]);
+    assert_eq!(learners_in_use(&cluster), [0]);
+    assert_eq!(cluster.sent, []);
+    assert_eq!(cluster.read_revisions(stream), [2]);
+}
+
+#[test]
+fn a_failover_in_the_middle_of_a_revision_ends_the_stream() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.watch(stream, "a", None);
+    cluster.apply(&[put("a", 1 << 20)]);
+
+    cluster.break_channels(0);
+    cluster.settle();
+
+    assert_eq!(cluster.read(stream).pop(), Some(Notice::Ended(Reason::Interrupted)));
+}
+
+#[test]
+fn without_a_quorum_only_the_streams_that_need_a_leader_end() {
+    let mut cluster = Cluster::new();
+    let (ends, waits) = (cluster.open_with(true), cluster.open());
+
+    // A pause of this node alone is no reason.
+    cluster.now = cluster.now + SECOND * 10;
+    cluster.settle();
+    assert_eq!(cluster.read(ends), []);
+
+    cluster.learners.iter_mut().for_each(|learner| learner.is_connected = false);
+    cluster.wait(SECOND * 5);
+    assert_eq!(cluster.read(ends), [Notice::Ended(Reason::NoLeader)]);
+    assert_eq!(cluster.read(waits), []);
+}
+
+#[test]
+fn fifty_thousand_watches_move_in_batches_and_all_get_the_next_event() {
+    let mut cluster = Cluster::new();
+    let streams: Vec<StreamId> = (0..100).map(|_| cluster.open()).collect();
+    for &stream in streams.iter().cycle().take(50_000) {
+        cluster.request(stream, "a", None);
+    }
+    cluster.settle();
+    assert!(streams.iter().all(|stream| cluster.read(*stream).len() == 500));
+    cluster.sent.clear();
+
+    cluster.break_channels(0);
+    cluster.run_client();
+    cluster.run_learner(1);
+    cluster.run_client();
+    let is_create = |it: &&ToHub| matches!(it, ToHub::Create { .. });
+    assert_eq!(cluster.sent.iter().filter(is_create).count(), 1_000);
+
+    cluster.apply(&[put("a", 100)]);
+    assert!(streams.iter().all(|stream| cluster.read_revisions(*stream) == [2; 500]));
+}
