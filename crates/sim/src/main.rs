@@ -194,4 +194,5 @@ fn tell(summary: &Summary) {
         summary.total.restores,
         summary.total.faults,
     );
+    println!("watches: {:?}", summary.total.watches);
 }

@@ -36,6 +36,8 @@ pub struct Counters {
     pub slots: u64,
     /// Snapshots that learners took from each other.
     pub restores: u64,
+    /// What callers of watches were told, and what happened to their hubs, by kind.
+    pub watches: BTreeMap<&'static str, u64>,
 }
 
 /// The result of a run.

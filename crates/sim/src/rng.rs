@@ -35,6 +35,8 @@ pub(crate) enum Of {
     Gossip(NodeId, u64),
     /// One time that somebody looks for changes of keys, by its number.
     Look(u64),
+    /// The settings, channels and callers of the watches.
+    Watches,
 }
 
 /// A generator: `SplitMix64` (Steele, Lea and Flood, 2014), since one is made for every message.
@@ -75,6 +77,7 @@ impl SimRng {
             Of::Heal => (7, 0, 0),
             Of::Gossip(id, number) => (8, u64::from(id.get()), number),
             Of::Look(number) => (9, 0, number),
+            Of::Watches => (10, 0, 0),
         };
         Self(seed).fork(kind << 16 | which).fork(number)
     }

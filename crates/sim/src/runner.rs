@@ -139,6 +139,9 @@ fn summarise(reports: Vec<Report>, took: Duration) -> Summary {
         for (kind, count) in counters.faults {
             *total.faults.entry(kind).or_default() += count;
         }
+        for (kind, count) in counters.watches {
+            *total.watches.entry(kind).or_default() += count;
+        }
         failures.extend(report.violation.map(|violation| (report.plan.seed, violation)));
     }
     failures.sort_by_key(|(seed, _)| *seed);

@@ -118,6 +118,8 @@ pub enum Kind {
     Answers,
     /// A node is asked by the gossip of another.
     Gossips,
+    /// The caller of a watch asks for something, or is told something.
+    Watches,
 }
 
 /// The record of a run.
@@ -235,6 +237,7 @@ impl Kind {
             Self::Serves => 33,
             Self::Names => 34,
             Self::Answers => 35,
+            Self::Watches => 36,
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::disk::Disk;
 use crate::faults::Budget;
 use crate::gossip::Word;
 use crate::host::{Arrival, Host, Output, SharedDisk, ids};
-use crate::kv::KvCallers;
+use crate::kv::{KvCallers, WatchStep};
 use crate::links::speaks_to;
 use crate::machines::shares_processes;
 use crate::member_file::MemberFiles;
@@ -99,6 +99,8 @@ pub(crate) enum Happening {
     FileArrives(NodeId),
     /// The proposers compare their files.
     CompareFiles,
+    /// Something happens to a hub, a channel or a caller of the watches.
+    Watch(WatchStep),
     /// Faults end.
     Heal,
     /// The cluster has had time to recover.
@@ -407,6 +409,7 @@ impl World {
             Happening::ReadForgotten { learner, token } => self.on_read_forgotten(learner, token),
             Happening::FileArrives(id) => self.on_file_arrives(id),
             Happening::CompareFiles => self.on_compare_files(),
+            Happening::Watch(step) => self.on_watch_step(step),
             Happening::Heal => self.on_heal(),
             Happening::Probe => self.on_probe(),
             Happening::ProbeAgain(gateway) => self.probe_again(gateway),
@@ -545,6 +548,7 @@ impl World {
     }
 
     fn carry_out(&mut self, id: NodeId, out: Vec<Output>) {
+        self.show_hub(id, &out);
         for output in out {
             match output {
                 Output::Send(epoch, outbound) => self.send(id, epoch, outbound),
@@ -754,6 +758,7 @@ impl World {
             self.break_link(Route { from: other, to: id });
         }
         self.on_gateway_stopped(id);
+        self.stop_watches(id);
         self.crash_neighbours(id);
     }
 

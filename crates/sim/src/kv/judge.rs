@@ -43,7 +43,7 @@ struct Life {
 #[derive(Debug)]
 pub(super) struct Judge {
     log: StateMachine,
-    model: Model,
+    pub(super) model: Model,
     /// What became of each request when it was applied first.
     settled: BTreeMap<CommandId, Outcome>,
     /// What each transaction answered then.
@@ -62,7 +62,11 @@ pub(super) struct Judge {
     pub(super) ended: u64,
 }
 
-fn check(holds: bool, rule: &'static str, detail: impl FnOnce() -> String) -> Result<(), Broken> {
+pub(super) fn check(
+    holds: bool,
+    rule: &'static str,
+    detail: impl FnOnce() -> String,
+) -> Result<(), Broken> {
     if holds { Ok(()) } else { Err((rule, detail())) }
 }
 
@@ -305,16 +309,13 @@ impl Judge {
             }
         };
         let Events { events, next, .. } = events;
-        let seen = events.iter().map(|event| {
-            let entry = Some(event.entry.clone()).filter(|entry| !entry.is_deletion());
-            (event.entry.modified(), event.entry.key().as_bytes().to_vec(), entry)
-        });
-        let mut seen: Vec<_> = seen.collect();
-        let is_ordered = seen.is_sorted_by_key(|(revision, ..)| *revision);
+        let mut seen: Vec<_> = events.iter().map(|event| &event.entry).collect();
+        let is_ordered = seen.is_sorted_by_key(|entry| entry.modified());
         // Within a revision, the order is that of the operations.
-        seen.sort_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
-        let mut expected = self.model.changes(from, *next);
-        expected.retain(|(_, key, _)| watch.keys.contains(key));
+        seen.sort_by_key(|entry| (entry.modified(), entry.key()));
+        let expected = self.model.events_from(from).take_while(|(revision, _)| revision < next);
+        let mut expected: Vec<_> = expected.flat_map(|(_, it)| it).map(|it| &it.entry).collect();
+        expected.retain(|entry| watch.keys.contains(entry.key().as_bytes()));
         check(
             is_ordered && *next >= from && seen == expected,
             "a watch sees every change once",

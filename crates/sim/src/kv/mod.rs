@@ -1,10 +1,12 @@
 //! The callers of the keys: they send transactions, hold leases and locks, and watch. In one run of
 //! three they are there beside the callers of the list.
 //!
-//! `judge` checks what they see, against the simple `model`.
+//! `judge` checks what they see, against the simple `model`. The watchers here poll the history,
+//! as the daemon does. `watches` runs the hubs and clients that are to replace that.
 
 mod judge;
 mod model;
+mod watches;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,6 +21,9 @@ use paxosd_core::types::{CommandId, Instant, LogLimits, NodeId, Revision};
 use rand::RngExt;
 
 use self::judge::{Broken, Judge};
+pub(crate) use self::watches::WatchStep;
+use self::watches::Watches;
+pub(crate) use self::watches::directed::progress_does_not_fall_at_a_failover;
 use crate::host::{Arrival, Host};
 use crate::network::Route;
 use crate::oracle::OperationId;
@@ -77,6 +82,7 @@ pub(crate) struct KvCallers {
     held: BTreeMap<NodeId, LeaseId>,
     watchers: BTreeMap<NodeId, Watcher>,
     looks: u64,
+    watches: Watches,
 }
 
 impl KvCallers {
@@ -88,6 +94,7 @@ impl KvCallers {
             held: BTreeMap::new(),
             watchers: BTreeMap::new(),
             looks: 0,
+            watches: Watches::of(seed),
         })
     }
 
@@ -109,7 +116,8 @@ impl KvCallers {
     /// The watchers that have not seen everything.
     pub(crate) fn missing(&self) -> Vec<String> {
         let late = self.watchers.iter().filter(|(_, it)| !self.judge.has_seen_all(it.next));
-        late.map(|(gateway, it)| format!("changes from {} on at {gateway}", it.next)).collect()
+        let late = late.map(|(gateway, it)| format!("changes from {} on at {gateway}", it.next));
+        late.chain(self.watches.missing(&self.judge)).collect()
     }
 }
 
@@ -147,7 +155,8 @@ impl World {
             (4 | 5, Some(lease)) => (Asked::Lock(lease), Request::Txn(lock(lease))),
             (6, Some(lease)) if rng.random_bool(0.3) => (Asked::Other, Request::Revoke(lease)),
             (7, _) if rng.random_bool(0.3) => {
-                (Asked::Other, Request::Compact(Revision::new(floor.get().saturating_sub(10))))
+                let kept = if rng.random_bool(0.5) { 10 } else { 0 };
+                (Asked::Other, Request::Compact(Revision::new(floor.get().saturating_sub(kept))))
             }
             // An import, of a file that is a little ahead or behind.
             (8, _) if rng.random_bool(0.1) => {
@@ -240,6 +249,7 @@ impl World {
 
     /// The watcher of a gateway looks for changes now and then.
     pub(crate) fn on_look(&mut self, gateway: NodeId) {
+        self.use_watches(gateway);
         let mut rng = self.look(gateway);
         self.schedule(rng.millis(40..=300), Happening::Look(gateway));
     }
@@ -318,8 +328,10 @@ fn transaction(number: u64, lease: Option<LeaseId>, newest: Revision, rng: &mut 
     let mut name = || NAMES.get(rng.random_range(0..NAMES.len())).copied().unwrap_or("a");
     let (first, second) = (name(), name());
     let lease = lease.filter(|_| rng.random_bool(0.3)).map_or(Attach::None, Attach::To);
+    // Some values are too long for one piece of a watch.
+    let width = if rng.random_bool(0.4) { rng.random_range(0..=600) } else { 0 };
     let put = |key: &'static str| {
-        let put = Put::new(key, number.to_string());
+        let put = Put::new(key, format!("{number:.<width$}"));
         Op::Put(Put { lease, returns_previous: true, ..put })
     };
     let all = Op::Range(Range::of(KeyRange::prefix("dir/".into())));

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use paxosd_core::kv::{
-    Attach, Compare, Delete, DeleteAnswer, Entry, Head, Key, KeyRange, LeaseId, Op, OpAnswer, Put,
-    Range, RangeAnswer, Refusal, Relation, Target, Txn, TxnAnswer,
+    Attach, Compare, Delete, DeleteAnswer, Entry, Event, Head, Key, KeyRange, LeaseId, Op,
+    OpAnswer, Put, Range, RangeAnswer, Refusal, Relation, Target, Txn, TxnAnswer,
 };
 use paxosd_core::types::Revision;
 
@@ -18,6 +18,8 @@ pub(super) type State = BTreeMap<Vec<u8>, Entry>;
 pub(super) struct Model {
     /// The state after each revision.
     states: BTreeMap<Revision, State>,
+    /// What each revision has changed, in the order of the keys.
+    events: BTreeMap<Revision, Vec<Event>>,
     pub(super) compacted: Revision,
     pub(super) leases: BTreeSet<LeaseId>,
 }
@@ -25,7 +27,7 @@ pub(super) struct Model {
 impl Model {
     pub(super) fn new() -> Self {
         let states = BTreeMap::from([(Revision::FIRST, State::new())]);
-        Self { states, compacted: Revision::ZERO, leases: BTreeSet::new() }
+        Self { states, events: BTreeMap::new(), compacted: Revision::ZERO, leases: BTreeSet::new() }
     }
 
     pub(super) fn revision(&self) -> Revision {
@@ -68,9 +70,7 @@ impl Model {
                 Op::Txn(_) => unreachable!("no caller asks for this"),
             });
         }
-        if after != *before {
-            self.states.insert(next, after);
-        }
+        self.commit(after);
         Ok(TxnAnswer { succeeded, answers })
     }
 
@@ -96,32 +96,29 @@ impl Model {
         self.leases.remove(&lease);
         let mut state = self.newest().clone();
         state.retain(|_, entry| entry.head().lease != Some(lease));
-        if state != *self.newest() {
-            self.states.insert(self.revision().next(), state);
+        self.commit(state);
+    }
+
+    /// Makes `after` the state of the next revision, unless nothing has changed.
+    fn commit(&mut self, after: State) {
+        let (before, revision) = (self.newest(), self.revision().next());
+        let keys: BTreeSet<&Vec<u8>> = before.keys().chain(after.keys()).collect();
+        let changed = keys.into_iter().filter(|key| before.get(*key) != after.get(*key));
+        let events = changed.map(|key| {
+            let deletion = || Entry::deletion(Key::new(key), revision);
+            let entry = after.get(key).cloned().unwrap_or_else(deletion);
+            Event { entry, previous: before.get(key).cloned() }
+        });
+        let events: Vec<Event> = events.collect();
+        if !events.is_empty() {
+            self.events.insert(revision, events);
+            self.states.insert(revision, after);
         }
     }
 
-    /// What the revisions from `from` on and before `until` have changed, in order. A key that was
-    /// deleted has no entry.
-    pub(super) fn changes(
-        &self,
-        from: Revision,
-        until: Revision,
-    ) -> Vec<(Revision, Vec<u8>, Option<Entry>)> {
-        let mut changes = Vec::new();
-        let mut before = self.states.range(..from).next_back().map(|(_, state)| state);
-        for (&revision, after) in self.states.range(from..until.max(from)) {
-            let known = before.into_iter().flat_map(BTreeMap::keys);
-            let keys: BTreeSet<&Vec<u8>> = known.chain(after.keys()).collect();
-            for key in keys {
-                let now = after.get(key);
-                if before.and_then(|state| state.get(key)) != now {
-                    changes.push((revision, key.clone(), now.cloned()));
-                }
-            }
-            before = Some(after);
-        }
-        changes
+    /// What each revision from `from` on has changed, in order.
+    pub(super) fn events_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Event])> {
+        self.events.range(from..).map(|(revision, events)| (*revision, events.as_slice()))
     }
 
     /// Forgets states that nobody can ask about.

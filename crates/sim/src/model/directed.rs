@@ -29,6 +29,7 @@ use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
 use crate::disk::{Disk, SimStorage};
+use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
 
 /// A case, and the bug that it shows.
@@ -56,6 +57,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::FormWithoutLearners, play: a_cluster_is_formed_after_the_learners_answered },
     Case { bug: Bug::FormBesideRestored, play: a_restored_log_is_not_left_out },
     Case { bug: Bug::ReportReceived, play: a_snapshot_counts_when_it_is_on_disk },
+    Case { bug: Bug::ProgressFalls, play: progress_does_not_fall_at_a_failover },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -301,7 +301,8 @@ pub(crate) fn mark(cast: &Cast, what: &What) -> Option<String> {
                 | Kind::Loses
                 | Kind::Strikes
                 | Kind::Names
-                | Kind::Gossips => None,
+                | Kind::Gossips
+                | Kind::Watches => None,
             }
         }
         What::Sends { .. } | What::Receives(_) => None,

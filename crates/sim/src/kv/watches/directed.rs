@@ -1,0 +1,108 @@
+//! A directed case for the watches: an order of events that random runs hardly ever reach.
+
+use paxosd_core::kv::{Event, Op, Put, Request, Store, Txn};
+use paxosd_core::types::{Instant, LearnerId, NodeId};
+use paxosd_core::watch::client::{self, Notice};
+use paxosd_core::watch::{ChannelId, Client, Hub, Settings, StreamId, hub};
+
+const SETTINGS: Settings = Settings::new(Event::bytes);
+const STREAM: StreamId = StreamId(1);
+
+/// The old hub reports a write while the confirmation of the new hub is on its way. So the new hub
+/// takes over although it is behind what the caller was told.
+pub(crate) fn progress_does_not_fall_at_a_failover() {
+    let (mut node, mut old, mut new) = (ClientNode::new(), Learner::new(), Learner::new());
+    node.take(vec![client::Input::Open { id: STREAM, needs_leader: false }]);
+    node.take(old.connect(node.channel));
+
+    node.now = node.now + SETTINGS.failover_timeout;
+    node.take(Vec::new());
+    let confirmation = new.connect(node.channel);
+    old.write();
+    node.ask_progress(&mut old);
+    node.take(confirmation);
+
+    node.ask_progress(&mut new);
+    new.write();
+    node.take(new.take(Vec::new()));
+    let progress = Notice::Progress(old.store.revision());
+    assert_eq!(node.told, [progress.clone(), progress], "progress falls at a failover");
+}
+
+struct ClientNode {
+    now: Instant,
+    client: Client,
+    /// The channel that it has opened last.
+    channel: ChannelId,
+    told: Vec<Notice>,
+}
+
+impl ClientNode {
+    fn new() -> Self {
+        let (now, client) = (Instant::default(), Client::new(SETTINGS));
+        let mut node = Self { now, client, channel: ChannelId(0), told: Vec::new() };
+        let learners = (1..=2).flat_map(NodeId::new).map(LearnerId).collect();
+        node.take(vec![client::Input::Learners(learners)]);
+        node
+    }
+
+    fn ask_progress(&mut self, learner: &mut Learner) {
+        let request = self.take(vec![client::Input::AskProgress(STREAM)]);
+        self.take(learner.take(request));
+    }
+
+    /// Runs one turn, and returns what it sends.
+    fn take(&mut self, inputs: Vec<client::Input>) -> Vec<hub::Input> {
+        let (mut effects, mut sent) = (Vec::new(), Vec::new());
+        for input in inputs {
+            self.client.step(self.now, input, &mut effects);
+        }
+        self.client.flush(self.now, &mut effects);
+        for effect in effects {
+            match effect {
+                client::Effect::Connect(id, _) => self.channel = id,
+                client::Effect::Disconnect(_) => {}
+                client::Effect::Send(id, message) => sent.push(hub::Input::Received(id, message)),
+                client::Effect::Tell(_, notice) => self.told.push(notice),
+            }
+        }
+        sent
+    }
+}
+
+struct Learner {
+    hub: Hub,
+    store: Store,
+}
+
+impl Learner {
+    fn new() -> Self {
+        Self { hub: Hub::new(SETTINGS), store: Store::default() }
+    }
+
+    /// Accepts a channel, and returns the confirmation.
+    fn connect(&mut self, channel: ChannelId) -> Vec<client::Input> {
+        self.take(vec![hub::Input::Connected(channel)]);
+        self.take(vec![hub::Input::Confirmed])
+    }
+
+    /// Writes a key. The hub has no watch, so it needs no changes.
+    fn write(&mut self) {
+        let put = Request::Txn(Txn::of(vec![Op::Put(Put::new("a", ""))]));
+        self.store.apply(&put).expect("an empty store takes a key");
+    }
+
+    /// Runs one turn, and returns what it sends.
+    fn take(&mut self, inputs: Vec<hub::Input>) -> Vec<client::Input> {
+        let mut effects = Vec::new();
+        for input in inputs {
+            self.hub.step(input, &mut effects);
+        }
+        self.hub.flush(&self.store, &mut effects);
+        let sent = effects.into_iter().filter_map(|effect| match effect {
+            hub::Effect::Send(id, message) => Some(client::Input::Received(id, message)),
+            hub::Effect::Confirm => None,
+        });
+        sent.collect()
+    }
+}
