@@ -53,12 +53,14 @@ fn a_deletion_of_many_keys_reaches_one_watch_after_the_other() {
     cluster.apply(&[delete("a")]);
 
     let notices = cluster.read(stream);
-    let is_of = |id, it: &Notice| matches!(it, Notice::Piece(it, _) if *it == id);
-    let (first, second) = notices.split_at(notices.partition_point(|it| is_of(ids[0], it)));
-    for (id, notices) in ids.into_iter().zip([first, second]) {
-        assert!(notices.iter().all(|it| is_of(id, it)));
-        assert_eq!(events_in(notices.to_vec()).len(), 2_000);
-    }
+    let watch_of = |notice: &Notice| {
+        let Notice::Piece(id, _) = notice else { panic!("{notice:?}") };
+        *id
+    };
+    let runs = notices.chunk_by(|one, other| watch_of(one) == watch_of(other));
+    let mut runs: Vec<_> = runs.map(|it| (watch_of(&it[0]), events_in(it.into()).len())).collect();
+    runs.sort_unstable();
+    assert_eq!(runs, ids.map(|id| (id, 2_000)));
 }
 
 #[test]
