@@ -225,9 +225,11 @@ mod tests {
             let header = Member { cluster_id: 7, member_id: 9 }.header(Revision::new(5));
             let bytes = entries.iter().map(|entry| part_bytes(entry, with_values)).sum();
             let extent = Extent { revision: Revision::new(5), count, has_more, bytes };
-            let parts: Vec<Bytes> = entries.chunks(2).map(|it| part(it, with_values).concat().into()).collect();
+            let parts = entries.chunks(2).map(|it| part(it, with_values).concat().into());
+            let parts: Vec<Bytes> = parts.collect();
             let shown = |it: &Entry| if with_values { it.clone() } else { it.without_value() };
-            let whole = RangeAnswer { entries: entries.iter().map(shown).collect(), has_more, count };
+            let all = entries.iter().map(shown).collect();
+            let whole = RangeAnswer { entries: all, has_more, count };
             let whole = RangeResponse { header: header.clone(), ..whole.into() };
 
             for (part, entries) in parts.iter().zip(entries.chunks(2)) {
@@ -241,7 +243,7 @@ mod tests {
             prop_assert_eq!([before, parts.concat().into(), after].concat(), frame(&whole));
 
             let (before, after) = around_json(header, &extent);
-            let texts = parts.into_iter().enumerate().map(|(at, it)| part_in_json(it, at == 0).unwrap());
+            let texts = (0..).zip(parts).map(|(at, it)| part_in_json(it, at == 0).unwrap());
             let text = [before, texts.collect::<Vec<_>>().concat().into(), after].concat();
             prop_assert_eq!(String::from_utf8(text).unwrap(), json(&whole) + "\n");
         }
@@ -256,7 +258,8 @@ mod tests {
 
     fn any_entry() -> impl Strategy<Value = Entry> {
         let long = (COPIED_BYTES_MAX - 1..COPIED_BYTES_MAX + 3).prop_map(|length| vec![7; length]);
-        let bytes = |least| prop_oneof![9 => prop::collection::vec(any::<u8>(), least..200), 1 => long.clone()];
+        let short = |least| prop::collection::vec(any::<u8>(), least..200);
+        let bytes = |least| prop_oneof![9 => short(least), 1 => long.clone()];
         let lease = prop_oneof![Just(0), any::<i64>()];
         (bytes(1), bytes(0), 1..1_u64 << 60, 1..300_u64, lease).prop_map(
             |(key, value, at, version, lease)| {

@@ -41,8 +41,8 @@ impl Draft {
         let path = dir.join(format!("{NAME}.tmp"));
         // What a crash has left may already have a second name, as a snapshot.
         remove(&path).map_err(DiskError::io("remove", &path))?;
-        let mut file = File::create(&path).map_err(DiskError::room("create", &path, 0))?;
-        file.write_all(&header_of(0)).map_err(DiskError::room("write", &path, 0))?;
+        let mut file = File::create(&path).map_err(DiskError::writing("create", &path, 0))?;
+        file.write_all(&header_of(0)).map_err(DiskError::writing("write", &path, 0))?;
         Ok(Self { file, path, crc: 0, bytes: 0, unsynced: 0 })
     }
 
@@ -51,22 +51,23 @@ impl Draft {
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         self.bytes += length;
         self.unsynced += length;
-        let room = |act| DiskError::room(act, &self.path, self.bytes);
-        self.file.write_all(bytes).map_err(room("write"))?;
+        let writing = |act| DiskError::writing(act, &self.path, self.bytes);
+        self.file.write_all(bytes).map_err(writing("write"))?;
         if self.unsynced >= SYNC_BYTES {
             self.unsynced = 0;
-            self.file.sync_data().map_err(room("sync"))?;
+            self.file.sync_data().map_err(writing("sync"))?;
         }
         Ok(())
     }
 
     /// Replaces the checkpoint in `dir`. First gives the new one a second name, if one is given.
     pub(super) fn finish(self, dir: &Path, copy: Option<&Path>) -> Result<(), DiskError> {
-        let room = |act| DiskError::room(act, &self.path, self.bytes);
-        self.file.write_all_at(&header_of(self.crc), 0).map_err(room("write"))?;
-        self.file.sync_all().map_err(room("sync"))?;
+        let writing = |act| DiskError::writing(act, &self.path, self.bytes);
+        self.file.write_all_at(&header_of(self.crc), 0).map_err(writing("write"))?;
+        self.file.sync_all().map_err(writing("sync"))?;
         if let Some(copy) = copy {
-            duplicate(&self.path, copy).map_err(DiskError::room("copy", &self.path, self.bytes))?;
+            duplicate(&self.path, copy)
+                .map_err(DiskError::writing("copy", &self.path, self.bytes))?;
             sync_directory(copy.parent().unwrap_or(dir))?;
         }
         fs::rename(&self.path, dir.join(NAME)).map_err(DiskError::io("rename", &self.path))?;
@@ -151,11 +152,11 @@ pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), Dis
     let path = dir.join(name);
     let beside = dir.join(format!("{name}.tmp"));
     let bytes = parts.iter().map(|part| u64::try_from(part.len()).unwrap_or(u64::MAX)).sum();
-    let mut file = File::create(&beside).map_err(DiskError::room("create", &beside, bytes))?;
+    let mut file = File::create(&beside).map_err(DiskError::writing("create", &beside, bytes))?;
     for part in parts {
-        file.write_all(part).map_err(DiskError::room("write", &beside, bytes))?;
+        file.write_all(part).map_err(DiskError::writing("write", &beside, bytes))?;
     }
-    file.sync_all().map_err(DiskError::room("sync", &beside, bytes))?;
+    file.sync_all().map_err(DiskError::writing("sync", &beside, bytes))?;
     fs::rename(&beside, &path).map_err(DiskError::io("rename", &beside))?;
     sync_directory(dir)
 }

@@ -273,9 +273,9 @@ mod tests {
             const BEHIND: usize = 40;
             let temp = tempfile::tempdir().unwrap();
             let path = temp.path().join("7.seg");
-            let room = 128 * BLOCK;
-            std::fs::write(&path, vec![7; room]).unwrap();
-            let open = || Writer::open(&path, bytes(room), route).unwrap();
+            let capacity = 128 * BLOCK;
+            std::fs::write(&path, vec![7; capacity]).unwrap();
+            let open = || Writer::open(&path, bytes(capacity), route).unwrap();
             let (mut writer, mut end, mut expected) = (open(), 0, Vec::new());
             for (nth, length) in lengths.into_iter().enumerate() {
                 if nth == reopened {

@@ -203,11 +203,9 @@ fn lock(dir: &Path) -> Result<File, DiskError> {
         .map_err(DiskError::io("open", &path))?;
     take(&mut file, dir, FlockOperation::NonBlockingLockExclusive)?;
     let holder = format!("{} {}\n", std::process::id(), host());
-    file.set_len(0).and_then(|()| file.write_all(holder.as_bytes())).map_err(DiskError::room(
-        "write",
-        &path,
-        u64::try_from(holder.len()).unwrap_or(u64::MAX),
-    ))?;
+    file.set_len(0).and_then(|()| file.write_all(holder.as_bytes())).map_err(
+        DiskError::writing("write", &path, u64::try_from(holder.len()).unwrap_or(u64::MAX)),
+    )?;
     Ok(file)
 }
 

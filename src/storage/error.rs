@@ -87,7 +87,7 @@ impl DiskError {
     }
 
     /// The same as [`DiskError::io`], for an operation that needs `bytes` bytes of free space.
-    pub(super) fn room<E: Into<io::Error>>(
+    pub(super) fn writing<E: Into<io::Error>>(
         act: &'static str,
         path: &Path,
         bytes: u64,

@@ -226,7 +226,7 @@ impl Storage for Segments {
     ) -> Result<(), StorageError> {
         let count = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         let file = self.file(generation)?;
-        Ok(file.write(offset, bytes).map_err(DiskError::room("write", file.path(), count))?)
+        Ok(file.write(offset, bytes).map_err(DiskError::writing("write", file.path(), count))?)
     }
 
     fn sync(&mut self, generation: Generation) -> Result<(), StorageError> {
@@ -342,16 +342,16 @@ impl Shelf {
 
     fn write_zeros(&self, path: &Path) -> Result<(), DiskError> {
         let bytes = self.segment_bytes + END_BYTES;
-        let file = File::create(path).map_err(DiskError::room("create", path, bytes))?;
+        let file = File::create(path).map_err(DiskError::writing("create", path, bytes))?;
         match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             // Some file systems cannot reserve space. Writing the zeros works there too.
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
-            Err(error) => return Err(DiskError::room("reserve", path, bytes)(error)),
+            Err(error) => return Err(DiskError::writing("reserve", path, bytes)(error)),
         }
-        self.fill(path).map_err(DiskError::room("write", path, bytes))?;
+        self.fill(path).map_err(DiskError::writing("write", path, bytes))?;
         file.write_all_at(&END, self.segment_bytes)
-            .map_err(DiskError::room("write", path, bytes))?;
-        file.sync_all().map_err(DiskError::room("sync", path, bytes))
+            .map_err(DiskError::writing("write", path, bytes))?;
+        file.sync_all().map_err(DiskError::writing("sync", path, bytes))
     }
 
     /// Writes the zeros in small pieces and without the page cache. The cache would write them all
@@ -769,7 +769,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_reported_with_the_path_and_the_bytes() {
         let full = io::Error::from(io::ErrorKind::StorageFull);
-        let error = DiskError::room("write", Path::new("journal/spare-1.tmp"), 4096)(full);
+        let error = DiskError::writing("write", Path::new("journal/spare-1.tmp"), 4096)(full);
         let message = error.to_string();
         assert_eq!(message, "the disk is full: journal/spare-1.tmp needs 4096 bytes more");
     }

@@ -39,6 +39,7 @@ on_target() { export PAXOS_TARGET=$1; }
     on_target k8s
     "$ROOT/paxos-client.sh" -c client1 write $'a\t"b","learned_at":"c"'
     node kill acceptor3
+    # shellcheck disable=SC2016 # eval expands it.
     until_true 30 eval '"$ROOT/paxos-client.sh" status | grep -E "^acceptor3 +acceptor +down"'
     # Slots and indices may move between two calls, so their columns are left out.
     show() {

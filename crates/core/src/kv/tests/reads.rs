@@ -9,8 +9,13 @@ use super::*;
 
 proptest! {
     #[test]
-    fn a_scan_gives_the_answer_of_the_range(store in any_store(), range in any_range(), bytes_max in 1..600_usize) {
-        prop_assert_eq!(scanned(&store, &range, bytes_max, &mut PageCounts::default()), store.range(&range));
+    fn a_scan_gives_the_answer_of_the_range(
+        store in any_store(),
+        range in any_range(),
+        bytes_max in 1..600_usize,
+    ) {
+        let answer = scanned(&store, &range, bytes_max, &mut PageCounts::default());
+        prop_assert_eq!(answer, store.range(&range));
     }
 
     #[test]

@@ -496,14 +496,14 @@ impl<S: Storage> Journal<S> {
         let mut from = 0;
         while from < count {
             let open = self.tail.filter(|tail| tail.offset > 0);
-            let left = open.map_or(0, |tail| room(self.tail_bytes, tail.offset));
+            let left = open.map_or(0, |tail| free_bytes(self.tail_bytes, tail.offset));
             let rest = self.body.len() - self.start_of(from);
             let (position, until) = match open {
                 Some(tail) if rest <= left => (tail, count),
                 Some(_) | None => {
                     let promised = self.promised;
                     let bytes = summary.encoded(&mut self.opening, promised);
-                    let fresh = room(self.fresh_bytes(), 0).saturating_sub(bytes);
+                    let fresh = free_bytes(self.fresh_bytes(), 0).saturating_sub(bytes);
                     match open {
                         Some(tail) if rest > fresh && self.fitting(from, left) > from => {
                             (tail, self.fitting(from, left))
@@ -515,7 +515,7 @@ impl<S: Storage> Journal<S> {
             if until == from {
                 return Err(JournalError::TooLarge {
                     bytes: self.end_of(from) - self.start_of(from),
-                    capacity: room(self.tail_bytes, 0).saturating_sub(self.opening.len()),
+                    capacity: free_bytes(self.tail_bytes, 0).saturating_sub(self.opening.len()),
                 });
             }
             self.write_batch(position, from, until, &summary)?;
@@ -627,10 +627,13 @@ impl<S: Storage> Journal<S> {
         }
     }
 
-    /// The end of the longest run of staged records from `from` on that fits into `room` bytes.
-    fn fitting(&self, from: usize, room: usize) -> usize {
+    /// The end of the longest run of staged records from `from` on that fits into `free_bytes`
+    /// bytes.
+    fn fitting(&self, from: usize, free_bytes: usize) -> usize {
         let start = self.start_of(from);
-        self.staged.partition_point(|staged| staged.end.saturating_sub(start) <= room).max(from)
+        self.staged
+            .partition_point(|staged| staged.end.saturating_sub(start) <= free_bytes)
+            .max(from)
     }
 
     fn start_of(&self, staged: usize) -> usize {
@@ -643,7 +646,7 @@ impl<S: Storage> Journal<S> {
 }
 
 /// How many bytes of payload fit after `offset` in a segment of `segment_bytes` bytes.
-fn room(segment_bytes: u64, offset: u64) -> usize {
+fn free_bytes(segment_bytes: u64, offset: u64) -> usize {
     let bytes = usize::try_from(segment_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
     (bytes / ALIGNMENT * ALIGNMENT).saturating_sub(HEADER)
 }

@@ -109,8 +109,8 @@ impl Pace {
             .saturating_mul(held_slots.max(self.kept_slots))
             / self.kept_slots.max(1);
         let held_bytes = usize::try_from(held_bytes).unwrap_or(usize::MAX);
-        let room = settings.kept_bytes_max.saturating_sub(held_bytes);
-        let until_full = scaled(scaled(live_for, room, live_bytes), part, left.max(1));
+        let free_bytes = settings.kept_bytes_max.saturating_sub(held_bytes);
+        let until_full = scaled(scaled(live_for, free_bytes, live_bytes), part, left.max(1));
         let pause = (took * PAUSE_FACTOR)
             .min(settings.resend)
             .min(until_half.min(until_full).saturating_sub(took))

@@ -371,11 +371,11 @@ fn the_total_pause_is_limited() {
     assert_eq!(paused, Duration::from_secs(60));
 }
 
-/// How many slots are written until 900 are fetched, if the acceptors have room for `room` values.
-/// From slot `live` on, clients write one slot every millisecond. A page of ten slots arrives one
-/// millisecond after its request.
-fn written_meanwhile(lab: &mut Lab, room: usize, live: u64) -> u64 {
-    let kept_bytes_max = room * value(2).len();
+/// How many slots are written until 900 are fetched, if the acceptors have room for `capacity`
+/// values. From slot `live` on, clients write one slot every millisecond. A page of ten slots
+/// arrives one millisecond after its request.
+fn written_meanwhile(lab: &mut Lab, capacity: usize, live: u64) -> u64 {
+    let kept_bytes_max = capacity * value(2).len();
     lab.step(Input::Settings(LearnerSettings { kept_bytes_max, ..config().settings }));
     let mut asked = pages_asked(&lab.pass(GAP + 1));
     let (mut fetched, mut written) = (0, 0);
@@ -395,11 +395,11 @@ fn written_meanwhile(lab: &mut Lab, room: usize, live: u64) -> u64 {
 
 #[test]
 fn a_learner_catches_up_before_the_journals_are_full() {
-    for (room, expected) in [(100, 80..=110), (300, 230..=310), (1_000_000, 400..=500)] {
+    for (capacity, expected) in [(100, 80..=110), (300, 230..=310), (1_000_000, 400..=500)] {
         let mut lab = Lab::formed();
         lab.tell(trimmed_votes(4, 1_000));
         lab.tell(checkpoint(index(1_000), 1));
-        let written = written_meanwhile(&mut lab, room, 1_001);
+        let written = written_meanwhile(&mut lab, capacity, 1_001);
         assert!(expected.contains(&written), "{written} slots are written meanwhile");
     }
 }
