@@ -142,9 +142,10 @@ impl Scan {
     /// # Panics
     /// When the two passes differ, which only a bug can cause.
     pub fn next_part(&mut self, bytes_max: usize) -> Option<Vec<Entry>> {
-        if self.left == 0 {
-            return None;
-        }
+        (self.left > 0).then(|| self.take_part(bytes_max))
+    }
+
+    fn take_part(&mut self, bytes_max: usize) -> Vec<Entry> {
         let with_values = self.has_values();
         let (mut part, mut bytes) = (Vec::new(), 0);
         let mut add_and_go_on = |entry: Entry| {
@@ -155,7 +156,7 @@ impl Scan {
         };
         if let Some(sorted) = &mut self.sorted {
             while sorted.next().is_some_and(&mut add_and_go_on) {}
-            return Some(part);
+            return part;
         }
         let entries = self.store.entries(&self.range.keys, self.range.at);
         let mut last = None;
@@ -166,7 +167,7 @@ impl Scan {
             }
         }
         self.range.keys = after(&self.range.keys, last.expect("the first pass has seen more keys"));
-        Some(part)
+        part
     }
 
     /// Whether the answer contains the values.
