@@ -123,13 +123,17 @@ pub fn part_in_json(part: Bytes, is_first: bool) -> Result<Bytes, Error> {
         if !(is_first && text.is_empty()) {
             text.push(b',');
         }
-        serde_json::to_writer(&mut text, entry).expect("messages have only texts and numbers");
+        write_json(entry, &mut text);
     }
     Ok(text.into())
 }
 
 fn json(message: &impl Serialize) -> String {
     serde_json::to_string(message).expect("messages have only texts and numbers")
+}
+
+fn write_json(message: &impl Serialize, to: &mut Vec<u8>) {
+    serde_json::to_writer(to, message).expect("messages have only texts and numbers");
 }
 
 /// The length of a `KeyValue`. Each tag takes one byte, and a field without content is left out.

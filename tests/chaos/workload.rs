@@ -205,7 +205,7 @@ impl Client {
         match timeout(GIVE_UP, gateway.get_async(&path)).await {
             Ok(Ok(HttpResponse { status: 200, json, .. })) => record.served(id, is_stale, &json),
             Ok(Ok(HttpResponse { status: 429 | 503 | 504, .. }) | Err(_)) | Err(_) => {
-                record.refused(id)
+                record.refused(id);
             }
             Ok(Ok(answer)) => panic!("a read was answered {} {}", answer.status, answer.json),
         }

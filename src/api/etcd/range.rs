@@ -148,7 +148,7 @@ async fn end(mut to: BodySender, format: Format, sent: Result<(), Error>) {
     match (format, sent) {
         (Format::Grpc, Ok(())) => drop(to.send_trailers(grpc::success()).await),
         (Format::Grpc, Err(Error { code, text })) => {
-            drop(to.send_trailers(grpc::failure(code.number(), &text)).await)
+            drop(to.send_trailers(grpc::failure(code.number(), &text)).await);
         }
         (Format::Json, Ok(())) => {}
         (Format::Json, Err(error)) => to.abort(BodyError::Abandoned(error.text.to_string())),

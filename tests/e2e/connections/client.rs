@@ -116,6 +116,7 @@ impl Call {
     }
 
     /// The only message, of any length, or the status if that is an error.
+    #[expect(clippy::unwrap_in_result, reason = "only the status is a result of the call")]
     pub(super) fn whole<T: Message + Default>(mut self) -> Result<T, Status> {
         self.begin();
         let (head, body) = self.response.take().unwrap().into_parts();
