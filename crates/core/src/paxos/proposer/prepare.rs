@@ -92,7 +92,10 @@ impl Preparing {
         for accepted in page.accepted {
             match self.best.get_mut(&accepted.slot) {
                 Some((best, voters)) if best.ballot == accepted.ballot => {
-                    voters.insert(acceptor);
+                    // A person can give acceptors different values under one ballot.
+                    if best.batch == accepted.batch {
+                        voters.insert(acceptor);
+                    }
                 }
                 Some((best, _)) if best.ballot > accepted.ballot => {}
                 Some(_) if planted(Bug::SkipHighestAccepted) => {}

@@ -1162,6 +1162,19 @@ fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
 }
 
 #[test]
+fn votes_for_different_values_under_one_ballot_choose_nothing() {
+    let mut lab = Lab::following();
+    lab.tell(ToProposer::Delivered { learner: learner(8), slot: slot(1), format: None });
+    lab.promised();
+    lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(1) });
+    let ballot = lab.prepared().unwrap();
+    lab.tell(page(4, ballot, 1, &[(1, ballot_of_old(), "x")], None));
+    let effects = lab.tell(page(5, ballot, 1, &[(1, ballot_of_old(), "y")], None));
+    assert_eq!(told_chosen(&effects), []);
+    assert_eq!(told_chosen(&lab.choose(1)), [(7, slot(1), ballot), (8, slot(1), ballot)]);
+}
+
+#[test]
 fn a_learner_that_sees_too_few_votes_is_told_what_is_chosen_for_a_while() {
     let mut lab = Lab::leading();
     // Without a link to each learner, the leader lets all of them count the votes.
