@@ -63,6 +63,13 @@ enum Source {
     Learner(LearnerId, Messages),
 }
 
+/// Why a range is asked of a learner. A released learner can serve it only from the beginning.
+#[derive(Debug, Clone, Copy)]
+enum Opening {
+    First { is_linearizable: bool },
+    Resumed,
+}
+
 impl Parts {
     /// Begins the next part, and returns its length. `None` after the last one. Read the part with
     /// [`chunk`](Self::chunk).
@@ -143,7 +150,7 @@ impl Parts {
         // Linearizable, so that the learner has reached that revision.
         let path = format!("{}&skip={skipped}", path("/ranges", true, *limit));
         let opened = client
-            .open_range(&path, &Lookup::Range(range).to_bytes(), failed, (true, *limit))
+            .open_range(&path, &Lookup::Range(range).to_bytes(), failed, Opening::Resumed, *limit)
             .await;
         match opened {
             Ok(Some((extent, source))) if extent.bytes == self.extent.bytes => self.source = source,
@@ -229,7 +236,10 @@ impl KvClient {
                 Err(use_http) => use_http,
             };
         let path = path("/ranges", is_linearizable, limit);
-        match self.open_range(&path, &lookup, slow, (is_linearizable, limit)).await? {
+        match self
+            .open_range(&path, &lookup, slow, Opening::First { is_linearizable }, limit)
+            .await?
+        {
             Some(opened) => Ok(parts(opened)),
             // A released learner gives the whole answer, up to 64 MiB.
             None => {
@@ -245,8 +255,13 @@ impl KvClient {
         path: &str,
         lookup: &Bytes,
         slow: Option<LearnerId>,
-        (is_linearizable, limit): (bool, Duration),
+        opening: Opening,
+        limit: Duration,
     ) -> Result<Option<(Extent, Source)>, CallError> {
+        let (is_first, is_linearizable) = match opening {
+            Opening::First { is_linearizable } => (true, is_linearizable),
+            Opening::Resumed => (false, true),
+        };
         let asked = self.learners.ask(
             slow,
             |http, learner, to| {
@@ -260,7 +275,8 @@ impl KvClient {
                 }
             },
             |(_, response): &(_, Response<Body>)| {
-                matches!(response.status(), StatusCode::OK | StatusCode::NOT_FOUND)
+                response.status() == StatusCode::OK
+                    || is_first && response.status() == StatusCode::NOT_FOUND
             },
         );
         let (learner, response) =

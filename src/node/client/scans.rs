@@ -20,7 +20,7 @@ use crate::kv::{
 };
 
 /// The bytes of keys and values in one part, without its last key. A client node that resumes a
-/// range counts parts, so all learners must use the same size.
+/// range counts parts, so all learners must cut them alike: see [`Scan::next_part`].
 const PART_BYTES: usize = 32 << 10;
 
 /// How often a scan checks how much memory its copy of the store keeps.

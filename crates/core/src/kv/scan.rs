@@ -139,6 +139,9 @@ impl Scan {
     /// The next keys, until they have `bytes_max` bytes. A part can be empty. `None` after the last
     /// one. The keys have their values, even if the range does not ask for them.
     ///
+    /// Where the parts end must never change: a reader can continue at a learner of another
+    /// version.
+    ///
     /// # Panics
     /// When the two passes differ, which only a bug can cause.
     pub fn next_part(&mut self, bytes_max: usize) -> Option<Vec<Entry>> {
