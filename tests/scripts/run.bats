@@ -157,7 +157,7 @@ scaled_down() {
     cat >"$BATS_TEST_TMPDIR/paxosd" <<'PAXOSD'
 #!/usr/bin/env bash
 if [[ $1 == status ]] && printf x >>"$ASKED" && (($(wc -c <"$ASKED") <= 10)); then
-    "$REAL" "$@" | sed -E '/"nodes":/s/("name":"learner2"[^}]*"healthy":)true/\1false/
+    "$REAL" "$@" | sed -E '/^node\tlearner2\t/s/\ttrue\t/\tfalse\t/
         s/^(learner2 .*) learning /\1 unhealthy /'
     exit "${PIPESTATUS[0]}"
 fi
