@@ -126,7 +126,7 @@ fn every_node_in_turn_is_restarted_in_good_order_under_load() {
     for sent in books.others() {
         // Only who asks a client that is stopping can be turned away.
         let why = format!("{:?}", sent.fate);
-        assert!(why.contains("cannot reach") || why.contains("did not answer"), "{sent:?}");
+        assert!(why.contains("not sent: ") || why.contains("no response"), "{sent:?}");
     }
     eprintln!("{} writes, {} turned away by a client", books.0.len(), books.others().len());
     books.check(&cluster.agreed_values(&LEARNERS));
