@@ -1,12 +1,11 @@
 //! Messages in the body of a learner's response. Each has its length before it.
 
-use std::time::Duration;
-
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 
 use super::kv::MESSAGE_BYTES_MAX;
+use super::watching::SILENCE;
 use crate::budget::{MemoryBudget, Permit, hold};
 use crate::http::Body;
 use crate::http::body::BodySender;
@@ -21,16 +20,15 @@ const LENGTH_BYTES: usize = 4;
 pub(super) struct Messages {
     body: Body,
     budget: &'static MemoryBudget,
-    /// How long the learner may send nothing.
-    silence: Duration,
+
     unread: BytesMut,
     /// The permit of the message that is arriving.
     permit: Option<Permit>,
 }
 
 impl Messages {
-    pub(super) fn new(body: Body, budget: &'static MemoryBudget, silence: Duration) -> Self {
-        Self { body, budget, silence, unread: BytesMut::new(), permit: None }
+    pub(super) fn new(body: Body, budget: &'static MemoryBudget) -> Self {
+        Self { body, budget, unread: BytesMut::new(), permit: None }
     }
 
     /// The next message, with its permit. `None` if the body ends, or the learner is silent.
@@ -84,7 +82,7 @@ impl Messages {
     }
 
     async fn receive(&mut self) -> Option<Bytes> {
-        timeout(self.silence, self.body.frame()).await.ok()??.ok()?.into_data().ok()
+        timeout(SILENCE, self.body.frame()).await.ok()??.ok()?.into_data().ok()
     }
 
     fn next_length(&self) -> Option<usize> {
@@ -138,7 +136,7 @@ mod tests {
                 to.send_data(Bytes::copy_from_slice(part)).await.unwrap();
             }
             drop(to);
-            let mut messages = Messages::new(body, &BUDGET, Duration::from_secs(10));
+            let mut messages = Messages::new(body, &BUDGET);
             for message in &sent {
                 let (read, permit) = messages.next().await.unwrap();
                 assert_eq!(read, message, "{chunk}");

@@ -2,7 +2,8 @@
 //! directly inside a process, and over HTTP between processes. If that learner fails, another one
 //! continues at the same revision.
 //!
-//! Parts pass through in chunks, so a reader holds little memory, and never waits for another one.
+//! Parts pass through in chunks, so a reader holds little memory. Only readers that decode long
+//! values wait for each other.
 
 use std::time::Duration;
 use std::vec;
@@ -17,7 +18,7 @@ use super::learners::{GRACE, Unanswered, UseHttp, post};
 use super::messages::{Messages, permit_for};
 use super::scans::{PARTS_BYTES, Scanned};
 use super::sizes::check_lookup;
-use super::watching::{SILENCE, STREAM};
+use super::watching::STREAM;
 use super::{CallError, KvClient};
 use crate::budget::{Budgets, hold};
 use crate::http::{Body, ClientError};
@@ -67,7 +68,28 @@ enum Source {
 #[derive(Debug, Clone, Copy)]
 enum Opening {
     First { is_linearizable: bool },
-    Resumed,
+    Resumed { skipped: u64 },
+}
+
+impl Opening {
+    /// A resumed range always is, so that the learner has reached its revision.
+    const fn is_linearizable(self) -> bool {
+        !matches!(self, Self::First { is_linearizable: false })
+    }
+
+    fn path(self, limit: Duration) -> String {
+        let path = path("/ranges", self.is_linearizable(), limit);
+        match self {
+            Self::First { .. } => path,
+            Self::Resumed { skipped } => format!("{path}&skip={skipped}"),
+        }
+    }
+
+    /// Whether no other learner need be asked after a response with this status.
+    fn is_final(self, status: StatusCode) -> bool {
+        status == StatusCode::OK
+            || status == StatusCode::NOT_FOUND && matches!(self, Self::First { .. })
+    }
 }
 
 impl Parts {
@@ -147,12 +169,8 @@ impl Parts {
         range.at = range.at.or(Some(self.extent.revision));
         let failed =
             if let Source::Learner(learner, _) = self.source { Some(learner) } else { None };
-        // Linearizable, so that the learner has reached that revision.
-        let path = format!("{}&skip={skipped}", path("/ranges", true, *limit));
-        let opened = client
-            .open_range(&path, &Lookup::Range(range).to_bytes(), failed, Opening::Resumed, *limit)
-            .await;
-        match opened {
+        let resumed = Lookup::Range(range).to_bytes();
+        match client.open_range(&resumed, failed, Opening::Resumed { skipped }, *limit).await {
             Ok(Some((extent, source))) if extent.bytes == self.extent.bytes => self.source = source,
             Ok(_) | Err(_) => return Err(CallError::RangeAborted),
         }
@@ -160,8 +178,12 @@ impl Parts {
     }
 }
 
-/// Each function returns `None` if the learner has failed or given up.
 impl Source {
+    fn of_scan(scanned: Scanned) -> Self {
+        Self::Scan(scanned, vec::IntoIter::default())
+    }
+
+    /// `None` if the learner has failed or given up.
     async fn begin(&mut self) -> Option<usize> {
         match self {
             Self::Scan(parts, chunks) => {
@@ -172,6 +194,7 @@ impl Source {
         }
     }
 
+    /// `None` as for [`begin`](Self::begin).
     async fn chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
         match self {
             Self::Scan(_, chunks) => chunks.next(),
@@ -219,27 +242,17 @@ impl KvClient {
                 Parts { extent, bytes_left: extent.bytes, begun: 0, part: (0, 0), source, resume };
             RangeRead::Parts(Box::new(parts))
         };
-        let UseHttp { slow } =
-            match self.learners.local_store(use_http, is_linearizable, limit).await {
-                Ok((learner, store)) => {
-                    match learner.scan(store, range_of(lookup.clone())?, 0, limit).await {
-                        Ok((extent, scanned)) => {
-                            return Ok(parts((
-                                extent,
-                                Source::Scan(scanned, vec::IntoIter::default()),
-                            )));
-                        }
-                        Err(CallError::NotServing(_)) => UseHttp::default(),
-                        Err(error) => return Err(error),
-                    }
+        let slow = match self.learners.local_store(use_http, is_linearizable, limit).await {
+            Ok((learner, store)) => {
+                match learner.scan(store, range_of(lookup.clone())?, 0, limit).await {
+                    Ok((extent, scanned)) => return Ok(parts((extent, Source::of_scan(scanned)))),
+                    Err(CallError::NotServing(_)) => None,
+                    Err(error) => return Err(error),
                 }
-                Err(use_http) => use_http,
-            };
-        let path = path("/ranges", is_linearizable, limit);
-        match self
-            .open_range(&path, &lookup, slow, Opening::First { is_linearizable }, limit)
-            .await?
-        {
+            }
+            Err(use_http) => use_http.slow,
+        };
+        match self.open_range(&lookup, slow, Opening::First { is_linearizable }, limit).await? {
             Some(opened) => Ok(parts(opened)),
             // A released learner gives the whole answer, up to 64 MiB.
             None => {
@@ -252,20 +265,15 @@ impl KvClient {
     /// that learner is too old for it.
     async fn open_range(
         &self,
-        path: &str,
         lookup: &Bytes,
         slow: Option<LearnerId>,
         opening: Opening,
         limit: Duration,
     ) -> Result<Option<(Extent, Source)>, CallError> {
-        let (is_first, is_linearizable) = match opening {
-            Opening::First { is_linearizable } => (true, is_linearizable),
-            Opening::Resumed => (false, true),
-        };
         let asked = self.learners.ask(
             slow,
             |http, learner, to| {
-                let (path, request, after) = (path.to_owned(), post(lookup), limit + GRACE);
+                let (path, request, after) = (opening.path(limit), post(lookup), limit + GRACE);
                 async move {
                     let opened = timeout(after, http.proxy(&to, &path, request, STREAM)).await;
                     Ok((
@@ -274,11 +282,9 @@ impl KvClient {
                     ))
                 }
             },
-            |(_, response): &(_, Response<Body>)| {
-                response.status() == StatusCode::OK
-                    || is_first && response.status() == StatusCode::NOT_FOUND
-            },
+            |(_, response): &(_, Response<Body>)| opening.is_final(response.status()),
         );
+        let is_linearizable = opening.is_linearizable();
         let (learner, response) =
             match self.learners.unless_without_quorum(is_linearizable, limit, asked).await? {
                 Ok((_, response)) if response.status() == StatusCode::NOT_FOUND => return Ok(None),
@@ -289,8 +295,7 @@ impl KvClient {
             };
         let bytes =
             response.headers().get(PARTS_BYTES).and_then(|it| it.to_str().ok()?.parse().ok());
-        let mut messages =
-            Messages::new(response.into_body(), &Budgets::of_process().range_texts, SILENCE);
+        let mut messages = Messages::new(response.into_body(), &Budgets::of_process().range_texts);
         let (first, _) = messages.next().await.ok_or(CallError::RangeAborted)?;
         let (revision, RangeAnswer { has_more, count, .. }) = range_in(decoded(first)?)?;
         let extent =

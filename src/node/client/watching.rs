@@ -163,11 +163,8 @@ impl Watching {
         );
         if let Ok((learner, response)) = asked.await {
             self.learner = Some(learner);
-            self.stream = Some(Messages::new(
-                response.into_body(),
-                &Budgets::of_process().watch_events,
-                SILENCE,
-            ));
+            self.stream =
+                Some(Messages::new(response.into_body(), &Budgets::of_process().watch_events));
         }
     }
 }
