@@ -132,14 +132,6 @@ fn in_flight(cluster: &Cluster) -> u64 {
     cluster.view_logs("client1").unwrap()["in_flight"].as_u64().unwrap()
 }
 
-/// Memory of client 1, in KiB.
-fn memory(cluster: &Cluster) -> u64 {
-    let pid = cluster.pid("client1").as_raw_nonzero();
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse().unwrap()
-}
-
 #[test]
 fn ten_thousand_lines_are_answered_in_order_and_read_back_equal() {
     let cluster = Cluster::start();
@@ -277,9 +269,9 @@ fn a_reader_that_stops_stalls_the_sender_and_costs_no_memory() {
     let padding = "x".repeat(1000);
     let line = |number: u64| format!("\"{number} {padding}\"\n").into_bytes();
     let began = Instant::now();
-    let before = memory(&cluster);
+    let before = cluster.memory_kib("client1");
     let (count, left) = sender.send_until_stalled(line);
-    let grown = memory(&cluster).saturating_sub(before);
+    let grown = cluster.memory_kib("client1").saturating_sub(before);
     eprintln!("stalled at line {count} after {:?}, {grown} KiB more", began.elapsed());
     assert!(in_flight(&cluster) <= IN_FLIGHT_MAX);
     let delivered = || cluster.view_logs("learner1").unwrap()["delivered_index"].clone();

@@ -515,11 +515,16 @@ impl<C: Schema> Cluster<C> {
 
     /// The resident memory of the process of a node, in MiB.
     pub fn memory_mib(&self, name: &str) -> u64 {
+        self.memory_kib(name) / 1024
+    }
+
+    /// The same in KiB.
+    pub fn memory_kib(&self, name: &str) -> u64 {
         let status =
             fs::read_to_string(format!("/proc/{}/status", self.pid(name).as_raw_nonzero()))
                 .unwrap();
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-        resident.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() / 1024
+        resident.trim().strip_suffix(" kB").unwrap().parse().unwrap()
     }
 
     /// The process of a node that runs.
