@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::report::grouped;
+use crate::targets::Load;
 
 /// Bytes of a value, before any encoding.
 pub(crate) const VALUE_BYTES: usize = 128;
@@ -28,6 +29,9 @@ pub(crate) enum Work {
     Bulk,
     /// Many who hear of each change, while one writes.
     Watch,
+    /// A load of keys that has a target, and callers of its own.
+    #[serde(untagged)]
+    Keys(Load),
 }
 
 impl Work {
@@ -40,6 +44,7 @@ impl Work {
             Self::Learner => "learner",
             Self::Bulk => "bulk",
             Self::Watch => "watch",
+            Self::Keys(load) => load.name(),
         }
     }
 
@@ -47,9 +52,13 @@ impl Work {
     pub(crate) const fn of_peer(self) -> Self {
         match self {
             Self::Learner => Self::Stale,
-            Self::Write | Self::Leader | Self::Read | Self::Stale | Self::Bulk | Self::Watch => {
-                self
-            }
+            Self::Write
+            | Self::Leader
+            | Self::Read
+            | Self::Stale
+            | Self::Bulk
+            | Self::Watch
+            | Self::Keys(_) => self,
         }
     }
 
@@ -57,9 +66,13 @@ impl Work {
     pub(crate) const fn values(self) -> u64 {
         match self {
             Self::Bulk => BULK_VALUES,
-            Self::Write | Self::Leader | Self::Read | Self::Stale | Self::Learner | Self::Watch => {
-                1
-            }
+            Self::Write
+            | Self::Leader
+            | Self::Read
+            | Self::Stale
+            | Self::Learner
+            | Self::Watch
+            | Self::Keys(_) => 1,
         }
     }
 }
@@ -99,6 +112,8 @@ impl Cell {
             Work::Stale => "stale reads",
             Work::Learner => "stale reads at the learner",
             Work::Watch => return format!("events to {} watchers", grouped(clients.into())),
+            Work::Keys(load) if clients == 1 => return load.title().to_owned(),
+            Work::Keys(load) => return format!("{}, {clients} callers", load.title()),
             Work::Bulk => return format!("values, {BULK_VALUES} a request, {clients} clients"),
         };
         let plural = if clients == 1 { "" } else { "s" };

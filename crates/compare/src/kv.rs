@@ -8,6 +8,7 @@ use crate::report::{Markdown, bewares, grouped, in_short, ms, rounded};
 use crate::results::{Results, Sample, as_f64};
 use crate::rounds;
 use crate::systems::System;
+use crate::targets;
 
 /// For each API: ten processes of paxosd, etcd, and three of paxosd. They take turns in this order.
 const SYSTEMS: [[System; 3]; 2] = [
@@ -23,8 +24,14 @@ const CELLS: [Cell; 5] = [
     Cell { work: Work::Watch, clients: 1000 },
 ];
 
-pub(crate) fn measure(options: &Options) -> Result<Results> {
-    rounds::measure_these(options, SYSTEMS.as_flattened(), &CELLS)
+/// The cells that `options` name: those with a target, and those that compare the APIs.
+pub(crate) fn chosen(options: &Options) -> Result<(Vec<Cell>, Vec<Cell>)> {
+    let cells = rounds::chosen(&options.cells, &[&targets::CELLS[..], &CELLS].concat())?;
+    Ok(cells.into_iter().partition(|cell| targets::CELLS.contains(cell)))
+}
+
+pub(crate) fn measure(options: &Options, cells: Vec<Cell>) -> Result<Results> {
+    rounds::measure_these(options, SYSTEMS.as_flattened(), cells)
 }
 
 /// All of it, as Markdown.

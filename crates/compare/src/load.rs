@@ -60,6 +60,37 @@ pub(crate) const TRIES_MAX: u32 = 5;
 pub(crate) const UNSOUND: &str = "the machine stands still too often to measure anything on it; \
                                   try again on one that others do not use, or later";
 
+/// One caller of a load.
+pub(crate) trait Asks: 'static {
+    /// What comes before request `number`, and does not count for its latency.
+    async fn prepare(&mut self, _number: u64) -> Result<(), Setback> {
+        Ok(())
+    }
+
+    /// Makes request `number`, and checks the answer.
+    async fn ask(&mut self, number: u64) -> Result<(), Setback>;
+
+    /// Gives up a connection that is lost.
+    fn hang_up(&mut self) {}
+
+    /// Ends what the system keeps for this caller.
+    async fn leave(&mut self) {}
+}
+
+impl Asks for Caller {
+    async fn ask(&mut self, number: u64) -> Result<(), Setback> {
+        Self::ask(self, number).await
+    }
+
+    fn hang_up(&mut self) {
+        Self::hang_up(self);
+    }
+
+    async fn leave(&mut self) {
+        Self::leave(self).await;
+    }
+}
+
 /// What all callers share.
 struct Load {
     window: Window,
@@ -72,7 +103,7 @@ struct Load {
 /// and afterwards of the first that was not made. `system_cpu` tells the system's processor time.
 /// To be called within a [`tokio::task::LocalSet`].
 pub(crate) async fn run(
-    callers: Vec<Caller>,
+    callers: Vec<impl Asks>,
     next: &Rc<Cell<u64>>,
     counted: Duration,
     system_cpu: impl Fn() -> Result<Duration>,
@@ -113,21 +144,21 @@ async fn watch(longest: Rc<Cell<Duration>>) {
     }
 }
 
-async fn call(load: Rc<Load>, mut caller: Caller) {
+async fn call(load: Rc<Load>, mut caller: impl Asks) {
     loop {
-        let since = Instant::now();
-        if since >= load.window.end {
+        if Instant::now() >= load.window.end {
             // All that counted is counted.
             drop(timeout(TIMEOUT, caller.leave()).await);
             return;
         }
         let number = load.next.replace(load.next.get() + 1);
-        let outcome = match timeout(TIMEOUT, caller.ask(number)).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(Setback::Lost("no answer in time")),
+        let asked = async {
+            caller.prepare(number).await?;
+            let since = Instant::now();
+            caller.ask(number).await.map(|()| since)
         };
-        match outcome {
-            Ok(()) => load.tally.borrow_mut().grant(since, Instant::now()),
+        match timeout(TIMEOUT, asked).await.unwrap_or(Err(Setback::LATE)) {
+            Ok(since) => load.tally.borrow_mut().grant(since, Instant::now()),
             Err(setback) => {
                 if matches!(setback, Setback::Lost(_)) {
                     caller.hang_up();
@@ -154,7 +185,7 @@ mod tests {
                 sleep_until(Instant::now() + WARM_UP).await;
                 std::thread::sleep(pause);
             };
-            let load = run(Vec::new(), &next, counted, || Ok(Duration::ZERO));
+            let load = run(Vec::<Caller>::new(), &next, counted, || Ok(Duration::ZERO));
             let (borne, ()) = tokio::join!(load, standing_still);
             borne.unwrap()
         };

@@ -3,8 +3,9 @@
 //! - `options`: the command line. `programs`: what is measured, and where it is.
 //! - `setup`: what a measurement begins with. `rounds`: loads in turn. `failover`: leaders that go.
 //!   `members`: voting members that change. `growth`: a long log. `kv`: the API of etcd.
-//!   `three`: one process for each machine.
-//! - `cell`, `value`: what is asked for. `systems`: who is asked. `wire`: how they are talked to.
+//!   `three`: one process for each machine. `targets`: the loads of programs made for etcd.
+//! - `cell`, `value`, `series`: what is asked for. `systems`: who is asked.
+//!   `wire`: how they are talked to.
 //! - `server`: their processes. `procfs`, `machine`: what the kernel says of them and of itself.
 //! - `load`, `tally`: the load, and what it saw. `watch`: the same for watchers.
 //! - `results`: all figures. `report`, `chart`, `document`: how they are shown.
@@ -25,10 +26,12 @@ mod programs;
 mod report;
 mod results;
 mod rounds;
+mod series;
 mod server;
 mod setup;
 mod systems;
 mod tally;
+mod targets;
 mod three;
 mod value;
 mod watch;
@@ -38,13 +41,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use serde::Serialize;
 
 use options::Options;
 use programs::root;
-use results::{Results, write_json};
+use results::{Results, Sample, write_json};
 
 /// The document that the figures go into, below docs/, and what lies beside it.
 const DOCUMENT: &str = "PERFORMANCE.md";
@@ -70,9 +73,7 @@ fn run(options: &Options) -> Result<()> {
         return target.show(&members::markdown(&changes), &changes);
     }
     if options.keys {
-        let target = Target::of(options, "keys", "keys.json")?;
-        let results = kv::measure(options)?;
-        return target.show(&kv::markdown(&results), &results);
+        return keys(options);
     }
     match (options.failover, options.grown) {
         (None, None) if options.three => {
@@ -105,6 +106,28 @@ fn run(options: &Options) -> Result<()> {
             target.draw(&chart::svg(&results))
         }
     }
+}
+
+/// Each of the two tables of `--keys` is measured if `--cells` names one of its loads.
+fn keys(options: &Options) -> Result<()> {
+    let (with_targets, others) = kv::chosen(options)?;
+    let first = Target::of(options, "targets", "targets.json")?;
+    let second = Target::of(options, "keys", "keys.json")?;
+    if !with_targets.is_empty() {
+        let results = rounds::measure_these(options, &targets::SYSTEMS, with_targets)?;
+        first.show(&targets::markdown(&results), &results)?;
+        none_failed(results.samples.iter().map(Sample::failures).sum())?;
+    }
+    if !others.is_empty() {
+        let results = kv::measure(options, others)?;
+        second.show(&kv::markdown(&results), &results)?;
+    }
+    Ok(())
+}
+
+fn none_failed(failed: u64) -> Result<()> {
+    ensure!(failed == 0, "{failed} requests failed or got a wrong answer; see above");
+    Ok(())
 }
 
 /// Where results go, beside standard output.

@@ -12,6 +12,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub(crate) only: Vec<Product>,
     /// Measures only these cells: write, read, stale, learner, bulk, or one as write-64.
+    ///
+    /// With --keys: event, progress, get, range, page, put, update, or all seven as targets; and
+    /// write, read, stale, watch, which compare both APIs and both layouts of paxosd.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub(crate) cells: Vec<String>,
     /// How often each is measured; they take turns.
@@ -26,6 +29,9 @@ pub(crate) struct Options {
     /// The program under test; without it, what scripts/optimize.sh has built.
     #[arg(long, value_name = "PATH")]
     pub(crate) paxosd: Option<PathBuf>,
+    /// The etcd to compare with; without it, the one in PATH.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) etcd: Option<PathBuf>,
     /// Measures instead for how long callers wait when the leader is killed, stopped and ended, so
     /// many times each.
     #[arg(
@@ -53,6 +59,8 @@ pub(crate) struct Options {
     )]
     pub(crate) grown: Option<u64>,
     /// Measures instead how fast the keys of paxosd are through the API of etcd, beside etcd.
+    ///
+    /// To profile one load: --keys --only paxosd --cells page --rounds 1 --seconds 20
     #[arg(long, conflicts_with_all = ["failover", "members", "grown", "from"])]
     pub(crate) keys: bool,
     /// Measures instead paxosd in three processes, as config/three.yaml has it. With --failover,

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
 
-use crate::options::Product;
+use crate::options::{Options, Product};
 
 /// Where Debian puts what is written in Java.
 const JARS: &str = "/usr/share/java";
@@ -34,21 +34,29 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// Finds what the `products` need; paxosd is at `paxosd`, or else where [`BUILD`] puts it.
+    /// Finds what the `products` need. Unless `options` say otherwise, paxosd is where [`BUILD`]
+    /// puts it, and etcd is in PATH.
     ///
     /// # Errors
     /// When something is missing, with the commands that install all of it.
-    pub(crate) fn find(products: &[Product], paxosd: Option<&Path>) -> Result<Self> {
+    pub(crate) fn find(products: &[Product], options: &Options) -> Result<Self> {
         let mut programs = Self::default();
         let mut missing = Missing::default();
         missing.look("setpriv", SETPRIV_PACKAGES);
         for product in products {
             match product {
-                Product::Paxosd => match find_paxosd(paxosd) {
+                Product::Paxosd => match find_paxosd(options.paxosd.as_deref()) {
                     Ok(found) => programs.paxosd = found,
                     Err(error) => missing.others.push(error.to_string()),
                 },
-                Product::Etcd => programs.etcd = missing.look("etcd", ETCD_PACKAGES),
+                Product::Etcd => {
+                    programs.etcd = match &options.etcd {
+                        Some(told) => fs::canonicalize(told).with_context(|| {
+                            format!("find {}, which --etcd names", told.display())
+                        })?,
+                        None => missing.look("etcd", ETCD_PACKAGES),
+                    }
+                }
                 Product::Zookeeper => {
                     programs.java = missing.look("java", JAVA_PACKAGES);
                     let jars = ZOOKEEPER_JARS.map(|jar| format!("{JARS}/{jar}"));
@@ -145,9 +153,11 @@ pub(crate) fn own_folder() -> Result<PathBuf> {
     own.parent().map(Path::to_owned).context("this program is in no folder")
 }
 
-/// The root of this repository.
+/// The root of the repository in which cargo runs this program, or else of that in which it was
+/// built.
 pub(crate) fn root() -> PathBuf {
-    PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
+    let package = std::env::var_os("CARGO_MANIFEST_DIR");
+    Path::new(&package.unwrap_or(env!("CARGO_MANIFEST_DIR").into())).join("../..")
 }
 
 /// The first line that `program` says when it is asked for its version, wherever it says so.

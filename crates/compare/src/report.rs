@@ -39,7 +39,7 @@ pub(crate) fn progress(sample: &Sample) -> String {
 /// A measurement that does not count, in a line.
 pub(crate) fn again(it: &SetAside) -> String {
     format!(
-        "{:>5}  {:<9}  {:<10}  again: the machine stood still for {}, and {} requests failed",
+        "{:>5}  {:<10}  {:<10}  again: the machine stood still for {}, and {} requests failed",
         it.round,
         it.system.id(),
         it.cell.id(),
@@ -51,7 +51,7 @@ pub(crate) fn again(it: &SetAside) -> String {
 fn row(cells: [&str; 11]) -> String {
     let [round, system, cell, ops, p50, p99, gap, cpu, load, peak, failed] = cells;
     format!(
-        "{round:>5}  {system:<9}  {cell:<10}  {ops:>9}  {p50:>10}  {p99:>10}  {gap:>10}  \
+        "{round:>5}  {system:<10}  {cell:<10}  {ops:>9}  {p50:>10}  {p99:>10}  {gap:>10}  \
          {cpu:>9}  {load:>9}  {peak:>9}  {failed:>6}"
     )
 }
@@ -317,6 +317,15 @@ pub(crate) fn times(ratio: f64) -> String {
         _ => 0,
     };
     format!("{ratio:.digits$}x")
+}
+
+/// A `target`, and whether it is met, if that is known.
+pub(crate) fn verdict(target: &str, is_met: Option<bool>) -> String {
+    match is_met {
+        Some(true) => format!("{target}: met"),
+        Some(false) => format!("{target}: missed"),
+        None => target.to_owned(),
+    }
 }
 
 pub(crate) fn ms(micros: f64) -> String {

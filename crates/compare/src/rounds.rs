@@ -13,6 +13,7 @@ use crate::results::{Results, Sample, SetAside, write_json};
 use crate::setup::{Setup, carry_out};
 use crate::systems::{Cluster, SYSTEMS, System};
 use crate::tally::micros;
+use crate::targets;
 
 /// What every system bears before its first cell, so that none is measured cold: a JVM compiles
 /// what runs often, and files grow to their size.
@@ -24,16 +25,15 @@ const SET_ASIDE_MAX: usize = 20;
 
 /// Measures what `options` name.
 pub(crate) fn measure(options: &Options) -> Result<Results> {
-    measure_these(options, &SYSTEMS, &CELLS)
+    measure_these(options, &SYSTEMS, chosen(&options.cells, &CELLS)?)
 }
 
-/// Measures these systems under the loads of `cells` that `options` name.
+/// Measures these systems under the loads of `cells`.
 pub(crate) fn measure_these(
     options: &Options,
     systems: &[System],
-    cells: &[Cell],
+    cells: Vec<Cell>,
 ) -> Result<Results> {
-    let cells = chosen(&options.cells, cells)?;
     let setup = Setup::new(options, systems)?;
     let results = Results {
         date: setup.date.clone(),
@@ -50,16 +50,17 @@ pub(crate) fn measure_these(
 }
 
 /// Those of `cells` with these `names`, or else all.
-fn chosen(names: &[String], cells: &[Cell]) -> Result<Vec<Cell>> {
-    let is_named =
-        |cell: &Cell| names.iter().any(|name| *name == cell.id() || name == cell.work.name());
-    let found: Vec<Cell> =
-        cells.iter().copied().filter(|cell| names.is_empty() || is_named(cell)).collect();
-    if found.is_empty() {
+pub(crate) fn chosen(names: &[String], cells: &[Cell]) -> Result<Vec<Cell>> {
+    let is_called = |cell: &Cell, name: &str| {
+        let is_target = matches!(cell.work, Work::Keys(_));
+        name == cell.id() || name == cell.work.name() || (is_target && name == targets::ALL)
+    };
+    if let Some(name) = names.iter().find(|name| !cells.iter().any(|it| is_called(it, name))) {
         let all: Vec<String> = cells.iter().map(|cell| cell.id()).collect();
-        bail!("no cell is called {}; there are {}", names.join(" or "), all.join(", "));
+        bail!("no cell is called {name}; there are {}", all.join(", "));
     }
-    Ok(found)
+    let is_chosen = |it: &Cell| names.is_empty() || names.iter().any(|name| is_called(it, name));
+    Ok(cells.iter().copied().filter(is_chosen).collect())
 }
 
 /// What is measured, and what was so far.
@@ -127,7 +128,7 @@ mod tests {
         };
         assert_eq!(chosen(&[]).unwrap().len(), CELLS.len());
         assert_eq!(chosen(&["bulk", "write-64"]).unwrap(), ["write-64", "bulk-8"]);
-        let error = chosen(&["wriet"]).unwrap_err().to_string();
+        let error = chosen(&["bulk", "wriet"]).unwrap_err().to_string();
         assert!(error.contains("no cell is called wriet; there are write-1, "), "{error}");
     }
 }

@@ -36,7 +36,7 @@ impl Setup {
         let systems: Vec<System> = systems.iter().copied().filter(is_wanted).collect();
         let mut products: Vec<Product> = systems.iter().map(|system| system.product()).collect();
         products.dedup();
-        let programs = Programs::find(&products, options.paxosd.as_deref())?;
+        let programs = Programs::find(&products, options)?;
         let dir = run_directory(options)?;
         let machine = Machine::look(&dir)?;
         let versions = programs.versions(&products)?;

@@ -21,7 +21,7 @@ const CELLS: [Cell; 5] = [
 ];
 
 pub(crate) fn measure(options: &Options) -> Result<Results> {
-    rounds::measure_these(options, &SYSTEMS, &CELLS)
+    rounds::measure_these(options, &SYSTEMS, rounds::chosen(&options.cells, &CELLS)?)
 }
 
 /// All of it, as Markdown.

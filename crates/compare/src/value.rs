@@ -2,17 +2,36 @@
 
 use std::fmt::Write as _;
 
+use bytes::Bytes;
+
 use crate::cell::VALUE_BYTES;
+
+/// Each value begins with its number and a space.
+const NUMBER_BYTES: usize = 17;
 
 const FILLER: &str =
     "the same filler for every system, so that none has less to carry and to keep ";
 
 /// The value numbered `number`: printable, with no letter that JSON escapes.
 pub(crate) fn value(number: u64) -> String {
-    let mut value = String::with_capacity(VALUE_BYTES);
+    text(number, VALUE_BYTES)
+}
+
+/// Likewise, with so many `bytes`, and at least [`NUMBER_BYTES`].
+pub(crate) fn sized(number: u64, bytes: usize) -> Bytes {
+    text(number, bytes).into()
+}
+
+/// The number of a value.
+pub(crate) fn number_in(value: &[u8]) -> Option<u64> {
+    u64::from_str_radix(str::from_utf8(value.get(..NUMBER_BYTES - 1)?).ok()?, 16).ok()
+}
+
+fn text(number: u64, bytes: usize) -> String {
+    let mut value = String::with_capacity(bytes);
     write!(value, "{number:016x} ").expect("a string takes all that is written");
-    while value.len() < VALUE_BYTES {
-        let left = VALUE_BYTES - value.len();
+    while value.len() < bytes {
+        let left = bytes - value.len();
         value.push_str(FILLER.get(..left.min(FILLER.len())).unwrap_or_default());
     }
     value

@@ -7,17 +7,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use bytes::{Buf as _, Bytes, BytesMut};
-use prost::{Message, Oneof};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::load::{Borne, WARM_UP};
 use crate::procfs::own_cpu;
 use crate::tally::{Tally, Window};
-use crate::value::{key, value};
+use crate::value::{key, number_in, value};
 use crate::wire::Caller;
-use crate::wire::grpc::{Channel, Stream, framed};
+use crate::wire::etcd::{Client, Watch};
+use crate::wire::messages::CreateRequest;
 
 /// Changes a second. Each watcher hears of all of them.
 const CHANGES: u32 = 10;
@@ -37,11 +36,11 @@ pub(crate) async fn run(
     counted: Duration,
     system_cpu: impl Fn() -> Result<Duration>,
 ) -> Result<Borne> {
-    let channels: Vec<Rc<Channel>> =
-        doors.iter().cycle().take(CHANNELS).map(|door| Rc::new(Channel::new(*door))).collect();
+    let clients: Vec<Client> =
+        doors.iter().cycle().take(CHANNELS).copied().map(Client::new).collect();
     let mut begun = JoinSet::new();
-    for channel in channels.iter().cycle().take(usize::try_from(watchers)?) {
-        begun.spawn_local(Watcher::begin(Rc::clone(channel)));
+    for client in clients.iter().cycle().take(usize::try_from(watchers)?) {
+        begun.spawn_local(Watcher::begin(client.clone()));
     }
     let all = async {
         let mut watching = Vec::new();
@@ -96,40 +95,30 @@ pub(crate) async fn run(
 
 /// One who watches all keys that are written here.
 struct Watcher {
-    stream: Stream,
-    unread: BytesMut,
+    watch: Watch,
 }
 
 impl Watcher {
-    async fn begin(channel: Rc<Channel>) -> Result<Self> {
+    async fn begin(client: Client) -> Result<Self> {
         let first = key(0);
         let prefix = first.trim_end_matches('0').to_owned();
         // The next byte after the last one of the prefix.
         let end = prefix.trim_end_matches('-').to_owned() + ".";
-        let create = CreateRequest { key: prefix.into(), range_end: end.into() };
-        let request = framed(&WatchRequest { request: Some(Request::Create(create)) });
-        let opened = channel.open("/etcdserverpb.Watch/Watch", request).await;
-        let stream = opened.map_err(|setback| anyhow::anyhow!("watch: {}", setback.why()))?;
-        let mut watcher = Self { stream, unread: BytesMut::new() };
-        let created = watcher.next().await?;
-        if !created.created {
-            bail!("the first answer does not say that the watch has begun");
-        }
-        Ok(watcher)
+        let (key, range_end) = (prefix.into(), end.into());
+        let watch = client.watch(CreateRequest { key, range_end, ..Default::default() }).await;
+        Ok(Self { watch: watch.context("watch")? })
     }
 
     /// The numbers of all changes through `last`, and when they came.
     async fn hear(mut self, last: u64) -> Result<Vec<(u64, Instant)>> {
         let mut heard = Vec::new();
         loop {
-            let message = self.next().await?;
+            let message = self.watch.next().await.context("watch")?;
             let now = Instant::now();
             for event in message.events {
-                let value = event.kv.unwrap_or_default().value;
-                let number = value.get(..16).and_then(|digits| str::from_utf8(digits).ok());
-                let number = number.and_then(|digits| u64::from_str_radix(digits, 16).ok());
-                let number = number.context("an event has another value")?;
-                if value != value_of(number) {
+                let found = event.kv.unwrap_or_default().value;
+                let number = number_in(&found).context("an event has another value")?;
+                if found != value(number) {
                     bail!("the value of an event has changed on its way");
                 }
                 heard.push((number, now));
@@ -139,66 +128,4 @@ impl Watcher {
             }
         }
     }
-
-    /// The next message of the stream.
-    async fn next(&mut self) -> Result<WatchResponse> {
-        loop {
-            if let Some(length) = self.unread.get(1..5) {
-                let length = usize::try_from(u32::from_be_bytes(length.try_into()?))?;
-                if self.unread.len() >= 5 + length {
-                    self.unread.advance(5);
-                    return Ok(WatchResponse::decode(self.unread.split_to(length))?);
-                }
-            }
-            let more = self.stream.chunk().await;
-            let more = more.map_err(|setback| anyhow::anyhow!("watch: {}", setback.why()))?;
-            self.unread.extend_from_slice(&more.context("the watch has ended")?);
-        }
-    }
-}
-
-fn value_of(number: u64) -> Bytes {
-    value(number).into()
-}
-
-// What is used of etcd's rpc.proto and kv.proto.
-
-#[derive(Clone, PartialEq, Message)]
-struct WatchRequest {
-    #[prost(oneof = "Request", tags = "1")]
-    request: Option<Request>,
-}
-
-#[derive(Clone, PartialEq, Oneof)]
-enum Request {
-    #[prost(message, tag = "1")]
-    Create(CreateRequest),
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct CreateRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    range_end: Bytes,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct WatchResponse {
-    #[prost(bool, tag = "3")]
-    created: bool,
-    #[prost(message, repeated, tag = "11")]
-    events: Vec<Event>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Event {
-    #[prost(message, optional, tag = "2")]
-    kv: Option<KeyValue>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct KeyValue {
-    #[prost(bytes = "bytes", tag = "5")]
-    value: Bytes,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
-use prost::{Message, Oneof};
+use prost::Message;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::sleep;
@@ -17,6 +17,9 @@ use crate::programs::Programs;
 use crate::server::{Server, free_ports, local};
 use crate::value::{base64, key, value};
 use crate::wire::grpc::{Channel, framed};
+use crate::wire::messages::{
+    Headed, PutRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
 use crate::wire::{Caller, grpc, http};
 
 const NODES: usize = 3;
@@ -150,7 +153,7 @@ fn http_work(work: Work, known: u64) -> http::Work {
         post("/v3/kv/range", Box::new(move |_| body.clone()), is_read_json)
     };
     match work {
-        Work::Write | Work::Leader | Work::Watch => {
+        Work::Write | Work::Leader | Work::Watch | Work::Keys(_) => {
             let body = |number| format!("{{{}}}", pair_json(&key(number), number)).into();
             post("/v3/kv/put", Box::new(body), is_put_json)
         }
@@ -246,7 +249,8 @@ fn are_all(count: usize) -> bool {
 
 fn grpc_work(work: Work, known: u64) -> grpc::Work {
     let range = |serializable| {
-        let message = framed(&RangeRequest { key: key(known).into(), serializable });
+        let key = key(known).into();
+        let message = framed(&RangeRequest { key, serializable, ..Default::default() });
         grpc::Work {
             path: "/etcdserverpb.KV/Range",
             message: Box::new(move |_| message.clone()),
@@ -254,7 +258,7 @@ fn grpc_work(work: Work, known: u64) -> grpc::Work {
         }
     };
     match work {
-        Work::Write | Work::Leader | Work::Watch => grpc::Work {
+        Work::Write | Work::Leader | Work::Watch | Work::Keys(_) => grpc::Work {
             path: "/etcdserverpb.KV/Put",
             message: Box::new(|number| framed(&put(key(number), number))),
             check: is_put,
@@ -274,12 +278,11 @@ fn put(key: String, number: u64) -> PutRequest {
 }
 
 fn bulk(number: u64) -> TxnRequest {
-    let put = |number| RequestOp { request: Some(Request::Put(put(bulk_key(number), number))) };
-    TxnRequest { success: bulk_numbers(number).map(put).collect() }
+    TxnRequest::of(bulk_numbers(number).map(|number| put(bulk_key(number), number)))
 }
 
 fn is_put(message: &[u8]) -> Result<(), &'static str> {
-    let put = PutResponse::decode(message).map_err(|_| UNREADABLE)?;
+    let put = Headed::decode(message).map_err(|_| UNREADABLE)?;
     granted(put.header.is_some_and(|header| header.revision > 0), "not put")
 }
 
@@ -294,74 +297,6 @@ fn is_txn(message: &[u8]) -> Result<(), &'static str> {
     granted(txn.succeeded && are_all(txn.responses.len()), "not all put")
 }
 
-// What is used of etcd's rpc.proto and kv.proto; other fields are skipped, as protobuf has it.
-
-#[derive(Clone, PartialEq, Message)]
-struct PutRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    value: Bytes,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct RangeRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-    #[prost(bool, tag = "7")]
-    serializable: bool,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct TxnRequest {
-    #[prost(message, repeated, tag = "2")]
-    success: Vec<RequestOp>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct RequestOp {
-    #[prost(oneof = "Request", tags = "2")]
-    request: Option<Request>,
-}
-
-#[derive(Clone, PartialEq, Oneof)]
-enum Request {
-    #[prost(message, tag = "2")]
-    Put(PutRequest),
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Header {
-    #[prost(int64, tag = "3")]
-    revision: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct PutResponse {
-    #[prost(message, optional, tag = "1")]
-    header: Option<Header>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct RangeResponse {
-    #[prost(message, repeated, tag = "2")]
-    kvs: Vec<KeyValue>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct KeyValue {
-    #[prost(bytes = "bytes", tag = "5")]
-    value: Bytes,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct TxnResponse {
-    #[prost(bool, tag = "2")]
-    succeeded: bool,
-    #[prost(message, repeated, tag = "3")]
-    responses: Vec<PutResponse>,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -370,10 +305,9 @@ mod tests {
     fn a_put_is_the_bytes_of_etcds_own_client() {
         let put = PutRequest { key: "k".into(), value: "ab".into() };
         assert_eq!(framed(&put)[..], [0, 0, 0, 0, 7, 0x0a, 1, b'k', 0x12, 2, b'a', b'b']);
-        let stale = RangeRequest { key: "k".into(), serializable: true };
+        let stale = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
         assert_eq!(framed(&stale)[..], [0, 0, 0, 0, 5, 0x0a, 1, b'k', 0x38, 1]);
-        let success = vec![RequestOp { request: Some(Request::Put(put)) }];
-        let txn = framed(&TxnRequest { success });
+        let txn = framed(&TxnRequest::of([put]));
         assert_eq!(txn[5..10], [0x12, 9, 0x12, 7, 0x0a]);
     }
 

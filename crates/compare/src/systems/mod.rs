@@ -22,6 +22,7 @@ use crate::options::Product;
 use crate::procfs;
 use crate::programs::Programs;
 use crate::server::Server;
+use crate::targets;
 use crate::watch;
 use crate::wire::{self, Caller, Doors};
 
@@ -108,6 +109,7 @@ impl System {
             Work::Learner => self == Self::Paxosd,
             Work::Leader => matches!(self, Self::Three | Self::EtcdHttp | Self::EtcdGrpc),
             Work::Watch => matches!(self, Self::KeysGrpc | Self::ThreeGrpc | Self::EtcdGrpc),
+            Work::Keys(_) => targets::SYSTEMS.contains(&self),
             Work::Write | Work::Read | Work::Stale | Work::Bulk => true,
         }
     }
@@ -273,7 +275,9 @@ impl Cluster {
         cpu: impl Fn() -> Result<Duration>,
     ) -> Result<Borne> {
         let doors = &self.doors_for(cell.work).await?;
-        let borne = if cell.work == Work::Watch {
+        let borne = if let Work::Keys(load) = cell.work {
+            targets::run((load, cell.clients), doors, &self.next, counted, cpu).await
+        } else if cell.work == Work::Watch {
             let writer = self.callers(Cell { clients: 1, ..cell }, doors).pop();
             let writer = writer.context("one client is one caller")?;
             watch::run((cell.clients, doors), writer, &self.next, counted, cpu).await

@@ -148,7 +148,7 @@ fn work(work: Work) -> http::Work {
         |path| http::Work { method: "GET", path, body: Box::new(|_| Bytes::new()), check: is_read };
     let send = |body, check| http::Work { method: "POST", path: "/send", body, check };
     match work {
-        Work::Write | Work::Leader | Work::Watch => send(Box::new(one), is_sent),
+        Work::Write | Work::Leader | Work::Watch | Work::Keys(_) => send(Box::new(one), is_sent),
         Work::Bulk => send(Box::new(many), are_sent),
         Work::Read => read("/read?limit=1"),
         Work::Stale => read("/read?limit=1&consistency=stale"),

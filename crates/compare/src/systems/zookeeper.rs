@@ -72,7 +72,7 @@ fn config(data: &str, client: SocketAddr, members: &str) -> String {
 
 pub(super) fn callers(cell: Cell, doors: &[SocketAddr], known: u64) -> Vec<Caller> {
     let work = match cell.work {
-        Work::Write | Work::Leader | Work::Watch => zookeeper::Work::Create,
+        Work::Write | Work::Leader | Work::Watch | Work::Keys(_) => zookeeper::Work::Create,
         Work::Bulk => zookeeper::Work::CreateAll,
         Work::Read => zookeeper::Work::SyncAndRead(key(known)),
         Work::Stale | Work::Learner => zookeeper::Work::Read(key(known)),

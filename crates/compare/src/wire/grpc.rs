@@ -4,8 +4,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use h2::client::{SendRequest, handshake};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
+use h2::client::SendRequest;
 use h2::{RecvStream, SendStream, client};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use http::{Method, Request, StatusCode, Uri};
@@ -20,6 +20,9 @@ const BROKEN: Setback = Setback::Lost("connection broken");
 
 /// Bytes before a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
+
+/// Unread bytes that a stream or a connection may have. Go's client lets its windows grow to this.
+const WINDOW_BYTES: u32 = 16 << 20;
 
 /// What is asked, and what a grant looks like.
 pub(crate) struct Work {
@@ -56,6 +59,16 @@ fn unframed(body: &[u8]) -> Option<&[u8]> {
     (*is_compressed == 0 && is_whole).then_some(message)
 }
 
+/// The length of the message that `bytes` begin with, with its prefix.
+fn framed_bytes(bytes: &[u8]) -> Option<usize> {
+    let length = u32::from_be_bytes(bytes.get(1..PREFIX_BYTES)?.try_into().ok()?);
+    Some(PREFIX_BYTES + usize::try_from(length).ok()?)
+}
+
+fn decoded<A: Message + Default>(message: Bytes) -> Result<A, Setback> {
+    A::decode(message).map_err(|_| refused("an answer that cannot be read"))
+}
+
 /// A connection to a node that callers share.
 #[derive(Debug)]
 pub(crate) struct Channel {
@@ -90,25 +103,48 @@ impl Channel {
         }
         let stream = TcpStream::connect(self.address).await.map_err(|_| UNREACHABLE)?;
         stream.set_nodelay(true).map_err(|_| UNREACHABLE)?;
-        let (sender, connection) = handshake(stream).await.map_err(|_| UNREACHABLE)?;
+        let mut builder = client::Builder::new();
+        builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+        let (sender, connection) = builder.handshake(stream).await.map_err(|_| UNREACHABLE)?;
         // Its end shows in the next request.
         let driver = spawn_local(async move { drop(connection.await) }).abort_handle();
         Ok(open.insert(Connection { sender, driver }).sender.clone())
     }
 
+    /// Sends one message, and returns the one message of the answer.
+    pub(super) async fn call<A: Message + Default>(
+        &self,
+        path: &str,
+        request: &impl Message,
+    ) -> Result<A, Setback> {
+        decoded(self.exchange(self.uri(path), framed(request)).await?)
+    }
+
+    async fn exchange(&self, uri: Uri, request: Bytes) -> Result<Bytes, Setback> {
+        let mut sender = self.sender().await?.ready().await.map_err(|_| BROKEN)?;
+        let (answer, mut stream) = sender.send_request(post(uri), false).map_err(|_| BROKEN)?;
+        stream.send_data(request, true).map_err(|_| BROKEN)?;
+        let body = read(answer).await?;
+        let message = unframed(&body).ok_or_else(|| refused("not one message"))?;
+        Ok(body.slice_ref(message))
+    }
+
+    fn uri(&self, path: &str) -> Uri {
+        format!("http://{}{path}", self.address).parse().expect("an address and a path make a URL")
+    }
+
     /// Opens a stream, and sends the first message.
-    pub(crate) async fn open(&self, path: &str, first: Bytes) -> Result<Stream, Setback> {
-        let uri = format!("http://{}{path}", self.address);
-        let request = post(uri.parse().expect("an address and a path make a URL"));
+    pub(super) async fn open(&self, path: &str, first: Bytes) -> Result<Stream, Setback> {
+        let request = post(self.uri(path));
         let mut sender = self.sender().await?.ready().await.map_err(|_| BROKEN)?;
         let (answer, mut requests) = sender.send_request(request, false).map_err(|_| BROKEN)?;
         requests.send_data(first, false).map_err(|_| BROKEN)?;
         let answer = answer.await.map_err(|_| BROKEN)?;
         grant(answer.headers(), true)?;
-        Ok(Stream { answers: answer.into_body(), _requests: requests })
+        Ok(Stream { answers: answer.into_body(), requests, unread: BytesMut::new() })
     }
 
-    fn hang_up(&self) {
+    pub(super) fn hang_up(&self) {
         // Whoever has it locked is connecting anew.
         if let Ok(mut connection) = self.connection.try_lock() {
             *connection = None;
@@ -117,16 +153,31 @@ impl Channel {
 }
 
 /// A stream whose answers go on.
-pub(crate) struct Stream {
+pub(super) struct Stream {
     answers: RecvStream,
-    /// Without it, the server would end the stream.
-    _requests: SendStream<Bytes>,
+    requests: SendStream<Bytes>,
+    unread: BytesMut,
 }
 
 impl Stream {
-    /// The next bytes; `None` at the end.
-    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Setback> {
-        chunk(&mut self.answers).await
+    /// The next message; `None` at the end. Cancel-safe.
+    pub(super) async fn next<A: Message + Default>(&mut self) -> Result<Option<A>, Setback> {
+        loop {
+            if let Some(bytes) = framed_bytes(&self.unread).filter(|it| *it <= self.unread.len()) {
+                let mut message = self.unread.split_to(bytes).freeze();
+                message.advance(PREFIX_BYTES);
+                return decoded(message).map(Some);
+            }
+            let Some(more) = chunk(&mut self.answers).await? else {
+                let trailers = self.answers.trailers().await.map_err(|_| BROKEN)?;
+                return grant(&trailers.unwrap_or_default(), false).map(|()| None);
+            };
+            self.unread.extend_from_slice(&more);
+        }
+    }
+
+    pub(super) fn send(&mut self, message: &impl Message) -> Result<(), Setback> {
+        self.requests.send_data(framed(message), false).map_err(|_| BROKEN)
     }
 }
 
@@ -140,20 +191,13 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn new(channel: Rc<Channel>, work: Rc<Work>) -> Self {
-        let uri = format!("http://{}{}", channel.address, work.path);
-        let uri = uri.parse().expect("an address and a path make a URL");
+        let uri = channel.uri(work.path);
         Self { channel, uri, work }
     }
 
     pub(super) async fn ask(&mut self, number: u64) -> Result<(), Setback> {
-        let request = post(self.uri.clone());
-        let sender = self.channel.sender().await?;
-        let mut sender = sender.ready().await.map_err(|_| BROKEN)?;
-        let (answer, mut stream) = sender.send_request(request, false).map_err(|_| BROKEN)?;
-        stream.send_data((self.work.message)(number), true).map_err(|_| BROKEN)?;
-        let body = read(answer).await?;
-        let message = unframed(&body).ok_or_else(|| refused("not one message"))?;
-        (self.work.check)(message).map_err(refused)
+        let message = self.channel.exchange(self.uri.clone(), (self.work.message)(number)).await?;
+        (self.work.check)(&message).map_err(refused)
     }
 
     pub(super) fn hang_up(&mut self) {
@@ -181,8 +225,14 @@ async fn read(answer: client::ResponseFuture) -> Result<Bytes, Setback> {
     grant(answer.headers(), true)?;
     let mut stream = answer.into_body();
     let mut body = chunk(&mut stream).await?.unwrap_or_default();
-    while let Some(more) = chunk(&mut stream).await? {
-        body = [body, more].concat().into();
+    if let Some(second) = chunk(&mut stream).await? {
+        let mut all = BytesMut::with_capacity(framed_bytes(&body).unwrap_or(0));
+        all.extend_from_slice(&body);
+        all.extend_from_slice(&second);
+        while let Some(more) = chunk(&mut stream).await? {
+            all.extend_from_slice(&more);
+        }
+        body = all.freeze();
     }
     let trailers = stream.trailers().await.map_err(|_| BROKEN)?.unwrap_or_default();
     grant(&trailers, false)?;
@@ -200,7 +250,12 @@ fn grant(headers: &HeaderMap, may_be_silent: bool) -> Result<(), Setback> {
     match headers.get("grpc-status").map(|status| status.to_str().unwrap_or("unreadable")) {
         Some("0") => Ok(()),
         None if may_be_silent => Ok(()),
-        status => Err(Setback::Refused(format!("gRPC status {}", status.unwrap_or("missing")))),
+        status => {
+            let said = headers.get("grpc-message").and_then(|said| said.to_str().ok());
+            let said = said.map(|said| format!(": {}", said.replace("%20", " ")));
+            let (status, said) = (status.unwrap_or("missing"), said.unwrap_or_default());
+            Err(Setback::Refused(format!("gRPC status {status}{said}")))
+        }
     }
 }
 

@@ -70,7 +70,7 @@ pub(crate) async fn ask(
     let asked = async {
         Connection::open(address).await?.ask((method, path), body, |body| Ok(body.to_vec())).await
     };
-    timeout(TIMEOUT, asked).await.unwrap_or(Err(Setback::Lost("no answer in time")))
+    timeout(TIMEOUT, asked).await.unwrap_or(Err(Setback::LATE))
 }
 
 /// How long one question may take.

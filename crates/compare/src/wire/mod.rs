@@ -1,14 +1,18 @@
 //! How the systems are talked to, and one caller of any of them.
 //!
 //! - `http`: HTTP/1.1, a connection a caller. `grpc`: gRPC, many callers on an HTTP/2 connection.
+//! - `etcd`: a client of etcd's API. `messages`: what it sends and gets.
 //! - `zookeeper`: ZooKeeper's own protocol, a session a caller. `jute`: its frames.
 
+pub(crate) mod etcd;
 pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod jute;
+pub(crate) mod messages;
 pub(crate) mod zookeeper;
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::net::SocketAddr;
 
 /// Where a caller asks: at one node, until it is lost, and then at the next.
@@ -48,6 +52,13 @@ pub(crate) enum Setback {
 }
 
 impl Setback {
+    pub(crate) const LATE: Self = Self::Lost("no answer in time");
+
+    /// Says that an answer is `wrong`, unless it `is_right`.
+    pub(crate) fn unless(is_right: bool, wrong: &str) -> Result<(), Self> {
+        if is_right { Ok(()) } else { Err(Self::Refused(wrong.to_owned())) }
+    }
+
     /// It in words that many failures share.
     pub(crate) fn why(self) -> String {
         match self {
@@ -56,6 +67,14 @@ impl Setback {
         }
     }
 }
+
+impl fmt::Display for Setback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.clone().why())
+    }
+}
+
+impl std::error::Error for Setback {}
 
 /// One who asks a system, and looks at what the answer says.
 #[derive(Debug)]

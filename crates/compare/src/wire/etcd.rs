@@ -1,0 +1,92 @@
+//! A client of etcd's API over gRPC, for loads that depend on the answers that they get.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::Setback;
+use super::grpc::{Channel, Stream, framed};
+use super::messages::{
+    CreateRequest, Headed, PutRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+    WatchRequest, WatchResponse, revision,
+};
+
+/// A connection to one node. Its clones share it.
+#[derive(Debug, Clone)]
+pub(crate) struct Client {
+    channel: Rc<Channel>,
+}
+
+impl Client {
+    pub(crate) fn new(address: SocketAddr) -> Self {
+        Self { channel: Rc::new(Channel::new(address)) }
+    }
+
+    /// Returns the revision of the put.
+    pub(crate) async fn put(&self, key: Bytes, value: Bytes) -> Result<i64, Setback> {
+        let request = PutRequest { key, value };
+        let put: Headed = self.channel.call("/etcdserverpb.KV/Put", &request).await?;
+        let revision = revision(put.header.as_ref());
+        Setback::unless(revision > 0, "not put").map(|()| revision)
+    }
+
+    /// Puts all in one transaction, and returns its revision.
+    pub(crate) async fn put_all(
+        &self,
+        puts: impl IntoIterator<Item = PutRequest>,
+    ) -> Result<i64, Setback> {
+        let request = TxnRequest::of(puts);
+        let txn = self.txn(&request).await?;
+        let is_whole = txn.succeeded && txn.responses.len() == request.success.len();
+        Setback::unless(is_whole, "not all put").map(|()| revision(txn.header.as_ref()))
+    }
+
+    pub(crate) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Setback> {
+        self.channel.call("/etcdserverpb.KV/Range", request).await
+    }
+
+    pub(crate) async fn txn(&self, request: &TxnRequest) -> Result<TxnResponse, Setback> {
+        self.channel.call("/etcdserverpb.KV/Txn", request).await
+    }
+
+    /// Opens a stream with one watch, and waits until the node has created the watch.
+    pub(crate) async fn watch(&self, create: CreateRequest) -> Result<Watch, Setback> {
+        let request = framed(&WatchRequest { create: Some(create), progress: None });
+        let stream = self.channel.open("/etcdserverpb.Watch/Watch", request).await?;
+        let mut watch = Watch { stream, _client: self.clone() };
+        Setback::unless(watch.next().await?.created, "the watch was not created")?;
+        Ok(watch)
+    }
+
+    /// Gives up the connection. The next request opens a new one.
+    pub(crate) fn hang_up(&self) {
+        self.channel.hang_up();
+    }
+}
+
+/// A stream with one watch.
+pub(crate) struct Watch {
+    stream: Stream,
+    /// The connection closes with its last client.
+    _client: Client,
+}
+
+impl Watch {
+    /// The next message. Cancel-safe.
+    ///
+    /// # Errors
+    /// When the watch or its stream has ended.
+    pub(crate) async fn next(&mut self) -> Result<WatchResponse, Setback> {
+        let message: Option<WatchResponse> = self.stream.next().await?;
+        let message = message.ok_or(Setback::Lost("the stream of the watch has ended"))?;
+        Setback::unless(message.compact_revision == 0, "the watch has ended as compacted")?;
+        Setback::unless(!message.canceled, "the watch was canceled")?;
+        Ok(message)
+    }
+
+    /// Asks the node to say up to which revision it has sent all events.
+    pub(crate) fn request_progress(&mut self) -> Result<(), Setback> {
+        self.stream.send(&WatchRequest { create: None, progress: Some(()) })
+    }
+}
