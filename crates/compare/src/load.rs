@@ -93,7 +93,6 @@ impl Asks for Caller {
 
 /// What all callers share.
 struct Load {
-    window: Window,
     /// The number of the next request.
     next: Rc<Cell<u64>>,
     tally: RefCell<Tally>,
@@ -111,7 +110,7 @@ pub(crate) async fn run(
     let from = Instant::now() + WARM_UP;
     let window = Window { from, end: from + counted };
     let tally = RefCell::new(Tally::new(window));
-    let load = Rc::new(Load { window, next: Rc::clone(next), tally });
+    let load = Rc::new(Load { next: Rc::clone(next), tally });
     let stood_still = Rc::new(Cell::new(Duration::ZERO));
     // Dropped at the end, and the watch with it.
     let mut watches = JoinSet::new();
@@ -134,6 +133,27 @@ pub(crate) async fn run(
     })
 }
 
+/// Lets `callers` ask until `work` is done, and counts all of it.
+pub(crate) async fn during<T>(
+    callers: Vec<impl Asks>,
+    next: &Rc<Cell<u64>>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<(T, Seen)> {
+    const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+    let from = Instant::now();
+    let tally = RefCell::new(Tally::new(Window { from, end: from + YEAR }));
+    let load = Rc::new(Load { next: Rc::clone(next), tally });
+    let mut tasks = JoinSet::new();
+    for caller in callers {
+        tasks.spawn_local(call(Rc::clone(&load), caller));
+    }
+    let done = work.await?;
+    load.tally.borrow_mut().end_at(Instant::now());
+    while tasks.join_next().await.is_some() {}
+    let load = Rc::into_inner(load).expect("every caller has ended");
+    Ok((done, load.tally.into_inner().close()))
+}
+
 /// Notes the longest time by which a timer was late: so long this process did not run. A system
 /// under load cannot do that for long; a virtual machine that is paused can.
 async fn watch(longest: Rc<Cell<Duration>>) {
@@ -146,7 +166,7 @@ async fn watch(longest: Rc<Cell<Duration>>) {
 
 async fn call(load: Rc<Load>, mut caller: impl Asks) {
     loop {
-        if Instant::now() >= load.window.end {
+        if load.tally.borrow().has_ended(Instant::now()) {
             // All that counted is counted.
             drop(timeout(TIMEOUT, caller.leave()).await);
             return;

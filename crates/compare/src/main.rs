@@ -4,15 +4,18 @@
 //! - `setup`: what a measurement begins with. `rounds`: loads in turn. `failover`: leaders that go.
 //!   `members`: voting members that change. `growth`: a long log. `kv`: the API of etcd.
 //!   `three`: one process for each machine. `targets`: the loads of programs made for etcd.
+//!   `store`: a large store of keys.
 //! - `cell`, `value`, `series`: what is asked for. `systems`: who is asked.
 //!   `wire`: how they are talked to.
 //! - `server`: their processes. `procfs`, `machine`: what the kernel says of them and of itself.
+//!   `disk`: their files.
 //! - `load`, `tally`: the load, and what it saw. `watch`: the same for watchers.
 //! - `results`: all figures. `report`, `chart`, `document`: how they are shown.
 #![expect(clippy::print_stdout, reason = "a command line tells on standard output")]
 
 mod cell;
 mod chart;
+mod disk;
 mod document;
 mod failover;
 mod growth;
@@ -29,6 +32,7 @@ mod rounds;
 mod series;
 mod server;
 mod setup;
+mod store;
 mod systems;
 mod tally;
 mod targets;
@@ -74,6 +78,18 @@ fn run(options: &Options) -> Result<()> {
     }
     if options.keys {
         return keys(options);
+    }
+    if let Some(keys) = options.store {
+        let target = Target::of(options, "store", "store.json")?;
+        let measured = store::steps::measure(options, keys)?;
+        target.show(&store::report::of_steps(&measured, options), &measured)?;
+        return none_failed(measured.failures());
+    }
+    if let Some(keys) = options.overwritten {
+        let target = Target::of(options, "overwritten", "overwritten.json")?;
+        let measured = store::steady::measure(options, keys)?;
+        target.show(&store::report::of_steady(&measured, options), &measured)?;
+        return none_failed(measured.failures());
     }
     match (options.failover, options.grown) {
         (None, None) if options.three => {

@@ -2,11 +2,14 @@
 
 use std::path::PathBuf;
 
-use clap::{Parser, ValueEnum};
+use clap::{ArgGroup, Parser, ValueEnum};
 
 /// Loads paxosd, etcd and ZooKeeper in turn on this machine, and sets their figures side by side.
 #[derive(Debug, Parser)]
 #[command(name = "cargo compare")]
+#[command(group = ArgGroup::new("large").conflicts_with_all([
+    "cells", "rounds", "seconds", "failover", "members", "grown", "keys", "three", "from"
+]))]
 pub(crate) struct Options {
     /// Measures only these.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
@@ -63,6 +66,72 @@ pub(crate) struct Options {
     /// To profile one load: --keys --only paxosd --cells page --rounds 1 --seconds 20
     #[arg(long, conflicts_with_all = ["failover", "members", "grown", "from"])]
     pub(crate) keys: bool,
+    /// Measures instead what a store with so many keys costs, beside etcd: filling, reading,
+    /// restarts, a wiped machine, a backup, a large deletion, and the memory for each.
+    #[arg(
+        long,
+        value_name = "KEYS",
+        group = "large",
+        value_parser = clap::value_parser!(u64).range(100..=1_000_000_000)
+    )]
+    pub(crate) store: Option<u64>,
+    /// Measures instead what it costs to overwrite so many keys at a fixed rate, beside etcd:
+    /// memory, disk, and the longest gap between writes.
+    #[arg(
+        long,
+        value_name = "KEYS",
+        group = "large",
+        value_parser = clap::value_parser!(u64).range(100..=1_000_000_000)
+    )]
+    pub(crate) overwritten: Option<u64>,
+    /// With --store and --overwritten: the size of a value.
+    #[arg(
+        long,
+        value_name = "BYTES",
+        default_value_t = 4096,
+        requires = "large",
+        value_parser = clap::value_parser!(u16).range(32..=10_000)
+    )]
+    pub(crate) value_bytes: u16,
+    /// With --store: the keys in a page.
+    #[arg(
+        long,
+        value_name = "KEYS",
+        default_value_t = 10_000,
+        requires = "large",
+        conflicts_with = "overwritten",
+        value_parser = clap::value_parser!(u64).range(1..=100_000)
+    )]
+    pub(crate) page_keys: u64,
+    /// With --overwritten: the rate of the values.
+    #[arg(
+        long,
+        value_name = "MB",
+        default_value_t = 20,
+        requires = "large",
+        conflicts_with = "store",
+        value_parser = clap::value_parser!(u64).range(1..=10_000)
+    )]
+    pub(crate) megabytes_per_second: u64,
+    /// With --overwritten: for how many periods. A compaction lies between each two.
+    #[arg(
+        long,
+        default_value_t = 10,
+        requires = "large",
+        conflicts_with = "store",
+        value_parser = clap::value_parser!(u64).range(1..=1000)
+    )]
+    pub(crate) periods: u64,
+    /// With --overwritten: the length of a period.
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value_t = 60,
+        requires = "large",
+        conflicts_with = "store",
+        value_parser = clap::value_parser!(u64).range(1..=3600)
+    )]
+    pub(crate) period_seconds: u64,
     /// Measures instead paxosd in three processes, as config/three.yaml has it. With --failover,
     /// kills the whole process of the leader.
     #[arg(long, conflicts_with_all = ["members", "grown", "keys", "from"])]

@@ -1,4 +1,4 @@
-//! What the kernel says of processes: processor time and memory.
+//! What the kernel says of processes: processor time, memory, and writes to the disk.
 
 use std::fs;
 use std::time::Duration;
@@ -49,6 +49,22 @@ pub(crate) fn largest_peak(pids: &[u32]) -> Result<u64> {
         largest = largest.max(peak * 1024);
     }
     Ok(largest)
+}
+
+/// Lets the peaks of the processes `pids` begin again at the memory that they have now.
+pub(crate) fn forget_peaks(pids: &[u32]) -> Result<()> {
+    pids.iter().try_for_each(|pid| {
+        let path = format!("/proc/{pid}/clear_refs");
+        fs::write(&path, "5").with_context(|| format!("write {path}"))
+    })
+}
+
+/// The bytes that the process `pid` has written to files so far, in whole pages.
+pub(crate) fn written_bytes(pid: u32) -> Result<u64> {
+    let path = format!("/proc/{pid}/io");
+    let text = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
+    let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+    bytes.with_context(|| format!("understand {path}"))
 }
 
 /// The number behind `name` in a file of lines like `VmHWM:   1234 kB`.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::value::sized;
+use crate::value::{number_in, sized};
 use crate::wire::Setback;
 use crate::wire::messages::{PutRequest, RangeRequest, RangeResponse};
 
@@ -27,6 +27,11 @@ impl Series {
     /// Above all its keys.
     pub(crate) fn end(&self) -> Bytes {
         self.key(self.keys)
+    }
+
+    /// The bytes of so many of its `values`.
+    pub(crate) fn bytes_of(&self, values: u64) -> u64 {
+        values.saturating_mul(u64::try_from(self.value_bytes).unwrap_or(u64::MAX))
     }
 
     /// Write `number`. The writes go through all keys, and then begin again with the first one.
@@ -59,7 +64,7 @@ impl Series {
         Setback::unless(answer.count == count && answer.more == (count > keys), "a wrong count")?;
         for (found, index) in answer.kvs.iter().zip(expected) {
             Setback::unless(found.key == self.key(index), "a wrong key")?;
-            let number = crate::value::number_in(&found.value);
+            let number = number_in(&found.value);
             let is_its = number.is_some_and(|number| number % self.keys == index);
             Setback::unless(is_its && found.value.len() == self.value_bytes, "a wrong value")?;
         }

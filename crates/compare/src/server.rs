@@ -48,7 +48,8 @@ impl Server {
         program: &Path,
         arguments: impl IntoIterator<Item = A>,
     ) -> Result<Self> {
-        let output = File::create(&log).with_context(|| format!("create {}", log.display()))?;
+        let output = File::options().create(true).append(true).open(&log);
+        let output = output.with_context(|| format!("create {}", log.display()))?;
         let errors = output.try_clone().context("share a log")?;
         let mut command = Command::new("setpriv");
         command
@@ -85,6 +86,11 @@ impl Server {
             bail!("{} has ended: {status}; its log is {}", self.name, self.log.display());
         }
         Ok(())
+    }
+
+    /// Ends it as `kill -9` does, and waits for that.
+    pub(crate) async fn kill(&mut self) -> Result<()> {
+        self.child.kill().await.with_context(|| format!("kill {}", self.name))
     }
 
     /// Stops it in good order, or else kills it; returns when it, and the `children` that it may

@@ -72,6 +72,15 @@ impl Tally {
         *self.failed.entry(why).or_default() += 1;
     }
 
+    /// The window ends `now`, sooner than planned.
+    pub(crate) fn end_at(&mut self, now: Instant) {
+        self.window.end = now;
+    }
+
+    pub(crate) fn has_ended(&self, now: Instant) -> bool {
+        now >= self.window.end
+    }
+
     fn close_gap(&mut self, now: Instant) {
         self.gap = self.gap.max(now.saturating_duration_since(self.granted_at));
         self.granted_at = now;

@@ -5,7 +5,6 @@ mod report;
 
 use std::cell::Cell as Flag;
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -13,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::cell::{BULK_VALUES, Cell, Work};
+use crate::disk::bytes_in;
 use crate::load::{Borne, TRIES_MAX, UNSOUND, WARM_UP};
 use crate::machine::Machine;
 use crate::options::Options;
@@ -378,24 +378,6 @@ async fn await_learner(
     bail!("{} does not catch up; its logs:\n{}", learner.name, cluster.logs())
 }
 
-/// Bytes of the files in `dir`; none where there is no such directory.
-fn bytes_in(dir: &Path) -> Result<u64> {
-    if !dir.is_dir() {
-        return Ok(0);
-    }
-    let entries = fs::read_dir(dir).with_context(|| format!("list {}", dir.display()))?;
-    let mut bytes = 0;
-    for entry in entries {
-        let path = entry.with_context(|| format!("list {}", dir.display()))?.path();
-        bytes += if path.is_dir() {
-            bytes_in(&path)?
-        } else {
-            fs::metadata(&path).with_context(|| format!("look at {}", path.display()))?.len()
-        };
-    }
-    Ok(bytes)
-}
-
 /// The most memory that the process had which the node `name` is now.
 async fn peak_of(cluster: &mut Cluster, name: &str) -> Result<u64> {
     cluster.find_again(name).await?;
@@ -411,16 +393,6 @@ fn mean(counts: &[u64]) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_directory_is_as_large_as_the_files_in_it_and_below() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join("a"), [0; 10]).unwrap();
-        fs::create_dir(dir.path().join("below")).unwrap();
-        fs::write(dir.path().join("below/b"), [0; 5]).unwrap();
-        assert_eq!(bytes_in(dir.path()).unwrap(), 15);
-        assert_eq!(bytes_in(&dir.path().join("none")).unwrap(), 0);
-    }
 
     #[test]
     fn a_mean_of_nothing_is_nothing() {

@@ -1,4 +1,4 @@
-//! etcd: three nodes with every setting at its default, asked by HTTP/JSON or by gRPC.
+//! etcd: three nodes, asked by HTTP/JSON or by gRPC. Only a large store changes their settings.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -9,9 +9,9 @@ use bytes::Bytes;
 use prost::Message;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::{Cluster, Elector, granted, spread};
+use super::{Cluster, Elector, RETRY, START_TIMEOUT, granted, spread};
 use crate::cell::{BULK_VALUES, Cell, Work};
 use crate::programs::Programs;
 use crate::server::{Server, free_ports, local};
@@ -45,6 +45,7 @@ pub(super) fn start(cluster: &mut Cluster, programs: &Programs) -> Result<()> {
         cluster.electors.push(Elector { pid: server.pid(), address: *client });
         cluster.servers.push(server);
         cluster.doors.push(*client);
+        cluster.peers.push(*peer);
     }
     Ok(())
 }
@@ -97,7 +98,48 @@ impl Cluster {
         Ok(server)
     }
 
-    /// Starts a member with a new directory.
+    /// The name and the two addresses of the member on `machine`.
+    pub(super) fn member(&self, machine: usize) -> Result<(String, SocketAddr, SocketAddr)> {
+        let found = self.doors.get(machine).zip(self.peers.get(machine));
+        let (client, peer) = found.context("no such member")?;
+        Ok((format!("etcd{}", machine + 1), *client, *peer))
+    }
+
+    /// Removes the member on `machine`, which has ended, and adds a new one with its addresses.
+    pub(super) async fn renew_member(&self, machine: usize) -> Result<()> {
+        let (name, _, peer) = self.member(machine)?;
+        let (_, asked, _) = self.member((machine + 1) % NODES)?;
+        let Members { members } = order(asked, "/v3/cluster/member/list", "{}").await?;
+        let id = &members.iter().find(|it| it.name == name).context("no such member")?.id;
+        for (path, body) in [
+            ("/v3/cluster/member/remove", format!("{{\"ID\":\"{id}\"}}")),
+            ("/v3/cluster/member/add", format!("{{\"peerURLs\":[\"http://{peer}\"]}}")),
+        ] {
+            // etcd refuses until its members have been connected for some seconds.
+            let started = Instant::now();
+            while let Err(error) = order(asked, path, &body).await {
+                if started.elapsed() > START_TIMEOUT {
+                    return Err(error);
+                }
+                sleep(RETRY).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the member on `machine` again, and returns its process.
+    pub(super) fn relaunch(&mut self, programs: &Programs, machine: usize) -> Result<u32> {
+        let all =
+            (1..).zip(&self.peers).map(|(number, peer)| format!("etcd{number}=http://{peer}"));
+        let all = all.collect::<Vec<_>>().join(",");
+        let (name, client, peer) = self.member(machine)?;
+        let server = self.launch(programs, (&name, client, peer), &all, "existing")?;
+        let pid = server.pid();
+        *self.servers.get_mut(machine).context("no such member")? = server;
+        Ok(pid)
+    }
+
+    /// Starts a member.
     fn launch(
         &self,
         programs: &Programs,
@@ -118,6 +160,9 @@ impl Cluster {
             format!("--initial-cluster-state={state}"),
             "--logger=zap".to_owned(),
         ];
+        // Its file is larger than its contents.
+        let quota = self.max_bytes.map(|bytes| format!("--quota-backend-bytes={}", 4 * bytes));
+        let arguments = arguments.into_iter().chain(quota);
         Server::start(name, self.log_file(name), &programs.etcd, arguments)
     }
 }

@@ -1,6 +1,7 @@
 //! The systems: how each is found, started with its nodes on this machine, asked, and stopped.
 
 mod etcd;
+mod machines;
 mod paxosd;
 mod zookeeper;
 
@@ -130,6 +131,10 @@ pub(crate) struct Cluster {
     pub(crate) servers: Vec<Server>,
     /// Whether paxosd has more acceptors than vote.
     has_spares: bool,
+    /// The limit of the store, if it is not the default.
+    max_bytes: Option<u64>,
+    /// Where the members of etcd talk to each other.
+    peers: Vec<SocketAddr>,
     /// The nodes of paxosd, which are children of a server.
     pub(crate) nodes: Vec<Node>,
     /// Nodes that can lead.
@@ -147,7 +152,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts the nodes of `system` in `dir`, and waits until each takes writes.
     pub(crate) async fn start(system: System, programs: &Programs, dir: &Path) -> Result<Self> {
-        Self::begin(system, programs, dir, false).await
+        Self::begin(system, programs, dir, (false, None)).await
     }
 
     /// Likewise, with acceptors of paxosd that can take the places of others.
@@ -156,14 +161,24 @@ impl Cluster {
         programs: &Programs,
         dir: &Path,
     ) -> Result<Self> {
-        Self::begin(system, programs, dir, true).await
+        Self::begin(system, programs, dir, (true, None)).await
+    }
+
+    /// Likewise, with room for so many bytes of keys and history.
+    pub(crate) async fn start_large(
+        system: System,
+        programs: &Programs,
+        dir: &Path,
+        max_bytes: Option<u64>,
+    ) -> Result<Self> {
+        Self::begin(system, programs, dir, (false, max_bytes)).await
     }
 
     async fn begin(
         system: System,
         programs: &Programs,
         dir: &Path,
-        has_spares: bool,
+        (has_spares, max_bytes): (bool, Option<u64>),
     ) -> Result<Self> {
         fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
         let dir = fs::canonicalize(dir).with_context(|| format!("find {}", dir.display()))?;
@@ -172,6 +187,8 @@ impl Cluster {
             dir: dir.clone(),
             servers: Vec::new(),
             has_spares,
+            max_bytes,
+            peers: Vec::new(),
             nodes: Vec::new(),
             electors: Vec::new(),
             doors: Vec::new(),

@@ -39,7 +39,8 @@ pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) role: String,
     pub(crate) pid: u32,
-    address: SocketAddr,
+    pub(super) host: String,
+    pub(super) address: SocketAddr,
 }
 
 /// A node of a configuration.
@@ -57,7 +58,8 @@ pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<
     let shipped = fs::read_to_string(&shipped)
         .with_context(|| format!("read the configuration {}", shipped.display()))?;
     let shipped = if cluster.has_spares { with_spares(&shipped) } else { shipped };
-    let (config, nodes) = moved(&shipped, free_ports)?;
+    let limit = cluster.max_bytes.map(|bytes| format!("\nkeys: {{max_bytes: {bytes}}}\n"));
+    let (config, nodes) = moved(&(shipped + &limit.unwrap_or_default()), free_ports)?;
     let file = cluster.dir.join("cluster.yaml");
     fs::write(&file, config).with_context(|| format!("write {}", file.display()))?;
     let data = cluster.data();
@@ -75,13 +77,13 @@ pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<
             "learner" => cluster.learners.push(address),
             _ => {}
         }
-        cluster.nodes.push(Node { name, role, pid, address });
+        cluster.nodes.push(Node { name, role, pid, host, address });
     }
     Ok(())
 }
 
 /// The process of the node or machine `name`, once it is there.
-async fn await_pid(cluster: &mut Cluster, name: &str) -> Result<u32> {
+pub(super) async fn await_pid(cluster: &mut Cluster, name: &str) -> Result<u32> {
     let pid_file = cluster.data().join("run").join(format!("{name}.pid"));
     let started = Instant::now();
     loop {
@@ -187,7 +189,7 @@ impl Cluster {
         self.order(programs, "start", name).await
     }
 
-    async fn order(&self, programs: &Programs, order: &str, name: &str) -> Result<()> {
+    pub(super) async fn order(&self, programs: &Programs, order: &str, name: &str) -> Result<()> {
         let mut command = Command::new(&programs.paxosd);
         command.args(["dev", order, name, "--data"]).arg(self.data());
         let output = command.output().await.with_context(|| format!("{order} {name}"))?;

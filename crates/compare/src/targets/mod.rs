@@ -26,6 +26,7 @@ use crate::systems::System;
 use crate::wire::Setback;
 use crate::wire::etcd::Client;
 
+pub(crate) use plain::putters;
 pub(crate) use report::markdown;
 
 /// They take turns in this order.
@@ -113,7 +114,7 @@ pub(crate) async fn run(
             let caller = prepared(watched::Progress::begin(&nodes)).await?;
             return load::run(vec![caller], next, counted, cpu).await;
         }
-        Load::Put => return load::run(plain::putters(clients), next, counted, cpu).await,
+        Load::Put => return load::run(putters(clients), next, counted, cpu).await,
         Load::Update => return update::run((clients, &nodes), next, counted, cpu).await,
         Load::Get => plain::GETS,
         Load::Range => plain::RANGES,

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::Setback;
 use super::grpc::{Channel, Stream, framed};
 use super::messages::{
-    CreateRequest, Headed, PutRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
-    WatchRequest, WatchResponse, revision,
+    CompactRequest, CreateRequest, DeleteRequest, DeleteResponse, Headed, PutRequest, RangeRequest,
+    RangeResponse, TxnRequest, TxnResponse, WatchRequest, WatchResponse, revision,
 };
 
 /// A connection to one node. Its clones share it.
@@ -48,6 +48,18 @@ impl Client {
 
     pub(crate) async fn txn(&self, request: &TxnRequest) -> Result<TxnResponse, Setback> {
         self.channel.call("/etcdserverpb.KV/Txn", request).await
+    }
+
+    /// Deletes the keys from `key` up to `range_end`, and returns how many there were.
+    pub(crate) async fn delete(&self, key: Bytes, range_end: Bytes) -> Result<u64, Setback> {
+        let request = DeleteRequest { key, range_end };
+        let answer = self.channel.call("/etcdserverpb.KV/DeleteRange", &request).await;
+        answer.map(|answer: DeleteResponse| answer.deleted)
+    }
+
+    /// Drops the history before `revision`.
+    pub(crate) async fn compact(&self, revision: i64) -> Result<(), Setback> {
+        self.channel.call("/etcdserverpb.KV/Compact", &CompactRequest { revision }).await
     }
 
     /// Opens a stream with one watch, and waits until the node has created the watch.

@@ -60,6 +60,26 @@ pub(crate) struct RangeResponse {
     pub(crate) count: u64,
 }
 
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct DeleteRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) range_end: Bytes,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct DeleteResponse {
+    #[prost(uint64, tag = "2")]
+    pub(crate) deleted: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CompactRequest {
+    #[prost(int64, tag = "1")]
+    pub(crate) revision: i64,
+}
+
 /// Whether a key was last changed in a revision. Equality is the default of the field `result`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Compare {

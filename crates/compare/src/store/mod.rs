@@ -1,0 +1,113 @@
+//! What a large store costs in three processes of paxosd, and in three members of etcd.
+//!
+//! - `steps`: filling, reading, restarts, a wiped machine, a backup, a large deletion.
+//! - `steady`: overwriting at a fixed rate, with compactions.
+//! - `writes`: the writers of both. `report`: the tables.
+
+pub(crate) mod report;
+pub(crate) mod steady;
+pub(crate) mod steps;
+mod writes;
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+
+use crate::machine::Machine;
+use crate::options::Options;
+use crate::results::write_json;
+use crate::series::Series;
+use crate::setup::{Setup, carry_out};
+use crate::systems::{Cluster, System};
+use crate::targets::SYSTEMS;
+
+/// Both systems take a store of this size with their default settings.
+const DEFAULT_BYTES_MAX: u64 = 512 << 20;
+
+/// What a key counts besides its value: its name, and 128 bytes for paxosd's bookkeeping.
+const KEY_BYTES: u64 = 160;
+
+/// Requests that were not granted, by what they came to.
+type Failed = BTreeMap<String, u64>;
+
+/// What was measured of each system.
+#[derive(Debug, Serialize)]
+pub(crate) struct Measured<T> {
+    /// YYYY-MM-DD.
+    date: String,
+    machine: Machine,
+    versions: BTreeMap<String, String>,
+    keys: u64,
+    value_bytes: usize,
+    /// The setting `keys.max_bytes` of paxosd, if it was set.
+    max_bytes: Option<u64>,
+    systems: BTreeMap<System, T>,
+}
+
+impl<T> Measured<T> {
+    /// Of paxosd, and of etcd.
+    fn both(&self) -> [Option<&T>; 2] {
+        SYSTEMS.map(|system| self.systems.get(&system))
+    }
+}
+
+fn series(options: &Options, keys: u64) -> Series {
+    Series { name: "store", keys, value_bytes: options.value_bytes.into() }
+}
+
+/// The limit for `series` and so much history, with an eighth to spare; `None` if the default is
+/// enough.
+fn max_bytes(series: Series, history_bytes: u64) -> Option<u64> {
+    let bytes = series.keys * (series.bytes_of(1) + KEY_BYTES) + history_bytes;
+    let bytes = bytes + bytes / 8;
+    (bytes > DEFAULT_BYTES_MAX).then_some(bytes)
+}
+
+/// Runs `measure` on a new cluster of each system that `options` name.
+fn in_turn<T: Serialize>(
+    options: &Options,
+    (series, history_bytes): (Series, u64),
+    measure: &impl AsyncFn(&mut Cluster, &Setup) -> Result<T>,
+) -> Result<Measured<T>> {
+    let setup = Setup::new(options, &SYSTEMS)?;
+    let max_bytes = max_bytes(series, history_bytes);
+    let mut measured = Measured {
+        date: setup.date.clone(),
+        machine: setup.machine.clone(),
+        versions: setup.versions.clone(),
+        keys: series.keys,
+        value_bytes: series.value_bytes,
+        max_bytes,
+        systems: BTreeMap::new(),
+    };
+    carry_out(async {
+        for system in setup.systems.iter().copied() {
+            println!("{}", system.title());
+            let dir = setup.dir.join(system.id());
+            let mut cluster =
+                Cluster::start_large(system, &setup.programs, &dir, max_bytes).await?;
+            let figures = measure(&mut cluster, &setup).await.with_context(|| {
+                format!("measure {}; its logs:\n{}", system.title(), cluster.logs())
+            })?;
+            measured.systems.insert(system, figures);
+            write_json(&measured, &setup.dir.join("results.json"))?;
+            cluster.stop().await?;
+        }
+        Ok(())
+    })?;
+    Ok(measured)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_store_that_needs_it_gets_a_limit() {
+        let series = |keys| Series { name: "s", keys, value_bytes: 4096 };
+        assert_eq!(max_bytes(series(50_000), 64 << 20), None);
+        assert_eq!(max_bytes(series(1_000_000), 0), Some(4_788_000_000));
+        assert!(max_bytes(series(1000), 1 << 30).is_some(), "the history counts");
+    }
+}
