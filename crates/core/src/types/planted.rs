@@ -239,6 +239,8 @@ bugs! {
     ProgressFalls,
     /// The progress of a stream can be lower than the revision before the start of a watch.
     ProgressBelowStart,
+    /// The progress of a stream can be lower than a write that its node has answered before.
+    ProgressBelowAnswer,
     /// A client node passes on other notices between the pieces of a revision.
     NoticeBetweenPieces,
     /// A stream borrows the whole budget, although its caller does not read.

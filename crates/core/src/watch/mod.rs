@@ -1,8 +1,5 @@
 //! Watches: how the changes of keys get from a learner to the callers of a client node.
 //!
-//! **Only the simulator runs this module so far.** The daemon still serves its watches by polling
-//! [`Store::events_from`](crate::kv::Store::events_from).
-//!
 //! Each learner has one [`Hub`], and each client node one [`Client`]. The client carries all its
 //! watches over one ordered *channel* to one hub. A *stream* is the connection of one caller, and
 //! has any number of watches.
@@ -41,6 +38,7 @@
 //! Between processes they need format version 7, and `paxos::codec` encodes them.
 
 pub mod client;
+mod history;
 pub mod hub;
 mod message;
 mod piece;
@@ -49,6 +47,7 @@ mod settings;
 mod tests;
 
 pub use self::client::Client;
+pub use self::history::{History, Mirror};
 pub use self::hub::Hub;
 pub use self::message::{ChannelId, Charge, FromHub, Match, StreamId, ToHub, WatchId};
 pub use self::piece::{Assembler, Outline, Piece};

@@ -34,6 +34,8 @@ pub struct Outline {
     pub event: Event,
     /// The length of its value.
     pub value_len: u64,
+    /// Whether its value is UTF-8. JSON must know that before the first byte.
+    pub is_text: bool,
     /// The length of its previous value.
     pub previous_len: u64,
 }
@@ -52,7 +54,9 @@ impl Piece {
 }
 
 impl Outline {
-    pub(super) fn of(Event { entry, previous }: &Event) -> Self {
+    /// The outline of an event.
+    #[must_use]
+    pub fn of(Event { entry, previous }: &Event) -> Self {
         let without_values = Event {
             entry: entry.without_value(),
             previous: previous.as_ref().map(Entry::without_value),
@@ -60,6 +64,7 @@ impl Outline {
         Self {
             event: without_values,
             value_len: bytes(entry.value().len()),
+            is_text: str::from_utf8(entry.value()).is_ok(),
             previous_len: previous.as_ref().map_or(0, |it| bytes(it.value().len())),
         }
     }

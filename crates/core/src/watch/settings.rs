@@ -26,8 +26,11 @@ pub struct Settings {
     pub failover_timeout: Duration,
     /// When it has looked for this time, the streams that need a leader end.
     pub leader_timeout: Duration,
-    /// A stream ends if its caller reads nothing for this time in the middle of a revision.
+    /// A stream is stalled if its caller reads nothing for this time in the middle of a revision.
     pub stall_timeout: Duration,
+    /// The bytes of the revisions that a hub holds for all stalled streams of a client node. Those
+    /// that do not fit end.
+    pub held_bytes_max: u64,
     /// The length of an event in a gRPC message. Such a message begins with its length, so the hub
     /// adds these up for [`Piece::Begin`](super::Piece::Begin).
     pub encoded_len: fn(&Event) -> usize,
@@ -48,6 +51,7 @@ impl Settings {
             failover_timeout: Duration::from_secs(1),
             leader_timeout: Duration::from_secs(3),
             stall_timeout: Duration::from_secs(30),
+            held_bytes_max: 64 << 20,
             encoded_len,
         }
     }

@@ -13,7 +13,7 @@ structures! {
     WatchId { stream, number }
     Match { event, watches }
     Charge { stream, bytes }
-    Outline { event, value_len, previous_len }
+    Outline { event, value_len, is_text, previous_len }
 }
 
 alternatives! {
@@ -89,7 +89,7 @@ mod tests {
             },
             piece(Piece::Begin { revision: REVISION, encoded_len: 5 }),
             piece(Piece::Events(vec![event.clone()])),
-            piece(Piece::Outline(Outline { event, value_len: 6, previous_len: 7 })),
+            piece(Piece::Outline(Outline { event, value_len: 6, is_text: true, previous_len: 7 })),
             piece(Piece::Value("value".into())),
             piece(Piece::End),
             FromHub::Returned(STREAM, 4),

@@ -46,8 +46,9 @@ pub enum Input {
     },
     /// The caller ends a watch.
     Cancel(WatchId),
-    /// The caller wants a [`Notice::Progress`]. Requests that wait together get one answer.
-    AskProgress(StreamId),
+    /// The caller wants a [`Notice::Progress`] of at least this revision: the highest one that
+    /// this node has told anybody. Requests that wait together can get one answer.
+    AskProgress(StreamId, Revision),
     /// The caller has taken notices with so many [`Notice::bytes`], and their copies are freed.
     Read(StreamId, u64),
     /// The learners that have a hub, the best one first.
@@ -138,9 +139,9 @@ impl Client {
                     self.finish_cancel(now, id, out);
                 }
             }
-            Input::AskProgress(id) => {
-                if let Some(stream) = self.touch(id).filter(|it| it.progress != Progress::Asked) {
-                    stream.progress = Progress::Wanted;
+            Input::AskProgress(id, least) => {
+                if let Some(stream) = self.touch(id) {
+                    stream.on_ask_progress(least);
                 }
             }
             Input::Read(id, bytes) => {
@@ -183,9 +184,12 @@ impl Client {
         let searching_for = self.failover.searching_for(now);
         let has_no_leader = searching_for.is_some_and(|it| it >= self.settings.leader_timeout);
         let channel = self.failover.serving().filter(|_| searching_for.is_none());
-        let mut ended = Vec::new();
+        let (mut ended, mut may_hold) = (Vec::new(), self.settings.held_bytes_max);
         for (&id, stream) in &mut self.streams {
-            if stream.stalled_for(now) >= self.settings.stall_timeout {
+            let held = stream.stalled_bytes(now, self.settings.stall_timeout).unwrap_or(0);
+            let is_too_much = held > may_hold;
+            may_hold = may_hold.checked_sub(held).unwrap_or(may_hold);
+            if is_too_much {
                 ended.push((id, Reason::Stalled));
             } else if stream.needs_leader && has_no_leader {
                 ended.push((id, Reason::NoLeader));
@@ -211,6 +215,13 @@ impl Client {
     #[must_use]
     pub const fn borrowed_bytes(&self) -> u64 {
         self.settings.budget_bytes - self.spare
+    }
+
+    /// How many watches there are, and how many of them are not current.
+    #[must_use]
+    pub fn count_watches(&self) -> (usize, usize) {
+        let watchers = || self.streams.values().flat_map(|stream| stream.watchers.values());
+        (watchers().count(), watchers().filter(|watcher| !watcher.is_current).count())
     }
 
     fn on_create(&mut self, id: WatchId, watcher: Watcher) {
@@ -255,7 +266,8 @@ impl Client {
                 continue;
             }
             stream.progress = Progress::Asked;
-            out.push(Effect::Send(channel, ToHub::AskProgress(id, stream.progress_floor())));
+            let floor = stream.progress_floor().max(stream.awaited);
+            out.push(Effect::Send(channel, ToHub::AskProgress(id, floor)));
         }
     }
 

@@ -39,7 +39,7 @@ pub enum Notice {
 pub enum Reason {
     /// Its channel was lost in the middle of a revision.
     Interrupted,
-    /// Its caller stopped reading in the middle of a revision.
+    /// Its caller stopped reading in the middle of a revision, and the hub holds too many of these.
     Stalled,
     /// It needs a leader, and no learner can confirm with a quorum.
     NoLeader,

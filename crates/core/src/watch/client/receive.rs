@@ -132,7 +132,10 @@ impl Client {
             stream.ask_progress_again();
             return;
         }
-        stream.progress = Progress::NotWanted;
+        // A later request may need more. The earlier one still gets its answer, or a caller who
+        // asks often would never get any.
+        stream.progress =
+            if revision < stream.awaited { Progress::Wanted } else { Progress::NotWanted };
         stream.tell(now, revision, Notice::Progress(revision), out);
     }
 

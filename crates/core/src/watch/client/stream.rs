@@ -69,6 +69,8 @@ pub(super) enum Progress {
 struct Unfinished {
     number: u64,
     revision: Revision,
+    /// About how many bytes the hub holds for it.
+    bytes: u64,
     /// The notices that wait for its end.
     deferred: Vec<Notice>,
 }
@@ -81,6 +83,8 @@ pub(super) struct Stream {
     pub(super) watchers: BTreeMap<u64, Watcher>,
     pub(super) credit: Credit,
     pub(super) progress: Progress,
+    /// The caller waits for a progress of at least this revision.
+    pub(super) awaited: Revision,
     /// The highest revision that the caller was told of.
     told: Revision,
     unfinished: Option<Unfinished>,
@@ -96,6 +100,7 @@ impl Stream {
             watchers: BTreeMap::new(),
             credit: Credit::default(),
             progress: Progress::NotWanted,
+            awaited: Revision::ZERO,
             told: Revision::ZERO,
             unfinished: None,
             read_at: Instant::default(),
@@ -107,10 +112,10 @@ impl Stream {
         self.unfinished.as_ref().map(|it| it.number)
     }
 
-    /// For how long the caller has not read in the middle of a revision.
-    pub(super) fn stalled_for(&self, now: Instant) -> Duration {
-        let is_stalled = self.unfinished.is_some() && self.credit.has_unread();
-        if is_stalled { now.since(self.read_at) } else { Duration::ZERO }
+    /// The bytes of the revision in whose middle the caller has not read for `timeout`.
+    pub(super) fn stalled_bytes(&self, now: Instant, timeout: Duration) -> Option<u64> {
+        let is_stalled = self.credit.has_unread() && now.since(self.read_at) >= timeout;
+        self.unfinished.as_ref().filter(|_| is_stalled).map(|it| it.bytes)
     }
 
     /// The highest revision that the caller was told of.
@@ -124,6 +129,15 @@ impl Stream {
         let starts = self.watchers.values().filter_map(|watcher| watcher.start);
         let starts = starts.filter(|_| !planted(Bug::ProgressBelowStart));
         starts.map(Revision::previous).fold(self.told, Revision::max)
+    }
+
+    pub(super) fn on_ask_progress(&mut self, least: Revision) {
+        if !planted(Bug::ProgressBelowAnswer) {
+            self.awaited = self.awaited.max(least);
+        }
+        if self.progress != Progress::Asked {
+            self.progress = Progress::Wanted;
+        }
     }
 
     pub(super) const fn on_read(&mut self, now: Instant, bytes: u64) {
@@ -157,10 +171,10 @@ impl Stream {
         out: &mut Vec<Effect>,
     ) {
         let Some(watcher) = self.watchers.get_mut(&id.number) else { return };
-        if let Piece::Begin { revision, .. } = piece {
+        if let Piece::Begin { revision, encoded_len: bytes } = piece {
             self.told = self.told.max(revision);
             let deferred = Vec::new();
-            self.unfinished = Some(Unfinished { number: id.number, revision, deferred });
+            self.unfinished = Some(Unfinished { number: id.number, revision, bytes, deferred });
         }
         let finished = self.unfinished.take_if(|_| matches!(piece, Piece::End));
         if let Some(finished) = &finished {

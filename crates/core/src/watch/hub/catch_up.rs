@@ -6,13 +6,12 @@ use std::sync::Arc;
 use super::index::Index;
 use super::stream::WatchKey;
 use super::{Effect, Hub};
-use crate::kv::Store;
 use crate::types::{Bug, Revision, planted};
-use crate::watch::FromHub;
+use crate::watch::{FromHub, History};
 
 impl Hub {
     /// Reads one page of the history, for all watches that have their position in it.
-    pub(super) fn catch_up(&mut self, store: &Store, out: &mut Vec<Effect>) {
+    pub(super) fn catch_up(&mut self, store: &impl History, out: &mut Vec<Effect>) {
         let mut readers = self.readers();
         readers.retain(|&(next, key)| {
             if next < store.compacted() {
@@ -78,7 +77,7 @@ impl Hub {
     /// Offers the page that begins at `from` to `readers`. Returns those that took all of it.
     fn read_page(
         &mut self,
-        store: &Store,
+        store: &impl History,
         from: Revision,
         mut readers: BTreeSet<WatchKey>,
         out: &mut Vec<Effect>,
@@ -89,13 +88,13 @@ impl Hub {
                 index.insert(&watcher.watch.keys, key);
             }
         }
-        for (revision, entries) in store.history(from) {
+        for (revision, entries) in store.written_from(from) {
             if revision >= self.page_end || index.is_empty() {
                 break;
             }
             // Previous versions cost a lookup each, so only a revision that matches gets them.
             if entries.iter().any(|it| index.matching(it.key().as_bytes()).next().is_some()) {
-                let changes = Arc::new(store.changes(revision, entries));
+                let changes = Arc::new(store.with_previous(revision, entries));
                 for stopped in self.offer(&changes, &mut index, out) {
                     readers.remove(&stopped);
                 }
@@ -104,7 +103,7 @@ impl Hub {
         readers
     }
 
-    fn end_as_compacted(&mut self, key: WatchKey, store: &Store, out: &mut Vec<Effect>) {
+    fn end_as_compacted(&mut self, key: WatchKey, store: &impl History, out: &mut Vec<Effect>) {
         self.remove_watch(key);
         let (revision, oldest) = (self.revision, store.compacted());
         out.push(key.stream.send(FromHub::Compacted { id: key.id(), revision, oldest }));
@@ -112,9 +111,9 @@ impl Hub {
 }
 
 /// The first revision after a page that begins at `from` and has about `changes_max` changes.
-fn page_end(store: &Store, from: Revision, changes_max: usize) -> Revision {
+fn page_end(store: &impl History, from: Revision, changes_max: usize) -> Revision {
     let mut changes = 0;
-    for (revision, entries) in store.history(from) {
+    for (revision, entries) in store.written_from(from) {
         if changes >= changes_max {
             return revision;
         }

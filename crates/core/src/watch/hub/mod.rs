@@ -17,8 +17,8 @@ use std::sync::Arc;
 use self::index::Index;
 use self::rounds::{Round, Rounds};
 use self::stream::{Requested, Stream, StreamKey, WatchKey, Watcher};
-use super::{ChannelId, FromHub, Settings, ToHub};
-use crate::kv::{Changes, Store};
+use super::{ChannelId, FromHub, History, Settings, ToHub};
+use crate::kv::Changes;
 use crate::types::{Bug, Instant, Revision, planted};
 
 /// Inputs of a hub.
@@ -120,7 +120,7 @@ impl Hub {
     ///
     /// # Panics
     /// When the store is older than that.
-    pub fn flush(&mut self, store: &Store, out: &mut Vec<Effect>) {
+    pub fn flush(&mut self, store: &impl History, out: &mut Vec<Effect>) {
         assert!(store.revision() >= self.revision, "revisions only rise");
         // A snapshot or an import moves the revision without changes.
         self.revision = store.revision();
@@ -219,7 +219,7 @@ impl Hub {
 
     /// Tells the channels of a round that has ended. Between rounds, it announces the revision only
     /// if a compaction has passed their positions: a failover would end their watches then.
-    fn announce(&mut self, store: &Store, out: &mut Vec<Effect>) {
+    fn announce(&mut self, store: &impl History, out: &mut Vec<Effect>) {
         let ended = self.rounds.ended();
         for (&id, channel) in &mut self.channels {
             let message = if channel.round <= ended {

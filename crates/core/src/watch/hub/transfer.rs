@@ -37,10 +37,18 @@ impl Transfer {
         changes: &Arc<Changes>,
         settings: &Settings,
     ) -> (Self, Piece) {
-        let wanted = changes.events.iter().filter(|event| watch.wants(&event.entry));
-        let encoded_len = wanted.map(|event| bytes((settings.encoded_len)(&watch.view(event))));
-        let begin = Piece::Begin { revision: changes.revision, encoded_len: encoded_len.sum() };
-        let (watch, changes) = (watch.clone(), Arc::clone(changes));
+        let wanted =
+            || changes.events.iter().filter(|it| watch.wants(&it.entry)).map(|it| watch.view(it));
+        let encoded_len = wanted().map(|event| bytes((settings.encoded_len)(&event))).sum();
+        let begin = Piece::Begin { revision: changes.revision, encoded_len };
+        // A stalled watch of one key must not hold all values of a large deletion.
+        let all_bytes: usize = changes.events.iter().map(Event::bytes).sum();
+        let changes = if 2 * wanted().map(|event| event.bytes()).sum::<usize>() < all_bytes {
+            Arc::new(Changes { revision: changes.revision, events: wanted().collect() })
+        } else {
+            Arc::clone(changes)
+        };
+        let watch = watch.clone();
         let mut transfer = Self { number, watch, changes, next: 0, values: VecDeque::new() };
         transfer.advance_to(0);
         (transfer, begin)

@@ -82,19 +82,23 @@ fn other_notices_wait_for_the_end_of_a_revision() {
 }
 
 #[test]
-fn a_stream_that_stalls_ends_only_in_the_middle_of_a_revision() {
-    let mut cluster = Cluster::new();
-    let (inside, between) = (cluster.open(), cluster.open());
-    cluster.watch(inside, "a", None);
-    cluster.watch(between, "b", None);
+fn streams_that_stall_in_the_middle_of_a_revision_end_if_the_hub_holds_too_much() {
+    let held_bytes_max = 1_500_000;
+    let mut cluster = Cluster::with(Settings { held_bytes_max, ..Settings::new(Event::bytes) });
+    let [held, too_much, between] = ["a", "a", "b"].map(|prefix| {
+        let stream = cluster.open();
+        cluster.watch(stream, prefix, None);
+        stream
+    });
     cluster.apply(&[put("a", MEGABYTE)]);
     cluster.apply(&vec![put("b", 1_000); 100]);
 
-    let has_ended = |it: &Cluster| it.unread[&inside].contains(&Notice::Ended(Reason::Stalled));
+    let has_ended = |it: &Cluster| it.unread[&too_much].contains(&Notice::Ended(Reason::Stalled));
     cluster.wait(SECOND * 29);
     assert!(!has_ended(&cluster));
     cluster.wait(SECOND * 2);
     assert!(has_ended(&cluster));
+    assert_eq!(cluster.read_revisions(held), [2]);
     assert_eq!(cluster.read_revisions(between).len(), 100);
 }
 

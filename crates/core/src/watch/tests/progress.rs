@@ -13,7 +13,7 @@ fn progress_is_answered_at_once_after_a_write_of_another_key() {
     cluster.watch(stream, "a", None);
     cluster.apply(&[put("b", 1)]);
 
-    cluster.input(client::Input::AskProgress(stream));
+    cluster.input(client::Input::AskProgress(stream, Revision::ZERO));
 
     assert_eq!(cluster.read(stream), [progress(2)]);
 }
@@ -25,8 +25,8 @@ fn progress_comes_once_and_behind_the_events_that_wait_for_credit() {
     cluster.watch(stream, "a", None);
     cluster.apply(&vec![put("a", 1_000); 100]);
 
-    cluster.input(client::Input::AskProgress(stream));
-    cluster.input(client::Input::AskProgress(stream));
+    cluster.input(client::Input::AskProgress(stream, Revision::ZERO));
+    cluster.input(client::Input::AskProgress(stream, Revision::ZERO));
 
     let mut notices = cluster.read(stream);
     assert_eq!(notices.pop(), Some(progress(101)));
@@ -38,7 +38,7 @@ fn progress_waits_for_the_start_of_a_watch_that_was_created_after_the_request() 
     let mut cluster = Cluster::new();
     let stream = cluster.open();
     cluster.watch(stream, "a", Some(3));
-    cluster.input(client::Input::AskProgress(stream));
+    cluster.input(client::Input::AskProgress(stream, Revision::ZERO));
     cluster.watch(stream, "a", Some(4));
 
     cluster.apply(&[put("b", 1)]);
@@ -52,7 +52,7 @@ fn progress_stops_waiting_for_a_watch_that_is_canceled() {
     let mut cluster = Cluster::new();
     let stream = cluster.open();
     let id = cluster.watch(stream, "a", Some(100));
-    cluster.input(client::Input::AskProgress(stream));
+    cluster.input(client::Input::AskProgress(stream, Revision::ZERO));
 
     cluster.input(client::Input::Cancel(id));
 
@@ -74,4 +74,20 @@ fn a_quiet_watch_is_told_its_position_only_while_a_hub_confirms() {
     cluster.learners.iter_mut().for_each(|learner| learner.is_connected = false);
     cluster.wait(SECOND * 10);
     assert_eq!(cluster.read(id.stream), []);
+}
+
+#[test]
+fn progress_waits_for_a_write_that_another_learner_has_answered() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.watch(stream, "a", None);
+    cluster.learners[0].is_connected = false;
+    cluster.apply(&[put("b", 1)]);
+
+    cluster.input(client::Input::AskProgress(stream, Revision::new(2)));
+    assert_eq!(cluster.read(stream), []);
+
+    cluster.learners[0].is_connected = true;
+    cluster.settle();
+    assert_eq!(cluster.read(stream), [Notice::Progress(Revision::new(2))]);
 }

@@ -148,8 +148,11 @@ impl Scene<'_> {
                 Some(Input::Create { id, watch, from, quiet })
             }
             _ => {
-                caller.checker.on_ask_progress();
-                Some(Input::AskProgress(stream))
+                // The other streams stand for those at a node that has answered nothing.
+                let knows_answers = stream.0.is_multiple_of(3);
+                let least = if knows_answers { self.judge.answered } else { Revision::ZERO };
+                caller.checker.on_ask_progress(least);
+                Some(Input::AskProgress(stream, least))
             }
         }
     }

@@ -47,7 +47,10 @@ pub(super) struct Checker {
     watches: BTreeMap<WatchId, Watched>,
     /// The highest revision in any notice.
     told: Revision,
-    wants_progress: bool,
+    /// The caller waits for a progress of at least this revision.
+    awaited: Option<Revision>,
+    /// The same for its first request. Answers to later ones can be those to earlier ones.
+    first_awaited: Option<Revision>,
     unfinished: Option<Unfinished>,
 }
 
@@ -57,7 +60,8 @@ impl Checker {
             needs_leader,
             watches: BTreeMap::new(),
             told: Revision::ZERO,
-            wants_progress: false,
+            awaited: None,
+            first_awaited: None,
             unfinished: None,
         }
     }
@@ -81,8 +85,9 @@ impl Checker {
         self.watches.entry(id).and_modify(|watched| watched.is_canceled = true);
     }
 
-    pub(super) const fn on_ask_progress(&mut self) {
-        self.wants_progress = true;
+    pub(super) fn on_ask_progress(&mut self, least: Revision) {
+        self.awaited = self.awaited.max(Some(least));
+        self.first_awaited.get_or_insert(least);
     }
 
     pub(super) fn set_current(&mut self, id: WatchId, is_current: bool) {
@@ -141,7 +146,7 @@ impl Checker {
             Some(format!("{missing} of watch {}", id.number))
         });
         let can_progress = || self.watches.values().all(|it| it.has_started(model.revision()));
-        of_watches.or_else(|| (self.wants_progress && can_progress()).then(|| "progress".into()))
+        of_watches.or_else(|| (self.awaited.is_some() && can_progress()).then(|| "progress".into()))
     }
 
     fn on_created(&mut self, id: WatchId, revision: Revision) -> Result<(), Broken> {
@@ -209,7 +214,11 @@ impl Checker {
         check(revision >= self.told, "progress never falls", || {
             format!("progress is {revision}, after a notice with {}", self.told)
         })?;
-        (self.told, self.wants_progress) = (revision, false);
+        check(Some(revision) >= self.first_awaited, "progress covers answered writes", || {
+            format!("progress is {revision}, and {:?} was answered", self.first_awaited)
+        })?;
+        self.told = revision;
+        self.awaited.take_if(|awaited| *awaited <= revision);
         for watched in self.watches.values_mut().filter(|watched| watched.next.is_some()) {
             check(watched.has_started(revision), "progress is not below a watch's start", || {
                 format!("progress is {revision} with {watched:?}")

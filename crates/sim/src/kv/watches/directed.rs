@@ -1,7 +1,7 @@
 //! A directed case for the watches: an order of events that random runs hardly ever reach.
 
 use paxosd_core::kv::{Event, Op, Put, Request, Store, Txn};
-use paxosd_core::types::{Instant, LearnerId, NodeId};
+use paxosd_core::types::{Instant, LearnerId, NodeId, Revision};
 use paxosd_core::watch::client::{self, Notice};
 use paxosd_core::watch::{ChannelId, Client, Hub, Settings, StreamId, hub};
 
@@ -47,7 +47,7 @@ impl ClientNode {
     }
 
     fn ask_progress(&mut self, learner: &mut Learner) {
-        let request = self.take(vec![client::Input::AskProgress(STREAM)]);
+        let request = self.take(vec![client::Input::AskProgress(STREAM, Revision::ZERO)]);
         self.take(learner.take(request));
     }
 

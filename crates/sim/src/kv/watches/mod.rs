@@ -73,6 +73,7 @@ impl Watches {
             failover_timeout: heartbeat + rng.millis(150..=800),
             leader_timeout: rng.millis(500..=3_000),
             stall_timeout: rng.millis(300..=3_000),
+            held_bytes_max: borrowed_bytes_max * 2,
             encoded_len: Event::bytes,
         };
         Self {

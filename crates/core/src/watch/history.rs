@@ -1,0 +1,193 @@
+//! What a hub reads when a watch catches up: the history of a store, or a copy of its end.
+
+use std::collections::VecDeque;
+
+use crate::kv::{Changes, Entry, Event, Store};
+use crate::types::Revision;
+
+/// The revisions that can still be watched.
+pub trait History {
+    /// The newest revision.
+    fn revision(&self) -> Revision;
+
+    /// The first revision that can be watched.
+    fn compacted(&self) -> Revision;
+
+    /// What each revision from `from` on has written, in order.
+    fn written_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])>;
+
+    /// One of these revisions, with the previous versions that are still known.
+    fn with_previous(&self, revision: Revision, entries: &[Entry]) -> Changes;
+}
+
+impl History for Store {
+    fn revision(&self) -> Revision {
+        self.revision()
+    }
+
+    fn compacted(&self) -> Revision {
+        self.compacted()
+    }
+
+    fn written_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])> {
+        self.history(from)
+    }
+
+    fn with_previous(&self, revision: Revision, entries: &[Entry]) -> Changes {
+        self.changes(revision, entries)
+    }
+}
+
+/// A copy of the newest changes of a learner that has no hub. With it, a client node can run the
+/// hub itself.
+#[derive(Debug)]
+pub struct Mirror {
+    /// It has every change from this revision through `revision`.
+    first: Revision,
+    revision: Revision,
+    revisions: VecDeque<Written>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct Written {
+    revision: Revision,
+    entries: Vec<Entry>,
+    previous: Vec<Option<Entry>>,
+}
+
+impl Mirror {
+    /// A mirror that begins after `revision`, and keeps the newest `bytes_max` bytes of events.
+    #[must_use]
+    pub const fn after(revision: Revision, bytes_max: usize) -> Self {
+        Self { first: revision.next(), revision, revisions: VecDeque::new(), bytes: 0, bytes_max }
+    }
+
+    /// Adds all `events` up to the revision `through`. Returns the revisions that are new.
+    pub fn extend(&mut self, events: &[Event], through: Revision) -> Vec<Changes> {
+        let mut added = Vec::new();
+        for events in events.chunk_by(|one, other| one.entry.modified() == other.entry.modified()) {
+            let Some(revision) = events.first().map(|it| it.entry.modified()) else { continue };
+            if self.revision < revision && revision <= through {
+                self.bytes += events.iter().map(Event::bytes).sum::<usize>();
+                let both = events.iter().map(|it| (it.entry.clone(), it.previous.clone()));
+                let (entries, previous) = both.unzip();
+                self.revisions.push_back(Written { revision, entries, previous });
+                added.push(Changes { revision, events: events.to_vec() });
+            }
+        }
+        self.revision = self.revision.max(through);
+        self.compact(self.first);
+        added
+    }
+
+    /// Takes over the revisions of `earlier` that come before its own, unless there is a gap.
+    pub fn prepend(&mut self, earlier: Self) {
+        if earlier.revision.next() < self.first {
+            return;
+        }
+        for written in earlier.revisions.into_iter().rev().filter(|it| it.revision < self.first) {
+            self.bytes += written.bytes();
+            self.revisions.push_front(written);
+        }
+        self.first = self.first.min(earlier.first);
+        self.compact(self.first);
+    }
+
+    /// Drops the revisions before `to`, and the oldest ones above its size.
+    pub fn compact(&mut self, to: Revision) {
+        self.first = self.first.max(to.min(self.revision.next()));
+        while let Some(oldest) = self.revisions.front()
+            && (oldest.revision < self.first || self.bytes > self.bytes_max)
+        {
+            self.first = self.first.max(oldest.revision.next());
+            self.bytes -= oldest.bytes();
+            self.revisions.pop_front();
+        }
+    }
+
+    fn from(&self, revision: Revision) -> impl Iterator<Item = &Written> {
+        self.revisions.range(self.revisions.partition_point(|it| it.revision < revision)..)
+    }
+}
+
+impl History for Mirror {
+    fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    fn compacted(&self) -> Revision {
+        self.first
+    }
+
+    fn written_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])> {
+        self.from(from).map(|it| (it.revision, &it.entries[..]))
+    }
+
+    fn with_previous(&self, revision: Revision, entries: &[Entry]) -> Changes {
+        let previous = self.from(revision).take(1).flat_map(|it| it.previous.iter().cloned());
+        let events = entries.iter().cloned().zip(previous);
+        Changes {
+            revision,
+            events: events.map(|(entry, previous)| Event { entry, previous }).collect(),
+        }
+    }
+}
+
+impl Written {
+    fn bytes(&self) -> usize {
+        self.entries.iter().chain(self.previous.iter().flatten()).map(Entry::bytes).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::{KeyRange, Op, Put, Request, Txn, Watch};
+
+    #[test]
+    fn a_mirror_that_was_filled_in_two_parts_has_the_history_of_its_store() {
+        let store = store_at(10);
+        let mut mirror = mirror_of(&store, 7..=10, usize::MAX);
+        mirror.prepend(mirror_of(&store, 2..=4, usize::MAX));
+        assert_eq!(mirror.compacted().get(), 7, "revisions 5 and 6 would be missing");
+
+        mirror.prepend(mirror_of(&store, 3..=8, usize::MAX));
+        assert_eq!((mirror.compacted().get(), mirror.revision().get()), (3, 10));
+        assert_eq!(all_from(&mirror, 3), all_from(&store, 3));
+    }
+
+    #[test]
+    fn a_mirror_drops_its_oldest_revisions() {
+        let store = store_at(10);
+        let event_bytes = all_from(&store, 10)[0].events[0].bytes();
+        let mut mirror = mirror_of(&store, 2..=10, 4 * event_bytes);
+        assert_eq!(mirror.compacted().get(), 7);
+
+        mirror.compact(Revision::new(9));
+        assert_eq!(all_from(&mirror, 1), all_from(&store, 9));
+    }
+
+    fn store_at(revision: u64) -> Store {
+        let mut store = Store::default();
+        for number in 2..=revision {
+            let put = Op::Put(Put::new("a", format!("{number:02}")));
+            store.apply(&Request::Txn(Txn::of(vec![put]))).unwrap();
+        }
+        store
+    }
+
+    fn mirror_of(store: &Store, part: std::ops::RangeInclusive<u64>, bytes_max: usize) -> Mirror {
+        let all = Watch { with_previous: true, ..Watch::of(KeyRange::prefix("".into())) };
+        let events = store.events(&all, Revision::FIRST, usize::MAX).unwrap().events;
+        let mut mirror = Mirror::after(Revision::new(part.start() - 1), bytes_max);
+        assert_eq!(mirror.extend(&events, Revision::new(*part.end())).len(), part.count());
+        mirror
+    }
+
+    fn all_from(history: &impl History, from: u64) -> Vec<Changes> {
+        let written = history.written_from(Revision::new(from));
+        written.map(|(revision, entries)| history.with_previous(revision, entries)).collect()
+    }
+}
