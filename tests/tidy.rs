@@ -18,7 +18,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("gossip", &["types"]),
     ("config", &["types"]),
     ("storage", &["types", "kv", "paxos", "backup"]),
-    ("etcd", &["types", "kv", "paxos"]),
+    ("etcd", &["types", "kv", "watch", "paxos"]),
     ("budget", &["types"]),
     ("http", &["types", "paxos", "budget"]),
     ("survey", &["types", "config", "http"]),

@@ -48,7 +48,7 @@ pub struct App {
     pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
     /// Surveys of the cluster.
     pub live: LiveCluster,
-    /// Changes of keys, for all watches of this node.
+    /// The way to the task of the watches.
     pub feed: Feed,
 }
 

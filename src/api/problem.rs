@@ -71,6 +71,8 @@ fn problem(error: CallError) -> Problem {
         }
         CallError::NotCaughtUp => Problem::unavailable("This learner does not serve yet", RETRY)
             .hint("read from another learner, or wait until this one is healthy"),
+        CallError::TooManyWatches => Problem::too_many_requests("Too many watches", RETRY)
+            .hint("end some watches, or use another client node"),
         CallError::TooManyReads => Problem::too_many_requests("Too many reads wait", RETRY),
         CallError::ReadTimedOut(quorum) => read_too_late()
             .quorum(quorum)

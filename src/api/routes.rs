@@ -4,7 +4,7 @@ use hyper::Method;
 
 use crate::etcd::Rpc;
 use crate::http::routes::RouteError;
-use crate::http::{Needs, Right, Router, link};
+use crate::http::{Needs, Right, Router, duplex, link};
 use crate::types::Role;
 
 /// What can be called.
@@ -47,6 +47,7 @@ pub(super) enum Endpoint {
     RecallAnswer,
     SaveKeys,
     WatchKeys,
+    OpenChannel,
     ReadKeys,
     PutKey,
     DeleteKey,
@@ -127,6 +128,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::POST, "/ranges", Needs::Node, Endpoint::ScanRange),
             (Method::POST, "/answers", Needs::Node, Endpoint::RecallAnswer),
             (Method::POST, "/watch", Needs::Node, Endpoint::WatchKeys),
+            (Method::GET, duplex::PATH, Needs::Node, Endpoint::OpenChannel),
             (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
         ],
         Role::Client => &[
@@ -179,6 +181,7 @@ impl Endpoint {
             Self::Gossip => "/gossip",
             Self::GossipNodes => "/gossip/nodes",
             Self::Peer => "/peer",
+            Self::OpenChannel => duplex::PATH,
             Self::Propose => "/propose",
             Self::Heartbeat => "/heartbeat",
             Self::Members | Self::ChangeMembers => "/members",
@@ -325,6 +328,7 @@ mod tests {
         ("POST /ranges", "node"),
         ("POST /answers", "node"),
         ("POST /watch", "node"),
+        ("GET /peer/watches", "node"),
         ("POST /saved-keys", "node"),
         ("POST /txn", "read+write"),
         ("POST /revision", "write"),

@@ -149,6 +149,7 @@ impl Services {
             Endpoint::ScanRange => Box::pin(of(self.store.as_ref()).scan_range(request)),
             Endpoint::RecallAnswer => Box::pin(of(self.store.as_ref()).recall_answer(request)),
             Endpoint::WatchKeys => Box::pin(of(self.store.as_ref()).watch_keys(request)),
+            Endpoint::OpenChannel => Box::pin(of(self.store.as_ref()).open_channel(request)),
             Endpoint::SaveKeys => {
                 Box::pin(async move { of(self.store.as_ref()).save_keys(&request).await })
             }

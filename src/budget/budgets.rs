@@ -35,12 +35,13 @@ pub struct Budgets {
     pub lines: MemoryBudget,
     /// Clients: long writes of etcd's API that are in flight. The longest request fits.
     pub etcd_writes: MemoryBudget,
-    /// Clients: events for a single watch, until its caller has read them.
-    pub watch_events: MemoryBudget,
-    /// Clients: events that many watches share, until all their callers have read them.
-    pub shared_events: MemoryBudget,
-    /// Clients: the text of events for `/watch/keys`, until its caller has read it.
-    pub event_texts: MemoryBudget,
+    /// Clients: streams of watches, and the keys that they watch.
+    pub watches: MemoryBudget,
+    /// Clients: unread events, beyond the 64 KiB that each stream of watches may have. The task of
+    /// the watches lends this to the streams.
+    pub watch_events: PerNode,
+    /// Clients: the newest changes, while only learners of an older version serve watches.
+    pub mirrored_events: PerNode,
 
     /// Clients: long values of ranges in JSON, until their callers have read them.
     pub range_texts: MemoryBudget,
@@ -48,7 +49,7 @@ pub struct Budgets {
     /// Acceptors: requests that wait for the disk.
     pub acceptor_queue: PerNode,
 
-    /// Learners: events that client nodes have not read yet.
+    /// Learners: events that client nodes of an older version have not read yet.
     pub learner_events: MemoryBudget,
     /// Learners: pieces of long responses, until their callers have read them.
     pub response_pieces: PerNode,
@@ -76,9 +77,9 @@ impl Budgets {
             inboxes: [const { MemoryBudget::new(64 * MIB) }; 4],
             lines: MemoryBudget::new(64 * MIB),
             etcd_writes: MemoryBudget::new(4 * MIB),
-            watch_events: MemoryBudget::new(64 * MIB),
-            shared_events: MemoryBudget::new(64 * MIB),
-            event_texts: MemoryBudget::new(64 * MIB),
+            watches: MemoryBudget::new(64 * MIB),
+            watch_events: PerNode { bytes_max: 64 * MIB },
+            mirrored_events: PerNode { bytes_max: 64 * MIB },
             range_texts: MemoryBudget::new(64 * MIB),
             acceptor_queue: PerNode { bytes_max: 64 * MIB },
             learner_events: MemoryBudget::new(64 * MIB),
@@ -121,9 +122,9 @@ impl Budgets {
             inboxes: _,
             lines,
             etcd_writes,
+            watches,
             watch_events,
-            shared_events,
-            event_texts,
+            mirrored_events,
             range_texts,
             acceptor_queue,
             learner_events,
@@ -141,15 +142,8 @@ impl Budgets {
                     (learner_events.bytes_max(), response_pieces.bytes_max + log_queue.bytes_max)
                 }
                 Role::Client => (
-                    sum(&[
-                        lines,
-                        etcd_writes,
-                        watch_events,
-                        shared_events,
-                        event_texts,
-                        range_texts,
-                    ]),
-                    0,
+                    sum(&[lines, etcd_writes, watches, range_texts]),
+                    watch_events.bytes_max + mirrored_events.bytes_max,
                 ),
             };
             total += outbound_frames.bytes_max + own;
@@ -163,6 +157,12 @@ impl Budgets {
 }
 
 impl PerNode {
+    /// The size, for a node that counts these bytes itself.
+    #[must_use]
+    pub const fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
     /// Creates the budget of one node. A node calls this once, when it starts.
     #[must_use]
     pub fn create(&self) -> Arc<MemoryBudget> {
@@ -180,7 +180,7 @@ mod tests {
         let http = total(&[]);
         let (learner, client) = (total(&[Role::Learner]), total(&[Role::Client]));
         assert_eq!(total(&[Role::Learner, Role::Client]), learner + client - http);
-        assert_eq!(total(&[Role::Client, Role::Client]), client + 128);
+        assert_eq!(total(&[Role::Client, Role::Client]), client + 128 + 64 + 64);
         assert_eq!(total(&[Role::Learner, Role::Learner]), learner + 128 + 64 + 4);
     }
 

@@ -133,7 +133,7 @@ fn long(number: u64) -> i64 {
 }
 
 /// The most bytes of an answer that may be sent in parts.
-const PART_BYTES_MAX: usize = 3 << 19;
+pub(super) const PART_BYTES_MAX: usize = 3 << 19;
 
 /// Splits the events of an answer that is long, if the caller wants that. Others get it whole.
 #[must_use]

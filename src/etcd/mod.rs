@@ -3,7 +3,8 @@
 //! - `messages` has the messages. Each is written as protobuf and as JSON, out of one definition:
 //!   `schema` makes both out of the types of the fields, which `field` has.
 //! - `requests` translates requests for the keys, and `answers` the answers. `weight` refuses
-//!   requests that would take too much memory. [`ranges`] writes long answers part by part.
+//!   requests that would take too much memory. [`ranges`] writes long answers part by part, and
+//!   [`events`] those of watches.
 //! - [`Rpc`] lists the calls, and [`Error`] is every error. [`Frames`] cuts a gRPC stream into its
 //!   messages.
 //! - [`Snapshot`] writes a file that etcd can restore, [`Saved`] reads one, and `bolt` has their
@@ -15,6 +16,7 @@ mod answers;
 pub mod bolt;
 mod calls;
 mod error;
+pub mod events;
 mod field;
 mod frames;
 pub mod messages;

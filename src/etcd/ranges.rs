@@ -14,8 +14,8 @@ use crate::kv::{Entry, Extent, Head, LeaseId};
 
 /// The tags of `RangeResponse.kvs`, and of the key and the value in a `KeyValue`.
 const KVS: u32 = 2;
-const KEY: u32 = 1;
-const VALUE: u32 = 5;
+pub(super) const KEY: u32 = 1;
+pub(super) const VALUE: u32 = 5;
 
 /// The tag of `RangeStreamResponse.range_response`.
 const RANGE_RESPONSE: u32 = 1;
@@ -132,12 +132,12 @@ fn json(message: &impl Serialize) -> String {
     serde_json::to_string(message).expect("messages have only texts and numbers")
 }
 
-fn write_json(message: &impl Serialize, to: &mut Vec<u8>) {
+pub(super) fn write_json(message: &impl Serialize, to: &mut Vec<u8>) {
     serde_json::to_writer(to, message).expect("messages have only texts and numbers");
 }
 
 /// The length of a `KeyValue`. Each tag takes one byte, and a field without content is left out.
-fn entry_bytes(entry: &Entry, with_value: bool) -> u64 {
+pub(super) fn entry_bytes(entry: &Entry, with_value: bool) -> u64 {
     let texts = [entry.key().as_bytes(), value(entry, with_value)].into_iter();
     let texts = texts.filter(|it| !it.is_empty()).map(|it| field_bytes(wide(it.len())));
     let numbers = numbers(entry).into_iter().filter(|(_, number)| *number != 0);
@@ -145,12 +145,12 @@ fn entry_bytes(entry: &Entry, with_value: bool) -> u64 {
 }
 
 /// The bytes of a field whose content has `length` bytes.
-fn field_bytes(length: u64) -> u64 {
+pub(super) fn field_bytes(length: u64) -> u64 {
     1 + wide(encoded_len_varint(length)) + length
 }
 
 /// The numbers of a `KeyValue`, each with its tag.
-fn numbers(entry: &Entry) -> [(u32, u64); 4] {
+pub(super) fn numbers(entry: &Entry) -> [(u32, u64); 4] {
     let Head { created, modified, version, lease } = *entry.head();
     let lease = lease.map_or(0, LeaseId::get).cast_unsigned();
     [(2, created.get()), (3, modified.get()), (4, version), (6, lease)]
@@ -197,14 +197,14 @@ impl AsRef<[u8]> for Shared {
     }
 }
 
-fn put_number((tag, number): (u32, u64), to: &mut Vec<u8>) {
+pub(super) fn put_number((tag, number): (u32, u64), to: &mut Vec<u8>) {
     if number != 0 {
         encode_key(tag, WireType::Varint, to);
         encode_varint(number, to);
     }
 }
 
-fn wide(number: usize) -> u64 {
+pub(super) fn wide(number: usize) -> u64 {
     u64::try_from(number).unwrap_or(u64::MAX)
 }
 

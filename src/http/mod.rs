@@ -8,12 +8,13 @@
 //!   [`sse`] streams events. [`identity`] refuses calls from other clusters.
 //! - [`access`] decides who may make which call. [`tls`] encrypts a [`Stream`].
 //! - [`grpc`] has what gRPC adds to HTTP/2.
-//! - [`link`] carries frames between nodes.
+//! - [`link`] carries frames between nodes, and [`duplex`] those of watches, in both directions.
 
 pub mod access;
 pub mod address;
 pub mod body;
 pub mod client;
+pub mod duplex;
 pub mod grpc;
 mod http2;
 pub mod identity;

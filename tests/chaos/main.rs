@@ -15,17 +15,21 @@ mod kv;
 mod lock;
 mod nemesis;
 mod record;
+mod watches;
 mod workload;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use paxosd::config::Config;
 use paxosd::types::Role;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
+use serde_json::{Value, json};
 use sim::linearizable::check_file;
 use testkit::env_number;
 use testkit::layout;
@@ -33,6 +37,7 @@ use testkit::network::Network;
 
 use nemesis::{Deeds, Fault, Nemesis};
 use record::{Figures, Record};
+use watches::Watchers;
 use workload::Workload;
 
 /// A cluster with the daemon's own type for its configuration.
@@ -87,6 +92,8 @@ struct Run {
     key_calls: usize,
     /// Writes of earlier holders of the lock that were refused.
     fenced: usize,
+    /// The changes that each watcher got, and the notices of progress of all.
+    watched: (usize, usize),
 }
 
 /// Hurts a cluster for `lasts` while callers use it, and judges what they were answered.
@@ -96,7 +103,8 @@ fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -
     let mut network = Network::start(&mut cluster, processes);
     let record = Arc::new(Record::default());
     let clients = cluster.names_of(Role::Client);
-    let gateways = clients.iter().map(|name| cluster.node_caller(name)).collect();
+    let gateways: Vec<_> = clients.iter().map(|name| cluster.node_caller(name)).collect();
+    let watchers = Watchers::start(&gateways, &cluster.runtime());
     let began = Instant::now();
     let workload = Workload::start(gateways, record.clone(), cluster.runtime(), rng.random());
     let deeds = Nemesis::new(&mut cluster, &mut network, &record, rng).rage(lasts);
@@ -106,13 +114,38 @@ fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -
     cluster.poll("the lock changes hands", || workload.lock().has_changed_hands().then_some(()));
     let lasted = began.elapsed();
     let (key_calls, fenced) = workload.finish();
+    let watched = judge_watchers(&cluster, watchers);
     let learners = cluster.names_of(Role::Learner);
     let values = cluster.agreed_values(&learners.iter().map(String::as_str).collect::<Vec<_>>());
     for learner in cluster.config.with_role(Role::Learner) {
         record.log(u64::from(learner.id.get()), &values);
     }
     judge(&cluster, &record);
-    Run { deeds, figures: record.figures(), lasted, values: values.len(), key_calls, fenced }
+    Run {
+        deeds,
+        figures: record.figures(),
+        lasted,
+        values: values.len(),
+        key_calls,
+        fenced,
+        watched,
+    }
+}
+
+/// Compares what the watchers got with the keys as they are in the end.
+fn judge_watchers(cluster: &Cluster, watchers: Watchers) -> (usize, usize) {
+    let range = json!({ "key": STANDARD.encode("register/"), "range_end": STANDARD.encode("s") });
+    let found = cluster.poll("the keys are read", || {
+        cluster.client(1).post("/v3/kv/range", &range).ok().filter(|it| it.status == 200)
+    });
+    let number = |value: &Value| value.as_str().unwrap().parse::<u64>().unwrap();
+    let revision = number(&found.json["header"]["revision"]);
+    cluster.poll("all watchers are up to date", || watchers.have_reached(revision).then_some(()));
+    let versions = found.json["kvs"].as_array().unwrap().iter().map(|entry| {
+        let key = STANDARD.decode(entry["key"].as_str().unwrap()).unwrap();
+        (String::from_utf8(key).unwrap(), number(&entry["version"]))
+    });
+    watchers.judge(&versions.collect())
 }
 
 fn change(config: &mut Config) {
@@ -159,6 +192,9 @@ impl Run {
         if self.key_calls == 0 {
             doubts.push("no key was used".to_owned());
         }
+        if self.watched.0 == 0 || self.watched.1 == 0 {
+            doubts.push("the watchers got no changes, or no progress".to_owned());
+        }
         doubts
     }
 }
@@ -185,6 +221,8 @@ impl fmt::Display for Run {
             writeln!(f, "{count:>8} {what}")?;
         }
         writeln!(f, "{:>8} calls to the keys", self.key_calls)?;
+        writeln!(f, "{:>8} changes for each watcher", self.watched.0)?;
+        writeln!(f, "{:>8} notices of progress", self.watched.1)?;
         writeln!(f, "{:>8} writes with an old fencing token, all refused", self.fenced)?;
         writeln!(f, "{:>8} leader changes", self.leader_changes())?;
         write!(f, "{:>8} operations/s", self.operations_per_s())

@@ -146,7 +146,7 @@ fn a_transaction_is_applied_only_if_its_conditions_hold() {
 }
 
 /// The next change; the stream also says how far it is.
-fn change(events: &mut Stream) -> (u64, Value) {
+pub(super) fn change(events: &mut Stream) -> (u64, Value) {
     std::iter::repeat_with(|| events.next_event())
         .find(|(_, data)| !data["changes"].is_null())
         .unwrap()

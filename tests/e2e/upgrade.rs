@@ -9,6 +9,7 @@ use rand::seq::SliceRandom;
 use serde_json::json;
 use serde_yaml::Value as Yaml;
 use testkit::config::as_released;
+use testkit::http::Stream;
 use testkit::load::Load;
 use testkit::secured::without_tls;
 
@@ -38,6 +39,9 @@ struct Rollout {
     sent: Vec<testkit::load::Sent>,
     /// How often [`Self::use_keys`] has written its key.
     key_version: u64,
+    /// A watch of that key at each client, and the revision of its last change.
+    watches: [Option<Stream>; 2],
+    key_revision: u64,
 }
 
 impl Rollout {
@@ -45,8 +49,10 @@ impl Rollout {
         let mut cluster = Cluster::prepare(|_| {});
         cluster.deadline = Instant::now() + Duration::from_secs(300);
         let (failed, sent) = (Vec::new(), Vec::new());
+        let (loads, watches) = ([None, None], [None, None]);
+        let (key_version, key_revision) = (0, 0);
         let mut rollout =
-            Self { cluster, release, loads: [None, None], failed, sent, key_version: 0 };
+            Self { cluster, release, loads, failed, sent, key_version, watches, key_revision };
         for name in rollout.cluster.names() {
             rollout.start_node(&name, Version::Released);
         }
@@ -104,6 +110,7 @@ impl Rollout {
             let client = name.strip_prefix("client").map(|number| number.parse::<u8>().unwrap());
             if let Some(client) = client {
                 self.stop_writing_through(client);
+                self.watches[usize::from(client) - 1] = None;
             }
             self.cluster.terminate(&name);
             self.start_node(&name, version);
@@ -120,8 +127,15 @@ impl Rollout {
         }
     }
 
-    /// Writes a key with a new lease through each client, and reads it through the other one.
+    /// Writes a key with a new lease through each client, and reads it through the other one. The
+    /// watch at each client gets it; it stays open until that client is replaced.
     fn use_keys(&mut self) {
+        for (client, watch) in (1..).zip(&mut self.watches) {
+            let client = self.cluster.client(client);
+            watch.get_or_insert_with(|| {
+                client.stream("/watch/keys?key=turn", Some(self.key_revision))
+            });
+        }
         for (one, other) in [(1, 2), (2, 1)] {
             let (one, other) = (self.cluster.client(one), self.cluster.client(other));
             let lease = one.post("/leases", &json!({ "ttl": 600 })).unwrap().json;
@@ -131,6 +145,11 @@ impl Rollout {
             self.key_version += 1;
             let read = other.get("/keys/turn").unwrap().json;
             assert_eq!(read["version"], self.key_version, "{read}");
+            self.key_revision = read["revision"].as_u64().unwrap();
+            for watch in self.watches.iter_mut().flatten() {
+                let (revision, data) = super::kv::change(watch);
+                assert_eq!(revision, self.key_revision, "{data}");
+            }
         }
     }
 

@@ -185,12 +185,16 @@ impl Caller {
 
     /// Opens a stream of server-sent events.
     pub fn stream(&self, path: &str, last_event_id: Option<u64>) -> Stream {
+        self.runtime.block_on(self.stream_async(path, last_event_id)).expect("the stream begins")
+    }
+
+    /// Opens a stream of server-sent events. `None` if it does not begin in time.
+    pub async fn stream_async(&self, path: &str, last_event_id: Option<u64>) -> Option<Stream> {
         let last = last_event_id.map(|id| id.to_string());
         let headers: Vec<_> = last.iter().map(|id| ("last-event-id", id.as_str())).collect();
         let request = self.request(Method::GET, path, &headers, "");
-        let response = self.runtime.block_on(async { timeout(TIMEOUT, self.open(request)).await });
-        let body = response.expect("the stream begins in time").unwrap().into_body();
-        Stream { runtime: self.runtime.clone(), body, text: String::new() }
+        let body = timeout(TIMEOUT, self.open(request)).await.ok()?.ok()?.into_body();
+        Some(Stream { runtime: self.runtime.clone(), body, text: String::new() })
     }
 
     fn request(
@@ -240,10 +244,11 @@ impl Stream {
     pub fn next_event(&mut self) -> (u64, Value) {
         let runtime = self.runtime.clone();
         let event = runtime.block_on(async { timeout(TIMEOUT, self.read_event()).await });
-        event.expect("an event arrives in time")
+        event.expect("an event arrives in time").expect("the stream goes on")
     }
 
-    async fn read_event(&mut self) -> (u64, Value) {
+    /// The same without a timeout. `None` if the stream has ended or is broken.
+    pub async fn read_event(&mut self) -> Option<(u64, Value)> {
         loop {
             if let Some(end) = self.text.find("\n\n") {
                 let event: String = self.text.drain(..end + 2).collect();
@@ -251,13 +256,11 @@ impl Stream {
                     event.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
                 };
                 if let (Some(id), Some(data)) = (field("id:"), field("data:")) {
-                    return (id.parse().unwrap(), serde_json::from_str(data).unwrap());
+                    return Some((id.parse().unwrap(), serde_json::from_str(data).unwrap()));
                 }
                 continue;
             }
-            let frame = self.body.frame().await;
-            let frame = frame.expect("the stream ended").expect("the stream broke");
-            let data = frame.into_data().expect("data");
+            let data = self.body.frame().await?.ok()?.into_data().expect("data");
             self.text.push_str(std::str::from_utf8(&data).unwrap());
         }
     }

@@ -17,6 +17,7 @@ impl From<CallError> for Error {
             CallError::TooManyInFlight(_)
             | CallError::TooManyReads
             | CallError::NotApplied { why: Rejection::Busy, .. } => too_many_requests(),
+            CallError::TooManyWatches => Self::new(Code::ResourceExhausted, error.to_string()),
             CallError::RangeAborted => Self::unavailable(error.to_string()),
             CallError::Unknown { .. } | CallError::RepeatedWithoutDetails(_) => Self::timed_out(),
             CallError::Stopping

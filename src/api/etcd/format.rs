@@ -180,6 +180,10 @@ impl Answers {
         (Self { format, to: Arc::new(Mutex::new(to)) }, gone, response)
     }
 
+    pub(super) const fn format(&self) -> Format {
+        self.format
+    }
+
     /// Sends a message. If the caller has gone, this task ends soon.
     pub(super) async fn send(&mut self, message: &(impl Message + Serialize)) {
         self.send_holding(message, ()).await;

@@ -31,9 +31,9 @@ use crate::etcd::messages::{
 };
 use crate::etcd::{Code, Error};
 use crate::kv::{
-    Answer, Attach, Compare, Content, Delete, Entry, Event, KeyRange, LeaseId, Lookup,
-    LookupContent, Op, OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy,
-    Target, Txn, TxnAnswer, Watch, Window,
+    Answer, Attach, Compare, Content, Delete, Entry, KeyRange, LeaseId, Lookup, LookupContent, Op,
+    OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target, Txn,
+    TxnAnswer, Watch, Window,
 };
 use crate::node::client::CallError;
 use crate::types::Revision;
@@ -183,24 +183,18 @@ impl Etcd {
         answers: &mut Answers,
     ) -> Result<(), Error> {
         let queue = Watch::of(KeyRange::prefix(queue_prefix(name)));
-        let mut watching = self.service.kv.watch(&queue, Some(after.next()));
-        let is_together =
-            |one: &Event, other: &Event| one.entry.modified() == other.entry.modified();
+        let mut revisions = self.service.kv.revisions(queue, after.next());
         loop {
-            let watched = watching.next().await.map_err(|_| Refusal::Compacted)?;
-            for changes in watched.events.events.chunk_by(is_together) {
-                let counts = |it: &&Entry| leader.as_ref().is_none_or(|its| its.key() == it.key());
-                let Some(change) = changes.iter().map(|it| &it.entry).find(counts) else {
-                    continue;
-                };
-                let at = change.modified();
-                let first = if leader.is_some() && !change.is_deletion() {
-                    Some(change.clone())
-                } else {
-                    self.first_of(Range { at: Some(at), ..first_in(name) }).await?.0
-                };
-                self.tell_leader(leader, first, at, answers).await;
-            }
+            let changes = revisions.next().await?;
+            let counts = |it: &&Entry| leader.as_ref().is_none_or(|its| its.key() == it.key());
+            let Some(change) = changes.iter().map(|it| &it.entry).find(counts) else { continue };
+            let at = change.modified();
+            let first = if leader.is_some() && !change.is_deletion() {
+                Some(change.clone())
+            } else {
+                self.first_of(Range { at: Some(at), ..first_in(name) }).await?.0
+            };
+            self.tell_leader(leader, first, at, answers).await;
         }
     }
 
@@ -289,7 +283,7 @@ impl Etcd {
                 let Some(before) = before else { return Ok(now) };
                 let key = Bytes::copy_from_slice(before.key().as_bytes());
                 let deletion = Watch { puts: false, ..Watch::of(KeyRange::One(key)) };
-                self.wait_for_change(&deletion, now).await;
+                self.wait_for_change(deletion, now).await?;
             }
         };
         let now = closing.run_until_cancelled(turn).await.unwrap_or_else(|| Err(stopped()))?;
@@ -330,9 +324,11 @@ impl Etcd {
 
     /// Waits for an event after the revision `after`. If that is compacted, there may have been
     /// one.
-    async fn wait_for_change(&self, watch: &Watch, after: Revision) {
-        let mut watching = self.service.kv.watch(watch, Some(after.next()));
-        while watching.next().await.is_ok_and(|next| next.events.events.is_empty()) {}
+    async fn wait_for_change(&self, watch: Watch, after: Revision) -> Result<(), CallError> {
+        match self.service.kv.revisions(watch, after.next()).next().await {
+            Ok(_) | Err(CallError::Refused(Refusal::Compacted)) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Does `op` if the key that was created in the revision `since` is still there. Returns

@@ -29,7 +29,6 @@ use self::error::error_of;
 pub(super) use self::error::refused;
 use self::format::{Answers, Format, Requests};
 use self::terms::{Terms, is_write};
-use crate::budget::Budgets;
 use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::body::{check_json, json_bytes, read};
@@ -268,11 +267,8 @@ impl Etcd {
             }
         };
         // A snapshot and a range may not wait for their callers: they hold a copy of the store.
-        if matches!(rpc, Rpc::Watch | Rpc::Observe) {
-            let events = &Budgets::of_process().watch_events;
-            response.extensions_mut().insert(MayWait::UnlessNeeded(events));
-        } else if !matches!(rpc, Rpc::Snapshot | Rpc::RangeStream) {
-            response.extensions_mut().insert(MayWait::Always);
+        if !matches!(rpc, Rpc::Snapshot | Rpc::RangeStream) {
+            response.extensions_mut().insert(MayWait);
         }
         let node = shared.clone();
         let stream = async move {
@@ -311,18 +307,9 @@ impl Etcd {
 
     /// The revision of the keys. It may be a little late.
     async fn revision(&self) -> Result<Revision, Error> {
-        self.revision_by(false).await
-    }
-
-    /// The revision of the keys, after every change that was answered before.
-    async fn newest_revision(&self) -> Result<Revision, Error> {
-        self.revision_by(true).await
-    }
-
-    async fn revision_by(&self, is_linearizable: bool) -> Result<Revision, Error> {
         let first = KeyRange::One(Bytes::from_static(&[0]));
         let count = Range { content: Content::Count, ..Range::of(first) };
-        Ok(self.look_up(Lookup::Range(count), is_linearizable).await?.revision)
+        Ok(self.look_up(Lookup::Range(count), false).await?.revision)
     }
 }
 

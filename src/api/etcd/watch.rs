@@ -1,65 +1,64 @@
-//! Serves etcd's watch call: streams changes of keys, for many watches in one stream.
+//! Serves etcd's watch call: many watches on one stream. It translates the caller's requests for a
+//! [`WatchStream`], and its notices for the caller.
 //!
-//! One task runs all watches of a stream and talks to the caller. So an answer never comes after
-//! the one that ends its watch, and the watches wait while the caller does not read.
+//! One task does both. So it takes no requests while the caller does not read.
 
-use std::collections::BTreeMap;
-use std::future::{pending, ready};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use futures_util::stream;
-use futures_util::stream::{AbortHandle, Abortable, BoxStream, SelectAll, StreamExt as _};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use super::Etcd;
 use super::admin::NO_LEADER;
-use super::format::{Answers, Requests};
+use super::format::{Answers, Format, Requests};
 use super::lease::stopped;
-use crate::etcd;
-use crate::etcd::messages::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::etcd::{Error, fragments};
+use crate::budget::hold;
+use crate::etcd::events::WatchWriter;
+use crate::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::etcd::{self, Error, Member};
 use crate::http::PollOnWake;
-use crate::node::client::{Forgotten, Watched, Watching};
+use crate::node::client::{Batch, WatchStream};
 use crate::types::Revision;
+use crate::watch::client::{Notice, Reason};
+use crate::watch::{Piece, WatchId};
 
 /// After so long without an event, a watch that wants to know says how far it is.
 const PROGRESS: Duration = Duration::from_secs(5);
 
-/// How often a stream that needs a leader checks whether there is one.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The watch id for all watches of the stream, and for one that could not begin.
 const NO_WATCH: i64 = -1;
 
-/// What a watch has found.
-struct Report {
-    id: i64,
-    found: Result<Watched, Forgotten>,
-}
+/// With so many unanswered requests for watches, the stream takes no more.
+const UNANSWERED_MAX: usize = 1024;
 
 /// A watch, as its caller knows it.
+#[derive(Clone, Copy)]
 struct Open {
-    has_progress: bool,
-    has_fragments: bool,
-    /// Every event through this revision was sent, and there are no others yet.
-    complete_through: Option<Revision>,
-    said_at: Instant,
-    reports: AbortHandle,
+    id: i64,
+    may_split: bool,
+}
+
+/// A request for a watch that has no answer yet. Callers tell the answers apart by their order.
+enum Unanswered {
+    Creating,
+    Refused(WatchResponse),
 }
 
 struct Stream {
     etcd: Etcd,
-    answers: Answers,
-    open: BTreeMap<i64, Open>,
-    reports: SelectAll<Abortable<BoxStream<'static, Report>>>,
+    member: Member,
+    watches: WatchStream,
+    writer: WatchWriter,
+    /// The watches by their numbers, until their last answer is written.
+    open: BTreeMap<u64, Open>,
+    /// The number of each of them by its id. Absent once the caller has canceled it.
+    numbers: BTreeMap<i64, Option<u64>>,
     next_id: i64,
-    /// The newest revision that was seen.
-    newest: Revision,
-    /// The highest revision of an event that was sent.
-    sent: Revision,
-    /// The caller asks how far all watches are, and the keys had this revision then.
-    must_tell_progress: Option<Revision>,
-    needs_leader: bool,
+    unanswered: VecDeque<Unanswered>,
+    /// When to check why a watch is still not created.
+    overdue_at: Instant,
+    /// A request that names the id of a canceled watch. It waits for that watch's last answer.
+    held: Option<WatchCreateRequest>,
 }
 
 impl Etcd {
@@ -67,220 +66,218 @@ impl Etcd {
     pub(super) async fn watch(
         self,
         requests: Requests<WatchRequest>,
-        answers: Answers,
+        mut answers: Answers,
         needs_leader: bool,
     ) {
         let closing = self.service.shared.closing.clone();
-        let mut stream = Stream {
-            etcd: self,
-            answers,
-            open: BTreeMap::new(),
-            reports: SelectAll::new(),
-            next_id: 0,
-            newest: Revision::ZERO,
-            sent: Revision::ZERO,
-            must_tell_progress: None,
-            needs_leader,
+        let served = async {
+            let stream = Stream {
+                member: self.member(),
+                watches: self.service.kv.open_watches(needs_leader)?,
+                etcd: self,
+                writer: WatchWriter::new(answers.format() == Format::Json),
+                open: BTreeMap::new(),
+                numbers: BTreeMap::new(),
+                next_id: 0,
+                unanswered: VecDeque::new(),
+                overdue_at: Instant::now(),
+                held: None,
+            };
+            stream.run(requests, &mut answers).await
         };
         let ended = tokio::select! {
             biased;
-            () = PollOnWake::new(closing.cancelled()) => stopped(),
-            error = stream.run(requests) => error,
+            () = PollOnWake::new(closing.cancelled()) => Err(stopped()),
+            ended = served => ended,
         };
-        drop(stream.reports);
-        stream.answers.end(Err(ended)).await;
+        answers.end(ended).await;
     }
 }
 
 impl Stream {
-    /// Returns why the stream cannot go on.
-    async fn run(&mut self, mut requests: Requests<WatchRequest>) -> Error {
-        let mut check = interval(LEADER_CHECK_INTERVAL);
-        check.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut may_ask, mut failed_checks) = (true, 0);
+    /// Returns only with the reason why the stream cannot go on. Its watches continue when the
+    /// caller sends no more requests.
+    async fn run(
+        mut self,
+        mut requests: Requests<WatchRequest>,
+        answers: &mut Answers,
+    ) -> Result<(), Error> {
+        let mut may_ask = true;
         loop {
-            let done = tokio::select! {
-                Some(report) = self.reports.next() => {
-                    self.on_report(report).await;
-                    Ok(())
+            let is_free = self.held.is_none() && self.unanswered.len() < UNANSWERED_MAX;
+            let mut receipt = None;
+            tokio::select! {
+                Batch { notices, receipt: read } = self.watches.next() => {
+                    self.writer.reserve(read.bytes());
+                    receipt = Some(read);
+                    self.on_notices(notices)?;
                 }
-                request = requests.next(), if may_ask => match request {
-                    Ok(Some(request)) => self.on_request(request).await,
-                    // Its watches go on.
-                    Ok(None) => {
-                        may_ask = false;
-                        Ok(())
-                    }
-                    Err(error) => Err(error),
+                request = requests.next(), if may_ask && is_free => match request? {
+                    Some(request) => self.on_request(request).await?,
+                    None => may_ask = false,
                 },
-                _ = check.tick(), if self.needs_leader => {
-                    let has_leader = self.etcd.service.shared.leader().is_some();
-                    failed_checks = if has_leader { 0 } else { failed_checks + 1 };
-                    // One check may come between two leaders.
-                    if failed_checks < 2 { Ok(()) } else { Err(Error::unavailable(NO_LEADER)) }
+                () = sleep_until(self.overdue_at), if !self.unanswered.is_empty() => {
+                    // Its caller can try another node.
+                    if self.etcd.service.shared.is_cut_off() {
+                        return Err(Error::timed_out());
+                    }
+                    self.overdue_at = Instant::now() + self.etcd.timeout();
                 }
-                // Nothing more can happen, but etcd leaves such a stream open too.
-                else => pending().await,
-            };
-            if let Err(error) = done {
-                return error;
+            }
+            if let Some(held) = self.held.take() {
+                self.create(held).await?;
+            }
+            self.write_refusals();
+            let bytes = self.writer.take();
+            if !bytes.is_empty() {
+                answers.send_encoded(hold(bytes, receipt)).await;
             }
         }
     }
 
     async fn on_request(&mut self, request: WatchRequest) -> Result<(), Error> {
         if let Some(create) = request.create_request {
-            return self.begin(&create).await;
+            return self.create(create).await;
         }
         if let Some(cancel) = request.cancel_request
-            && let Some(open) = self.open.remove(&cancel.watch_id)
+            && let Some(number) = self.numbers.get_mut(&cancel.watch_id).and_then(Option::take)
         {
-            open.reports.abort();
-            let header = self.header(self.newest);
-            let canceled = WatchResponse { canceled: true, ..answer(header, cancel.watch_id) };
-            self.answers.send(&canceled).await;
+            self.watches.cancel(number);
         }
         if request.progress_request.is_some() {
-            // Without an answer now, the caller asks again.
-            if let Ok(now) = self.etcd.newest_revision().await {
-                self.newest = self.newest.max(now);
-                self.must_tell_progress = Some(now);
-            }
+            self.watches.ask_progress();
         }
-        self.tell_progress().await;
         Ok(())
     }
 
-    /// Begins a watch, and tells the caller from which revision on.
-    async fn begin(&mut self, request: &WatchCreateRequest) -> Result<(), Error> {
-        let is_taken = request.watch_id != 0 && self.open.contains_key(&request.watch_id);
-        let watch = match etcd::watch(request) {
-            Ok(_) if is_taken => Err("mvcc: duplicate watch ID provided on the WatchStream"),
-            watch => watch,
-        };
-        let watch = match watch {
-            Ok(watch) => watch,
-            Err(why) => {
-                let now = self.etcd.revision().await?;
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Error> {
+        if request.watch_id != 0 && self.numbers.get(&request.watch_id) == Some(&None) {
+            self.held = Some(request);
+            return Ok(());
+        }
+        if self.unanswered.is_empty() {
+            self.overdue_at = Instant::now() + self.etcd.timeout();
+        }
+        let unanswered = match self.begin(&request) {
+            Ok(()) => Unanswered::Creating,
+            Err(cancel_reason) => {
                 let (created, canceled) = (true, true);
-                let refused = WatchResponse {
-                    created,
-                    canceled,
-                    cancel_reason: why.to_owned(),
-                    ..answer(self.header(now), NO_WATCH)
-                };
-                self.answers.send(&refused).await;
-                return Ok(());
+                let now = self.etcd.revision().await?;
+                let head = self.head(NO_WATCH, now);
+                Unanswered::Refused(WatchResponse { created, canceled, cancel_reason, ..head })
             }
         };
-        let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        self.unanswered.push_back(unanswered);
+        Ok(())
+    }
+
+    /// Asks for a watch, or returns why it is refused.
+    fn begin(&mut self, request: &WatchCreateRequest) -> Result<(), String> {
+        let watch = etcd::watch(request)?;
+        if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) {
+            return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
+        }
         let from = u64::try_from(request.start_revision).ok().filter(|from| *from > 0);
-        let mut watching = self.etcd.service.kv.watch(&watch, from.map(Revision::new));
-        let first = timeout(self.etcd.timeout(), watching.next()).await;
-        // Clients in Go close all watches if they hear that there is no leader.
-        let late = || {
-            if self.needs_leader { Error::unavailable(NO_LEADER) } else { Error::timed_out() }
-        };
-        let first = first.map_err(|_| late())?;
-        let now = match &first {
-            Ok(watched) => watched.revision,
-            Err(forgotten) => forgotten.revision,
-        };
-        self.newest = self.newest.max(now);
-        let created = WatchResponse { created: true, ..answer(self.header(now), id) };
-        self.answers.send(&created).await;
-        let (found, reports) = stream::abortable(follow(id, first, watching));
-        self.reports.push(found);
-        let open = Open {
-            has_progress: request.progress_notify,
-            has_fragments: request.fragment,
-            complete_through: None,
-            said_at: Instant::now(),
-            reports,
-        };
-        self.open.insert(id, open);
+        let quiet = request.progress_notify.then_some(PROGRESS);
+        let number = self.watches.create(&watch, from.map(Revision::new), quiet);
+        let number = number.map_err(|error| error.to_string())?;
+        let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        self.numbers.insert(id, Some(number));
+        self.open.insert(number, Open { id, may_split: request.fragment });
         Ok(())
     }
 
     /// The next id that the caller does not use.
     fn free_id(&mut self) -> i64 {
-        while self.open.contains_key(&self.next_id) {
+        while self.numbers.contains_key(&self.next_id) {
             self.next_id += 1;
         }
         self.next_id += 1;
         self.next_id - 1
     }
 
-    async fn on_report(&mut self, Report { id, found }: Report) {
-        let Some(open) = self.open.get_mut(&id) else { return };
-        let Watched { revision, events, permit } = match found {
-            Ok(watched) => watched,
-            Err(Forgotten { revision, oldest }) => {
-                open.reports.abort();
-                self.open.remove(&id);
+    fn on_notices(&mut self, notices: Vec<Notice>) -> Result<(), Error> {
+        let mut notices = notices.into_iter().peekable();
+        while let Some(mut notice) = notices.next() {
+            // Revisions of one watch that follow each other share a message.
+            if let Notice::Events(id, events) = &mut notice {
+                let follows = |next: &Notice| matches!(next, Notice::Events(its, _) if its == id);
+                while let Some(Notice::Events(_, more)) = notices.next_if(follows) {
+                    events.extend(more);
+                }
+            }
+            self.on_notice(notice)?;
+            self.write_refusals();
+        }
+        Ok(())
+    }
+
+    fn on_notice(&mut self, notice: Notice) -> Result<(), Error> {
+        let answer = match notice {
+            Notice::Created(id, now) => {
+                self.unanswered.pop_front();
+                WatchResponse { created: true, ..self.head(self.open(id).id, now) }
+            }
+            Notice::Events(id, events) => {
+                let Open { id, may_split } = self.open(id);
+                // Clients continue after this revision, so it must not be ahead of the events.
+                let through = events.last().map(|it| it.entry.modified()).unwrap_or_default();
+                self.writer.events(self.head(id, through), &events, may_split);
+                return Ok(());
+            }
+            Notice::Piece(id, Piece::Begin { revision, encoded_len }) => {
+                let Open { id, may_split } = self.open(id);
+                return self.writer.begin(self.head(id, revision), encoded_len, may_split);
+            }
+            Notice::Piece(_, piece) => {
+                self.writer.piece(piece);
+                return Ok(());
+            }
+            Notice::Quiet(id, through) => self.head(self.open(id).id, through),
+            Notice::Progress(through) => self.head(NO_WATCH, through),
+            Notice::Canceled(id, now) => self.close(id, now),
+            Notice::Compacted { id, revision, oldest } => {
                 let compact_revision = i64::try_from(oldest.get()).unwrap_or(i64::MAX);
-                let answer = answer(self.header(revision), id);
-                let canceled = WatchResponse { canceled: true, compact_revision, ..answer };
-                self.answers.send(&canceled).await;
-                return;
+                WatchResponse { compact_revision, ..self.close(id, revision) }
             }
+            Notice::Ended(reason) => return Err(error_of(reason)),
         };
-        let has_events = !events.events.is_empty();
-        open.complete_through = events.through.filter(|_| events.next > revision);
-        let is_due = open.has_progress && open.said_at.elapsed() >= PROGRESS;
-        let must_say = has_events || is_due && open.complete_through.is_some();
-        if must_say {
-            open.said_at = Instant::now();
-        }
-        let has_fragments = open.has_fragments;
-        self.newest = self.newest.max(revision);
-        if must_say {
-            // Clients continue after this revision, so it must not be ahead of the events.
-            let through = events.through.unwrap_or(revision);
-            if has_events {
-                self.sent = self.sent.max(through);
-            }
-            let events = events.events.iter().map(etcd::event).collect();
-            let found = WatchResponse { events, ..answer(self.header(through), id) };
-            for part in fragments(found, has_fragments) {
-                self.answers.send_holding(&part, permit.clone()).await;
-            }
-        }
-        self.tell_progress().await;
+        self.writer.message(&answer);
+        Ok(())
     }
 
-    /// Tells how far all watches are, once they are as far as the keys were when the caller asked,
-    /// and no event after that was sent.
-    async fn tell_progress(&mut self) {
-        let Some(asked) = self.must_tell_progress else { return };
-        let through = self.open.values().map(|open| open.complete_through);
-        let Some(through) = through.collect::<Option<Vec<_>>>() else { return };
-        let through = through.into_iter().min().unwrap_or(self.newest);
-        if through < asked.max(self.sent) {
-            return;
+    /// Writes the refusals whose turn it is.
+    fn write_refusals(&mut self) {
+        while !self.writer.is_inside_revision()
+            && let Some(Unanswered::Refused(answer)) = self.unanswered.front()
+        {
+            self.writer.message(answer);
+            self.unanswered.pop_front();
         }
-        self.must_tell_progress = None;
-        let progress = answer(self.header(through), NO_WATCH);
-        self.answers.send(&progress).await;
     }
 
-    fn header(&self, revision: Revision) -> Option<ResponseHeader> {
-        self.etcd.member().header(revision)
+    fn open(&self, watch: WatchId) -> Open {
+        *self.open.get(&watch.number).expect("no notice comes after the last one of a watch")
+    }
+
+    /// Forgets a watch, and returns its last answer.
+    fn close(&mut self, watch: WatchId, now: Revision) -> WatchResponse {
+        let id = self.open(watch).id;
+        self.open.remove(&watch.number);
+        self.numbers.remove(&id);
+        WatchResponse { canceled: true, ..self.head(id, now) }
+    }
+
+    fn head(&self, watch_id: i64, revision: Revision) -> WatchResponse {
+        WatchResponse { header: self.member.header(revision), watch_id, ..WatchResponse::default() }
     }
 }
 
-fn answer(header: Option<ResponseHeader>, watch_id: i64) -> WatchResponse {
-    WatchResponse { header, watch_id, ..WatchResponse::default() }
-}
-
-/// Everything that a watch finds, beginning with `first`.
-fn follow(
-    id: i64,
-    first: Result<Watched, Forgotten>,
-    watching: Watching,
-) -> BoxStream<'static, Report> {
-    let rest = stream::unfold(Box::new(watching), |mut watching| async move {
-        Some((watching.next().await, watching))
-    });
-    stream::once(ready(first)).chain(rest).map(move |found| Report { id, found }).boxed()
+/// Clients open a new stream after each of these, but Go's closes its watches without a leader.
+fn error_of(reason: Reason) -> Error {
+    Error::unavailable(match reason {
+        Reason::NoLeader => NO_LEADER,
+        Reason::Interrupted => "a learner failed in the middle of a revision; watch again",
+        Reason::Stalled => "the stream was not read in the middle of a revision; watch again",
+    })
 }

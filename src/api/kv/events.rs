@@ -4,28 +4,28 @@ use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
-use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::KvService;
-use super::json::{decoded, describe};
+use super::event_text::EventText;
+use super::json::decoded;
 use crate::api::problem::RETRY;
 use crate::api::request::timeout_of;
 use crate::api::response::HttpResult;
-use crate::budget::{Budgets, hold};
+use crate::budget::hold;
 use crate::http::body::BodySender;
-use crate::http::{Body, Problem, Query, sse};
-use crate::kv;
+use crate::http::{Body, MayWait, Problem, Query, sse};
 use crate::kv::{KeyRange, Watch};
-use crate::node::client::{Watched, Watching};
+use crate::node::Shared;
+use crate::node::client::{Batch, WatchStream};
 use crate::types::Revision;
+use crate::watch::client::Notice;
 
-/// Events that wait for their reader. Each has one revision.
+/// Chunks of text that wait for their reader.
 const CHUNKS_MAX: usize = 1;
 
-/// The longest text that needs no permit of [`Budgets::event_texts`].
-const SHORT_BYTES: usize = 16 << 10;
+/// A watch that a learner serves gets a notice about this often, unless it begins in the future.
+const NOTICE_EVERY: Duration = Duration::from_secs(1);
 
 /// The least time between two events that only say how far the stream is, in milliseconds: the
 /// lowest and the highest that a caller can ask for.
@@ -51,100 +51,116 @@ impl KvService {
         let progress_ms = query.parse::<u64>("progress_ms")?;
         let progress_ms = progress_ms.map(|it| it.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
         let quiet = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
-        let mut watching = self.kv.watch(&Watch::of(keys), from);
-        let first =
-            tokio::time::timeout(timeout, self.shared.unless_cut_off(watching.next())).await;
-        let first = first.ok().flatten().ok_or_else(|| {
+        let mut stream = self.kv.open_watches(false)?;
+        stream.create(&Watch::of(keys), from, Some(quiet.min(NOTICE_EVERY)))?;
+        let begun = self.shared.unless_cut_off(begin(&mut stream, from));
+        let begun = tokio::time::timeout(timeout, begun).await.ok().flatten();
+        let first = begun.ok_or_else(|| {
             Problem::unavailable("No learners available", RETRY)
                 .detail("no learner answered that reaches a quorum of acceptors")
-        })?;
-        let first = first.map_err(|it| compacted(from.unwrap_or_default(), it.oldest))?;
-        let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
-        let stop = self.shared.closing.clone();
+        })??;
+        let (to, gone, body) = Body::channel(CHUNKS_MAX);
+        let shared = self.shared.clone();
+        let reader = Reader { to, text: EventText::default(), quiet, sent_at: None };
         self.shared.tracker.spawn(async move {
-            let events = pass_on(first, watching, quiet, &mut to);
-            gone.run_until_cancelled(stop.run_until_cancelled(events)).await;
+            let events = reader.follow(first, stream, &shared);
+            gone.run_until_cancelled(shared.closing.run_until_cancelled(events)).await;
         });
         let mut response = sse::stream(body);
         response.headers_mut().extend(progress_ms.map(|it| (sse::PROGRESS_MS, it.into())));
+        response.extensions_mut().insert(MayWait);
         Ok(response)
     }
 }
 
-/// Goes on until the reader has gone, or is so late that its next revision is compacted, or this
-/// node is cut off. The reader gets the error when it connects again.
-///
-/// After `quiet` without an event it says how far it is, but only when a learner says so. So a
-/// stream that gets no changes any more is silent.
-async fn pass_on(first: Watched, mut watching: Watching, quiet: Duration, to: &mut BodySender) {
-    let (mut next, mut sent_at) = (Some(Ok(first)), None);
-    while let Some(Ok(watched)) = next {
-        let through = watched.events.through;
-        for changes in watched.events.events.chunk_by(|one, other| revision(one) == revision(other))
-        {
-            let bytes = 2 * changes.iter().map(kv::Event::bytes).sum::<usize>();
-            let budget = &Budgets::of_process().event_texts;
-            let permit = if bytes > SHORT_BYTES { Some(budget.take(bytes).await) } else { None };
-            let text = hold(event(changes).to_text().into(), permit);
-            if to.send_data(text).await.is_err() {
-                return;
+/// Waits until it is known that the watch can begin. Returns its first notices, unless it begins in
+/// the future.
+async fn begin(stream: &mut WatchStream, from: Option<Revision>) -> Result<Option<Batch>, Problem> {
+    stream.ask_progress();
+    loop {
+        let batch = stream.next().await;
+        match &batch.notices[..] {
+            [Notice::Created(_, now)] if from.is_some_and(|from| from > now.next()) => {
+                return Ok(None);
             }
-            sent_at = Some(Instant::now());
-        }
-        drop(watched);
-        if sent_at.is_none_or(|at: Instant| at.elapsed() >= quiet) {
-            let text = through.map_or(sse::HEARTBEAT_TEXT, |it| progress(it).to_text().into());
-            if to.send_data(text).await.is_err() {
-                return;
+            [Notice::Created(..)] => {}
+            [Notice::Compacted { oldest, .. }, ..]
+            | [Notice::Created(..), Notice::Compacted { oldest, .. }, ..] => {
+                return Err(compacted(from.unwrap_or_default(), *oldest));
             }
-            sent_at = Some(Instant::now());
+            _ => return Ok(Some(batch)),
         }
-        next = watching.next_unless_cut_off().await;
     }
 }
 
-fn revision(event: &kv::Event) -> Revision {
-    event.entry.modified()
+/// The caller of one stream.
+struct Reader {
+    to: BodySender,
+    text: EventText,
+    /// After this time without an event, it is told how far it is.
+    quiet: Duration,
+    sent_at: Option<Instant>,
 }
 
-/// Says that everything through `revision` was sent. So a reader of keys that rarely change can
-/// continue there.
-fn progress(revision: Revision) -> sse::Event {
-    let data = json!({ "revision": revision.get() }).to_string();
-    sse::Event { id: Some(revision.get()), event: Some("progress"), data }
-}
-
-/// All changes of one revision.
-#[derive(Serialize)]
-struct Changes<'a> {
-    revision: u64,
-    #[serde(serialize_with = "write_changes")]
-    changes: &'a [kv::Event],
-}
-
-fn event(changes: &[kv::Event]) -> sse::Event {
-    let revision = changes.first().map_or(0, |it| revision(it).get());
-    let data = serde_json::to_string(&Changes { revision, changes });
-    let data = data.expect("changes are plain structures");
-    sse::Event { id: Some(revision), event: Some("change"), data }
-}
-
-/// Writes one change after the other, because one deletion may have hundreds of thousands.
-fn write_changes<S: Serializer>(changes: &[kv::Event], to: S) -> Result<S::Ok, S::Error> {
-    to.collect_seq(changes.iter().map(change))
-}
-
-fn change(event: &kv::Event) -> Value {
-    let is_deletion = event.entry.is_deletion();
-    let mut change = describe(&event.entry, !is_deletion);
-    if let Some(fields) = change.as_object_mut() {
-        fields.insert("type".to_owned(), if is_deletion { "delete" } else { "put" }.into());
-        if is_deletion {
-            fields.remove("created_revision");
-            fields.remove("version");
+impl Reader {
+    /// Goes on until the reader has gone, or its watch has ended, or this node is cut off and gets
+    /// no changes. The reader gets the error when it connects again.
+    ///
+    /// It tells progress only when a learner does. So a stream that gets no changes any more is
+    /// silent.
+    async fn follow(
+        mut self,
+        mut next: Option<Batch>,
+        mut stream: WatchStream,
+        shared: &Shared,
+    ) -> Option<()> {
+        let mut has_begun = false;
+        loop {
+            if let Some(batch) = next {
+                has_begun = true;
+                self.pass_on(batch).await?;
+            } else if !has_begun && self.is_due() {
+                self.sent_at = Some(Instant::now());
+                self.to.send_data(sse::HEARTBEAT_TEXT).await.ok()?;
+            }
+            next = tokio::select! {
+                biased;
+                batch = stream.next() => Some(batch),
+                () = sleep(2 * NOTICE_EVERY) => None,
+            };
+            if next.is_none() && shared.is_cut_off() {
+                return None;
+            }
         }
     }
-    change
+
+    /// Returns `None` when the stream must end.
+    async fn pass_on(&mut self, Batch { notices, receipt }: Batch) -> Option<()> {
+        let mut has_ended = false;
+        for notice in notices {
+            match notice {
+                Notice::Events(_, events) => self.text.revision(events),
+                Notice::Piece(_, piece) => self.text.piece(piece),
+                Notice::Quiet(_, through) | Notice::Progress(through) if self.is_due() => {
+                    self.text.progress(through);
+                }
+                Notice::Created(..) | Notice::Quiet(..) | Notice::Progress(_) => continue,
+                Notice::Canceled(..) | Notice::Compacted { .. } | Notice::Ended(_) => {
+                    has_ended = true;
+                }
+            }
+            self.sent_at = Some(Instant::now());
+        }
+        let text = self.text.take();
+        if !text.is_empty() {
+            self.to.send_data(hold(text, receipt)).await.ok()?;
+        }
+        (!has_ended).then_some(())
+    }
+
+    fn is_due(&self) -> bool {
+        self.sent_at.is_none_or(|at| at.elapsed() >= self.quiet)
+    }
 }
 
 /// The error for revisions that are not kept any more.
@@ -153,27 +169,4 @@ fn compacted(from: Revision, oldest: Revision) -> Problem {
         .detail(format!("revision {from} is compacted; the oldest one is {oldest}"))
         .hint("read the keys again with GET /keys, and watch from the next revision on")
         .member("oldest_revision", oldest.get())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::kv::{Entry, Head, Key};
-
-    #[test]
-    fn an_event_has_all_changes_of_its_revision() {
-        let modified = Revision::new(7);
-        let head = Head { created: Revision::new(3), modified, version: 2, lease: None };
-        let put = Entry::new(Key::new(b"a"), head, b"x");
-        let changes = [put, Entry::deletion(Key::new(b"b"), modified)]
-            .map(|entry| kv::Event { entry, previous: None });
-        let sse::Event { id, event, data } = event(&changes);
-        assert_eq!((id, event), (Some(7), Some("change")));
-        let expected = json!({ "revision": 7, "changes": [
-            { "type": "put", "key": "a", "value": "x", "revision": 7,
-                "created_revision": 3, "version": 2 },
-            { "type": "delete", "key": "b", "revision": 7 },
-        ] });
-        assert_eq!(serde_json::from_str::<Value>(&data).unwrap(), expected);
-    }
 }

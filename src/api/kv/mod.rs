@@ -1,11 +1,13 @@
 //! Keys, transactions, leases and watches over HTTP. Client nodes take the calls, and learners
 //! serve the reads.
 
+mod event_text;
 mod events;
 mod json;
 mod leases;
 mod lookups;
 mod reads;
+mod released_watch;
 mod revision;
 mod saved;
 mod stored;

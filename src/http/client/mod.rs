@@ -33,6 +33,7 @@ use self::outgoing::Outgoing;
 use super::access::Bearer;
 use super::address::Address;
 use super::body::{self, Body, CollectError};
+use super::duplex::{self, Duplex};
 use super::identity::{self, ClusterId, OtherCluster};
 use super::tls::{Tls, why_refused};
 
@@ -226,6 +227,22 @@ impl HttpClient {
         Ok(Response::from_parts(head, Body::relay(body, Box::pin(sleep_until(deadline)))))
     }
 
+    /// Opens a [`Duplex`] connection to `to`. Only connecting has a timeout.
+    ///
+    /// # Errors
+    /// When the node cannot be reached, or does not agree.
+    pub async fn duplex(&self, to: &Address) -> Result<Duplex, ClientError> {
+        let broken = |cause: String| ClientError::Broken { to: to.clone(), cause };
+        let mut request = Request::new(Full::default());
+        duplex::name_protocol(request.headers_mut());
+        let answer = self.send(to, duplex::PATH, request).await?;
+        if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(broken(format!("it answers {}", answer.status())));
+        }
+        let upgraded = hyper::upgrade::on(answer).await.map_err(|it| broken(with_causes(&it)))?;
+        Duplex::dialled(upgraded, self.tls.clone()).map_err(|it| broken(it.to_string()))
+    }
+
     /// The pool keeps connections by scheme, and the scheme changes with the certificates. So the
     /// client never reuses a connection from before TLS was required, or from when it trusted other
     /// authorities.
@@ -240,12 +257,21 @@ impl HttpClient {
         path: &str,
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, ClientError> {
-        *request.uri_mut() = self
-            .uri(to, path)
-            .ok_or_else(|| ClientError::NoUri { to: to.clone(), path: path.to_owned() })?;
         for name in HOP_BY_HOP {
             request.headers_mut().remove(name);
         }
+        self.send(to, path, request).await
+    }
+
+    async fn send(
+        &self,
+        to: &Address,
+        path: &str,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, ClientError> {
+        *request.uri_mut() = self
+            .uri(to, path)
+            .ok_or_else(|| ClientError::NoUri { to: to.clone(), path: path.to_owned() })?;
         request.headers_mut().remove(HOST);
         self.bearer.write(request.headers_mut());
         let method = request.method().clone();

@@ -87,15 +87,11 @@ async fn a_connection_ends_when_it_is_idle_and_stays_while_it_has_a_request() {
 
 #[tokio::test]
 async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
-    static FREE: MemoryBudget = MemoryBudget::new(1);
-    static NEEDED: MemoryBudget = MemoryBudget::new(1);
     static PLAIN: MemoryBudget = MemoryBudget::new(1);
     const BYTES: usize = 1 << 20;
     let answer = |request: Request<Incoming>| async move {
         let (budget, may_wait) = match request.uri().path() {
-            "/always" => (None, Some(MayWait::Always)),
-            "/free" => (Some(&FREE), Some(MayWait::UnlessNeeded(&FREE))),
-            "/needed" => (Some(&NEEDED), Some(MayWait::UnlessNeeded(&NEEDED))),
+            "/waits" => (None, Some(MayWait)),
             _ => (Some(&PLAIN), None),
         };
         let memory = budget.map(|budget| budget.try_take(1).unwrap());
@@ -109,19 +105,19 @@ async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
     let server = Server::start_with(limits, Responder(answer)).await;
     let mut caller = open(&server.address).await;
     let mut unread = Vec::new();
-    for path in ["/always", "/free", "/needed", "/plain"] {
+    for path in ["/waits", "/plain"] {
         unread.push(in_time(caller.send_request(get(path))).await.unwrap());
     }
 
-    // Their memory comes free.
-    in_time(async { tokio::join!(NEEDED.take(1), PLAIN.take(1)) }).await;
+    // Its memory comes free.
+    in_time(PLAIN.take(1)).await;
 
     let mut lengths = Vec::new();
     for response in unread {
         let body = in_time(response.into_body().collect()).await;
         lengths.push(body.ok().map(|it| it.to_bytes().len()));
     }
-    assert_eq!(lengths, [Some(BYTES), Some(BYTES), None, None]);
+    assert_eq!(lengths, [Some(BYTES), None]);
     drop(caller);
     server.stop().await;
 }

@@ -10,7 +10,6 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use slab::Slab;
 use tokio::task;
 
-use crate::budget::MemoryBudget;
 use crate::http::body::BodyError;
 use crate::http::server::Answering;
 
@@ -18,16 +17,10 @@ use crate::http::server::Answering;
 /// stops reading.
 const PART_BYTES: usize = 64 << 10;
 
-/// Among the extensions of an answer, it says how long its caller may stop reading. It counts only
-/// with HTTP/2. Without it, the answer is cancelled after the server's `stall_timeout`.
+/// Among the extensions of an answer, it says that its caller may stop reading for any time. It
+/// counts only with HTTP/2. Without it, the answer is cancelled after the server's `stall_timeout`.
 #[derive(Debug, Clone, Copy)]
-pub enum MayWait {
-    /// The answer holds no memory that others need.
-    Always,
-    /// The answer holds a permit of this budget. It is cancelled only if others wait for the
-    /// budget.
-    UnlessNeeded(&'static MemoryBudget),
-}
+pub struct MayWait;
 
 /// The parts of answers that the connection has and the caller has not taken.
 #[derive(Debug, Clone, Default)]
@@ -44,11 +37,7 @@ struct Part {
 impl Unread {
     /// The tasks of the answers that are unread for longer than `timeout`, and may not wait.
     pub(super) fn stalled(&self, timeout: Duration) -> Vec<task::Id> {
-        let must_end = |part: &&Part| match part.may_wait {
-            Some(MayWait::Always) => false,
-            Some(MayWait::UnlessNeeded(budget)) if !budget.has_waiters() => false,
-            Some(MayWait::UnlessNeeded(_)) | None => part.since.elapsed() > timeout,
-        };
+        let must_end = |part: &&Part| part.may_wait.is_none() && part.since.elapsed() > timeout;
         self.parts().iter().map(|(_, part)| part).filter(must_end).map(|part| part.task).collect()
     }
 

@@ -214,7 +214,7 @@ fn field<T, E: ToString>(
 }
 
 /// The encoding of frames with at most `frame_bytes_max` bytes.
-fn codec(frame_bytes_max: usize) -> LengthDelimitedCodec {
+pub(super) fn codec(frame_bytes_max: usize) -> LengthDelimitedCodec {
     LengthDelimitedCodec::builder()
         .little_endian()
         .length_field_type::<u32>()
@@ -223,7 +223,7 @@ fn codec(frame_bytes_max: usize) -> LengthDelimitedCodec {
 }
 
 /// The connection below an upgraded one, and the bytes that were already read from it.
-fn bare<T: Read + Write + Unpin + 'static>(
+pub(super) fn bare<T: Read + Write + Unpin + 'static>(
     upgraded: Upgraded,
     into_stream: fn(T) -> Stream,
 ) -> io::Result<(Stream, Bytes)> {

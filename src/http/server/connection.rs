@@ -26,11 +26,11 @@ use super::wire::Wire;
 use super::{ServerLimits, Service};
 use crate::http::body::Body;
 use crate::http::http2::Http2;
-use crate::http::link;
 use crate::http::listen::set_options;
 use crate::http::poll_on_wake::PollOnWake;
 use crate::http::problem::Problem;
 use crate::http::tls::{OpenedPlain, Secured, Tls, TlsMode};
+use crate::http::{duplex, link};
 
 /// How long a connection above the limit may take to send its request. Nodes send theirs at once.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -197,9 +197,11 @@ async fn outdates(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool
     sleep(LAST_REQUEST_TIMEOUT).await;
 }
 
-/// Whether another node asks for a link. Other callers send `Upgrade` too, such as `curl --http2`.
+/// Whether another node asks for a link, or for the channel of its watches. Other callers send
+/// `Upgrade` too, such as `curl --http2`.
 fn is_link<B>(request: &Request<B>) -> bool {
-    request.uri().path() == link::PATH && request.headers().contains_key(UPGRADE)
+    [link::PATH, duplex::PATH].contains(&request.uri().path())
+        && request.headers().contains_key(UPGRADE)
 }
 
 /// Checks that a request has exactly one Host header, as HTTP/1.1 requires (RFC 9112 §3.2). With

@@ -19,6 +19,9 @@ pub enum CallError {
     /// The gateway has too many writes in flight.
     #[error(transparent)]
     TooManyInFlight(#[from] TooManyInFlight),
+    /// The memory budget for watches is used up.
+    #[error("this node has too many watches; end some, or use another client node")]
+    TooManyWatches,
     /// The encoded request does not fit into a message between nodes.
     #[error(
         "the request has {bytes} bytes after encoding; limits.frame_bytes_max allows {bytes_max}"

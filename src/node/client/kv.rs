@@ -9,8 +9,8 @@ use hyper::{Response, StatusCode};
 use tokio::time::timeout;
 
 use super::learners::{GRACE, Unanswered, UseHttp, post};
+use super::messages::STREAM;
 use super::sizes::{check_change, check_lookup};
-use super::watching::STREAM;
 use super::{CallError, Feed, LearnerClient};
 use crate::http::{Body, Reply};
 use crate::kv::{Answer, Lookup, LookupContent, LookupResult, Request as Change};
@@ -71,6 +71,7 @@ impl KvClient {
         let Outcome::Keys { before, after } = result.outcome else {
             return Err(CallError::not_written(&self.shared, id, result.outcome, result.reason));
         };
+        self.feed.on_answer(after);
         let answer = match Answer::decode(result.keys) {
             Ok(answer) => Some(answer),
             // In a box, so that other writes need not carry its memory.
@@ -85,6 +86,16 @@ impl KvClient {
     /// # Errors
     /// When the store refuses the lookup, or no learner answers within `timeout`.
     pub async fn look_up(
+        &self,
+        lookup: &Lookup,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<LookupResult, CallError> {
+        let found = self.find(lookup, is_linearizable, timeout).await;
+        found.inspect(|found| self.feed.on_answer(found.revision))
+    }
+
+    async fn find(
         &self,
         lookup: &Lookup,
         is_linearizable: bool,

@@ -1,14 +1,21 @@
 //! Messages in the body of a learner's response. Each has its length before it.
 
+use std::time::Duration;
+
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 
 use super::kv::MESSAGE_BYTES_MAX;
-use super::watching::SILENCE;
 use crate::budget::{MemoryBudget, Permit, hold};
 use crate::http::Body;
 use crate::http::body::BodySender;
+
+/// A learner that says nothing for this long is replaced by another one.
+pub(super) const SILENCE: Duration = Duration::from_secs(4);
+
+/// The longest time that such a response lasts.
+pub(super) const STREAM: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A message of up to this size needs no permit, so it never waits for other readers.
 const UNCOUNTED_BYTES_MAX: usize = 16 << 10;

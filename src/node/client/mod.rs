@@ -6,7 +6,6 @@
 //! - [`LocalLearner`] reads from the learner of this node.
 
 mod error;
-mod feed;
 mod kv;
 mod learners;
 mod list;
@@ -16,10 +15,9 @@ mod ranges;
 mod responses;
 mod scans;
 mod sizes;
-mod watching;
+mod watches;
 
 pub use self::error::{CallError, Rejection};
-pub use self::feed::Feed;
 pub use self::kv::{Changed, KvClient};
 pub use self::learners::{LearnerClient, OverLink, UseHttp};
 #[cfg(test)]
@@ -30,4 +28,5 @@ pub(crate) use self::messages::{permit_for, send_message};
 pub(crate) use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
 pub(crate) use self::sizes::node_call_bytes_max;
-pub(crate) use self::watching::{Forgotten, Watched, Watching};
+pub use self::watches::Feed;
+pub(crate) use self::watches::{Batch, WatchStream};

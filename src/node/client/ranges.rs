@@ -15,10 +15,10 @@ use tokio::time::timeout;
 
 use super::kv::{decoded, path};
 use super::learners::{GRACE, Unanswered, UseHttp, post};
+use super::messages::STREAM;
 use super::messages::{Messages, permit_for};
 use super::scans::{PARTS_BYTES, Scanned};
 use super::sizes::check_lookup;
-use super::watching::STREAM;
 use super::{CallError, KvClient};
 use crate::budget::{Budgets, hold};
 use crate::http::{Body, ClientError};
@@ -218,14 +218,20 @@ impl KvClient {
         let lookup = Lookup::Range(range);
         let body = lookup.to_bytes();
         check_lookup(&self.shared.config(), &body)?;
-        match self.learners.look_up_over_link(&lookup, body.clone(), is_linearizable, timeout).await
-        {
-            Ok((_, found)) => whole(decoded(found)?),
+        let over_link =
+            self.learners.look_up_over_link(&lookup, body.clone(), is_linearizable, timeout);
+        let read = match over_link.await {
+            Ok((_, found)) => whole(decoded(found)?)?,
             // In a box, so that short reads need not carry its memory.
             Err(use_http) => {
-                Box::pin(self.long_range(body, use_http, is_linearizable, timeout)).await
+                Box::pin(self.long_range(body, use_http, is_linearizable, timeout)).await?
             }
-        }
+        };
+        self.feed.on_answer(match &read {
+            RangeRead::Whole(revision, _) => *revision,
+            RangeRead::Parts(parts) => parts.extent.revision,
+        });
+        Ok(read)
     }
 
     /// `lookup` is encoded, and so shares no memory with the caller's request.

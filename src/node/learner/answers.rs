@@ -12,6 +12,7 @@ use crate::node::answer;
 use crate::paxos::learner::{Known, ReadKind, ReadToken, Readiness};
 use crate::paxos::message::{Outbound, Question, ReadPage, Reading, Subject, ToGateway};
 use crate::types::{CommandId, Index, Instant, LearnerId, NodeId};
+use crate::watch::hub;
 
 /// How long a read from a gateway is kept. The gateway itself gives up much earlier.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,6 +32,8 @@ enum Read {
     Lookup(Lookup, NodeId, u64),
     Outcome(CommandId, Reply<Known>),
     Store(Reply<Store>),
+    /// The hub wants to know that the learner is up to date.
+    Confirmation,
 }
 
 impl Task {
@@ -102,6 +105,11 @@ impl Task {
         }
     }
 
+    /// The hub begins a round. It has one at a time, so the limit on waiting reads does not count.
+    pub(super) fn confirm_for_hub(&mut self, now: Instant) {
+        self.await_round(now, Index::ZERO, Read::Confirmation);
+    }
+
     /// The learner has every write that was answered before this read arrived.
     pub(super) fn on_ready(&mut self, token: ReadToken, index: Index) {
         if let Some(waiting) = self.reads.on_ready(token, index) {
@@ -170,8 +178,11 @@ impl Task {
     }
 
     fn answer_waiting(&mut self, waiting: Waiting) {
-        self.shared.metrics.read(self.shared.clock.now().since(waiting.since));
+        if !matches!(waiting.read, Read::Confirmation) {
+            self.shared.metrics.read(self.shared.clock.now().since(waiting.since));
+        }
         match waiting.read {
+            Read::Confirmation => self.watches.step(hub::Input::Confirmed),
             Read::Values(reading, asker) => {
                 let plan = self.tail.plan(self.marks.all(), &reading);
                 match asker {
@@ -218,6 +229,7 @@ impl Waiting {
             }
             Read::Outcome(_, reply) => reply.is_closed(),
             Read::Store(reply) => reply.is_closed(),
+            Read::Confirmation => false,
         }
     }
 }

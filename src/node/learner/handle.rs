@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
+use super::HubChannel;
 use super::log_writer::Progress;
 use super::read::{PieceBudget, Plan};
 use crate::kv::{Lookup, PageCounts, Store};
@@ -14,8 +15,10 @@ use crate::paxos::log_file::{Cut, Mark, Search};
 use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use crate::storage::{Contents, Reader, Snapshots};
 use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
+use crate::watch::{ChannelId, ToHub};
 
-/// The most watches of one learner. Each takes a connection, and reads need some too.
+/// The most watches of released client nodes at one learner. Each takes a connection, and reads
+/// need some too.
 pub(crate) const WATCHES_MAX: usize = 2000;
 
 /// What the rest of the node asks of the learner's task.
@@ -31,6 +34,10 @@ pub enum Call {
     LookUp(CommandId, oneshot::Sender<Result<Known, TooManyReads>>),
     /// The keys, as they are now. If the flag is set, with every write that was answered before.
     Keys(bool, oneshot::Sender<Result<Store, TooManyReads>>),
+    /// Open a channel to the hub, unless it has too many.
+    OpenChannel(oneshot::Sender<Option<HubChannel>>),
+    /// Messages of a client node on its channel.
+    ToHub(ChannelId, Vec<ToHub>),
     /// Where these values are. The caller already knows that it may read them.
     Find(Index, Index, oneshot::Sender<Plan>),
     /// Where everything is that was delivered from this index on.
@@ -91,7 +98,7 @@ pub struct LearnerHandle {
     pub oldest: watch::Receiver<Index>,
     /// The last slot that is deleted; 0 if the log is whole. Slots without values are deleted too.
     pub deleted: watch::Receiver<Slot>,
-    /// The keys, for those who watch them. Absent while nobody does.
+    /// The keys, for the watches of released client nodes. Absent while there are none.
     pub keys: watch::Sender<Option<Store>>,
     /// Reads what is on disk.
     pub reader: Reader,
@@ -107,7 +114,7 @@ pub struct LearnerHandle {
     pub(super) searching: Arc<Semaphore>,
     /// Limits how many answers read the log at the same time, because each needs megabytes.
     pub(crate) reading: Arc<Semaphore>,
-    /// Limits how many gateways watch keys.
+    /// Limits the watches of released client nodes.
     pub(crate) watches: Arc<Semaphore>,
     /// How many keys follow the pages that were read last. Locked only to get or add one.
     pub(crate) page_counts: Arc<Mutex<PageCounts>>,
@@ -120,6 +127,11 @@ impl LearnerHandle {
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         *self.caught_up.borrow()
+    }
+
+    /// Passes messages of a client node to the hub; `None` while the node stops.
+    pub(crate) async fn tell_hub(&self, channel: ChannelId, messages: Vec<ToHub>) -> Option<()> {
+        self.inbox.send(Input::Call(Call::ToHub(channel, messages))).await.ok()
     }
 
     /// Asks the task; `None` while the node stops.

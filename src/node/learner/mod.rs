@@ -1,7 +1,7 @@
 //! The task that runs the learner. It delivers values, and passes new entries to the log writer.
 //!
-//! `start` creates the task. `answers` is its part that serves reads, and `transfer` the part that
-//! serves other learners.
+//! `start` creates the task. `answers` is its part that serves reads, `watches` serves watches, and
+//! `transfer` serves other learners.
 
 mod answers;
 mod catching_up;
@@ -11,6 +11,7 @@ mod notices;
 mod read;
 mod start;
 mod transfer;
+mod watches;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +29,9 @@ pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSour
 use self::read::{Pages, Tail};
 use self::start::settings_of;
 pub use self::start::start;
+pub use self::watches::HubChannel;
+pub(crate) use self::watches::TURNS_WAITING_MAX;
+use self::watches::Watches;
 use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
@@ -43,6 +47,7 @@ use crate::paxos::message::{Outbound, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::storage::{Contents, Reader, Snapshots};
 use crate::types::{EpochId, Index, Instant, LearnerId, Slot};
+use crate::watch::hub;
 
 /// The most inputs that are handled before their effects are carried out.
 const INPUTS_PER_TURN: usize = 1024;
@@ -70,6 +75,7 @@ struct Task {
     deleted: Cut,
     reads: ReadQueue<Waiting>,
     pages: Pages,
+    watches: Watches,
     /// The most bytes of notices in one message.
     notices_bytes_max: usize,
     delivered: watch::Sender<Index>,
@@ -99,7 +105,7 @@ impl Task {
         let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
         self.set_peers();
         loop {
-            let deadline = self.learner.deadline();
+            let deadline = self.learner.deadline().into_iter().chain(self.watches.deadline()).min();
             let arrived = async {
                 tokio::select! {
                     biased;
@@ -123,8 +129,13 @@ impl Task {
             if self.learner.deadline().is_some_and(|deadline| deadline <= now) {
                 self.learner.tick(now, &mut self.out);
             }
-            self.learner.flush(now, &mut self.out);
-            self.perform().await;
+            loop {
+                self.learner.flush(now, &mut self.out);
+                self.perform().await;
+                if !self.serve_watches(now) {
+                    break;
+                }
+            }
             self.show_caught_up();
             self.show_keys();
             if now >= self.look_at {
@@ -183,6 +194,12 @@ impl Task {
             }
             Call::LookUp(request, reply) => self.on_look_up(now, request, reply),
             Call::Keys(linearizable, reply) => self.on_keys(now, linearizable, reply),
+            Call::OpenChannel(reply) => super::answer(reply, self.watches.open()),
+            Call::ToHub(channel, messages) => {
+                for message in messages {
+                    self.watches.step(hub::Input::Received(channel, message));
+                }
+            }
             Call::Hint(acceptor) => {
                 // The hint itself does not count. The acceptor is asked for its votes.
                 let input = learner::Input::LinkUp(acceptor.node());
@@ -240,7 +257,7 @@ impl Task {
         }
     }
 
-    /// Shows the keys to those who watch them.
+    /// Shows the keys to the watches of released client nodes.
     fn show_keys(&self) {
         if self.keys.receiver_count() == 0 {
             // A copy would keep old values in memory.
@@ -299,7 +316,10 @@ impl Task {
                     self.shared.compare_with_file(&epoch);
                     self.log_writer.epoch(epoch).await;
                 }
-                Effect::Deliver(delivered) => {
+                Effect::Deliver(mut delivered) => {
+                    for changes in std::mem::take(&mut delivered.changes) {
+                        self.watches.step(hub::Input::Applied(changes));
+                    }
                     let entry = Entry { delivered, at_ms: self.shared.clock.unix_ms() };
                     self.tail.push(&entry);
                     entries.push(entry);
@@ -310,6 +330,7 @@ impl Task {
                 Effect::Restore(snapshot) => {
                     // It covers what was delivered before.
                     entries.clear();
+                    self.watches.step(hub::Input::Restored);
                     self.restore(*snapshot).await;
                 }
                 Effect::Unreadable(error) => self.shared.failed.fail(error.into()),

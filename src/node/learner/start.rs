@@ -11,7 +11,7 @@ use tracing::info;
 use super::catching_up::Marker;
 use super::log_writer::LogWriter;
 use super::read::{Pages, PieceBudget, Tail};
-use super::{Call, LearnerHandle, READING_MAX, Task, WATCHES_MAX};
+use super::{Call, LearnerHandle, READING_MAX, Task, WATCHES_MAX, Watches};
 use crate::config::Config;
 use crate::node::Shared;
 use crate::node::inbox::Input;
@@ -86,6 +86,7 @@ pub fn start(
         deleted: Cut::default(),
         reads: ReadQueue::default(),
         pages: Pages::default(),
+        watches: Watches::new(),
         notices_bytes_max: config.command_bytes_max(),
         deleted_slot: watch::Sender::new(deleted.slot),
         fault: watch::Sender::new(None),

@@ -2,6 +2,7 @@
 //! for each request.
 
 mod brief;
+mod watches;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+pub use self::watches::WatchMetrics;
 use crate::config::NodeConfig;
 use crate::paxos::state_machine::Outcome;
 
@@ -69,6 +71,7 @@ pub struct Metrics {
     turn_records: Histogram,
     dropped: Counter,
     leader_changes: Counter,
+    watches: WatchMetrics,
     config: Following,
     gauges: Gauges,
 }
@@ -147,6 +150,7 @@ impl Metrics {
             turn_records: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
             dropped: Counter::default(),
             leader_changes: Counter::default(),
+            watches: WatchMetrics::default(),
             config: Following::default(),
             gauges: Gauges::default(),
             registry: Arc::default(),
@@ -206,6 +210,7 @@ impl Metrics {
             "Log lines dropped because nobody read them in time",
             dropped,
         );
+        metrics.watches.register(&mut registry);
         metrics.config.register(&mut registry);
         metrics.gauges.register(&mut registry);
         Self { registry: Arc::new(registry), ..metrics }
@@ -239,6 +244,12 @@ impl Metrics {
     pub fn sync_observer(&self) -> impl Fn(Duration) + Send + 'static {
         let disk_sync = self.disk_sync.clone();
         move |took| disk_sync.observe(took.as_secs_f64())
+    }
+
+    /// The metrics of the watches.
+    #[must_use]
+    pub const fn watches(&self) -> &WatchMetrics {
+        &self.watches
     }
 
     /// Counts a message that no link took.

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::Buf as _;
+use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use paxosd::etcd::{Frames, frame};
+use paxosd::etcd::frame;
 use paxosd::http::Body;
 use paxosd::http::body::BodySender;
 use prost::Message;
@@ -39,7 +39,8 @@ pub(super) struct Call {
     requests: Option<BodySender>,
     begun: Option<JoinHandle<hyper::Result<Response<Incoming>>>>,
     response: Option<Response<Incoming>>,
-    frames: Frames,
+    /// What has arrived of the next messages.
+    unread: BytesMut,
 }
 
 impl Connection {
@@ -91,7 +92,7 @@ impl Connection {
             requests: Some(requests),
             begun: None,
             response: None,
-            frames: Frames::default(),
+            unread: BytesMut::new(),
         };
         call.send(first);
         call.begun = Some(self.runtime.spawn(self.sender.clone().send_request(request)));
@@ -101,8 +102,13 @@ impl Connection {
 
 impl Call {
     pub(super) fn send(&mut self, request: &impl Message) {
-        let requests = self.requests.as_mut().unwrap();
-        self.runtime.block_on(requests.send_data(frame(request))).unwrap();
+        self.send_all(std::slice::from_ref(request));
+    }
+
+    /// Sends requests in one write.
+    pub(super) fn send_all(&mut self, requests: &[impl Message]) {
+        let bytes = requests.iter().map(frame).collect::<Vec<_>>().concat();
+        self.runtime.block_on(self.requests.as_mut().unwrap().send_data(bytes.into())).unwrap();
     }
 
     /// Waits until the response has begun.
@@ -135,18 +141,18 @@ impl Call {
     /// The next message, or the status if there is none.
     pub(super) fn next<T: Message + Default>(&mut self) -> Result<T, Status> {
         self.begin();
-        let Self { runtime, response, frames, .. } = self;
+        let Self { runtime, response, unread, .. } = self;
         let next = async {
             let response = response.as_mut().unwrap();
             loop {
-                if let Some(message) = frames.take().unwrap() {
+                if let Some(message) = take_message(unread) {
                     return Ok(message);
                 }
                 let Some(frame) = response.frame().await else {
                     return Err(status(response.headers()));
                 };
                 match frame.unwrap().into_data() {
-                    Ok(data) => frames.add(&data),
+                    Ok(data) => unread.extend_from_slice(&data),
                     Err(frame) => return Err(status(frame.trailers_ref().unwrap())),
                 }
             }
@@ -171,6 +177,14 @@ impl Drop for Call {
             begun.abort();
         }
     }
+}
+
+/// Takes the first message if it is complete. It may have any length.
+fn take_message<T: Message + Default>(unread: &mut BytesMut) -> Option<T> {
+    let (&[is_compressed, a, b, c, d], rest) = unread.split_first_chunk()?;
+    assert_eq!(is_compressed, 0);
+    let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap();
+    (rest.len() >= length).then(|| T::decode(unread.split_to(5 + length).split_off(5)).unwrap())
 }
 
 fn status(headers: &HeaderMap) -> Status {

@@ -4,6 +4,7 @@ mod client;
 mod leader;
 mod ranges;
 mod statuses;
+mod watches;
 
 use std::thread::sleep;
 use std::time::Duration;

@@ -1,0 +1,185 @@
+//! Writes the changes of keys as server-sent events, piece by piece.
+
+use std::mem;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::json::describe;
+use crate::etcd::events::Base64Writer;
+use crate::http::sse;
+use crate::kv::Event;
+use crate::types::Revision;
+use crate::watch::{Outline, Piece};
+
+/// Writes the text of one stream.
+#[derive(Debug, Default)]
+pub(super) struct EventText {
+    out: Vec<u8>,
+    /// Whether a change of the unfinished revision is written already.
+    needs_comma: bool,
+    value: Option<OpenValue>,
+}
+
+/// A value of which only some bytes are written.
+#[derive(Debug)]
+struct OpenValue {
+    bytes_left: u64,
+    /// Absent if the value is text.
+    base64: Option<Base64Writer>,
+}
+
+impl EventText {
+    /// Takes what was written.
+    pub(super) fn take(&mut self) -> Bytes {
+        mem::take(&mut self.out).into()
+    }
+
+    /// Says that everything through `revision` was sent. So a reader of keys that rarely change can
+    /// continue there.
+    pub(super) fn progress(&mut self, revision: Revision) {
+        let data = json!({ "revision": revision.get() }).to_string();
+        let event = sse::Event { id: Some(revision.get()), event: Some("progress"), data };
+        self.text(&event.to_text());
+    }
+
+    /// Writes all changes of one revision.
+    pub(super) fn revision(&mut self, events: Vec<Event>) {
+        let Some(revision) = events.first().map(|event| event.entry.modified()) else { return };
+        for piece in [Piece::Begin { revision, encoded_len: 0 }, Piece::Events(events), Piece::End]
+        {
+            self.piece(piece);
+        }
+    }
+
+    /// Writes the next piece of a revision.
+    pub(super) fn piece(&mut self, piece: Piece) {
+        match piece {
+            Piece::Begin { revision, .. } => {
+                self.needs_comma = false;
+                self.text(&format!("id: {revision}\nevent: change\n"));
+                self.text(&format!("data: {{\"revision\":{revision},\"changes\":["));
+            }
+            Piece::Events(events) => events.iter().for_each(|event| self.change(event, true)),
+            Piece::Outline(Outline { event, value_len: 0, .. }) => self.change(&event, true),
+            Piece::Outline(Outline { event, value_len, is_text, .. }) => {
+                self.change(&event, false);
+                self.out.pop();
+                self.text(if is_text { ",\"value\":\"" } else { ",\"value_base64\":\"" });
+                let base64 = (!is_text).then(Base64Writer::default);
+                self.value = Some(OpenValue { bytes_left: value_len, base64 });
+            }
+            Piece::Value(bytes) => self.continue_value(&bytes),
+            Piece::End => self.text("]}\n\n"),
+        }
+    }
+
+    fn change(&mut self, event: &Event, with_value: bool) {
+        if mem::replace(&mut self.needs_comma, true) {
+            self.text(",");
+        }
+        let written = serde_json::to_writer(&mut self.out, &change(event, with_value));
+        written.expect("changes are plain structures");
+    }
+
+    fn continue_value(&mut self, bytes: &[u8]) {
+        let Some(mut value) = self.value.take() else { return };
+        match &mut value.base64 {
+            Some(base64) => base64.write(bytes, &mut self.out),
+            None => escape(bytes, &mut self.out),
+        }
+        let written = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        value.bytes_left = value.bytes_left.saturating_sub(written);
+        if value.bytes_left > 0 {
+            self.value = Some(value);
+            return;
+        }
+        if let Some(base64) = value.base64 {
+            base64.finish(&mut self.out);
+        }
+        self.text("\"}");
+    }
+
+    fn text(&mut self, text: &str) {
+        self.out.extend_from_slice(text.as_bytes());
+    }
+}
+
+fn change(event: &Event, with_value: bool) -> Value {
+    let is_deletion = event.entry.is_deletion();
+    let mut change = describe(&event.entry, with_value && !is_deletion);
+    if let Some(fields) = change.as_object_mut() {
+        fields.insert("type".to_owned(), if is_deletion { "delete" } else { "put" }.into());
+        if is_deletion {
+            fields.remove("created_revision");
+            fields.remove("version");
+        }
+    }
+    change
+}
+
+/// Writes a part of a JSON string. It may end inside a character, because only ASCII is escaped.
+fn escape(bytes: &[u8], out: &mut Vec<u8>) {
+    for &byte in bytes {
+        match byte {
+            b'"' | b'\\' => out.extend([b'\\', byte]),
+            b'\n' => out.extend(b"\\n"),
+            ..b' ' => out.extend(format!("\\u{byte:04x}").as_bytes()),
+            _ => out.push(byte),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::{Entry, Head, Key};
+
+    const REVISION: Revision = Revision::new(7);
+
+    #[test]
+    fn an_event_has_all_changes_of_its_revision() {
+        let deletion = Event { entry: Entry::deletion(Key::new(b"b"), REVISION), previous: None };
+        let mut text = EventText::default();
+        text.revision(vec![put(b"x"), deletion]);
+        let expected = json!({ "revision": 7, "changes": [
+            { "type": "put", "key": "a", "value": "x", "revision": 7,
+                "created_revision": 3, "version": 2 },
+            { "type": "delete", "key": "b", "revision": 7 },
+        ] });
+        assert_eq!(data(&mut text), expected);
+    }
+
+    #[test]
+    fn a_value_in_pieces_means_the_same_as_a_whole_one() {
+        for value in
+            ["", "a \"quoté\"\\\n\r\0 ✓"].map(str::as_bytes).into_iter().chain([&[255; 7][..]])
+        {
+            let mut text = EventText::default();
+            text.revision(vec![put(value), put(b"next")]);
+            let whole = data(&mut text);
+
+            text.piece(Piece::Begin { revision: REVISION, encoded_len: 0 });
+            text.piece(Piece::Outline(Outline::of(&put(value))));
+            for part in value.chunks(2) {
+                text.piece(Piece::Value(Bytes::copy_from_slice(part)));
+            }
+            text.piece(Piece::Events(vec![put(b"next")]));
+            text.piece(Piece::End);
+            assert_eq!(data(&mut text), whole);
+        }
+    }
+
+    fn put(value: &[u8]) -> Event {
+        let head = Head { created: Revision::new(3), modified: REVISION, version: 2, lease: None };
+        Event { entry: Entry::new(Key::new(b"a"), head, value), previous: None }
+    }
+
+    fn data(text: &mut EventText) -> Value {
+        let text = text.take();
+        let data = text.strip_prefix(b"id: 7\nevent: change\ndata: ").unwrap();
+        let data = data.strip_suffix(b"\n\n").unwrap();
+        assert!(!data.contains(&b'\n') && !data.contains(&b'\r'));
+        serde_json::from_slice(data).unwrap()
+    }
+}

@@ -1,0 +1,144 @@
+//! `POST /watch` on a learner: the stream of one watch, for a released client node during an
+//! upgrade. Such a node knows no hub, so this looks for its events in the history.
+
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::StoreService;
+use super::lookups::unreadable;
+use crate::api::problem::RETRY;
+use crate::api::request::node_body;
+use crate::api::response::{HttpResult, abort_unless};
+use crate::budget::Budgets;
+use crate::http::body::BodySender;
+use crate::http::{Body, Problem, Query};
+use crate::kv::{LookupContent, LookupResult, Store, Watch};
+use crate::node::client::{permit_for, send_message};
+use crate::node::learner::{Call, WATCHES_MAX};
+use crate::types::Revision;
+
+/// How often a watch says how far it is, even if nothing changes.
+const PROGRESS: Duration = Duration::from_secs(1);
+
+/// The same while others change keys that nobody watches here.
+const NEWS: Duration = Duration::from_millis(250);
+
+/// A watch looks for events at most this often. So thousands of them cost little while there are
+/// many writes.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// About how many bytes of events one message has. One revision is never split.
+const EVENTS_BYTES: usize = 256 << 10;
+
+/// How long a quorum may take to confirm that nothing has changed. After that, the gateway
+/// continues at another learner.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
+
+/// Messages between the task that reads events and its connection.
+const MESSAGES_WAITING_MAX: usize = 1;
+
+impl StoreService {
+    /// Streams the events of a [`Watch`] to a gateway, each message with its length before it. The
+    /// first one comes at once, and then at least one every [`PROGRESS`].
+    pub(in crate::api) async fn watch_keys(&self, mut request: Request<Incoming>) -> HttpResult {
+        let watch =
+            Watch::decode(node_body(&self.shared, &mut request).await?).map_err(unreadable)?;
+        let from = Query::of(request.uri()).parse("from")?.map(Revision::new);
+        let permit = self.learner.serving()?.watches.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| {
+            Problem::too_many_requests("Too many watches", RETRY)
+                .detail(format!("this learner has {WATCHES_MAX} watches already"))
+        })?;
+        // First of all, so that nothing is missed between this copy of the keys and the next one.
+        let changes = self.learner.serving()?.keys.subscribe();
+        // It has every change that was answered before. So a learner that is cut off, or behind,
+        // takes no watch.
+        let store = self.store(Query::of(request.uri())).await?;
+        let from = from.unwrap_or(store.revision().next());
+        let (mut to, gone, body) = Body::channel(MESSAGES_WAITING_MAX);
+        let service = self.clone();
+        self.shared.tracker.spawn(async move {
+            let _permit = permit;
+            let closing = service.shared.closing.clone();
+            let events = service.send_changes(store, (watch, from), changes, &mut to);
+            gone.run_until_cancelled(closing.run_until_cancelled(events)).await;
+            // The gateway continues elsewhere, and need not know why.
+            abort_unless(true, to);
+        });
+        Ok(Response::new(body))
+    }
+
+    /// Goes on until the learner does not serve, the gateway has gone, or the watch is impossible.
+    async fn send_changes(
+        &self,
+        store: Store,
+        (watch, mut from): (Watch, Revision),
+        mut changes: watch::Receiver<Option<Store>>,
+        to: &mut BodySender,
+    ) {
+        let mut store = Some(store);
+        let (mut sent_at, mut sent_through) = (None, Revision::ZERO);
+        while let Some(now) = store.take() {
+            let looked_at = Instant::now();
+            let found = now.events_from(&watch, from, EVENTS_BYTES);
+            let newest = now.revision();
+            // The caller may take long, and a copy keeps old values in memory.
+            drop(now);
+            let (bytes, has_more) = match &found.content {
+                LookupContent::Events(events) => {
+                    from = events.next;
+                    (events.bytes(), events.next <= newest)
+                }
+                LookupContent::Range(_)
+                | LookupContent::Txn(_)
+                | LookupContent::Lease(_)
+                | LookupContent::Leases(_)
+                | LookupContent::Size(..)
+                | LookupContent::Hash(_)
+                | LookupContent::Refused(_) => (0, false),
+            };
+            let is_refused = matches!(found.content, LookupContent::Refused(_));
+            let pause = if newest > sent_through { NEWS } else { PROGRESS };
+            let is_due = sent_at.is_none_or(|at: Instant| at.elapsed() >= pause);
+            if bytes > 0 || is_due || is_refused {
+                if send(found, bytes, to).await.is_none() || is_refused {
+                    return;
+                }
+                (sent_at, sent_through) = (Some(Instant::now()), newest);
+            }
+            if self.learner.serving().is_err() {
+                return;
+            }
+            if !has_more {
+                sleep_until(looked_at + PAUSE).await;
+                match timeout(PROGRESS, changes.changed()).await {
+                    Ok(Ok(())) => store.clone_from(&changes.borrow_and_update()),
+                    Ok(Err(_)) => return,
+                    Err(_) => {}
+                }
+            }
+            if store.is_none() {
+                // Nothing has changed here. That counts only if a quorum confirms it.
+                store = self.store_soon(!has_more).await;
+            }
+        }
+    }
+
+    /// A copy of the store. `None` if the learner does not provide it within [`CONFIRMED_WITHIN`].
+    async fn store_soon(&self, is_linearizable: bool) -> Option<Store> {
+        let asked = self.learner.serving().ok()?.ask(|reply| Call::Keys(is_linearizable, reply));
+        timeout(CONFIRMED_WITHIN, asked).await.ok()??.ok()
+    }
+}
+
+/// Sends events of about `bytes` bytes. Returns `None` if the gateway has gone.
+async fn send(found: LookupResult, bytes: usize, to: &mut BodySender) -> Option<()> {
+    let permit = permit_for(&Budgets::of_process().learner_events, bytes).await;
+    let message = found.to_bytes();
+    drop(found);
+    send_message(to, message, permit).await
+}

@@ -1,0 +1,442 @@
+//! Writes the answers of a watch piece by piece, so that no node needs a large revision in memory.
+
+use std::mem;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint};
+
+use super::answers::{self, PART_BYTES_MAX, fragments};
+use super::error::{Code, Error};
+use super::messages::{KeyValue, WatchResponse};
+use super::ranges::{KEY, VALUE, entry_bytes, field_bytes, numbers, put_number, wide, write_json};
+use crate::kv::{Entry, Event};
+use crate::watch::{Outline, Piece};
+
+/// The tag of `WatchResponse.events`, and those of an `Event`.
+const EVENTS: u32 = 11;
+const TYPE: u32 = 1;
+const KV: u32 = 2;
+const PREV_KV: u32 = 3;
+
+/// The bytes that `event` takes in a `WatchResponse` in protobuf.
+#[must_use]
+pub fn encoded_len(event: &Event) -> usize {
+    usize::try_from(field_bytes(event_bytes(event, value_lengths(event)))).unwrap_or(usize::MAX)
+}
+
+/// Writes the messages of one stream of watches, in gRPC or as lines of JSON.
+#[derive(Debug)]
+pub struct WatchWriter {
+    is_json: bool,
+    out: Vec<u8>,
+    /// Whether the next event is the first one of its message.
+    is_first: bool,
+    unfinished: Option<Unfinished>,
+    value: Option<OpenValue>,
+}
+
+/// A revision of which only some pieces are written.
+#[derive(Debug)]
+struct Unfinished {
+    /// If it is sent in fragments, what each of them begins with.
+    fragment: Option<WatchResponse>,
+    /// The [`encoded_len`] of the events that have not begun.
+    bytes_left: u64,
+}
+
+/// A value of which only some bytes are written.
+#[derive(Debug)]
+struct OpenValue {
+    bytes_left: u64,
+    base64: Base64Writer,
+    /// The previous version, if it follows, and the length of its value.
+    previous: Option<(Entry, u64)>,
+}
+
+impl WatchWriter {
+    /// A writer of lines of JSON, or else of gRPC messages.
+    #[must_use]
+    pub const fn new(is_json: bool) -> Self {
+        Self { is_json, out: Vec::new(), is_first: true, unfinished: None, value: None }
+    }
+
+    /// Takes what was written.
+    pub fn take(&mut self) -> Bytes {
+        mem::take(&mut self.out).into()
+    }
+
+    /// Makes space for about so many more bytes.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.out.reserve(bytes);
+    }
+
+    /// Whether a revision has begun and not ended. No other message may be written then.
+    #[must_use]
+    pub const fn is_inside_revision(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
+    /// Writes a whole message.
+    pub fn message(&mut self, message: &WatchResponse) {
+        if self.is_json {
+            self.out.extend_from_slice(b"{\"result\":");
+            write_json(message, &mut self.out);
+            self.out.extend_from_slice(b"}\n");
+        } else {
+            self.start(message, 0);
+        }
+    }
+
+    /// Writes whole revisions as one message that begins with `head`, or as fragments if it is long
+    /// and the caller allows them.
+    pub fn events(&mut self, head: WatchResponse, events: &[Event], may_split: bool) {
+        let bytes: usize = events.iter().map(encoded_len).sum();
+        if may_split && bytes > PART_BYTES_MAX {
+            let events = events.iter().map(answers::event).collect();
+            for part in fragments(WatchResponse { events, ..head }, true) {
+                self.message(&part);
+            }
+            return;
+        }
+        self.start(&head, wide(bytes));
+        for event in events {
+            self.event(event);
+        }
+        self.finish();
+    }
+
+    /// Begins a revision whose events have `bytes` of [`encoded_len`]. Its pieces follow.
+    ///
+    /// # Errors
+    /// When it would be one message of more than the 4 GiB that gRPC allows.
+    pub fn begin(&mut self, head: WatchResponse, bytes: u64, may_split: bool) -> Result<(), Error> {
+        let is_split = may_split && bytes > wide(PART_BYTES_MAX);
+        if !is_split {
+            if !self.is_json && u32::try_from(bytes + wide(head.encoded_len())).is_err() {
+                let text = "a revision is longer than the 4 GiB of a gRPC message; allow fragments";
+                return Err(Error::new(Code::ResourceExhausted, text));
+            }
+            self.start(&head, bytes);
+        }
+        self.unfinished =
+            Some(Unfinished { fragment: is_split.then_some(head), bytes_left: bytes });
+        Ok(())
+    }
+
+    /// Writes the next piece of the revision that has begun.
+    pub fn piece(&mut self, piece: Piece) {
+        match piece {
+            Piece::Begin { .. } => {}
+            Piece::Events(events) => {
+                self.start_fragment(wide(events.iter().map(encoded_len).sum()));
+                for event in &events {
+                    self.event(event);
+                }
+                self.finish_fragment();
+            }
+            Piece::Outline(Outline { event, value_len, previous_len, .. }) => {
+                let lengths = (value_len, previous_len);
+                self.start_fragment(field_bytes(event_bytes(&event, lengths)));
+                self.start_event(&event, lengths);
+                self.open_value(
+                    KV,
+                    &event.entry,
+                    value_len,
+                    event.previous.zip(Some(previous_len)),
+                );
+            }
+            Piece::Value(bytes) => self.continue_value(&bytes),
+            Piece::End => {
+                if self.unfinished.take().is_some_and(|it| it.fragment.is_none()) {
+                    self.finish();
+                }
+            }
+        }
+    }
+
+    /// Begins a message with the fields of `head`. Events of so many bytes follow.
+    fn start(&mut self, head: &WatchResponse, events_bytes: u64) {
+        self.is_first = true;
+        if self.is_json {
+            self.out.extend_from_slice(b"{\"result\":");
+            write_json(head, &mut self.out);
+            self.out.pop();
+            self.out.extend_from_slice(b",\"events\":[");
+        } else {
+            let length = u32::try_from(wide(head.encoded_len()) + events_bytes);
+            self.out.push(0);
+            self.out.extend(length.expect("a longer message is refused").to_be_bytes());
+            head.encode(&mut self.out).expect("a vector grows");
+        }
+    }
+
+    fn finish(&mut self) {
+        self.json(b"]}}\n");
+    }
+
+    fn start_fragment(&mut self, bytes: u64) {
+        let Some(unfinished) = &mut self.unfinished else { return };
+        unfinished.bytes_left = unfinished.bytes_left.saturating_sub(bytes);
+        let fragment = unfinished.bytes_left > 0;
+        if let Some(head) = unfinished.fragment.clone() {
+            self.start(&WatchResponse { fragment, ..head }, bytes);
+        }
+    }
+
+    fn finish_fragment(&mut self) {
+        if self.unfinished.as_ref().is_some_and(|it| it.fragment.is_some()) {
+            self.finish();
+        }
+    }
+
+    fn event(&mut self, event: &Event) {
+        self.start_event(event, value_lengths(event));
+        for (tag, entry) in [(KV, Some(&event.entry)), (PREV_KV, event.previous.as_ref())] {
+            let Some(entry) = entry else { continue };
+            let (value, mut base64) = (entry.value(), Base64Writer::default());
+            self.start_entry(tag, entry, wide(value.len()));
+            self.value_bytes(value, &mut base64);
+            self.finish_entry(!value.is_empty(), base64);
+        }
+        self.json(b"}");
+    }
+
+    fn start_event(&mut self, event: &Event, lengths: (u64, u64)) {
+        let is_deletion = event.entry.is_deletion();
+        if self.is_json {
+            let comma: &[u8] = if mem::take(&mut self.is_first) { b"" } else { b"," };
+            self.json(comma);
+            self.json(if is_deletion { b"{\"type\":\"DELETE\"," } else { b"{" });
+        } else {
+            self.start_field(EVENTS, event_bytes(event, lengths));
+            put_number((TYPE, is_deletion.into()), &mut self.out);
+        }
+    }
+
+    /// Writes a version up to where its value begins. So the value is the last field.
+    fn start_entry(&mut self, tag: u32, entry: &Entry, value_len: u64) {
+        if self.is_json {
+            self.json(if tag == KV { b"\"kv\":" } else { b",\"prev_kv\":" });
+            write_json(&KeyValue::from(&entry.without_value()), &mut self.out);
+            self.out.pop();
+            self.json(if value_len > 0 { b",\"value\":\"" } else { b"" });
+            return;
+        }
+        self.start_field(tag, kv_bytes(entry, value_len));
+        let key = entry.key().as_bytes();
+        self.start_field(KEY, wide(key.len()));
+        self.out.extend_from_slice(key);
+        for number in numbers(entry) {
+            put_number(number, &mut self.out);
+        }
+        if value_len > 0 {
+            self.start_field(VALUE, value_len);
+        }
+    }
+
+    fn value_bytes(&mut self, bytes: &[u8], base64: &mut Base64Writer) {
+        if self.is_json {
+            base64.write(bytes, &mut self.out);
+        } else {
+            self.out.extend_from_slice(bytes);
+        }
+    }
+
+    fn finish_entry(&mut self, has_value: bool, base64: Base64Writer) {
+        base64.finish(&mut self.out);
+        self.json(if has_value { b"\"}" } else { b"}" });
+    }
+
+    /// Begins a version of an outlined event.
+    fn open_value(&mut self, tag: u32, entry: &Entry, length: u64, previous: Option<(Entry, u64)>) {
+        self.start_entry(tag, entry, length);
+        let value = OpenValue { bytes_left: length, base64: Base64Writer::default(), previous };
+        if length == 0 {
+            self.close_value(value, false);
+        } else {
+            self.value = Some(value);
+        }
+    }
+
+    fn continue_value(&mut self, bytes: &[u8]) {
+        let Some(mut value) = self.value.take() else { return };
+        self.value_bytes(bytes, &mut value.base64);
+        value.bytes_left = value.bytes_left.saturating_sub(wide(bytes.len()));
+        if value.bytes_left == 0 {
+            self.close_value(value, true);
+        } else {
+            self.value = Some(value);
+        }
+    }
+
+    fn close_value(&mut self, OpenValue { base64, previous, .. }: OpenValue, has_value: bool) {
+        self.finish_entry(has_value, base64);
+        if let Some((previous, length)) = previous {
+            return self.open_value(PREV_KV, &previous, length, None);
+        }
+        self.json(b"}");
+        self.finish_fragment();
+    }
+
+    fn start_field(&mut self, tag: u32, length: u64) {
+        encode_key(tag, WireType::LengthDelimited, &mut self.out);
+        encode_varint(length, &mut self.out);
+    }
+
+    /// Writes text that only JSON has.
+    fn json(&mut self, text: &[u8]) {
+        if self.is_json {
+            self.out.extend_from_slice(text);
+        }
+    }
+}
+
+/// Writes base64 of bytes that arrive in parts.
+#[derive(Debug, Default)]
+pub struct Base64Writer {
+    /// The last one or two bytes. Three make four characters.
+    rest: Vec<u8>,
+}
+
+impl Base64Writer {
+    /// Appends the text of the next `bytes` to `out`, as far as it is known.
+    pub fn write(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
+        self.rest.extend_from_slice(bytes);
+        let rest = self.rest.split_off(self.rest.len() - self.rest.len() % 3);
+        out.extend_from_slice(STANDARD.encode(mem::replace(&mut self.rest, rest)).as_bytes());
+    }
+
+    /// Appends the end of the text.
+    pub fn finish(self, out: &mut Vec<u8>) {
+        if !self.rest.is_empty() {
+            out.extend_from_slice(STANDARD.encode(self.rest).as_bytes());
+        }
+    }
+}
+
+/// The lengths of the value and of the previous value.
+fn value_lengths(Event { entry, previous }: &Event) -> (u64, u64) {
+    (wide(entry.value().len()), previous.as_ref().map_or(0, |it| wide(it.value().len())))
+}
+
+/// The length of an `Event` whose values have these lengths.
+fn event_bytes(event: &Event, (value_len, previous_len): (u64, u64)) -> u64 {
+    let previous = event.previous.as_ref().map(|it| field_bytes(kv_bytes(it, previous_len)));
+    let kind = if event.entry.is_deletion() { 2 } else { 0 };
+    kind + field_bytes(kv_bytes(&event.entry, value_len)) + previous.unwrap_or(0)
+}
+
+fn kv_bytes(entry: &Entry, value_len: u64) -> u64 {
+    entry_bytes(entry, false) + if value_len > 0 { field_bytes(value_len) } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::option;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::etcd::Member;
+    use crate::kv::{Head, Key, LeaseId};
+    use crate::types::Revision;
+
+    proptest! {
+        #[test]
+        fn events_mean_the_same_whole_and_in_pieces(
+            events in vec(any_event(), 1..4),
+            piece_bytes in 1..200_usize,
+            is_json: bool,
+        ) {
+            let expected =
+                [WatchResponse { events: events.iter().map(answers::event).collect(), ..head() }];
+            let mut writer = WatchWriter::new(is_json);
+
+            writer.events(head(), &events, true);
+            prop_assert_eq!(&messages(&mut writer), &expected);
+            write_in_pieces(&mut writer, &events, piece_bytes, true);
+            prop_assert_eq!(&messages(&mut writer), &expected);
+        }
+    }
+
+    #[test]
+    fn a_large_revision_comes_in_fragments_only_if_the_caller_allows_them() {
+        let large = Event { entry: entry(&vec![7; 1 << 20]), previous: Some(entry(b"before")) };
+        let events = [large.clone(), Event { entry: entry(b"short"), previous: None }, large];
+        for (is_json, may_split) in [(false, false), (false, true), (true, false), (true, true)] {
+            let mut writer = WatchWriter::new(is_json);
+            write_in_pieces(&mut writer, &events, 16 << 10, may_split);
+            let messages = messages(&mut writer);
+            let flags: Vec<bool> = messages.iter().map(|message| message.fragment).collect();
+            assert_eq!(flags, if may_split { &[true, true, false][..] } else { &[false] });
+            let told = messages.into_iter().flat_map(|message| message.events);
+            assert!(told.eq(events.iter().map(answers::event)));
+        }
+    }
+
+    #[test]
+    fn a_revision_above_4_gib_needs_fragments() {
+        let begin = |may_split| WatchWriter::new(false).begin(head(), 1 << 32, may_split);
+        assert_eq!(begin(false).unwrap_err().code, Code::ResourceExhausted);
+        assert_eq!(begin(true), Ok(()));
+    }
+
+    fn any_event() -> impl Strategy<Value = Event> {
+        let value = || prop_oneof![Just(Vec::new()), vec(any::<u8>(), 1..300)];
+        (option::of(value()), option::of(value())).prop_map(|(value, previous)| Event {
+            entry: value
+                .map_or_else(|| Entry::deletion(Key::new(b"k"), Revision::new(9)), |it| entry(&it)),
+            previous: previous.map(|it| entry(&it)),
+        })
+    }
+
+    fn entry(value: &[u8]) -> Entry {
+        let (created, modified) = (Revision::new(2), Revision::new(300));
+        let head = Head { created, modified, version: 4, lease: LeaseId::new(-5) };
+        Entry::new(Key::new(b"k"), head, value)
+    }
+
+    fn head() -> WatchResponse {
+        let header = Member { cluster_id: 1, member_id: 2 }.header(Revision::new(300));
+        WatchResponse { header, watch_id: 3, ..WatchResponse::default() }
+    }
+
+    fn write_in_pieces(to: &mut WatchWriter, events: &[Event], piece_bytes: usize, split: bool) {
+        to.begin(head(), wide(events.iter().map(encoded_len).sum()), split).unwrap();
+        for event in events {
+            if encoded_len(event) <= piece_bytes {
+                to.piece(Piece::Events(vec![event.clone()]));
+                continue;
+            }
+            to.piece(Piece::Outline(Outline::of(event)));
+            let values = [&event.entry].into_iter().chain(&event.previous).map(Entry::value);
+            for part in values.flat_map(|value| value.chunks(piece_bytes)) {
+                to.piece(Piece::Value(Bytes::copy_from_slice(part)));
+            }
+        }
+        to.piece(Piece::End);
+        assert!(!to.is_inside_revision());
+    }
+
+    fn messages(writer: &mut WatchWriter) -> Vec<WatchResponse> {
+        #[derive(serde::Deserialize)]
+        struct Line {
+            result: WatchResponse,
+        }
+
+        let mut bytes = writer.take();
+        if writer.is_json {
+            let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+            return lines.map(|it| serde_json::from_slice::<Line>(it).unwrap().result).collect();
+        }
+        let mut messages = Vec::new();
+        while let Some(&[_, a, b, c, d]) = bytes.first_chunk() {
+            let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap();
+            messages.push(WatchResponse::decode(bytes.split_to(5 + length).split_off(5)).unwrap());
+        }
+        messages
+    }
+}

@@ -1,0 +1,162 @@
+//! The connection between a client node and a learner's hub. It begins as HTTP, and then carries
+//! frames in both directions, encoded as those of a [link](super::link).
+//!
+//! It is a connection of its own, so that events never delay votes or heartbeats.
+
+use std::io;
+
+use bytes::{Bytes, BytesMut};
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
+use hyper::upgrade::Upgraded;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::sync::mpsc;
+use tokio_util::codec::{Decoder as _, Encoder as _, LengthDelimitedCodec};
+
+use super::body::Body;
+use super::link::{bare, codec};
+use super::poll_on_wake::PollOnWake;
+use super::problem::Problem;
+use super::server::Wire;
+use super::stream::Stream;
+use super::tls::{Secured, Tls};
+
+/// The path that opens such a connection.
+pub const PATH: &str = "/peer/watches";
+
+/// Its protocol, in the header `Upgrade`.
+const PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd-watches/1");
+
+/// Bytes that one read may fill, and after which a write begins.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// An open connection.
+#[derive(Debug)]
+pub struct Duplex {
+    /// Its incoming half.
+    pub reader: FrameReader,
+    /// Its outgoing half.
+    pub writer: FrameWriter,
+}
+
+/// Reads the frames of a [`Duplex`].
+#[derive(Debug)]
+pub struct FrameReader {
+    stream: ReadHalf<Stream>,
+    codec: LengthDelimitedCodec,
+    buffer: BytesMut,
+}
+
+/// Writes the frames of a [`Duplex`].
+#[derive(Debug)]
+pub struct FrameWriter {
+    stream: WriteHalf<Stream>,
+    tls: Tls,
+    secured: Option<Secured>,
+}
+
+impl Duplex {
+    /// Agrees to the request of another node. The future completes when the response is sent.
+    ///
+    /// # Errors
+    /// When the request does not ask for this protocol.
+    pub fn accept(
+        request: &mut Request<Incoming>,
+        tls: Tls,
+    ) -> Result<(Response<Body>, impl Future<Output = io::Result<Self>> + use<>), Problem> {
+        if request.headers().get(UPGRADE) != Some(&PROTOCOL) {
+            return Err(Problem::upgrade_required(PROTOCOL));
+        }
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        name_protocol(response.headers_mut());
+        let upgrade = hyper::upgrade::on(request);
+        let opened = async move {
+            let upgraded = upgrade.await.map_err(io::Error::other)?;
+            Ok(Self::new(bare(upgraded, Wire::into_stream)?, tls))
+        };
+        Ok((response, opened))
+    }
+
+    /// The connection that this node has asked for.
+    pub(super) fn dialled(upgraded: Upgraded, tls: Tls) -> io::Result<Self> {
+        Ok(Self::new(bare(upgraded, TokioIo::into_inner)?, tls))
+    }
+
+    fn new((stream, early): (Stream, Bytes), tls: Tls) -> Self {
+        let secured = stream.secured();
+        let (reader, writer) = tokio::io::split(stream);
+        Self {
+            reader: FrameReader { stream: reader, codec: codec(0), buffer: early.into() },
+            writer: FrameWriter { stream: writer, tls, secured },
+        }
+    }
+}
+
+impl FrameReader {
+    /// All frames that have arrived, at least one. They are slices of a shared buffer.
+    ///
+    /// # Errors
+    /// When the connection has ended, or a frame is longer than `frame_bytes_max`.
+    pub async fn next(&mut self, frame_bytes_max: usize) -> io::Result<Vec<Bytes>> {
+        self.codec.set_max_frame_length(frame_bytes_max);
+        let mut frames = Vec::new();
+        loop {
+            while let Some(frame) = self.codec.decode(&mut self.buffer)? {
+                frames.push(frame.freeze());
+            }
+            if !frames.is_empty() {
+                return Ok(frames);
+            }
+            self.buffer.reserve(BUFFER_BYTES);
+            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+}
+
+impl FrameWriter {
+    /// Writes each message of `queue` as a frame, until the queue is closed.
+    ///
+    /// # Errors
+    /// When the connection breaks, or the other node's certificate does not count any more.
+    pub async fn write_all<T>(
+        self,
+        queue: &mut mpsc::Receiver<Vec<T>>,
+        encode: fn(&T) -> Bytes,
+    ) -> io::Result<()> {
+        let Self { mut stream, tls, secured } = self;
+        let write = async {
+            let (mut codec, mut buffer) = (codec(usize::MAX), BytesMut::new());
+            while let Some(messages) = queue.recv().await {
+                for message in messages {
+                    codec.encode(encode(&message), &mut buffer)?;
+                    if buffer.len() >= BUFFER_BYTES {
+                        stream.write_all(&std::mem::take(&mut buffer)).await?;
+                    }
+                }
+                if queue.is_empty() {
+                    stream.write_all_buf(&mut buffer).await?;
+                    stream.flush().await?;
+                }
+            }
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            written = write => written,
+            why = PollOnWake::new(tls.outdates(secured.as_ref())) => {
+                Err(io::Error::other(why))
+            }
+        }
+    }
+}
+
+/// Adds the headers that ask for this protocol, or agree to it.
+pub(super) fn name_protocol(headers: &mut HeaderMap) {
+    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(UPGRADE, PROTOCOL);
+}

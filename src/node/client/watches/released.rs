@@ -1,0 +1,213 @@
+//! Stands in for the hub of a released learner, during an upgrade.
+//!
+//! Such a learner streams the events of one watch over HTTP. So the client node watches all keys
+//! there, keeps the newest changes in a [`Mirror`], and runs a hub on it. For a watch that begins
+//! before the mirror, it first fetches what is missing.
+
+use std::future::pending;
+use std::pin::Pin;
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use hyper::StatusCode;
+use tokio::sync::mpsc;
+use tokio::time::{sleep_until, timeout};
+
+use super::KvClient;
+use super::channel::ToTask;
+use crate::budget::Budgets;
+use crate::etcd::events::encoded_len;
+use crate::http::Address;
+use crate::kv::{Content, Events, KeyRange, Lookup, LookupContent, LookupResult, Range, Watch};
+use crate::node::client::learners::post;
+use crate::node::client::messages::{Messages, SILENCE, STREAM};
+use crate::types::{Instant, Revision};
+use crate::watch::hub::{Effect, Input};
+use crate::watch::{ChannelId, FromHub, History as _, Hub, Mirror, Settings, ToHub};
+
+/// The hub's only channel.
+const CHANNEL: ChannelId = ChannelId(0);
+
+/// Something that goes on while the hub takes its turns.
+type Job<'a, T> = Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>;
+
+/// The hub, with what it reads.
+struct StandIn {
+    hub: Hub,
+    mirror: Mirror,
+    out: Vec<Effect>,
+    /// The messages of the client that wait for earlier changes.
+    held: Vec<ToHub>,
+    /// The round of the hub ends when the mirror has this revision.
+    confirmed: Option<Revision>,
+}
+
+/// The changes of all keys at one learner.
+struct Changes(Messages);
+
+/// Serves the channel until the learner's stream ends.
+pub(super) async fn carry(
+    kv: &KvClient,
+    address: &Address,
+    mut requests: mpsc::Receiver<Vec<ToHub>>,
+    to_task: &ToTask,
+) -> anyhow::Result<()> {
+    let clock = kv.shared.clock;
+    let mut changes = Changes::open(kv, address, None).await?;
+    let mut stand_in = StandIn::after(changes.next().await?.0.next.previous());
+    let (mut round, mut backfill): (Job<_>, Job<_>) = (None, None);
+    loop {
+        let (messages, wants_round) = stand_in.end_turn(clock.now());
+        if wants_round {
+            round = Some(Box::pin(newest_revision(kv)));
+        }
+        if !messages.is_empty() {
+            to_task.send(messages).await?;
+        }
+        let deadline = stand_in.hub.deadline().context("the hub has its channel")?;
+        tokio::select! {
+            next = changes.next() => stand_in.on_changes(next?),
+            newest = finish(&mut round) => stand_in.confirmed = Some(newest),
+            earlier = finish(&mut backfill) => stand_in.on_earlier(earlier?),
+            turn = requests.recv(), if backfill.is_none() => {
+                let Some(turn) = turn else { return Ok(()) };
+                if let Some(from) = stand_in.on_requests(turn) {
+                    let until = stand_in.mirror.compacted();
+                    backfill = Some(Box::pin(fetch(kv, address, from, until)));
+                }
+            }
+            () = sleep_until(clock.to_tokio(deadline)) => {}
+        }
+    }
+}
+
+impl StandIn {
+    fn after(revision: Revision) -> Self {
+        let (mut hub, mut out) = (Hub::new(Settings::new(encoded_len)), Vec::new());
+        hub.step(Input::Connected(CHANNEL), &mut out);
+        Self { hub, mirror: mirror_after(revision), out, held: Vec::new(), confirmed: None }
+    }
+
+    fn on_changes(&mut self, (events, compacted): (Events, Revision)) {
+        for changes in self.mirror.extend(&events.events, events.next.previous()) {
+            self.hub.step(Input::Applied(changes), &mut self.out);
+        }
+        self.mirror.compact(compacted);
+    }
+
+    /// Returns the revision from which changes must be fetched before the hub gets `messages`.
+    fn on_requests(&mut self, messages: Vec<ToHub>) -> Option<Revision> {
+        let starts = messages.iter().filter_map(|message| {
+            if let ToHub::Create { from, .. } = message { *from } else { None }
+        });
+        let missing = starts.min().filter(|from| *from < self.mirror.compacted());
+        self.held = messages;
+        if missing.is_none() {
+            self.release();
+        }
+        missing
+    }
+
+    fn on_earlier(&mut self, earlier: Mirror) {
+        self.mirror.prepend(earlier);
+        self.release();
+    }
+
+    fn release(&mut self) {
+        for message in self.held.drain(..) {
+            self.hub.step(Input::Received(CHANNEL, message), &mut self.out);
+        }
+    }
+
+    /// Returns the messages for the client, and whether the hub wants a quorum round.
+    fn end_turn(&mut self, now: Instant) -> (Vec<FromHub>, bool) {
+        if self.confirmed.take_if(|newest| *newest <= self.mirror.revision()).is_some() {
+            self.hub.step(Input::Confirmed, &mut self.out);
+        }
+        self.hub.tick(now);
+        self.hub.flush(&self.mirror, &mut self.out);
+        let wants_round = self.out.contains(&Effect::Confirm);
+        let messages = self.out.drain(..).filter_map(|effect| match effect {
+            Effect::Send(_, message) => Some(message),
+            Effect::Confirm => None,
+        });
+        (messages.collect(), wants_round)
+    }
+}
+
+impl Changes {
+    /// Without `from`, they begin after every change that was answered before.
+    async fn open(kv: &KvClient, at: &Address, from: Option<Revision>) -> anyhow::Result<Self> {
+        let all = Watch { with_previous: true, ..Watch::of(KeyRange::prefix(Bytes::new())) };
+        let from = from.map_or_else(String::new, |from| format!("&from={from}"));
+        let path = format!("/watch?timeout_ms={}{from}", SILENCE.as_millis() / 2);
+        let opened = kv.shared.http.proxy(at, &path, post(&all.to_bytes()), STREAM);
+        let response = timeout(SILENCE, opened).await.context("the learner is silent")??;
+        ensure!(response.status() == StatusCode::OK, "the learner answers {}", response.status());
+        Ok(Self(Messages::new(response.into_body(), &Budgets::of_process().peer_responses)))
+    }
+
+    /// The next events, and the first revision that the learner keeps. Cancel-safe.
+    async fn next(&mut self) -> anyhow::Result<(Events, Revision)> {
+        let (events, compacted) = self.next_unless_compacted().await?;
+        Ok((events.context("the next revision is compacted")?, compacted))
+    }
+
+    async fn next_unless_compacted(&mut self) -> anyhow::Result<(Option<Events>, Revision)> {
+        let (message, _permit) = self.0.next().await.context("the learner's stream has ended")?;
+        let LookupResult { content, compacted, .. } = LookupResult::decode(message)?;
+        if let LookupContent::Events(events) = content {
+            return Ok((Some(events), compacted));
+        }
+        let LookupContent::Refused(_) = content else { bail!("the learner sends no events") };
+        Ok((None, compacted))
+    }
+}
+
+/// The changes from `from` until before `until`, as far as the learner still has them.
+async fn fetch(
+    kv: &KvClient,
+    at: &Address,
+    mut from: Revision,
+    until: Revision,
+) -> anyhow::Result<Mirror> {
+    'again: loop {
+        let mut earlier = mirror_after(from.previous());
+        let mut changes = Changes::open(kv, at, Some(from)).await?;
+        while earlier.revision().next() < until {
+            let (events, compacted) = changes.next_unless_compacted().await?;
+            let Some(events) = events else {
+                ensure!(compacted > from, "the learner refuses a revision that it keeps");
+                from = compacted;
+                continue 'again;
+            };
+            earlier.extend(&events.events, events.next.min(until).previous());
+        }
+        return Ok(earlier);
+    }
+}
+
+/// The revision after every change that was answered before. It tries until a quorum answers.
+async fn newest_revision(kv: &KvClient) -> Revision {
+    let first = Range::of(KeyRange::One(Bytes::from_static(&[0])));
+    let count = Lookup::Range(Range { content: Content::Count, ..first });
+    loop {
+        let again = tokio::time::sleep(SILENCE / 16);
+        match kv.look_up(&count, true, SILENCE).await {
+            Ok(found) => return found.revision,
+            Err(_) => again.await,
+        }
+    }
+}
+
+/// Completes when `job` does, and never if there is none. Cancel-safe.
+async fn finish<T>(job: &mut Job<'_, T>) -> T {
+    let Some(running) = job else { return pending().await };
+    let result = running.await;
+    *job = None;
+    result
+}
+
+fn mirror_after(revision: Revision) -> Mirror {
+    Mirror::after(revision, Budgets::of_process().mirrored_events.bytes_max())
+}

@@ -1,0 +1,287 @@
+//! The stream of one caller: its requests to the task, and the notices that wait for it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Notify, mpsc};
+
+use super::{KvClient, Request};
+use crate::budget::{Budgets, Permit};
+use crate::kv::{Event, KeyRange, Refusal, Watch};
+use crate::node::client::CallError;
+use crate::types::Revision;
+use crate::watch::client::{Input, Notice};
+use crate::watch::{Assembler, Piece, StreamId, WatchId};
+
+/// What a stream and a watch count in [`Budgets::watches`], besides the keys.
+const STREAM_BYTES: usize = 1024;
+const WATCH_BYTES: usize = 256;
+
+/// A batch ends after so many bytes of events, or so many notices.
+const BATCH_BYTES: u64 = 64 << 10;
+const BATCH_NOTICES: usize = 512;
+
+/// The watches of one caller. Dropping it ends them.
+#[derive(Debug)]
+pub(crate) struct WatchStream {
+    id: StreamId,
+    requests: mpsc::UnboundedSender<Request>,
+    queue: Arc<Queue>,
+    /// The permit of each watch, until its last notice is taken.
+    watches: BTreeMap<u64, Permit>,
+    last_number: u64,
+    _permit: Permit,
+}
+
+/// The next notices of a stream.
+#[derive(Debug)]
+pub(crate) struct Batch {
+    /// At least one.
+    pub(crate) notices: Vec<Notice>,
+    /// Keep it until the caller has them. Dropping it lets the stream get more.
+    pub(crate) receipt: Receipt,
+}
+
+/// Tells the task that a caller has read a [`Batch`].
+#[derive(Debug)]
+pub(crate) struct Receipt {
+    requests: mpsc::UnboundedSender<Request>,
+    stream: StreamId,
+    bytes: u64,
+}
+
+/// The notices that wait for a caller. Credit limits the events among them.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// Locked only to add or take notices.
+    state: Mutex<QueueState>,
+    filled: Notify,
+}
+
+#[derive(Debug, Default)]
+struct QueueState {
+    notices: VecDeque<Notice>,
+    /// How many watches the stream has.
+    watches: usize,
+    /// Whether a request for progress is on its way to the task.
+    asks_progress: bool,
+}
+
+/// A single watch that gives whole revisions, and continues when its stream ends.
+#[derive(Debug)]
+pub(crate) struct Revisions {
+    kv: KvClient,
+    watch: Watch,
+    next: Revision,
+    stream: Option<WatchStream>,
+    unread: VecDeque<Notice>,
+    receipt: Option<Receipt>,
+}
+
+impl KvClient {
+    /// Opens a stream without watches. One that `needs_leader` ends when no learner serves.
+    ///
+    /// # Errors
+    /// When the budget for watches is used up.
+    pub(crate) fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
+        let permit = permit(STREAM_BYTES)?;
+        let id = StreamId(self.feed.0.last_stream.fetch_add(1, Ordering::Relaxed));
+        let stream = WatchStream {
+            id,
+            requests: self.feed.requests(self).clone(),
+            queue: Arc::default(),
+            watches: BTreeMap::new(),
+            last_number: 0,
+            _permit: permit,
+        };
+        stream.send(Request::Open { id, needs_leader, queue: stream.queue.clone() });
+        Ok(stream)
+    }
+
+    /// The revisions from `from` on in which `watch` has events.
+    pub(crate) fn revisions(&self, watch: Watch, from: Revision) -> Revisions {
+        let (kv, unread) = (self.clone(), VecDeque::new());
+        Revisions { kv, watch, next: from, stream: None, unread, receipt: None }
+    }
+}
+
+impl WatchStream {
+    /// Asks for a watch, and returns its number. Without `from`, it begins after every change that
+    /// was answered before. After `quiet` without an event, it gets a [`Notice::Quiet`].
+    ///
+    /// # Errors
+    /// When the budget for watches is used up.
+    pub(crate) fn create(
+        &mut self,
+        watch: &Watch,
+        from: Option<Revision>,
+        quiet: Option<Duration>,
+    ) -> Result<u64, CallError> {
+        // Copies, so that the watch does not keep the buffer of its request.
+        let copy = |key: &Bytes| Bytes::copy_from_slice(key);
+        let (keys, bytes) = match &watch.keys {
+            KeyRange::One(key) => (KeyRange::One(copy(key)), key.len()),
+            KeyRange::From(key) => (KeyRange::From(copy(key)), key.len()),
+            KeyRange::Between(first, end) => {
+                (KeyRange::Between(copy(first), copy(end)), first.len() + end.len())
+            }
+        };
+        let permit = permit(WATCH_BYTES + bytes)?;
+        self.last_number += 1;
+        self.watches.insert(self.last_number, permit);
+        self.queue.lock().watches = self.watches.len();
+        let id = WatchId { stream: self.id, number: self.last_number };
+        let watch = Watch { keys, ..*watch };
+        self.send(Request::Input(Input::Create { id, watch, from, quiet }));
+        Ok(id.number)
+    }
+
+    /// Ends a watch. Call this once for each at most.
+    pub(crate) fn cancel(&self, number: u64) {
+        self.send(Request::Input(Input::Cancel(WatchId { stream: self.id, number })));
+    }
+
+    /// Asks for a [`Notice::Progress`].
+    pub(crate) fn ask_progress(&self) {
+        if !mem::replace(&mut self.queue.lock().asks_progress, true) {
+            self.send(Request::AskProgress(self.id));
+        }
+    }
+
+    /// Waits for the next notices. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Batch {
+        loop {
+            let (notices, bytes) = self.queue.take();
+            if notices.is_empty() {
+                self.queue.filled.notified().await;
+                continue;
+            }
+            for notice in &notices {
+                if let Notice::Canceled(id, _) | Notice::Compacted { id, .. } = notice {
+                    self.watches.remove(&id.number);
+                }
+            }
+            let receipt = Receipt { requests: self.requests.clone(), stream: self.id, bytes };
+            return Batch { notices, receipt };
+        }
+    }
+
+    fn send(&self, request: Request) {
+        // Without the task, the node stops.
+        drop(self.requests.send(request));
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.send(Request::Input(Input::Close(self.id)));
+    }
+}
+
+impl Receipt {
+    /// The memory that the events of its batch take, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        usize::try_from(self.bytes).unwrap_or(usize::MAX)
+    }
+}
+
+impl Drop for Receipt {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            drop(self.requests.send(Request::Input(Input::Read(self.stream, self.bytes))));
+        }
+    }
+}
+
+impl Queue {
+    pub(super) fn push(&self, notice: Notice) {
+        let mut state = self.lock();
+        if matches!(notice, Notice::Quiet(..)) && state.notices.len() >= state.watches {
+            return;
+        }
+        if matches!(notice, Notice::Ended(_)) {
+            state.notices = VecDeque::new();
+        }
+        state.notices.push_back(notice);
+        drop(state);
+        self.filled.notify_one();
+    }
+
+    pub(super) fn on_progress_asked(&self) {
+        self.lock().asks_progress = false;
+    }
+
+    /// Takes a batch, and also returns its bytes.
+    fn take(&self) -> (Vec<Notice>, u64) {
+        let (mut state, mut notices, mut bytes) = (self.lock(), Vec::new(), 0);
+        while bytes < BATCH_BYTES
+            && notices.len() < BATCH_NOTICES
+            && let Some(notice) = state.notices.pop_front()
+        {
+            bytes += notice.bytes();
+            notices.push(notice);
+        }
+        (notices, bytes)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Revisions {
+    /// All events of the next revision that has any. Not cancel-safe.
+    ///
+    /// # Errors
+    /// When that revision is compacted, or the budget for watches is used up.
+    pub(crate) async fn next(&mut self) -> Result<Vec<Event>, CallError> {
+        let (mut assembler, mut events) = (Assembler::default(), Vec::new());
+        loop {
+            match self.next_notice().await? {
+                Notice::Events(_, whole) => events = whole,
+                Notice::Piece(_, Piece::End)
+                | Notice::Created(..)
+                | Notice::Quiet(..)
+                | Notice::Progress(_)
+                | Notice::Canceled(..) => {}
+                Notice::Piece(_, piece) => {
+                    events.extend(assembler.push(piece));
+                    continue;
+                }
+                Notice::Compacted { .. } => return Err(CallError::Refused(Refusal::Compacted)),
+                Notice::Ended(_) => {
+                    self.stream = None;
+                    events.clear();
+                }
+            }
+            if let Some(event) = events.first() {
+                self.next = event.entry.modified().next();
+                return Ok(events);
+            }
+        }
+    }
+
+    async fn next_notice(&mut self) -> Result<Notice, CallError> {
+        loop {
+            if let Some(notice) = self.unread.pop_front() {
+                return Ok(notice);
+            }
+            self.receipt = None;
+            let Some(stream) = &mut self.stream else {
+                let stream = self.stream.insert(self.kv.open_watches(false)?);
+                stream.create(&self.watch, Some(self.next), None)?;
+                continue;
+            };
+            let Batch { notices, receipt } = stream.next().await;
+            (self.unread, self.receipt) = (notices.into(), Some(receipt));
+        }
+    }
+}
+
+fn permit(bytes: usize) -> Result<Permit, CallError> {
+    Budgets::of_process().watches.try_take(bytes).ok_or(CallError::TooManyWatches)
+}

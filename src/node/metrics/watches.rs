@@ -1,0 +1,47 @@
+//! The metrics of a client node's watches.
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ReasonLabels {
+    reason: &'static str,
+}
+
+/// The metrics of the watches.
+#[derive(Debug, Clone, Default)]
+pub struct WatchMetrics {
+    all: Gauge,
+    catching_up: Gauge,
+    ended: Family<ReasonLabels, Counter>,
+}
+
+impl WatchMetrics {
+    /// Sets how many watches there are, and how many of them are catching up.
+    pub fn set(&self, (all, catching_up): (usize, usize)) {
+        self.all.set(i64::try_from(all).unwrap_or(i64::MAX));
+        self.catching_up.set(i64::try_from(catching_up).unwrap_or(i64::MAX));
+    }
+
+    /// Counts a watch or a stream that has ended against its caller's will.
+    pub fn on_ended(&self, reason: &'static str) {
+        self.ended.get_or_create(&ReasonLabels { reason }).inc();
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register("watches", "Watches of keys at this client node", self.all.clone());
+        registry.register(
+            "watches_catching_up",
+            "Watches that lack events: their callers are slow, or they began in the past",
+            self.catching_up.clone(),
+        );
+        registry.register(
+            "watches_ended",
+            "Watches and streams of watches that this node has ended, by reason",
+            self.ended.clone(),
+        );
+    }
+}
