@@ -99,6 +99,15 @@ learner:
   # retain_bytes: 10737418240    # how many bytes of the newest values to keep
   # retain_hours: 720            # how long to keep a value
 
+# The size of the key-value store; see docs/sizing.md. The leader puts these settings in force for
+# all learners. One that this file does not name keeps the value that is in force. These are the
+# values of a new cluster.
+# keys:
+  # max_bytes: 2147483648       # memory for keys, values and history together. A lower limit deletes
+                                # no key; writes that do not fit get status 507
+  # history_minutes: 15         # how long to keep history beyond the newest 100,000 revisions or
+                                # 64 MiB, if there is room
+
 # How clients forward requests to the leader. Proposers that get requests do the same.
 client:
   timeout_ms: 5000              # how long a request can take, unless it has its own timeout_ms

@@ -14,8 +14,8 @@ new=$(mktemp)
 trap 'rm -f "$new"' EXIT
 {
     cat <<'YAML'
-# config/cluster.yaml, byte for byte, as all ten nodes see it. Written by k8s/configmap.sh: change
-# that file, run the script and apply this one. The running nodes notice within about two minutes.
+# config/cluster.yaml, as all ten nodes see it. Written by k8s/configmap.sh: change that file, run
+# the script and apply this one. The running nodes notice within about two minutes.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -25,5 +25,11 @@ data:
   cluster.yaml: |
 YAML
     sed 's/^\(.\)/    \1/' config/cluster.yaml
+    grep -q '^keys:' config/cluster.yaml || cat <<'YAML'
+
+    # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
+    keys:
+      max_bytes: 603979776
+YAML
 } >"$new"
 cat "$new" >k8s/base/01-configmap.yaml

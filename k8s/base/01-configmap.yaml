@@ -1,5 +1,5 @@
-# config/cluster.yaml, byte for byte, as all ten nodes see it. Written by k8s/configmap.sh: change
-# that file, run the script and apply this one. The running nodes notice within about two minutes.
+# config/cluster.yaml, as all ten nodes see it. Written by k8s/configmap.sh: change that file, run
+# the script and apply this one. The running nodes notice within about two minutes.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -108,6 +108,15 @@ data:
       # retain_bytes: 10737418240    # how many bytes of the newest values to keep
       # retain_hours: 720            # how long to keep a value
 
+    # The size of the key-value store; see docs/sizing.md. The leader puts these settings in force for
+    # all learners. One that this file does not name keeps the value that is in force. These are the
+    # values of a new cluster.
+    # keys:
+      # max_bytes: 2147483648       # memory for keys, values and history together. A lower limit deletes
+                                    # no key; writes that do not fit get status 507
+      # history_minutes: 15         # how long to keep history beyond the newest 100,000 revisions or
+                                    # 64 MiB, if there is room
+
     # How clients forward requests to the leader. Proposers that get requests do the same.
     client:
       timeout_ms: 5000              # how long a request can take, unless it has its own timeout_ms
@@ -173,3 +182,7 @@ data:
     events:
       ring: 10000                   # how many of the newest events are kept
       slots_per_s_max: 1000         # slots per second with all their events; more are only sampled
+
+    # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
+    keys:
+      max_bytes: 603979776

@@ -37,8 +37,8 @@ pub use error::{ConfigError, ConfigErrors, Location};
 pub use identity::Seed;
 pub use origin::Origin;
 pub use schema::{
-    Acceptor, Api, Client, Cluster, Config, Election, Events, Gossip, Journal, Learner, Limits,
-    Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,
+    Acceptor, Api, Client, Cluster, Config, Election, Events, Gossip, Journal, Keys, Learner,
+    Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,
 };
 use serde_yaml::Value;
 use source::Source;

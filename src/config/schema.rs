@@ -212,6 +212,28 @@ section! {
 }
 
 section! {
+    /// The size of the key-value store. The leader puts these settings in force for all learners.
+    /// One that the file does not name keeps the value that is in force.
+    Keys {
+        /// Maximum size of keys, values and history together, in bytes of memory. A new cluster has
+        /// 2 GiB. A lower limit deletes no key.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        max_bytes: Option<u64> = None, [1_048_576..=1_099_511_627_776], now;
+        /// Minutes for which the history is kept beyond the newest 100,000 revisions or 64 MiB, if
+        /// there is room. A cluster begins with 15.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        history_minutes: Option<u64> = None, [0..=5_256_000], now;
+    }
+}
+
+impl Keys {
+    /// Whether the file names no setting. Released programs refuse even the empty section.
+    fn is_unnamed(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+section! {
     /// How clients, and proposers that get requests, forward them to the leader.
     Client {
         /// Milliseconds that a request can take, unless it has its own `timeout_ms`.
@@ -452,6 +474,9 @@ pub struct Config {
     /// How learners deliver values and answer reads.
     #[serde(default)]
     pub learner: Learner,
+    /// The size of the key-value store.
+    #[serde(default, skip_serializing_if = "Keys::is_unnamed")]
+    pub keys: Keys,
     /// How clients, and proposers that get requests, forward them to the leader.
     #[serde(default)]
     pub client: Client,
@@ -500,6 +525,7 @@ pub(super) const SECTIONS: &[(&str, Settings)] = &[
     ("proposer", Proposer::SETTINGS),
     ("acceptor", Acceptor::SETTINGS),
     ("learner", Learner::SETTINGS),
+    ("keys", Keys::SETTINGS),
     ("client", Client::SETTINGS),
     ("journal", Journal::SETTINGS),
     ("gossip", Gossip::SETTINGS),

@@ -57,8 +57,8 @@ pub(in crate::config) fn with_new_settings(shipped: &str) -> String {
                 .any(|(_, settings)| settings.iter().any(|(name, _)| *name == key))
         })
     };
-    // The whole section is new.
-    let shipped = shipped.replace("# tls:\n", "tls:\n");
+    // These whole sections are new.
+    let shipped = shipped.replace("# tls:\n", "tls:\n").replace("# keys:\n", "keys:\n");
     let line = |line: &str| if is_new(line) { line.replacen("# ", "", 1) } else { line.to_owned() };
     shipped.lines().map(line).collect::<Vec<_>>().join("\n")
 }

@@ -71,6 +71,12 @@ macro_rules! written_numbers {
 
 written_numbers!(u16 u64 usize);
 
+impl<T: Written> Written for Option<T> {
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        T::read(from).map(Some)
+    }
+}
+
 macro_rules! written_words {
     ($($type:ty)+) => {$(
         impl Written for $type {

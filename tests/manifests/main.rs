@@ -39,9 +39,12 @@ fn base() -> Set {
     Set(FILES.iter().flat_map(|file| Set::parse(&read(&format!("k8s/base/{file}"))).0).collect())
 }
 
-/// The configuration's text.
+/// The text of the pods' configuration, as `k8s/configmap.sh` writes it.
 fn configuration() -> String {
-    read("config/cluster.yaml")
+    let text = read("config/cluster.yaml");
+    let keys = "\n# What fits the pods of the learners. A section `keys` in config/cluster.yaml \
+                replaces this one.\nkeys:\n  max_bytes: 603979776\n";
+    if text.contains("\nkeys:") { text } else { text + keys }
 }
 
 fn none(complaints: &[String]) {

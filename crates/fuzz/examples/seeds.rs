@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use fuzz::TARGETS;
 use paxosd::etcd::{self, Snapshot, messages};
 use paxosd::kv::{
-    Attach, Compare, Delete, Grant, KeyRange, LeaseId, Limits, Op, Put, Range, Relation, Request,
-    Sort, SortBy, Store, Target, Tick, Txn,
+    Attach, Compare, Delete, Grant, KeyRange, LeaseId, Limits, Op, Put, Quota, Range, Relation,
+    Request, Sort, SortBy, Store, Target, Tick, Txn,
 };
 use paxosd::paxos::codec::frame;
 use paxosd::paxos::codec::record::{Record, Summary};
@@ -92,6 +92,8 @@ fn keys() -> Vec<Vec<u8>> {
         Request::Skip(Revision::new(99)),
         Request::Revoke(lease),
         Request::Raise(Revision::new(200)),
+        Request::Resize { from: Quota::NEW, to: Quota::UPGRADED },
+        Request::Expire(Revision::new(3)),
     ];
     let (mut store, mut inputs, mut all) = (Store::default(), Vec::new(), Vec::new());
     for request in requests {
@@ -350,11 +352,12 @@ fn to_proposers() -> Vec<Message> {
         ToProposer::Resign { ballot },
         ToProposer::Submit { session: name().session, number: 3, commands },
         ToProposer::ResolveSlots { from_slot: slot, through: slot },
-        ToProposer::Delivered { learner: LearnerId(node(7)), slot, format: None },
+        ToProposer::Delivered { learner: LearnerId(node(7)), slot, format: None, quota: None },
         ToProposer::Delivered {
             learner: LearnerId(node(7)),
             slot,
             format: Some(FormatVersion::NEWEST),
+            quota: Some(Quota::NEW),
         },
         ToProposer::Stored { learner: LearnerId(node(7)), nonce: 8 },
         ToProposer::AskEpoch,

@@ -37,6 +37,8 @@ pub(crate) enum Of {
     Look(u64),
     /// The settings, channels and callers of the watches.
     Watches,
+    /// The quotas of the keys in the configuration files.
+    Quotas,
 }
 
 /// A generator: `SplitMix64` (Steele, Lea and Flood, 2014), since one is made for every message.
@@ -78,6 +80,7 @@ impl SimRng {
             Of::Gossip(id, number) => (8, u64::from(id.get()), number),
             Of::Look(number) => (9, 0, number),
             Of::Watches => (10, 0, 0),
+            Of::Quotas => (16, 0, 0),
         };
         Self(seed).fork(kind << 16 | which).fork(number)
     }

@@ -6,6 +6,10 @@ data_dir: /var/lib/paxosd
 cluster:
   name: paxos
 
+# What fits the pods. Raise their memory and their volumes with it; see docs/sizing.md.
+keys:
+  max_bytes: 603979776
+
 # All three acceptors must run when the cluster starts for the first time.
 nodes:
   - {name: proposer1, id: 1,  role: proposer, host: machine1, api_port: 3001, monitor_port: 8001}

@@ -79,7 +79,7 @@ impl Changes<'_> {
 /// A value as it is written in the file.
 fn shown(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).unwrap_or_default();
-    text.trim_matches('"').to_owned()
+    if text == "null" { "not set".to_owned() } else { text.trim_matches('"').to_owned() }
 }
 
 impl Config {
@@ -130,6 +130,7 @@ impl Config {
             proposer,
             acceptor,
             learner,
+            keys,
             client,
             journal,
             gossip,
@@ -156,6 +157,7 @@ impl Config {
             proposer: proposer.follow(&new.proposer, &at("proposer"), changes),
             acceptor: acceptor.follow(&new.acceptor, &at("acceptor"), changes),
             learner: learner.follow(&new.learner, &at("learner"), changes),
+            keys: keys.follow(&new.keys, &at("keys"), changes),
             client: client.follow(&new.client, &at("client"), changes),
             journal: journal.follow(&new.journal, &at("journal"), changes),
             gossip: gossip.follow(&new.gossip, &at("gossip"), changes),

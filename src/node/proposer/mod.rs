@@ -151,6 +151,7 @@ impl Task {
         let mut wakeups = Wakeups::new(&self.shared);
         let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
         self.set_peers();
+        self.set_quota(&self.shared.config());
         loop {
             let arrived = inbox.recv_many(&mut inputs, INPUTS_PER_TURN);
             match wakeups.next(arrived, self.proposer.deadline()).await {
@@ -213,6 +214,12 @@ impl Task {
     fn set_settings(&mut self, config: &Config) {
         self.edits.follow(file::listed(config), self.proposer.formed());
         let input = proposer::Input::Settings(settings_of(config));
+        self.proposer.step(self.shared.clock.now(), input, &mut self.out);
+        self.set_quota(config);
+    }
+
+    fn set_quota(&mut self, config: &Config) {
+        let input = proposer::Input::Quota(config.named_quota());
         self.proposer.step(self.shared.clock.now(), input, &mut self.out);
     }
 

@@ -86,7 +86,7 @@ pub enum Refusal {
     #[error("the lease would last longer than 9,000,000,000 seconds")]
     TtlTooLarge,
     /// The store is full. Deletions are possible.
-    #[error("the store is full: delete keys, or raise its limit")]
+    #[error("the store is full: delete keys, or raise `keys.max_bytes`")]
     NoSpace,
     /// The bytes of the request are no request.
     #[error("the request cannot be read")]

@@ -26,7 +26,9 @@ impl Request {
             | Self::Tick(_)
             | Self::Limit(_)
             | Self::Skip(_)
-            | Self::Raise(_) => Ok(()),
+            | Self::Raise(_)
+            | Self::Resize { .. }
+            | Self::Expire(_) => Ok(()),
         }
     }
 }

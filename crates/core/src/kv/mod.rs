@@ -4,14 +4,17 @@
 //! `versions` has the keys with their history, and `leases` the leases with the time of the log.
 //! `evaluation` finds out what a transaction does, `watch` reads events off the history, `lookup`
 //! answers gateways, and `check` says what is wrong with a request that no store would apply.
-//! `short` finds the lookups that are cheap, and `scan` reads ranges of any size.
+//! `short` finds the lookups that are cheap, and `scan` reads ranges of any size. `quota` limits
+//! the size of the store, and `history` counts the bytes of its revisions.
 
 mod answer;
 mod check;
 mod entry;
 mod evaluation;
+mod history;
 mod leases;
 mod lookup;
+mod quota;
 mod request;
 mod scan;
 mod short;
@@ -29,6 +32,7 @@ use self::evaluation::Evaluation;
 use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
 pub use self::lookup::{Lookup, LookupContent, LookupResult};
+pub use self::quota::{NamedQuota, Quota, Usage};
 pub use self::request::{
     Attach, Compare, Content, Delete, Grant, KeyRange, Op, Put, Range, Relation, Request, Sort,
     SortBy, Target, Txn, Window,
@@ -56,8 +60,15 @@ pub(super) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 /// Memory that a lease takes, in bytes.
 const LEASE_BYTES: u64 = 256;
 
+/// Each request frees compacted versions for so many steps, and for one more step for each
+/// [`FREE_STEP_BYTES`] that it adds. Two steps free at least 128 bytes, so what waits to be freed
+/// never lets the memory grow.
+const FREE_STEPS: u64 = 4;
+const FREE_STEP_BYTES: u64 = 32;
+
 /// How large the store may become. The log sets it, because all learners must refuse the same
-/// requests.
+/// requests. From format version 7 on, these limits follow from the [`Quota`], and the history may
+/// exceed its two limits for a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The most bytes that keys, values and leases may take in memory, without their history.
@@ -100,6 +111,7 @@ pub struct Store {
     versions: Versions,
     leases: Leases,
     limits: Limits,
+    quota: Option<Quota>,
 }
 
 impl Store {
@@ -173,6 +185,7 @@ impl Store {
         record: &mut Vec<Changes>,
     ) -> Result<Answer, Refusal> {
         request.check()?;
+        let bytes_before = self.versions.grown_bytes();
         let answer = match request {
             Request::Txn(txn) => Answer::Txn(self.commit(txn, record)?),
             Request::Compact(to) => self.compact(*to)?,
@@ -198,9 +211,31 @@ impl Store {
                 Answer::Done
             }
             Request::Raise(above) => self.skip_to(above.plus(REVISIONS_SKIPPED)),
+            Request::Resize { from, to } => {
+                self.resize(*from, *to);
+                Answer::Done
+            }
+            Request::Expire(to) => {
+                self.versions.compact(self.reserved_from().min(*to));
+                Answer::Done
+            }
         };
         self.trim_history();
+        let grown_bytes = self.versions.grown_bytes().saturating_sub(bytes_before);
+        self.free(FREE_STEPS + grown_bytes / FREE_STEP_BYTES);
         Ok(answer)
+    }
+
+    /// Whether compacted versions still take memory.
+    #[must_use]
+    pub fn has_unfreed(&self) -> bool {
+        self.versions.has_unfreed()
+    }
+
+    /// Frees the memory of compacted versions. A step takes about as long as a lookup. No request,
+    /// read or snapshot can tell how much is freed.
+    pub fn free(&mut self, steps: u64) {
+        self.versions.free(steps);
     }
 
     /// The answer that `request` got when it was applied after the revision `before`. A gateway
@@ -224,7 +259,9 @@ impl Store {
             | Request::Tick(_)
             | Request::Limit(_)
             | Request::Skip(_)
-            | Request::Raise(_) => Some(Answer::Done),
+            | Request::Raise(_)
+            | Request::Resize { .. }
+            | Request::Expire(_) => Some(Answer::Done),
         }
     }
 
@@ -407,17 +444,5 @@ impl Store {
         let keys = self.leases.end(lease);
         let revision = self.revision().next();
         self.write(keys.into_iter().map(|key| Entry::deletion(key, revision)).collect(), record);
-    }
-
-    /// Compacts what exceeds the limits of the history.
-    fn trim_history(&mut self) {
-        let Limits { history_revisions, history_bytes, .. } = self.limits;
-        let oldest = self.revision().get().saturating_sub(history_revisions);
-        if self.compacted().get() < oldest {
-            self.versions.compact(Revision::new(oldest));
-        }
-        while self.history_bytes() > history_bytes && self.compacted() < self.revision() {
-            self.versions.compact(self.compacted().next());
-        }
     }
 }

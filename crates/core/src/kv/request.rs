@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::{LeaseId, Limits, Tick};
+use super::{LeaseId, Limits, Quota, Tick};
 use crate::types::Revision;
 
 /// A command for the keys. Learners apply it in the order of the log.
@@ -30,13 +30,24 @@ pub enum Request {
     /// Skips to far above this revision of another store, unless the revision is higher already.
     /// It needs format version 7.
     Raise(Revision),
+    /// Replaces the quota, unless it has changed. The leader proposes it. It needs format version 7.
+    Resize {
+        /// The quota that the leader knows to be in force.
+        from: Quota,
+        /// The new one.
+        to: Quota,
+    },
+    /// The history before this revision is old. It is compacted, as far as it exceeds the reserve.
+    /// Learners propose it. It needs format version 7.
+    Expire(Revision),
 }
 
 impl Request {
-    /// Whether a gateway sends it in its session. The others come from learners and from a restore.
+    /// Whether a gateway sends it in its session. The others come from learners, from the leader
+    /// and from a restore.
     #[must_use]
     pub const fn has_session(&self) -> bool {
-        !matches!(self, Self::Tick(_) | Self::Skip(_))
+        !matches!(self, Self::Tick(_) | Self::Skip(_) | Self::Resize { .. } | Self::Expire(_))
     }
 }
 

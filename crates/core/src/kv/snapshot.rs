@@ -4,7 +4,7 @@ use std::{fmt, iter};
 
 use super::leases::{Due, Lease, Leases};
 use super::versions;
-use super::{Entry, LeaseId, Limits, Store, TTL_MAX, Tick};
+use super::{Entry, LeaseId, Limits, Quota, Store, TTL_MAX, Tick};
 use crate::types::{Bug, Revision, planted};
 
 /// A piece ends when its entries take so many bytes.
@@ -17,6 +17,8 @@ const PIECE_LEASES: usize = 4096;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Piece {
     Beginning(Beginning),
+    /// From format version 7 on.
+    Quota(Quota),
     Leases(Vec<LeaseState>),
     /// First the versions from before the compacted revision, one for each key. Then the changes of
     /// each later revision.
@@ -61,11 +63,11 @@ impl Store {
         let mut entries = self.versions.clone().into_entries();
         let entries = iter::from_fn(move || next_piece(&mut entries));
         let beginning = iter::once(Piece::Beginning(self.beginning()));
-        Pieces(Box::new(beginning.chain(leases).chain(entries)))
+        Pieces(Box::new(beginning.chain(self.quota.map(Piece::Quota)).chain(leases).chain(entries)))
     }
 
     pub(crate) fn beginning(&self) -> Beginning {
-        let Self { versions, leases, limits } = self;
+        let Self { versions, leases, limits, quota: _ } = self;
         Beginning {
             revision: versions.revision(),
             compacted: versions.compacted(),
@@ -115,6 +117,7 @@ fn state_of((id, lease): (LeaseId, &Lease)) -> LeaseState {
 #[derive(Debug)]
 pub(crate) struct Restoring {
     limits: Limits,
+    quota: Option<Quota>,
     leases: Leases,
     versions: versions::Restoring,
 }
@@ -129,13 +132,14 @@ impl Restoring {
             return None;
         }
         let versions = versions::Restoring::new(revision, compacted)?;
-        Some(Self { limits, leases: Leases::at(time_us, ticks, last_tick), versions })
+        Some(Self { limits, quota: None, leases: Leases::at(time_us, ticks, last_tick), versions })
     }
 
     /// Returns `None` if no store can have this.
     pub(crate) fn add(&mut self, piece: Piece) -> Option<()> {
         match piece {
             Piece::Beginning(_) => None,
+            Piece::Quota(quota) => self.quota.replace(quota).is_none().then_some(()),
             Piece::Leases(leases) => leases.into_iter().try_for_each(|it| self.add_lease(it)),
             Piece::Entries(entries) => {
                 entries.into_iter().try_for_each(|entry| self.versions.add(entry))
@@ -156,11 +160,11 @@ impl Restoring {
 
     /// The store, if all of it was there.
     pub(crate) fn finish(self) -> Option<Store> {
-        let Self { limits, mut leases, versions } = self;
+        let Self { limits, quota, mut leases, versions } = self;
         let versions = versions.finish()?;
         for entry in versions.newest().filter(|entry| entry.head().lease.is_some()) {
             leases.attach(entry.key(), None, entry.head().lease);
         }
-        Some(Store { versions, leases, limits })
+        Some(Store { versions, leases, limits, quota })
     }
 }

@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::{iter, mem};
 
-use imbl::{OrdMap, Vector};
+use imbl::OrdMap;
 
+use super::history::History;
 use super::{Entry, Key, KeyRange};
-use crate::types::Revision;
-
-/// Memory that history takes for each change, besides the versions that it keeps.
-const CHANGE_BYTES: u64 = 128;
+use crate::types::{Bug, Revision, planted};
 
 /// The keys, and how they became what they are.
-#[derive(Debug, Clone, PartialEq, Eq)]
+///
+/// A compaction only moves `compacted`. What it leaves behind in `older` and `changes` is freed in
+/// steps, at a pace that differs between learners. So nothing may show it.
+#[derive(Debug, Clone)]
 pub(super) struct Versions {
     revision: Revision,
     /// Earlier revisions cannot be read any more.
@@ -23,28 +24,32 @@ pub(super) struct Versions {
     newest: OrdMap<Key, Entry>,
     /// Versions that were replaced, and deletions, by the revision that wrote them.
     older: OrdMap<(Key, Revision), Entry>,
-    /// What each revision from `compacted` on has changed, in order.
-    changes: Vector<(Revision, Arc<[Entry]>)>,
+    /// What each revision has changed.
+    changes: History,
+    /// How many steps of [`Versions::free`] the oldest of `changes` has had.
+    freed_steps: usize,
     /// Memory that `newest` takes, in bytes.
     bytes: u64,
-    /// Memory that `older` and `changes` take, in bytes.
-    history_bytes: u64,
     dropped: Dropped,
 }
 
+impl PartialEq for Versions {
+    fn eq(&self, other: &Self) -> bool {
+        let counts = |it: &Self| (it.revision, it.compacted, it.bytes, it.history_bytes());
+        counts(self) == counts(other)
+            && self.clone().into_entries().eq(other.clone().into_entries())
+    }
+}
+
+impl Eq for Versions {}
+
 /// What this store has dropped since it was loaded. It is no part of the
 /// replicated state, so it makes no difference between two stores.
-#[derive(Debug, Clone, Copy, Default, Eq)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Dropped {
     /// The revision at which it was loaded.
     pub(super) since: Revision,
     pub(super) bytes: u64,
-}
-
-impl PartialEq for Dropped {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
 }
 
 impl Default for Versions {
@@ -54,9 +59,9 @@ impl Default for Versions {
             compacted: Revision::ZERO,
             newest: OrdMap::new(),
             older: OrdMap::new(),
-            changes: Vector::new(),
+            changes: History::default(),
+            freed_steps: 0,
             bytes: 0,
-            history_bytes: 0,
             dropped: Dropped::default(),
         }
     }
@@ -79,8 +84,30 @@ impl Versions {
     }
 
     /// Memory that the history takes, in bytes.
-    pub(super) const fn history_bytes(&self) -> u64 {
-        self.history_bytes
+    pub(super) fn history_bytes(&self) -> u64 {
+        let oldest = self.changes.oldest().filter(|_| planted(Bug::CountUntilFreed));
+        self.changes.bytes_from(oldest.map_or(self.compacted, |it| it.revision))
+    }
+
+    /// A number that rises by the bytes that each revision adds to keys and history together.
+    pub(super) const fn grown_bytes(&self) -> u64 {
+        self.bytes + self.changes.added_bytes()
+    }
+
+    /// The first revision from which the history takes at most `bytes`, or else the newest one.
+    pub(super) fn first_within(&self, bytes: u64) -> Revision {
+        let fits = |first| first >= self.revision || self.changes.bytes_from(first) <= bytes;
+        // Most writes push out one revision or none, so the search begins with short strides.
+        let (mut low, mut high, mut stride) = (self.compacted, self.compacted, 1);
+        while !fits(high) {
+            (low, high) = (high.next(), high.plus(stride).min(self.revision));
+            stride *= 2;
+        }
+        while low < high {
+            let middle = low.plus(high.beyond(low) / 2);
+            (low, high) = if fits(middle) { (low, middle) } else { (middle.next(), high) };
+        }
+        high
     }
 
     /// What was dropped since this store was loaded.
@@ -141,21 +168,26 @@ impl Versions {
         &self,
         from: Revision,
     ) -> impl Iterator<Item = (Revision, &Arc<[Entry]>)> {
-        // Each revision is in the queue at most once, so only its last entries need a look.
-        let most = usize::try_from(self.revision.next().beyond(from)).unwrap_or(usize::MAX);
-        let places = self.changes.len().saturating_sub(most)..self.changes.len();
-        let last = places.filter_map(|place| self.changes.get(place));
-        last.map(|(revision, changes)| (*revision, changes)).filter(move |(it, _)| *it >= from)
+        self.changes.from(from.max(self.compacted)).map(|it| (it.revision, &it.entries))
     }
 
     /// The versions from before the compacted revision, one for each key, and then all changes. The
     /// iterator releases what it has passed, so that the running store need not copy it any more.
     pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
-        let Self { compacted, newest, older, changes, .. } = self;
-        let is_oldest = move |entry: &Entry| entry.modified() < compacted;
-        let newest = newest.into_iter().map(|(_, entry)| entry).filter(is_oldest);
-        let older: Vec<Entry> = older.values().filter(|entry| is_oldest(entry)).cloned().collect();
-        newest.chain(older).chain(changes.into_iter().flat_map(|(_, changes)| changes.to_vec()))
+        let entries = move || {
+            let compacted = self.compacted;
+            let is_oldest = move |entry: &Entry| entry.modified() < compacted;
+            let is_all_needed = !self.has_unfreed() || planted(Bug::SaveUnfreed);
+            let is_needed = |entry: &Entry| {
+                let needed = || self.get(entry.key().as_bytes(), compacted).map(Entry::modified);
+                is_oldest(entry) && (is_all_needed || needed() == Some(entry.modified()))
+            };
+            let older: Vec<_> = self.older.values().filter(|it| is_needed(it)).cloned().collect();
+            let newest = self.newest.into_iter().map(|(_, entry)| entry).filter(is_oldest);
+            newest.chain(older).chain(self.changes.into_entries(compacted))
+        };
+        // This walks the whole history, which the thread that reads the entries should do.
+        iter::once_with(entries).flatten()
     }
 
     /// The newest version of each key.
@@ -175,14 +207,15 @@ impl Versions {
         changes: Vec<Entry>,
         mut observe: impl FnMut(&Entry, Option<Entry>),
     ) {
-        let is_new = self.changes.back().is_none_or(|(last, _)| revision > *last);
-        assert!(is_new && revision >= self.revision, "revisions only rise");
+        assert!(revision >= self.revision, "revisions only rise");
         self.revision = revision;
+        let mut replaced_bytes = 0;
         for change in &changes {
-            observe(change, self.add(change.clone()));
-            self.history_bytes += CHANGE_BYTES;
+            let replaced = self.add(change.clone());
+            replaced_bytes += replaced.as_ref().map_or(0, bytes_of);
+            observe(change, replaced);
         }
-        self.changes.push_back((revision, changes.into()));
+        self.changes.push(revision, changes, replaced_bytes);
     }
 
     /// Returns the version that `entry` replaces.
@@ -201,48 +234,60 @@ impl Versions {
     }
 
     fn keep(&mut self, place: (Key, Revision), entry: Entry) {
-        self.history_bytes += bytes_of(&entry);
         let replaced = self.older.insert(place, entry);
         assert!(replaced.is_none(), "a revision changes a key once");
     }
 
     fn forget(&mut self, place: &(Key, Revision)) {
         if let Some(entry) = self.older.remove(place) {
-            self.history_bytes -= bytes_of(&entry);
             self.dropped.bytes += bytes_of(&entry);
         }
     }
 
-    /// Forgets what only reads of revisions before `to` need.
+    /// Revisions before `to` cannot be read any more. [`Versions::free`] frees their memory.
     pub(super) fn compact(&mut self, to: Revision) {
         assert!(to <= self.revision, "what does not exist cannot be compacted");
-        let before = self.compacted;
-        self.compacted = before.max(to);
-        while let Some((revision, changes)) = self.changes.front().cloned()
-            && revision <= to
-        {
-            if revision > before {
-                self.forget_replaced(revision, &changes);
+        self.compacted = self.compacted.max(to);
+    }
+
+    /// Whether compacted versions may still be in memory.
+    pub(super) fn has_unfreed(&self) -> bool {
+        self.changes.oldest().is_some_and(|oldest| match oldest.revision.cmp(&self.compacted) {
+            Ordering::Less => true,
+            // A watch may still begin at this revision, so its changes stay, deletions too.
+            Ordering::Equal => self.freed_steps < oldest.entries.len(),
+            Ordering::Greater => false,
+        })
+    }
+
+    /// Frees compacted versions, oldest first. Each change takes two `steps`: one for the version
+    /// that it has replaced, and a later one for itself.
+    pub(super) fn free(&mut self, steps: u64) {
+        for _ in 0..steps {
+            let Some(oldest) = self.changes.oldest().filter(|_| self.has_unfreed()) else { return };
+            let (step, length) = (self.freed_steps, oldest.entries.len());
+            let change = oldest.entries.get(step % length).expect("a revision has changes").clone();
+            self.freed_steps += 1;
+            if step < length {
+                self.forget_replaced(&change);
+            } else if change.is_deletion() {
+                self.forget(&(change.key().clone(), change.modified()));
             }
-            if revision == to {
-                // A watch may still begin at this revision, so its changes stay, deletions too.
-                break;
+            if self.freed_steps == 2 * length {
+                self.changes.pop();
+                self.freed_steps = 0;
             }
-            for change in changes.iter().filter(|change| change.is_deletion()) {
-                self.forget(&(change.key().clone(), revision));
-            }
-            self.changes.pop_front();
-            self.history_bytes -= CHANGE_BYTES * count(changes.len());
         }
     }
 
-    /// Forgets the versions that `revision` has replaced. Those before them are forgotten already.
-    fn forget_replaced(&mut self, revision: Revision, changes: &[Entry]) {
-        for change in changes.iter().filter(|change| change.head().version != 1) {
-            let before = (change.key().clone(), revision.previous());
-            if let Some(replaced) = self.older_version(&before).map(Entry::modified) {
-                self.forget(&(before.0, replaced));
-            }
+    /// Forgets the version that `change` has replaced. Those before it are forgotten already.
+    fn forget_replaced(&mut self, change: &Entry) {
+        if change.head().version == 1 {
+            return;
+        }
+        let before = (change.key().clone(), change.modified().previous());
+        if let Some(replaced) = self.older_version(&before).map(Entry::modified) {
+            self.forget(&(before.0, replaced));
         }
     }
 

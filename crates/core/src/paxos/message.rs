@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::kv::Quota;
 use crate::types::{
     AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, EpochId, FormatVersion, Index,
     LearnerId, NodeId, ProposerId, Role, SessionId, Slot, StorageId,
@@ -342,6 +343,8 @@ pub enum ToProposer {
         slot: Slot,
         /// The format version in force there. Learners of the first release do not say it.
         format: Option<FormatVersion>,
+        /// The quota of the keys there. Absent before format version 7.
+        quota: Option<Quota>,
     },
     /// A learner has on disk what [`ToLearner::AwaitStored`] asked for.
     Stored {

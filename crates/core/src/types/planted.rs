@@ -223,6 +223,21 @@ bugs! {
     /// The answer to a watch ends within a revision, and the next one begins after it.
     SplitRevision,
 
+    /// The quota of the keys applies to slots before format version 7.
+    QuotaBeforeFormat,
+    /// A leader proposes the default for a setting of the keys that its file does not name.
+    ProposeUnnamedQuota,
+    /// A command replaces the quota although that has changed since the leader saw it.
+    ReplaceChangedQuota,
+    /// The keys take the bytes that are reserved for the history.
+    TakeHistoryReserve,
+    /// The count of the history's bytes falls only as the memory is freed.
+    CountUntilFreed,
+    /// A checkpoint has compacted versions that wait to be freed.
+    SaveUnfreed,
+    /// A learner lets history expire that is not old yet.
+    ExpireEarly,
+
     /// A current watch reads its events from the history.
     CurrentReadsHistory,
     /// A watch becomes current when it still lacks the hub's newest revision.

@@ -2,10 +2,11 @@
 //! compares everything that callers see with the [`Model`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use paxosd_core::kv::{
-    Answer, Events, KeyRange, LeaseId, LookupContent, LookupResult, Range, Refusal, Request, Store,
-    TxnAnswer, Watch,
+    Answer, Changes, Events, KeyRange, LeaseId, LookupContent, LookupResult, NamedQuota, Quota,
+    Range, Refusal, Request, Store, TxnAnswer, Watch,
 };
 use paxosd_core::paxos::state_machine::{Delivered, Outcome, StateMachine};
 use paxosd_core::types::{CommandId, FormatVersion, Instant, LogLimits, Operation, Revision};
@@ -60,6 +61,12 @@ pub(super) struct Judge {
     pub(super) answered: Revision,
     /// How many leases have ended by themselves.
     pub(super) ended: u64,
+    /// What the configuration files have named so far.
+    named: Vec<NamedQuota>,
+    /// The shortest time for which the history was ever to be kept.
+    shortest_history: Duration,
+    /// When each revision was delivered first.
+    delivered_at: BTreeMap<Revision, Instant>,
 }
 
 pub(super) fn check(
@@ -84,6 +91,9 @@ impl Judge {
             given_up: BTreeSet::new(),
             answered: Revision::FIRST,
             ended: 0,
+            named: Vec::new(),
+            shortest_history: Duration::from_millis(Quota::NEW.history_ms),
+            delivered_at: BTreeMap::new(),
         }
     }
 
@@ -100,15 +110,16 @@ impl Judge {
         for command in slot.batch.commands().flatten() {
             match command.operation {
                 Operation::Seal { .. } => {}
-                Operation::RaiseFormat { .. } | Operation::Skip { .. } => {
-                    self.model.skip_to(self.log.store().revision());
-                }
+                Operation::RaiseFormat { version } => self.on_format(version),
+                Operation::Skip { .. } => self.model.skip_to(self.log.store().revision()),
                 Operation::Open | Operation::Write { .. } | Operation::Cancel { .. } => {
                     outcomes.next();
                 }
                 Operation::Keys { request } => match Request::decode(request) {
-                    Ok(Request::Tick(_)) => self.on_tick(now)?,
+                    Ok(Request::Tick(_)) => self.on_tick(now, &mine.changes)?,
                     Ok(Request::Skip(to)) => self.model.skip_to(to),
+                    Ok(Request::Resize { from, to }) => self.on_resize(from, to)?,
+                    Ok(Request::Expire(to)) => self.on_expire(now, to)?,
                     Ok(request) => {
                         let outcome = outcomes.next().map_or(Outcome::Refused, |it| it.outcome);
                         self.on_request(command.id.request_id(), &request, outcome, ticks)?;
@@ -116,8 +127,64 @@ impl Judge {
                     Err(_) => {}
                 },
             }
+            self.model.trim();
         }
-        self.compare(self.log.store())
+        self.delivered_at.extend(mine.changes.iter().map(|it| (it.revision, now)));
+        self.compare(self.log.store())?;
+        self.compare_history(self.log.store())
+    }
+
+    /// An edit of the configuration file names this quota.
+    pub(super) fn on_named(&mut self, named: NamedQuota) {
+        self.named.push(named);
+    }
+
+    fn on_format(&mut self, version: FormatVersion) {
+        self.model.skip_to(self.log.store().revision());
+        if version >= FormatVersion::JUMPS {
+            let is_new = self.model.revision() == Revision::FIRST;
+            self.model.quota.get_or_insert(if is_new { Quota::NEW } else { Quota::UPGRADED });
+        }
+    }
+
+    fn on_resize(&mut self, from: Quota, to: Quota) -> Result<(), Broken> {
+        let is_named = self.named.iter().any(|named| named.over(from) == to);
+        check(is_named, "only the file changes the quota", || {
+            format!("{to:?} follows {from:?}, but the files have named {:?}", self.named)
+        })?;
+        if self.model.quota == Some(from) {
+            self.model.quota = Some(to);
+            self.shortest_history = self.shortest_history.min(Duration::from_millis(to.history_ms));
+        }
+        Ok(())
+    }
+
+    fn on_expire(&mut self, now: Instant, to: Revision) -> Result<(), Broken> {
+        let age = self.delivered_at.get(&to).map_or(Duration::MAX, |at| now.since(*at));
+        check(age >= self.shortest_history, "only old history expires", || {
+            format!("revision {to} is {age:?} old; history lasts {:?}", self.shortest_history)
+        })?;
+        self.model.expire(to);
+        Ok(())
+    }
+
+    /// Quota and history must be those of the model, also in a checkpoint. The judge's own store
+    /// frees memory only while it applies requests, so it often has some that waits.
+    fn compare_history(&self, store: &Store) -> Result<(), Broken> {
+        let model = &self.model;
+        let expected = (model.quota, model.compacted, model.history_bytes());
+        let found = (store.quota(), store.compacted(), store.history_bytes());
+        check(found == expected, "history is as the model says", || {
+            format!("quota, first revision and bytes are {found:?}, in the model {expected:?}")
+        })?;
+        if !store.has_unfreed() {
+            return Ok(());
+        }
+        let mut freed = store.clone();
+        freed.free(u64::MAX);
+        check(store.to_bytes() == freed.to_bytes(), "freeing memory changes no state", || {
+            format!("the checkpoint of {store:?} differs from that of {freed:?}")
+        })
     }
 
     /// The keys must be those of the model.
@@ -171,9 +238,8 @@ impl Judge {
                 refusal
             }
             Request::Grant(grant) => {
-                self.model.leases.insert(grant.lease);
                 self.lives.insert(grant.lease, Life { ttl: grant.ttl, begun_at: ticks });
-                None
+                self.model.grant(grant.lease).err()
             }
             Request::Renew(lease) => {
                 if let Some(life) = self.lives.get_mut(lease) {
@@ -196,7 +262,11 @@ impl Judge {
                 }
                 None
             }
-            Request::Tick(_) | Request::Limit(_) | Request::Skip(_) => None,
+            Request::Tick(_)
+            | Request::Limit(_)
+            | Request::Skip(_)
+            | Request::Resize { .. }
+            | Request::Expire(_) => None,
         };
         let expected = match refusal {
             None => Outcome::Keys { before, after: self.model.revision() },
@@ -208,15 +278,12 @@ impl Judge {
     }
 
     /// Time has passed, and some leases may have ended.
-    fn on_tick(&mut self, now: Instant) -> Result<(), Broken> {
+    fn on_tick(&mut self, now: Instant, changes: &[Changes]) -> Result<(), Broken> {
         let store = self.log.store();
         let alive: BTreeSet<LeaseId> = store.leases().collect();
         let mut ended: Vec<LeaseId> = self.model.leases.difference(&alive).copied().collect();
         // If several end together, their order is that of the log.
-        let watch = Watch::of(KeyRange::From([0][..].into()));
-        let deletions = store.events(&watch, self.model.revision().next(), usize::MAX);
-        let deletions = deletions.map_or(Vec::new(), |deletions| deletions.events);
-        let order = deletions.iter().filter_map(|event| {
+        let order = changes.iter().flat_map(|it| &it.events).filter_map(|event| {
             self.model.newest().get(event.entry.key().as_bytes())?.head().lease
         });
         let order: Vec<LeaseId> = order.collect();

@@ -1,11 +1,13 @@
 //! The callers of the keys: they send transactions, hold leases and locks, and watch. In one run of
 //! three they are there beside the callers of the list.
 //!
-//! `judge` checks what they see, against the simple `model`. The watchers here poll the history,
+//! `judge` checks what they see, against the simple `model`. `quotas` changes the size of the store.
+//! The watchers here poll the history,
 //! as the daemon does. `watches` runs the hubs and clients that are to replace that.
 
 mod judge;
 mod model;
+mod quotas;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -21,6 +23,7 @@ use paxosd_core::types::{CommandId, Instant, LogLimits, NodeId, Revision};
 use rand::RngExt;
 
 use self::judge::{Broken, Judge};
+use self::quotas::QuotaFiles;
 pub(crate) use self::watches::WatchStep;
 use self::watches::Watches;
 pub(crate) use self::watches::directed::progress_does_not_fall_at_a_failover;
@@ -83,6 +86,7 @@ pub(crate) struct KvCallers {
     watchers: BTreeMap<NodeId, Watcher>,
     looks: u64,
     watches: Watches,
+    quotas: QuotaFiles,
 }
 
 impl KvCallers {
@@ -95,6 +99,7 @@ impl KvCallers {
             watchers: BTreeMap::new(),
             looks: 0,
             watches: Watches::of(seed),
+            quotas: QuotaFiles::of(seed),
         })
     }
 
@@ -117,6 +122,7 @@ impl KvCallers {
     pub(crate) fn missing(&self) -> Vec<String> {
         let late = self.watchers.iter().filter(|(_, it)| !self.judge.has_seen_all(it.next));
         let late = late.map(|(gateway, it)| format!("changes from {} on at {gateway}", it.next));
+        let late = late.chain(self.quotas.missing(self.judge.model.quota));
         late.chain(self.watches.missing(&self.judge)).collect()
     }
 }
@@ -249,6 +255,7 @@ impl World {
 
     /// The watcher of a gateway looks for changes now and then.
     pub(crate) fn on_look(&mut self, gateway: NodeId) {
+        self.edit_quota();
         self.use_watches(gateway);
         let mut rng = self.look(gateway);
         self.schedule(rng.millis(40..=300), Happening::Look(gateway));

@@ -6,12 +6,16 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use paxosd_core::kv::{
     Attach, Compare, Delete, DeleteAnswer, Entry, Event, Head, Key, KeyRange, LeaseId, Op,
-    OpAnswer, Put, Range, RangeAnswer, Refusal, Relation, Target, Txn, TxnAnswer,
+    OpAnswer, Put, Quota, Range, RangeAnswer, Refusal, Relation, Target, Txn, TxnAnswer,
 };
 use paxosd_core::types::Revision;
 
 /// All keys at one revision.
 pub(super) type State = BTreeMap<Vec<u8>, Entry>;
+
+/// The bytes that a lease counts, and that the history counts for each change.
+const LEASE_BYTES: u64 = 256;
+const CHANGE_BYTES: u64 = 128;
 
 /// What the keys should be.
 #[derive(Debug)]
@@ -22,12 +26,15 @@ pub(super) struct Model {
     events: BTreeMap<Revision, Vec<Event>>,
     pub(super) compacted: Revision,
     pub(super) leases: BTreeSet<LeaseId>,
+    /// Absent before format version 7. No run reaches the limits of earlier versions.
+    pub(super) quota: Option<Quota>,
 }
 
 impl Model {
     pub(super) fn new() -> Self {
         let states = BTreeMap::from([(Revision::FIRST, State::new())]);
-        Self { states, events: BTreeMap::new(), compacted: Revision::ZERO, leases: BTreeSet::new() }
+        let (events, leases) = (BTreeMap::new(), BTreeSet::new());
+        Self { states, events, compacted: Revision::ZERO, leases, quota: None }
     }
 
     pub(super) fn revision(&self) -> Revision {
@@ -70,8 +77,58 @@ impl Model {
                 Op::Txn(_) => unreachable!("no caller asks for this"),
             });
         }
+        self.check_room(bytes_of(after.values()).saturating_sub(bytes_of(before.values())))?;
         self.commit(after);
         Ok(TxnAnswer { succeeded, answers })
+    }
+
+    pub(super) fn grant(&mut self, lease: LeaseId) -> Result<(), Refusal> {
+        self.check_room(LEASE_BYTES)?;
+        self.leases.insert(lease);
+        Ok(())
+    }
+
+    /// Keys and leases may grow until only the reserve of the history is left.
+    fn check_room(&self, more_bytes: u64) -> Result<(), Refusal> {
+        let most = self.quota.map_or(u64::MAX, |it| it.max_bytes - reserve(it));
+        if more_bytes > 0 && self.bytes() + more_bytes > most {
+            Err(Refusal::NoSpace)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn bytes(&self) -> u64 {
+        bytes_of(self.newest().values()) + self.leases.iter().map(|_| LEASE_BYTES).sum::<u64>()
+    }
+
+    /// The bytes of the changes that watches can read, and of the versions that reads can see.
+    pub(super) fn history_bytes(&self) -> u64 {
+        let of_event = |Event { entry, previous }: &Event| {
+            let deletion = Some(entry).filter(|it| it.is_deletion());
+            let previous = previous.as_ref().filter(|_| entry.modified() > self.compacted);
+            CHANGE_BYTES + bytes_of(deletion.into_iter().chain(previous))
+        };
+        self.events_from(self.compacted).flat_map(|(_, events)| events).map(of_event).sum()
+    }
+
+    /// Drops the oldest history until it fits beside the keys.
+    pub(super) fn trim(&mut self) {
+        let Some(quota) = self.quota else { return };
+        let left = quota.max_bytes.saturating_sub(self.bytes());
+        let left = if quota.history_ms == 0 { 0 } else { left };
+        self.drop_history(self.revision(), left.max(reserve(quota)));
+    }
+
+    /// The history before `to` is old.
+    pub(super) fn expire(&mut self, to: Revision) {
+        self.drop_history(to.min(self.revision()), self.quota.map_or(u64::MAX, reserve));
+    }
+
+    fn drop_history(&mut self, until: Revision, kept_bytes: u64) {
+        while self.compacted < until && self.history_bytes() > kept_bytes {
+            self.compacted = self.compacted.next();
+        }
     }
 
     fn put(&self, put: &Put, next: Revision, state: &mut State) -> Result<Option<Entry>, Refusal> {
@@ -130,6 +187,15 @@ impl Model {
     pub(super) fn has_after(&self, revision: Revision) -> bool {
         self.states.range((Excluded(revision), Unbounded)).next().is_some()
     }
+}
+
+/// The bytes that belong to the history, however large the keys are.
+fn reserve(quota: Quota) -> u64 {
+    (quota.max_bytes / 8).min(64 << 20)
+}
+
+fn bytes_of<'e>(entries: impl Iterator<Item = &'e Entry>) -> u64 {
+    u64::try_from(entries.map(Entry::bytes).sum::<usize>()).unwrap_or(u64::MAX)
 }
 
 fn count(entries: &[Entry]) -> u64 {

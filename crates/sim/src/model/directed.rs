@@ -186,7 +186,10 @@ fn phase_1_begins_after_the_seal() {
 fn a_new_leader_settles_the_members() {
     let mut leader = Candidate::new();
     let (learner, format) = (ground::learner(), Some(FormatVersion::MEMBERS));
-    leader.receive(learner.node(), ToProposer::Delivered { learner, slot: Slot::ZERO, format });
+    leader.receive(
+        learner.node(),
+        ToProposer::Delivered { learner, slot: Slot::ZERO, format, quota: None },
+    );
     leader.promised(0, vec![accepted(1, ballot(1), &value("chosen", 10))], 0);
     leader.promised(1, vec![], 0);
     assert_eq!(leader.proposed().get(&2), Some(&Batch::noop()), "a seal can still be chosen");

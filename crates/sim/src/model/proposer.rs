@@ -146,7 +146,7 @@ impl Kind for Proposers {
             }
             Event::Delivered(slot) => {
                 let learner = ground::learner();
-                let delivered = ToProposer::Delivered { learner, slot, format: None };
+                let delivered = ToProposer::Delivered { learner, slot, format: None, quota: None };
                 self.receive(machine, learner.node(), machine.proposer.epoch(), delivered);
             }
             Event::Fill => {
@@ -236,7 +236,7 @@ impl Proposers {
         machine.has_changed = true;
         let learner = ground::learner();
         let (slot, format) = (Slot::ZERO, Some(FormatVersion::MEMBERS));
-        let delivered = ToProposer::Delivered { learner, slot, format };
+        let delivered = ToProposer::Delivered { learner, slot, format, quota: None };
         self.receive(machine, learner.node(), machine.proposer.epoch(), delivered);
         let mut asked = self.act(machine, |proposer, _| {
             proposer.change(NOW, ground::change()).expect("an idle leader can change the members");

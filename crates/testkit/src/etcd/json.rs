@@ -33,7 +33,9 @@ pub fn request(request: &Request) -> (&'static str, Value) {
         | Request::Tick(_)
         | Request::Limit(_)
         | Request::Skip(_)
-        | Request::Raise(_) => {
+        | Request::Raise(_)
+        | Request::Resize { .. }
+        | Request::Expire(_) => {
             panic!("etcd has no such request: {request:?}")
         }
     }

@@ -71,7 +71,9 @@ impl Model {
             | Request::Tick(_)
             | Request::Limit(_)
             | Request::Skip(_)
-            | Request::Raise(_) => {
+            | Request::Raise(_)
+            | Request::Resize { .. }
+            | Request::Expire(_) => {
                 panic!("not in this test")
             }
         }

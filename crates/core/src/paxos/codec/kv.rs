@@ -9,7 +9,7 @@ use super::command::DecodeError;
 use crate::kv::{
     Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Grant,
     Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, LookupContent,
-    LookupResult, Op, OpAnswer, Piece, Put, Range, RangeAnswer, Refusal, Relation, Request,
+    LookupResult, Op, OpAnswer, Piece, Put, Quota, Range, RangeAnswer, Refusal, Relation, Request,
     Restoring, Sort, SortBy, Store, Target, Tick, Txn, TxnAnswer, Watch, Window,
 };
 use crate::types::Revision;
@@ -218,6 +218,7 @@ structures! {
     Sort { by, is_descending }
     Tick { after, clock, reading_us }
     Limits { bytes, history_revisions, history_bytes }
+    Quota { max_bytes, history_ms }
     RangeAnswer { entries, has_more, count }
     DeleteAnswer { count, previous }
     Head { created, modified, version, lease }
@@ -234,9 +235,10 @@ structures! {
 alternatives! {
     Request {
         1 = Txn(txn), 2 = Compact(to), 3 = Grant(grant), 4 = Renew(lease), 5 = Revoke(lease),
-        6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to), 9 = Raise(above)
+        6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to), 9 = Raise(above),
+        16 = Resize { from, to }, 17 = Expire(to)
     }
-    Piece { 1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries) }
+    Piece { 1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries), 8 = Quota(quota) }
     Op { 1 = Range(range), 2 = Put(put), 3 = Delete(delete), 4 = Txn(txn) }
     Relation { 1 = Equal, 2 = Greater, 3 = Less, 4 = NotEqual }
     Target { 1 = Version(it), 2 = Created(it), 3 = Modified(it), 4 = Value(it), 5 = Lease(it) }

@@ -4,6 +4,7 @@
 //! `tally` counts votes. `catch_up` fetches missing slots, and `snapshots` takes the place of those
 //! that were deleted. `reads` asks a quorum for each linearizable read. `ticks` lets the time of
 //! the log pass, which ends leases. `hashes` compares the state with that of other learners.
+//! `history` compacts old history of the keys.
 //!
 //! The host asks `admission` and `read_queue` which reads it may answer and when, `verdict` what
 //! became of a write, and `entries` what to send to a learner that catches up.
@@ -12,6 +13,7 @@ mod admission;
 mod catch_up;
 mod entries;
 mod hashes;
+mod history;
 mod read_queue;
 mod reads;
 mod snapshots;
@@ -26,6 +28,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::kv::{Store, Usage};
 use crate::types::{
     AcceptorId, Ballot, Batch, Bug, Epoch, EpochId, FormatVersion, Index, Instant, LearnerId,
     Membership, NodeId, ProposerId, Relation, Revision, Role, Slot, StorageId, planted,
@@ -33,6 +36,7 @@ use crate::types::{
 
 use self::catch_up::CatchUp;
 use self::hashes::note_checkpoint;
+use self::history::History;
 use self::reads::Reads;
 use self::snapshots::Arriving;
 use self::tally::Votes;
@@ -222,6 +226,7 @@ pub struct Learner {
     catch_up: CatchUp,
     reads: Reads,
     ticks: Ticks,
+    history: History,
     durable: Slot,
     /// The last slot and index that were deleted.
     deleted: (Slot, Index),
@@ -261,6 +266,8 @@ pub struct LearnerStatus {
     pub keys_revision: Revision,
     /// The hash of the keys at that revision.
     pub keys_hash: u128,
+    /// How full the store of the keys is. Absent until the epoch is known.
+    pub keys_usage: Option<Usage>,
     /// Whether so many slots are missing that the learner does not count new votes yet.
     pub is_far_behind: bool,
     /// Whether its state differs from another learner's. Then it answers no reads.
@@ -292,6 +299,7 @@ impl Learner {
             catch_up: CatchUp::new(now),
             reads: Reads::new(config.first_nonce),
             ticks: Ticks::new(config.clock, now),
+            history: History::default(),
             config,
             membership: None,
             discovery: Discovery::default(),
@@ -368,6 +376,7 @@ impl Learner {
         self.start_round(now, out);
         if let Some(log) = &self.log {
             self.ticks.follow(now, log.store());
+            self.history.follow(now, log.store());
         }
         self.assert_invariants();
     }
@@ -377,7 +386,9 @@ impl Learner {
         if now >= self.report_at {
             self.report_at = now + self.config.settings.report;
             self.report(out);
+            self.expire_history(now, out);
         }
+        self.free_history(now);
         if self.membership.is_some() {
             self.tick_round(now, out);
             self.tick_catch_up(now, out);
@@ -398,7 +409,7 @@ impl Learner {
         if let Some(tick) = self.ticks.deadline().filter(|_| self.membership.is_some()) {
             at = at.min(tick);
         }
-        Some(at)
+        Some(self.history.deadline().map_or(at, |free| at.min(free)))
     }
 
     /// The id of the epoch, if known.
@@ -439,6 +450,7 @@ impl Learner {
             state_hash: self.log.as_ref().map_or(0, StateMachine::list_hash),
             keys_revision: self.log.as_ref().map_or(Revision::FIRST, |it| it.store().revision()),
             keys_hash: self.log.as_ref().map_or(0, StateMachine::keys_hash),
+            keys_usage: self.log.as_ref().map(StateMachine::store).map(Store::usage),
             is_far_behind: self.is_far_behind(),
             diverged: self.diverged,
             leader: self.leader,
@@ -783,7 +795,8 @@ impl Learner {
 
     fn delivered_report(&self) -> ToProposer {
         let (learner, slot) = (self.config.me, self.delivered_slot());
-        ToProposer::Delivered { learner, slot, format: Some(self.format()) }
+        let quota = self.log.as_ref().and_then(|log| log.store().quota());
+        ToProposer::Delivered { learner, slot, format: Some(self.format()), quota }
     }
 
     /// The format version in force.

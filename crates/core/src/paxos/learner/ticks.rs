@@ -41,15 +41,24 @@ impl DueTick {
     #[must_use]
     pub fn read_at(self, reading_us: u64) -> Outbound {
         let Self { leader, learner, number, after, clock } = self;
-        // No gateway owns such a session, so the leader sends no answer.
-        let session = SessionId::by_hand(u128::from(clock) << 64);
-        let id = CommandId { session, sequence: Sequence(number) };
-        let request = Request::Tick(Tick { after, clock, reading_us }).to_bytes();
-        let operation = Operation::Keys { request };
-        let command = Command { id, lowest_open: Sequence(0), origin: learner, operation };
-        let commands = vec![Submission { id, command: command.to_bytes() }];
-        Outbound::Proposer(leader, ToProposer::Submit { session, number, commands })
+        let request = Request::Tick(Tick { after, clock, reading_us });
+        submission((learner, leader), (clock, number), &request)
     }
+}
+
+/// The message in which a learner submits a request. Its `clock` names the session.
+fn submission(
+    (learner, leader): (NodeId, ProposerId),
+    (clock, number): (u64, u64),
+    request: &Request,
+) -> Outbound {
+    // No gateway owns such a session, so the leader sends no answer.
+    let session = SessionId::by_hand(u128::from(clock) << 64);
+    let id = CommandId { session, sequence: Sequence(number) };
+    let operation = Operation::Keys { request: request.to_bytes() };
+    let command = Command { id, lowest_open: Sequence(0), origin: learner, operation };
+    let commands = vec![Submission { id, command: command.to_bytes() }];
+    Outbound::Proposer(leader, ToProposer::Submit { session, number, commands })
 }
 
 /// When this learner proposes a tick.
@@ -86,6 +95,12 @@ impl Ticks {
             let due = if is_mine { self.proposed_at + PERIOD } else { self.takeover_at(now) };
             self.due = Some(due);
         }
+    }
+
+    /// The message with another request of this learner. It shares the numbers of the ticks.
+    pub(super) fn submit(&mut self, route: (NodeId, ProposerId), request: &Request) -> Outbound {
+        self.proposed += 1;
+        submission(route, (self.clock, self.proposed), request)
     }
 
     /// The next tick is proposed now. If it does not count, it is repeated with a new reading.

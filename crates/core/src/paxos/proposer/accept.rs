@@ -216,10 +216,11 @@ impl Leading {
         }
     }
 
-    /// Puts `batch` into a slot of its own, which is proposed next.
-    pub(super) fn propose_alone(&mut self, batch: Batch) {
+    /// Puts `batch` into a slot of its own, which is proposed next. Returns that slot.
+    pub(super) fn propose_alone(&mut self, batch: Batch) -> Slot {
         self.open.insert(self.next_slot, batch);
         self.next_slot = self.next_slot.next();
+        self.next_slot.previous()
     }
 
     /// Sends `acceptor` every proposal in flight that it has not voted for.
@@ -598,6 +599,7 @@ impl Proposer {
         }
         leading.resend_overdue(now, self.config.settings.resend, out);
         self.raise_format();
+        self.resize();
         self.readmit(now, out);
         self.send_heartbeats(now, out);
     }

@@ -3,7 +3,7 @@
 //! `formation` forms the cluster or finds its epoch. `change` replaces the members. `election`
 //! decides when to try to lead. `prepare` is phase 1 and `accept` is phase 2 of Paxos Made Simple.
 //! `spares` are the acceptors that get phase-2 requests a little later. `stuck` tells learners
-//! what is chosen if they do not see the votes.
+//! what is chosen if they do not see the votes. `quota` sets the size of the store of keys.
 
 mod accept;
 mod change;
@@ -12,6 +12,7 @@ mod format;
 mod formation;
 mod prepare;
 mod queue;
+mod quota;
 mod spares;
 mod stuck;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use crate::kv::NamedQuota;
 use crate::types::{
     AcceptorId, Ballot, Bug, Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId,
     LogLimits, Membership, NodeId, ProposerId, Quorum, Relation, Role, SessionId, Slot, Tally,
@@ -35,6 +37,7 @@ use self::format::Formats;
 use self::formation::Formation;
 use self::prepare::Preparing;
 use self::queue::Queue;
+use self::quota::Quotas;
 use self::stuck::StuckLearners;
 use super::epochs::{Herald, tell};
 use super::event::{Event, StepDown};
@@ -155,6 +158,8 @@ pub enum Input {
     Peers(Peers),
     /// The settings have changed.
     Settings(ProposerSettings),
+    /// The configuration names this quota of the keys.
+    Quota(NamedQuota),
     /// Stop: finish the slots in flight and hand over. [`Effect::Left`] follows.
     Leave,
 }
@@ -235,6 +240,7 @@ pub struct Proposer {
     nonce: u64,
     leaving: bool,
     formats: Formats,
+    quotas: Quotas,
     phase: Phase,
 }
 
@@ -330,6 +336,7 @@ impl Proposer {
             nonce,
             leaving: false,
             formats: Formats::default(),
+            quotas: Quotas::default(),
             phase: Phase::Forming(formation),
         }
     }
@@ -354,6 +361,7 @@ impl Proposer {
             Input::Readable(node, format) => drop(self.formats.readable.insert(node, format)),
             Input::Peers(peers) => self.peers = peers,
             Input::Settings(settings) => self.on_settings(now, settings),
+            Input::Quota(named) => self.quotas.named = named,
             Input::Leave => self.on_leave(now, out),
         }
     }
@@ -528,7 +536,8 @@ impl Proposer {
                 self.stuck.insert(now, LearnerId(from), self.config.settings.timeout);
                 self.on_fill(now, from_slot, through, out);
             }
-            ToProposer::Delivered { slot, format, .. } => {
+            ToProposer::Delivered { slot, format, quota, .. } => {
+                self.quotas.on_report(slot, quota);
                 self.on_format(format);
                 self.on_delivered(slot);
             }

@@ -317,6 +317,7 @@ impl Proposer {
         }
         self.phase = Phase::Leading(leading);
         self.formats.on_elected();
+        self.quotas.on_elected();
         self.followed = None;
         self.settle_from = None;
         if let Some(epoch) = begins {

@@ -191,7 +191,7 @@ fn an_acceptor_with_a_new_directory_counts_as_missing() {
 fn an_acceptor_that_lost_its_directory_votes_again_after_a_while() {
     let mut lab = Lab::leading();
     let format = Some(FormatVersion::MEMBERS);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format });
+    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None });
     let after = Duration::from_millis(10 * HEARTBEAT);
     lab.step(Input::Settings(ProposerSettings {
         replace_after: Some(after),
@@ -221,7 +221,7 @@ fn an_acceptor_that_lost_its_directory_votes_again_after_a_while() {
 fn an_acceptor_hears_what_it_answered_and_votes_again_if_it_has_forgotten() {
     let mut lab = Lab::leading();
     let format = Some(FormatVersion::MEMBERS);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format });
+    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None });
     let ballot = lab.ballot();
     lab.tell(trimmed_promise(6, ballot, 0));
     let replace_after = Some(Duration::from_millis(HEARTBEAT));
@@ -476,7 +476,12 @@ fn a_prepare_is_sent_again_until_phase_1_times_out() {
 #[test]
 fn phase_1_begins_after_the_last_delivered_slot() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(40), format: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(40),
+        format: None,
+        quota: None,
+    });
     let nonce = lab.asks();
     let prepares = lab.unled(nonce);
     let ballot = lab.prepared().unwrap();
@@ -833,7 +838,12 @@ fn a_retry_is_not_proposed_while_the_first_attempt_is_open() {
     lab.submit(52, &[write(1, 1, &["a"])]);
     assert_eq!(lab.proposals().len(), before);
     // After that, a retry is proposed again, because the learners recognise it.
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format: None,
+        quota: None,
+    });
     lab.submit(53, &[write(1, 1, &["a"])]);
     assert_eq!(lab.proposals().last(), Some(&(6, Batch::of(&[write(1, 1, &["a"])]))));
 }
@@ -910,7 +920,12 @@ fn a_slot_stays_in_flight_although_one_learner_has_delivered_it() {
     lab.submit(50, &[write(1, 50, &["waits"])]);
     // That learner may be gone when another one needs the slots, and a quorum may not have them at
     // one ballot.
-    let told = lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(3), format: None });
+    let told = lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(3),
+        format: None,
+        quota: None,
+    });
     assert!(!events(&told).iter().any(|it| matches!(it, Event::Proposed { .. })));
     assert_eq!(lab.status().first_unchosen, slot(1));
     lab.choose(1);
@@ -1147,7 +1162,12 @@ fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
     let many = u64::try_from(FOUND_SLOTS_MAX).unwrap();
     for (value, found, told) in [("x", 2, 2), ("x", many + 1, many), (large.as_str(), 3, 2)] {
         let mut lab = Lab::following();
-        lab.tell(ToProposer::Delivered { learner: learner(8), slot: slot(found), format: None });
+        lab.tell(ToProposer::Delivered {
+            learner: learner(8),
+            slot: slot(found),
+            format: None,
+            quota: None,
+        });
         lab.promised();
         lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(found) });
         let ballot = lab.prepared().unwrap();
@@ -1164,7 +1184,12 @@ fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
 #[test]
 fn votes_for_different_values_under_one_ballot_choose_nothing() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Delivered { learner: learner(8), slot: slot(1), format: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(8),
+        slot: slot(1),
+        format: None,
+        quota: None,
+    });
     lab.promised();
     lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(1) });
     let ballot = lab.prepared().unwrap();
@@ -1195,7 +1220,12 @@ fn a_learner_that_sees_too_few_votes_is_told_what_is_chosen_for_a_while() {
 #[test]
 fn a_slot_to_decide_is_remembered_when_a_rival_interferes() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(13), format: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(13),
+        format: None,
+        quota: None,
+    });
     lab.promised();
     lab.tell(ToProposer::ResolveSlots { from_slot: slot(12), through: slot(13) });
     let higher = Ballot { round: lab.ballot().round + 1, ..ballot(5, 2) };
@@ -1238,7 +1268,12 @@ fn slots_after_the_last_proposal_get_no_ops_a_few_at_a_time() {
 #[test]
 fn an_earlier_slot_is_decided_by_a_new_phase_1_once_per_timeout() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(13), format: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(13),
+        format: None,
+        quota: None,
+    });
     lab.promised();
     let former = lab.ballot();
     // Learner 8 never got slot 12, and the acceptors' votes do not show what was chosen.
@@ -1893,7 +1928,7 @@ fn the_first_request_to_the_keys_needs_no_second_attempt_and_no_timer() {
     lab.submit(6, std::slice::from_ref(&command));
     for (number, format) in [(0, FormatVersion::FIRST), (1, FormatVersion::KEYS)] {
         let (slot, format) = (slot(number), Some(format));
-        lab.tell(ToProposer::Delivered { learner: learner(7), slot, format });
+        lab.tell(ToProposer::Delivered { learner: learner(7), slot, format, quota: None });
         lab.choose(number + 1);
     }
     let proposals = lab.proposals();
@@ -1944,7 +1979,7 @@ fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
     let mut lab = Lab::leading();
     assert_eq!(lab.tell_from(7, tick(1)), [], "it does not know whether all nodes can read it");
     let format = Some(FormatVersion::KEYS);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format });
+    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None });
     lab.fill_window();
     assert_eq!(lab.tell_from(7, tick(2)), []);
     assert_eq!(lab.tell_from(8, tick(3)), [], "there is one that waits already");
@@ -1971,7 +2006,7 @@ fn a_leader_that_leads_again_repeats_a_format_version_that_was_not_chosen() {
         lab.step(Input::Readable(node(id), FormatVersion::NEWEST));
     }
     let format = Some(FormatVersion::FIRST);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format });
+    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None });
     let raises = |lab: &Lab| {
         let proposals = lab.proposals();
         let commands = proposals.iter().flat_map(|(_, batch)| batch.commands()).flatten();
@@ -1996,8 +2031,12 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
         lab.step(Input::Readable(node(id), newest));
     }
     assert_eq!(lab.proposer.next_format(), None, "no learner has said which version is in force");
-    let in_force =
-        |format| ToProposer::Delivered { learner: learner(7), slot: slot(1), format: Some(format) };
+    let in_force = |format| ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format: Some(format),
+        quota: None,
+    };
     lab.tell(in_force(first));
     for id in 2..=8 {
         lab.step(Input::Readable(node(id), first));

@@ -172,6 +172,11 @@ impl StateMachine {
         &self.store
     }
 
+    /// Frees the memory of compacted versions of the keys. The state stays the same.
+    pub fn free(&mut self, steps: u64) {
+        self.store.free(steps);
+    }
+
     /// A number that rises with each value and with each request to the keys. At the same position,
     /// all learners have the same state.
     #[must_use]
@@ -375,6 +380,9 @@ impl StateMachine {
         if begins(FormatVersion::MANY_KEYS) {
             self.change(&Request::Limit(Limits::raised()), &mut Vec::new()).ok();
         }
+        if begins(FormatVersion::JUMPS) || planted(Bug::QuotaBeforeFormat) {
+            self.store.begin_quota();
+        }
     }
 
     /// The age by which sessions are forgotten. It counts delivered values and requests to the
@@ -447,7 +455,7 @@ impl StateMachine {
     /// Whether all learners know `request`. An older program refuses an unknown one as malformed,
     /// so this one must do the same.
     fn is_in_force(&self, request: &Request) -> bool {
-        !matches!(request, Request::Raise(_))
+        !matches!(request, Request::Raise(_) | Request::Resize { .. } | Request::Expire(_))
             || self.format >= FormatVersion::JUMPS
             || planted(Bug::RaiseBeforeFormat)
     }

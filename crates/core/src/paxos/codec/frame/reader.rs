@@ -4,6 +4,7 @@ use std::mem;
 
 use bytes::Bytes;
 
+use crate::kv::Quota;
 use crate::paxos::message::{
     Accepted, Notice, ReadPage, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
     ToWitness,
@@ -242,9 +243,16 @@ impl Reader {
                 }
             }
             kind::DELIVERED => {
-                let body::Delivered { learner, slot, format } = self.body()?;
+                let body::Delivered { learner, slot, format, quota } = self.body()?;
                 let (learner, slot) = (LearnerId(node(learner)?), Slot::new(slot));
-                ToProposer::Delivered { learner, slot, format: format.map(FormatVersion::new) }
+                let quota =
+                    quota.map(|it| Quota { max_bytes: it.max_bytes, history_ms: it.history_ms });
+                ToProposer::Delivered {
+                    learner,
+                    slot,
+                    format: format.map(FormatVersion::new),
+                    quota,
+                }
             }
             kind::STORED => {
                 let body::Stored { learner, nonce } = self.body()?;

@@ -558,8 +558,13 @@ fn to_proposer() -> impl Strategy<Value = ToProposer> {
         submit(),
         (slot(), slot())
             .prop_map(|(from_slot, through)| ToProposer::ResolveSlots { from_slot, through }),
-        (learner(), slot(), option::of(format()))
-            .prop_map(|(learner, slot, format)| ToProposer::Delivered { learner, slot, format }),
+        (learner(), slot(), option::of(format()), option::of(any::<(u64, u64)>())).prop_map(
+            |(learner, slot, format, quota)| {
+                let quota =
+                    quota.map(|(max_bytes, history_ms)| kv::Quota { max_bytes, history_ms });
+                ToProposer::Delivered { learner, slot, format, quota }
+            }
+        ),
         (learner(), any::<u64>())
             .prop_map(|(learner, nonce)| ToProposer::Stored { learner, nonce }),
         Just(ToProposer::AskEpoch),

@@ -198,11 +198,15 @@ impl Writer<'_> {
                     body::ResolveSlots { from_slot: from_slot.get(), through: through.get() };
                 self.frame(kind::RESOLVE_SLOTS, &body)
             }
-            ToProposer::Delivered { learner, slot, format } => {
+            ToProposer::Delivered { learner, slot, format, quota } => {
                 let body = body::Delivered {
                     learner: node_number(learner.node()),
                     slot: slot.get(),
                     format: format.map(FormatVersion::get),
+                    quota: quota.map(|it| body::Quota {
+                        max_bytes: it.max_bytes,
+                        history_ms: it.history_ms,
+                    }),
                 };
                 self.frame(kind::DELIVERED, &body)
             }

@@ -304,6 +304,16 @@ pub(super) struct Delivered {
     pub(super) slot: u64,
     #[prost(uint32, optional, tag = "3")]
     pub(super) format: Option<u32>,
+    #[prost(message, optional, tag = "4")]
+    pub(super) quota: Option<Quota>,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(super) struct Quota {
+    #[prost(uint64, tag = "1")]
+    pub(super) max_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) history_ms: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
