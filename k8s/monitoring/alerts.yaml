@@ -141,6 +141,45 @@ groups:
             At 100% writes are refused. The acceptors keep every value until a majority of the
             learners has it. Run `paxosd why`: it names the learners that are missing. Start them.
 
+      - alert: PaxosdStoreFull
+        expr: max by (cluster, namespace) (paxosd_keys_full) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The key-value store of paxosd is full.
+          description: >-
+            It refuses writes that do not fit. Run `paxosd why` for its size. Delete keys, or raise
+            keys.max_bytes if the learners have the memory.
+
+      - alert: PaxosdStoreNearlyFull
+        expr: |-
+          max by (cluster, namespace) (paxosd_keys_bytes / (paxosd_keys_bytes_max > 0)) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The key-value store of paxosd is {{ $value | humanizePercentage }} full."
+          description: >-
+            At 100% writes are refused. Run `paxosd why` for its size. Delete keys, or raise
+            keys.max_bytes if the learners have the memory.
+
+      - alert: PaxosdDiskNearlyFull
+        expr: |-
+          max by (cluster, namespace, name) (
+            (1 - paxosd_disk_free_bytes / (paxosd_disk_size_bytes > 0))
+              * on (cluster, namespace, job, instance) group_left (name)
+            paxosd_build_info
+          ) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.name }} is {{ $value | humanizePercentage }} full."
+          description: >-
+            A node stops when its disk is full. Run `paxosd why` for the free space. Enlarge the
+            disk, or delete other files. Never delete files in the directory of a node.
+
       - alert: PaxosdDiskSlow
         expr: |-
           max by (cluster, namespace, name) (

@@ -6,6 +6,7 @@ use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
 use crate::config::{Config, Env, NodeConfig, variable};
 use crate::http::{Address, HttpClient};
 use crate::node::clock::rfc3339;
+use crate::survey::capacity::size;
 use crate::survey::cluster::{Node, Severity, Votes};
 use crate::survey::{Cluster, Kind, Plan, Surveyor, Target};
 use crate::types::{NodeId, Role};
@@ -225,7 +226,7 @@ pub(super) const fn word(severity: Severity) -> (&'static str, Tone) {
 }
 
 /// A table with a row for each node that fits into `width` columns. Below it are the reasons of
-/// unhealthy nodes, and what learners have deleted.
+/// unhealthy nodes, what learners have deleted, and the size of the store.
 pub(super) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> String {
     let mut table = Table::new([
         ("NAME", 0),
@@ -266,8 +267,29 @@ pub(super) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
             reasons.push_str(&wrapped(&kept, width));
         }
     }
+    if let Some(store) = store_size(cluster) {
+        reasons.push('\n');
+        reasons.push_str(&wrapped(&store, width));
+    }
     let gap = if reasons.is_empty() { "" } else { "\n" };
     format!("{}{gap}{reasons}", table.render(colour, width))
+}
+
+/// The size of the key-value store and the free disk, if the store is used.
+fn store_size(cluster: &Cluster) -> Option<String> {
+    let keys = cluster.keys.filter(|keys| keys.bytes + keys.history_bytes > 0)?;
+    let free = cluster.nodes.iter().filter_map(|node| Some(node.disk?.free_bytes)).min();
+    Some(format!(
+        "Keys: {}, leases: {}, together {} of {}. History: {}, revisions {} to {}.{}",
+        keys.count,
+        keys.leases,
+        size(keys.bytes),
+        size(keys.bytes_max),
+        size(keys.history_bytes),
+        keys.compacted_revision.max(1),
+        keys.revision,
+        free.map(|free| format!(" Free disk: at least {}.", size(free))).unwrap_or_default(),
+    ))
 }
 
 /// The state for shell scripts, in the format that `docs/cli.md` promises. New fields go to the end
@@ -344,6 +366,7 @@ mod tests {
                 oldest_index: known.and_then(|(.., index)| index.map(|_| 1)),
                 in_flight: None,
                 sync_ms: None,
+                disk: None,
             }
         };
         let missing = vec!["acceptor2".to_owned(), "acceptor3".to_owned()];

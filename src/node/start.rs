@@ -164,6 +164,7 @@ impl PreparedNode {
         gossip::start(&shared, prepared);
         gossip::start_publishing(&shared, &roles, &gossip);
         proposer::file::start(&shared, &roles, &gossip);
+        super::capacity::start(&shared, &roles);
         let (serving, span) = (TaskTracker::new(), Span::current());
         Ok(RunningNode { shared, roles, gossip, inbound, serving, span, watcher })
     }

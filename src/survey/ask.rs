@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
+use super::capacity::Capacity;
 use super::cluster::{Node, Value};
 use super::findings::Credentials;
 use super::measured::Measured;
@@ -86,6 +87,7 @@ pub(super) struct State {
     /// The highest format version that the program knows. The first release does not send it.
     pub(super) format_version_max: Option<u32>,
     pub(super) credentials: Credentials,
+    pub(super) capacity: Capacity,
     /// The second processes that the node refuses.
     pub(super) twins: Vec<Twin>,
     /// The health checks and the metrics. Older nodes do not send them here.
@@ -365,6 +367,7 @@ impl Seen {
             oldest_index: state.and_then(|state| state.oldest_index),
             in_flight: state.and_then(|state| state.in_flight),
             sync_ms: None,
+            disk: state.and_then(|state| state.capacity.disk),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::capacity::{Disk, KeyStore};
 use crate::types::{NodeId, Role};
 
 /// The state of a cluster. Fields that an older version does not send get their defaults.
@@ -34,6 +35,8 @@ pub struct Cluster {
     pub rates: Rates,
     /// The newest values, the oldest first.
     pub values: Vec<Value>,
+    /// The size of the key-value store, if a learner tells it.
+    pub keys: Option<KeyStore>,
     /// What is wrong, the worst first. Empty if all is well.
     pub findings: Vec<Finding>,
     /// Whether the server that sends this can also stop and start nodes.
@@ -127,6 +130,9 @@ pub struct Node {
     /// How long the disk of an acceptor took to sync: the median, in milliseconds.
     #[serde(default)]
     pub sync_ms: Option<f64>,
+    /// The disk of an acceptor or a learner.
+    #[serde(default)]
+    pub disk: Option<Disk>,
 }
 
 /// A value, for people.

@@ -9,11 +9,13 @@
 //!
 //! - [`Surveyor`] makes surveys. [`Plan`] lists the nodes, and [`Cluster`] is the result.
 //! - `ask` asks one node. `measured` reads its metrics, and `progress` compares two surveys.
-//! - `members` finds out which nodes count, and `findings` what is wrong.
+//! - `members` finds out which nodes count, and `findings` what is wrong. [`capacity`] has the
+//!   warnings about the store and the disks.
 //! - [`Live`] serves surveys and events to many callers. `events` collects the events, `sample`
 //!   leaves some out if there are too many, and `feed` keeps the newest ones.
 
 mod ask;
+pub mod capacity;
 pub mod cluster;
 mod events;
 mod feed;

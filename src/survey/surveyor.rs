@@ -97,6 +97,7 @@ impl Surveyor {
             values: newest_values(&nodes),
             nodes: nodes.iter().map(|seen| shown(seen, &progress)).collect(),
             learners: Some(count(&nodes, Role::Learner)),
+            keys: picture.key_store(),
             findings: certain,
             controls: plan.controls,
             send: None,

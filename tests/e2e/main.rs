@@ -29,6 +29,7 @@ mod memory;
 mod monitoring;
 mod partitions;
 mod quorum;
+mod quota;
 mod raw;
 mod readiness;
 mod recover;

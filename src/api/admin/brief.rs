@@ -14,6 +14,7 @@ use crate::api::response::Fields;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Problem, Query};
 use crate::node::acceptor::AcceptorState;
+use crate::node::capacity::capacity;
 use crate::node::learner::{Origin, Wanted};
 use crate::node::ring::{Entry, Sample};
 use crate::paxos::log_file::ValueAt;
@@ -74,6 +75,7 @@ impl AdminService {
             let state = state.with("format_version_max", &FormatVersion::NEWEST.get());
             let state = state.with("credentials", &self.shared.access.report());
             let state = state.with("twins", &self.shared.links.twins().all());
+            let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);
             let ends_s = self.shared.access.certificate_ends_s();
             self.shared.metrics.gauges().certificate_ends.set(ends_s);
             state.with("metrics", &self.shared.metrics.brief())

@@ -25,6 +25,7 @@ const NEWS = new Set([
     "formation-conflict",
     "not-member",
     "contested",
+    "shortage",
     "gossip-refused",
     "other-cluster",
     "config-applied",

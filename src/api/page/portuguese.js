@@ -142,6 +142,26 @@ export const FINDINGS = {
             `${because(nodes, "está atrasado", "estão atrasados")}. Cheios, eles recusam gravações.`,
         start(nodes),
     ],
+    store_full: () => [
+        "O armazenamento de chaves está cheio e recusa gravações que não cabem.",
+        "Apague chaves, ou aumente `keys.max_bytes` se os learners tiverem memória.",
+    ],
+    store_filling: (nodes, value) => [
+        `O armazenamento de chaves está ${value}% cheio.`,
+        "Apague chaves, ou aumente `keys.max_bytes` se os learners tiverem memória.",
+    ],
+    disk_filling: (nodes, value) => [
+        `O disco de ${all(nodes)} está ${value}% cheio.`,
+        "Um nó para quando o disco enche. Aumente o disco, ou apague outros arquivos.",
+    ],
+    memory_too_small: (nodes, value) => [
+        `Com o armazenamento cheio, ${all(nodes)} pode precisar de ${value} MiB de memória, e tem menos.`,
+        "Dê mais memória, ou diminua `keys.max_bytes`.",
+    ],
+    disk_too_small: (nodes, value) => [
+        `Com o armazenamento cheio, ${all(nodes)} pode precisar de ${value} MiB de disco, e tem menos.`,
+        "Aumente o disco, ou diminua `keys.max_bytes`.",
+    ],
     slow_disk: (nodes, value) => [
         `O disco de ${all(nodes)} leva ${value} ms para um sync.`,
         "Cada gravação espera pelos discos da maioria. Descubra o que mais usa este disco, ou use " +

@@ -2,15 +2,17 @@
 //! for each request.
 
 mod brief;
+mod capacity;
+mod process;
 mod watches;
 
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -18,6 +20,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use self::capacity::CapacityGauges;
 pub use self::watches::WatchMetrics;
 use crate::config::NodeConfig;
 use crate::paxos::state_machine::Outcome;
@@ -74,6 +77,7 @@ pub struct Metrics {
     watches: WatchMetrics,
     config: Following,
     gauges: Gauges,
+    capacity: CapacityGauges,
 }
 
 /// The name of a metric for surveys too.
@@ -153,6 +157,7 @@ impl Metrics {
             watches: WatchMetrics::default(),
             config: Following::default(),
             gauges: Gauges::default(),
+            capacity: CapacityGauges::default(),
             registry: Arc::default(),
         };
         let info = Info::new(vec![
@@ -213,6 +218,8 @@ impl Metrics {
         metrics.watches.register(&mut registry);
         metrics.config.register(&mut registry);
         metrics.gauges.register(&mut registry);
+        metrics.capacity.register(&mut registry);
+        LazyLock::force(&process::STARTED_S);
         Self { registry: Arc::new(registry), ..metrics }
     }
 
@@ -328,11 +335,17 @@ impl Metrics {
         &self.gauges
     }
 
+    /// The gauges of the store, the disk and the memory.
+    pub(crate) const fn capacity(&self) -> &CapacityGauges {
+        &self.capacity
+    }
+
     /// The text of `/metrics`.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = String::new();
-        if encode(&mut text, &self.registry).is_err() {
+        let of_node = encode_registry(&mut text, &self.registry);
+        if of_node.and_then(|()| encode(&mut text, &process::measured())).is_err() {
             // Writing to a string cannot fail. If a metric could not be encoded, the page would be
             // empty.
             text.clear();

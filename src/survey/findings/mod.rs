@@ -3,7 +3,7 @@
 //! - `writes`: problems that stop writes or reads, or soon will.
 //! - `directories`: lost data, and data of two clusters.
 //! - `nodes`: problems of single nodes.
-//! - `setup`: configuration files, versions, restarts.
+//! - `setup`: configuration files, versions, restarts. `space`: the store and the disks.
 //! - `credentials`: tokens, keys and certificates. `twins`: two processes with one id.
 //! - `words`: names and reasons as parts of sentences.
 
@@ -11,6 +11,7 @@ mod credentials;
 mod directories;
 mod nodes;
 mod setup;
+mod space;
 #[cfg(test)]
 mod tests;
 mod twins;
@@ -78,6 +79,8 @@ kinds! {
     NoClient = "no_client", Error;
     /// A learner has different values than another one.
     LearnerDiverged = "learner_diverged", Error;
+    /// The key-value store refuses writes that let it grow.
+    StoreFull = "store_full", Error;
     /// Just enough acceptors vote. One more failure stops writes.
     NoSpareAcceptor = "no_spare_acceptor", Warning;
     /// A member does not answer, and the configuration does not list it.
@@ -98,6 +101,10 @@ kinds! {
     LearnerBehind = "learner_behind", Warning;
     /// The acceptors' journals grow, because learners are missing or slow.
     JournalsFilling = "journals_filling", Warning;
+    /// The key-value store is nearly full.
+    StoreFilling = "store_filling", Warning;
+    /// The disk of a node is nearly full.
+    DiskFilling = "disk_filling", Warning;
     /// The disk of an acceptor is slow.
     SlowDisk = "slow_disk", Warning;
     /// The address of a node leads to another cluster.
@@ -114,6 +121,10 @@ kinds! {
     CredentialsRefused = "credentials_refused", Warning;
     /// A certificate in the chain of a node expires soon.
     CertificateEnds = "certificate_ends", Warning;
+    /// A full store would not fit into the memory of a learner.
+    MemoryTooSmall = "memory_too_small", Info;
+    /// A full store would not fit on the disk of a learner.
+    DiskTooSmall = "disk_too_small", Info;
     /// Changed settings wait for a restart.
     ConfigWaits = "config_waits", Info;
     /// Nodes run with different configuration files.
@@ -150,6 +161,7 @@ impl Picture<'_> {
         self.stops_writes_soon(&mut found);
         self.ill_nodes(&mut found);
         self.slow_nodes(&mut found);
+        self.space(&mut found);
         self.setup(&mut found);
         self.credentials(&mut found);
         self.twins(&mut found);

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use serde_json::json;
+
 use super::*;
 use crate::http::OtherCluster;
 use crate::survey::ask::Silence;
@@ -389,6 +391,46 @@ fn configuration_files_and_versions_are_compared() {
         seen.answer.as_mut().unwrap().state.format_version_max = Some(2);
     };
     assert_eq!(only(&with(nodes, "learner1", knows_more)).nodes.len(), 9);
+}
+
+#[test]
+fn the_store_and_the_disks_are_named_from_80_percent_on() {
+    let showing = |capacity: serde_json::Value| {
+        with(healthy(), "learner2", |seen| {
+            seen.answer.as_mut().unwrap().state.capacity =
+                serde_json::from_value(capacity).unwrap();
+        })
+    };
+    let keys = |mib: u64| {
+        let keys = json!({"bytes": mib << 20, "bytes_max": 100 << 20, "is_full": mib > 98});
+        showing(json!({ "keys": keys }))
+    };
+    let disk =
+        |mib: u64| showing(json!({"disk": {"free_bytes": mib << 20, "size_bytes": 100 << 20}}));
+    assert_eq!((found(&keys(79)), found(&disk(21))), (vec![], vec![]));
+    let text = "The store is 80% full: the keys take 80 MiB of 100 MiB.";
+    assert_says(
+        &only(&keys(80)),
+        Kind::StoreFilling,
+        text,
+        "Delete keys, or raise `keys.max_bytes`",
+    );
+    let text =
+        "The store is full, and refuses writes that do not fit: the keys take 99 MiB of 100 MiB.";
+    assert_says(&only(&keys(99)), Kind::StoreFull, text, "Delete keys");
+    let text = "The disk of learner2 is 80% full: 20 MiB are free.";
+    assert_says(&only(&disk(20)), Kind::DiskFilling, text, "A node stops");
+
+    let machine = |memory_mib: u64, disk_mib: u64| {
+        let disk = json!({"free_bytes": disk_mib << 20, "size_bytes": disk_mib << 20});
+        let keys = json!({"total_bytes_max": 1000 << 20});
+        showing(json!({"keys": keys, "disk": disk, "memory_bytes": memory_mib << 20}))
+    };
+    assert_eq!(found(&machine(1600, 5000)), []);
+    let text = "When the store is full, learner2 may need 1600 MiB of memory, but it has 1599 MiB.";
+    assert_says(&only(&machine(1599, 5000)), Kind::MemoryTooSmall, text, "Give it more");
+    let text = "When the store is full, learner2 may need 5000 MiB of disk, but it has 4999 MiB.";
+    assert_says(&only(&machine(1600, 4999)), Kind::DiskTooSmall, text, "Give it more");
 }
 
 #[test]

@@ -1,0 +1,68 @@
+//! The metrics of the key-value store's size, and of the disk and the memory of a node.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::registry::Registry;
+
+use crate::survey::capacity::{Capacity, Disk, KeyStore};
+
+type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
+
+/// The name and the help of a gauge of the store, and its value.
+type OfStore = (&'static str, &'static str, fn(&KeyStore) -> u64);
+
+const OF_STORE: [OfStore; 9] = [
+    ("keys", "Keys in the store", |it| it.count),
+    ("leases", "Leases in the store", |it| it.leases),
+    ("keys_revision", "The newest revision", |it| it.revision),
+    ("keys_compacted_revision", "The first revision of the history", |it| it.compacted_revision),
+    ("keys_bytes", "Bytes of keys, values and leases", |it| it.bytes),
+    ("keys_bytes_max", "The most bytes of keys, values and leases", |it| it.bytes_max),
+    ("keys_history_bytes", "Bytes of the history", |it| it.history_bytes),
+    ("keys_total_bytes_max", "The setting keys.max_bytes in force", |it| it.total_bytes_max),
+    ("keys_full", "Whether the store refuses large writes", |it| it.is_full.into()),
+];
+
+/// The gauges. They show 0 on a node that has no store, or no disk.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CapacityGauges {
+    store: [Gauge; OF_STORE.len()],
+    disk_free: Gauge,
+    disk_size: Gauge,
+    memory: Gauge,
+}
+
+impl CapacityGauges {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        for ((name, help, _), gauge) in OF_STORE.into_iter().zip(&self.store) {
+            registry.register(name, help, gauge.clone());
+        }
+        registry.register("disk_free_bytes", "Free bytes of the disk", self.disk_free.clone());
+        registry.register("disk_size_bytes", "Used and free bytes of it", self.disk_size.clone());
+        registry.register("memory_bytes_max", "Memory that the node may use", self.memory.clone());
+    }
+
+    /// Sets the gauges of the store.
+    pub(crate) fn set_store(&self, keys: &KeyStore) {
+        for ((_, _, value), gauge) in OF_STORE.into_iter().zip(&self.store) {
+            gauge.set(value(keys));
+        }
+    }
+
+    /// Sets what was measured of the machine.
+    pub(crate) fn set_machine(&self, disk: Disk, memory_bytes: u64) {
+        self.disk_free.set(disk.free_bytes);
+        self.disk_size.set(disk.size_bytes);
+        self.memory.set(memory_bytes);
+    }
+
+    /// The last measurement of the machine.
+    pub(crate) fn machine(&self) -> Capacity {
+        let disk = Disk { free_bytes: self.disk_free.get(), size_bytes: self.disk_size.get() };
+        Capacity {
+            keys: None,
+            disk: Some(disk).filter(|disk| disk.size_bytes > 0),
+            memory_bytes: Some(self.memory.get()).filter(|bytes| *bytes > 0),
+        }
+    }
+}

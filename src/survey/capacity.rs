@@ -1,0 +1,167 @@
+//! How full the store and the disk of a node are, and what to warn of. A node logs these warnings
+//! itself, and a survey makes findings of them.
+
+use serde::{Deserialize, Serialize};
+
+use super::Kind;
+use crate::kv::Usage;
+use crate::types::Revision;
+
+/// From so many percent on, the store or a disk counts as nearly full.
+const WARNING_PERCENT: u64 = 80;
+
+/// Memory that a learner needs beside its store; see docs/sizing.md.
+const OTHER_MEMORY_BYTES: u64 = 200 << 20;
+
+/// A learner needs so many percent of `keys.max_bytes` as memory, and as disk.
+const MEMORY_PERCENT: u64 = 140;
+const DISK_PERCENT: u64 = 500;
+
+/// What a node has room for. Older nodes report none of it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Capacity {
+    /// The store of a learner.
+    pub keys: Option<KeyStore>,
+    /// The disk of an acceptor or a learner.
+    pub disk: Option<Disk>,
+    /// The memory that the process may use, in bytes.
+    pub memory_bytes: Option<u64>,
+}
+
+/// The size of the key-value store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyStore {
+    /// How many keys there are.
+    pub count: u64,
+    /// How many leases there are.
+    pub leases: u64,
+    /// The newest revision.
+    pub revision: u64,
+    /// The first revision that can be read and watched.
+    pub compacted_revision: u64,
+    /// The bytes of keys, values and leases.
+    pub bytes: u64,
+    /// The most bytes that they may take: `keys.max_bytes` without the reserve of the history.
+    pub bytes_max: u64,
+    /// The bytes of the history.
+    pub history_bytes: u64,
+    /// The setting `keys.max_bytes` that is in force.
+    pub total_bytes_max: u64,
+    /// Whether large writes are refused.
+    pub is_full: bool,
+}
+
+/// The file system with the directory of a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Disk {
+    /// The bytes that the node can still write.
+    pub free_bytes: u64,
+    /// The bytes that are used or free. Those that only root can use do not count.
+    pub size_bytes: u64,
+}
+
+/// Something that a person should look at.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shortage {
+    /// What it is about.
+    pub kind: Kind,
+    /// What is wrong.
+    pub text: String,
+    /// What to do.
+    pub advice: &'static str,
+    /// The number in the text: percent, or the MiB that are needed.
+    pub value: u64,
+}
+
+impl Capacity {
+    /// What the machine of the node `name` is short of.
+    pub fn machine_shortages(&self, name: &str) -> impl Iterator<Item = Shortage> + use<> {
+        let filling = self.disk.and_then(|disk| disk.shortage(name));
+        let too_small = |kind, what: &str, has: u64, needed: u64| {
+            (has < needed).then(|| Shortage {
+                kind,
+                text: format!(
+                    "When the store is full, {name} may need {} of {what}, but it has {}.",
+                    size(needed),
+                    size(has)
+                ),
+                advice: "Give it more, or lower `keys.max_bytes`.",
+                value: needed >> 20,
+            })
+        };
+        let part = |percent| Some(self.keys?.total_bytes_max / 100 * percent);
+        let memory = self.memory_bytes.zip(part(MEMORY_PERCENT)).and_then(|(has, needed)| {
+            too_small(Kind::MemoryTooSmall, "memory", has, needed + OTHER_MEMORY_BYTES)
+        });
+        let disk = self.disk.zip(part(DISK_PERCENT)).and_then(|(disk, needed)| {
+            too_small(Kind::DiskTooSmall, "disk", disk.size_bytes, needed)
+        });
+        [filling, memory, disk].into_iter().flatten()
+    }
+}
+
+impl KeyStore {
+    /// A store with this `usage` at `revision`.
+    #[must_use]
+    pub fn of(usage: Usage, revision: Revision) -> Self {
+        Self {
+            count: usage.keys,
+            leases: usage.leases,
+            revision: revision.get(),
+            compacted_revision: usage.compacted.get(),
+            bytes: usage.bytes,
+            bytes_max: usage.bytes_max,
+            history_bytes: usage.history_bytes,
+            total_bytes_max: usage.total_bytes_max,
+            is_full: usage.is_full(),
+        }
+    }
+
+    /// The warning for a store that is full, or nearly so.
+    #[must_use]
+    pub fn shortage(&self) -> Option<Shortage> {
+        let value = percent(self.bytes, self.bytes_max);
+        let taken = format!("the keys take {} of {}", size(self.bytes), size(self.bytes_max));
+        let (kind, text) = if self.is_full {
+            (
+                Kind::StoreFull,
+                format!("The store is full, and refuses writes that do not fit: {taken}."),
+            )
+        } else {
+            (Kind::StoreFilling, format!("The store is {value}% full: {taken}."))
+        };
+        let advice = "Delete keys, or raise `keys.max_bytes` if the learners have the memory.";
+        (value >= WARNING_PERCENT).then_some(Shortage { kind, text, advice, value })
+    }
+}
+
+impl Disk {
+    fn shortage(self, name: &str) -> Option<Shortage> {
+        let value = percent(self.size_bytes.saturating_sub(self.free_bytes), self.size_bytes);
+        (value >= WARNING_PERCENT).then(|| Shortage {
+            kind: Kind::DiskFilling,
+            text: format!(
+                "The disk of {name} is {value}% full: {} are free.",
+                size(self.free_bytes)
+            ),
+            advice: "A node stops when its disk is full. Enlarge the disk, or delete other files.",
+            value,
+        })
+    }
+}
+
+fn percent(part: u64, whole: u64) -> u64 {
+    part.saturating_mul(100).checked_div(whole).unwrap_or(0)
+}
+
+/// `bytes` for people, in the largest unit of which there are at least ten.
+#[must_use]
+pub fn size(bytes: u64) -> String {
+    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let (shift, unit) =
+        units.into_iter().find(|(shift, _)| bytes >> shift >= 10).unwrap_or((0, "bytes"));
+    format!("{} {unit}", bytes >> shift)
+}
