@@ -1,7 +1,6 @@
 //! Sizes that follow from the settings.
 
 use super::Config;
-use crate::kv::NamedQuota;
 
 /// Bytes that a message or a segment needs besides a single command. The largest part is the
 /// summary at the start of a segment, which names up to 99 members.
@@ -13,12 +12,5 @@ impl Config {
     #[must_use]
     pub const fn command_bytes_max(&self) -> usize {
         self.limits.frame_bytes_max.saturating_sub(AROUND_COMMAND_BYTES)
-    }
-
-    /// The quota of the keys, as far as the file names it.
-    #[must_use]
-    pub fn named_quota(&self) -> NamedQuota {
-        let history_ms = self.keys.history_minutes.map(|minutes| minutes * 60_000);
-        NamedQuota { max_bytes: self.keys.max_bytes, history_ms }
     }
 }

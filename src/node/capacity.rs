@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::{Roles, Shared};
+use crate::paxos::learner::LearnerStatus;
 use crate::survey::Kind;
 use crate::survey::capacity::{Capacity, Disk, KeyStore, Shortage};
 
@@ -34,9 +35,23 @@ pub(super) fn start(shared: &Arc<Shared>, roles: &Roles) {
 
 /// What the node has room for: its store as it is now, and the last measurement of its machine.
 pub(crate) async fn capacity(shared: &Shared, roles: &Roles) -> Capacity {
-    let status = roles.learner_status().await;
-    let keys = status.and_then(|it| Some(KeyStore::of(it.keys_usage?, it.keys_revision)));
+    let keys = roles.learner_status().await.as_ref().and_then(key_store);
     Capacity { keys, ..shared.metrics.capacity().machine() }
+}
+
+/// The size of a learner's store. Absent until it knows the cluster.
+pub(crate) fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
+    status.keys_usage.map(|usage| KeyStore {
+        count: usage.keys,
+        leases: usage.leases,
+        revision: status.keys_revision.get(),
+        compacted_revision: usage.compacted.get(),
+        bytes: usage.bytes,
+        bytes_max: usage.bytes_max,
+        history_bytes: usage.history_bytes,
+        total_bytes_max: usage.total_bytes_max,
+        is_full: usage.is_full(),
+    })
 }
 
 async fn watch(shared: &Shared, roles: &Roles) {

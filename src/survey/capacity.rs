@@ -4,8 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::Kind;
-use crate::kv::Usage;
-use crate::types::Revision;
 
 /// From so many percent on, the store or a disk counts as nearly full.
 const WARNING_PERCENT: u64 = 80;
@@ -104,22 +102,6 @@ impl Capacity {
 }
 
 impl KeyStore {
-    /// A store with this `usage` at `revision`.
-    #[must_use]
-    pub fn of(usage: Usage, revision: Revision) -> Self {
-        Self {
-            count: usage.keys,
-            leases: usage.leases,
-            revision: revision.get(),
-            compacted_revision: usage.compacted.get(),
-            bytes: usage.bytes,
-            bytes_max: usage.bytes_max,
-            history_bytes: usage.history_bytes,
-            total_bytes_max: usage.total_bytes_max,
-            is_full: usage.is_full(),
-        }
-    }
-
     /// The warning for a store that is full, or nearly so.
     #[must_use]
     pub fn shortage(&self) -> Option<Shortage> {

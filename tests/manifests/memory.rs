@@ -66,8 +66,8 @@ fn other_limits(config: &Config, role: Role) -> u64 {
         // In memory, a small vote takes up to three times its record.
         Role::Acceptor => 3 * config.journal.max_bytes,
         Role::Learner => {
-            let keys = config.named_quota().over(kv::Quota::NEW);
-            keys.max_bytes + config.limits.idempotency_window * KEY_BYTES
+            let keys_bytes = config.keys.max_bytes.unwrap_or(kv::Quota::NEW.max_bytes);
+            keys_bytes + config.limits.idempotency_window * KEY_BYTES
         }
     }
 }

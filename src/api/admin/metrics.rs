@@ -6,7 +6,7 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use super::AdminService;
 use crate::http::Body;
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
-use crate::survey::capacity::KeyStore;
+use crate::node::capacity::key_store;
 
 impl AdminService {
     pub(in crate::api) async fn metrics(&self) -> Response<Body> {
@@ -49,8 +49,8 @@ impl AdminService {
             gauges.oldest_index.set(status.oldest_index.get());
             gauges.stored_slot.set(status.durable_slot.get());
             gauges.durable_slot.set(status.durable_slot.get());
-            if let Some(usage) = status.keys_usage {
-                metrics.capacity().set_store(&KeyStore::of(usage, status.keys_revision));
+            if let Some(keys) = key_store(&status) {
+                metrics.capacity().set_store(&keys);
             }
             metrics.queue("reads", status.reads_waiting);
             let learner = self.roles.learner.as_ref();

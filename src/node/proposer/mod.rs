@@ -11,8 +11,9 @@ use self::file::Edits;
 use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
-use crate::config::Config;
+use crate::config::{Config, Keys};
 pub use crate::former::handlers::*;
+use crate::kv::NamedQuota;
 use crate::paxos::message::ToProposer;
 use crate::paxos::proposer::{
     self, ChangeMembers, ChangeRefusal, Effect, Peers, Proposer, ProposerConfig, ProposerSettings,
@@ -219,7 +220,9 @@ impl Task {
     }
 
     fn set_quota(&mut self, config: &Config) {
-        let input = proposer::Input::Quota(config.named_quota());
+        let Keys { max_bytes, history_minutes } = config.keys;
+        let history_ms = history_minutes.map(|minutes| minutes * 60_000);
+        let input = proposer::Input::Quota(NamedQuota { max_bytes, history_ms });
         self.proposer.step(self.shared.clock.now(), input, &mut self.out);
     }
 

@@ -30,7 +30,7 @@ pub enum Request {
     /// Skips to far above this revision of another store, unless the revision is higher already.
     /// It needs format version 7.
     Raise(Revision),
-    /// Replaces the quota, unless it has changed. The leader proposes it. It needs format version 7.
+    /// Replaces the quota, unless it has changed. The leader proposes it in format version 7.
     Resize {
         /// The quota that the leader knows to be in force.
         from: Quota,

@@ -1,9 +1,9 @@
 //! The callers of the keys: they send transactions, hold leases and locks, and watch. In one run of
 //! three they are there beside the callers of the list.
 //!
-//! `judge` checks what they see, against the simple `model`. `quotas` changes the size of the store.
-//! The watchers here poll the history,
-//! as the daemon does. `watches` runs the hubs and clients that are to replace that.
+//! `judge` checks what they see, against the simple `model`. `quotas` changes the size of the
+//! store. The watchers here poll the history, as the daemon does.
+//! `watches` runs the hubs and clients that are to replace that.
 
 mod judge;
 mod model;
