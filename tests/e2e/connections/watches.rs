@@ -253,6 +253,7 @@ fn a_new_client_node_serves_watches_through_released_learners() {
 /// The history has 64 MiB.
 fn short_history(config: &mut Config) {
     tolerate_load(config);
+    config.keys.history_minutes = Some(0);
 }
 
 /// Opens `count` streams with `each` watches of the key `k`, and waits until all are created.
