@@ -23,6 +23,7 @@ compare --only paxosd,etcd "${briefly[@]}"
 compare --only paxosd --three "${briefly[@]}"
 compare --only paxosd --keys "${briefly[@]}"
 compare --keys --cells targets --rounds 1 --seconds 1 --etcd "$(command -v etcd)"
+compare --only paxosd --store 5000 --page-keys 1000
 compare --only paxosd --overwritten 1000 --megabytes-per-second 5 --periods 2 --period-seconds 1
 compare --only paxosd --failover 1
 compare --only paxosd --members 1
