@@ -172,6 +172,7 @@ data:
       # ca_file: tls/ca.crt         # the certificate of the CA that vouches for the nodes
       # certificate_file: tls/{name}.crt  # the certificate of this node
       # key_file: tls/{name}.key    # the key of this certificate
+      # client_ca_file: tls/ca.crt  # callers need a certificate from this CA, or a token
 
     # What nodes write to standard error.
     log:

@@ -3,7 +3,7 @@
 //! A service reads a request, calls a client of [`crate::node::client`], and writes the response.
 //!
 //! - `ports` serves the two ports of a node, `routes` has the table, and `services` picks the
-//!   handler.
+//!   handler. `revocation` ends the calls of a caller that has lost its rights.
 //! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
 //!   keys with etcd's API.
 //! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
@@ -22,6 +22,7 @@ mod ports;
 mod problem;
 mod request;
 mod response;
+mod revocation;
 mod routes;
 mod services;
 

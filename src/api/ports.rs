@@ -15,13 +15,14 @@ use tracing::{Instrument as _, info};
 use super::files::Port;
 use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
 use super::services::Services;
-use super::{App, elsewhere, etcd, files};
+use super::{App, elsewhere, etcd, files, revocation};
 use crate::etcd::route_of;
 use crate::http;
+use crate::http::access::Admission;
 use crate::http::body::{pretty, within_budget};
 use crate::http::{
-    Address, BindError, Body, Caller, Needs, OfCluster, Problem, Query, Router, ServerLimits,
-    Service, Tls, link, serve,
+    Address, BindError, Body, Caller, Guard, Needs, OfCluster, Problem, Query, Router,
+    ServerLimits, Service, Tls, link, serve,
 };
 use crate::node::Shared;
 use crate::types::Role;
@@ -127,6 +128,8 @@ impl Service for PortService {
         let uri = request.uri().clone();
         let path = route_of(uri.path());
         let is_pretty = Query::of(request.uri()).flag("pretty", false).unwrap_or(true);
+        let mut guards = self.shared.access.guards();
+        let mut admitted = None;
         let (route, answer) = match self.router.find(&method, &path) {
             Err(missed) => {
                 let shared = &self.shared;
@@ -138,17 +141,29 @@ impl Service for PortService {
                 let param =
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
                 let is_etcd = matches!(endpoint, Endpoint::Etcd(_));
+                let format = is_etcd.then(|| etcd::Format::of(request.headers()));
                 if is_etcd {
                     etcd::take_token(request.headers_mut());
                 }
-                let answer = match self.admit(needs, &request) {
-                    Ok(caller) => {
+                let admission = self.admit(&guards.borrow_and_update(), needs, &request);
+                let answer = match admission {
+                    Ok(admission) => {
                         // Only where it is needed, because it allocates a map.
                         if needs == ADMINISTER {
-                            request.extensions_mut().insert(caller);
+                            request.extensions_mut().insert(admission.caller.clone());
                         }
-
-                        self.services.call(endpoint, param.unwrap_or(""), self.send, request).await
+                        let (admission, param) =
+                            (&*admitted.insert(admission), param.unwrap_or(""));
+                        let call =
+                            self.services.call(endpoint, param, self.send, admission, request);
+                        tokio::select! {
+                            biased;
+                            answer = call => answer,
+                            () = revocation::overdue(&mut guards, admission) => {
+                                let problem = revocation::problem(&method);
+                                format.map(etcd::revoked).ok_or(problem)
+                            }
+                        }
                     }
                     Err(problem) if is_etcd => Ok(etcd::refused(request.headers(), &problem)),
                     Err(problem) => Err(problem),
@@ -160,7 +175,10 @@ impl Service for PortService {
         if is_pretty {
             response = pretty(response);
         }
-        let response = within_budget(response);
+        let mut response = within_budget(response);
+        if let Some(admission) = admitted {
+            revocation::guard_stream(&mut response, guards, admission, &self.shared.tracker);
+        }
         self.shared.metrics.request(route, response.status().as_u16());
         response
     }
@@ -172,23 +190,28 @@ impl Service for PortService {
 
 impl PortService {
     /// Checks that the caller may make this call.
-    fn admit(&self, needs: Needs, request: &Request<Incoming>) -> Result<Caller, Problem> {
-        let admitted = self.shared.access.guard().admit(needs, request);
+    fn admit(
+        &self,
+        guard: &Guard,
+        needs: Needs,
+        request: &Request<Incoming>,
+    ) -> Result<Admission, Problem> {
+        let admitted = guard.authorize(needs, request);
         if let Err(problem) = &admitted
             && needs == Needs::Node
         {
             self.tell_refused(request, problem);
         }
-        let caller = admitted?;
+        let admission = admitted?;
         if needs == ADMINISTER {
-            let token = match &caller {
-                Caller::Anybody => return Ok(caller),
+            let token = match &admission.caller {
+                Caller::Anybody => return Ok(admission),
                 Caller::Node => "(the key of the nodes)",
                 Caller::Named(name) => name,
             };
             info!(token, method = %request.method(), uri = %request.uri(), "administrative call");
         }
-        Ok(caller)
+        Ok(admission)
     }
 
     /// Logs that a node may not link to this one. Without TLS, the other node's log is enough.

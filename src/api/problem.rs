@@ -95,6 +95,8 @@ fn rejected(why: Rejection) -> Problem {
         Rejection::Busy => Problem::too_many_requests(why.to_string(), RETRY),
         Rejection::OldPrograms => Problem::unavailable("Not all nodes know keys yet", RETRY)
             .hint("upgrade all nodes, and check cluster.format_max"),
+        Rejection::NoPrefixes => Problem::unavailable("Not all nodes know prefixes yet", RETRY)
+            .hint("upgrade all nodes, and check cluster.format_max"),
         Rejection::JournalFull(_) => {
             Problem::unavailable("The acceptors' journals are full", RETRY)
                 .hint("start these learners; the journals then shrink by themselves")
@@ -131,6 +133,9 @@ pub(super) fn refused(refusal: Refusal) -> Problem {
         Refusal::LeaseExists | Refusal::LeaseNotFound | Refusal::KeyNotFound => {
             Problem::conflict("Not possible").detail(refusal.to_string())
         }
+        Refusal::SharedLease => Problem::forbidden("Not allowed")
+            .detail(refusal.to_string())
+            .hint("create a lease of your own with POST /leases"),
         Refusal::EmptyKey
         | Refusal::TooManyOperations
         | Refusal::DuplicateKey

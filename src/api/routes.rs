@@ -69,10 +69,14 @@ pub(super) type Route = (Method, &'static str, Needs, Endpoint);
 pub(super) const OPEN: Needs = Needs::Nothing;
 pub(super) const READ: Needs = Needs::OneOf(&[Right::Read]);
 pub(super) const WRITE: Needs = Needs::OneOf(&[Right::Write]);
-/// For transactions, which do both.
-pub(super) const READ_AND_WRITE: Needs = Needs::AllOf(&[Right::Read, Right::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Right::Administer]);
-pub(super) const READ_OR_WRITE: Needs = Needs::OneOf(&[Right::Read, Right::Write]);
+
+// A caller with prefixes may make only the calls with one of these.
+const READ_KEYS: Needs = Needs::OnKeys(&READ);
+const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
+/// For transactions, which do both.
+const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Right::Read, Right::Write]));
+const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::Write]));
 /// For what became of a write: whoever has sent it may ask.
 const OUTCOME: Needs = READ_OR_WRITE;
 
@@ -122,8 +126,8 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/requests/{id}", OUTCOME, Endpoint::Outcome),
             (Method::GET, "/deliveries/{client}", READ, Endpoint::Deliveries),
             (Method::GET, "/backup", READ, Endpoint::Backup),
-            (Method::GET, "/keys", READ, Endpoint::Keys),
-            (Method::GET, "/keys/{*key}", READ, Endpoint::Key),
+            (Method::GET, "/keys", READ_KEYS, Endpoint::Keys),
+            (Method::GET, "/keys/{*key}", READ_KEYS, Endpoint::Key),
             (Method::POST, "/keys", Needs::Node, Endpoint::LookUpKeys),
             (Method::POST, "/ranges", Needs::Node, Endpoint::ScanRange),
             (Method::POST, "/answers", Needs::Node, Endpoint::RecallAnswer),
@@ -137,18 +141,18 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::POST, "/notify", WRITE, Endpoint::Notify),
             (Method::GET, "/read", READ, Endpoint::Read),
             (Method::GET, "/get-responses", READ, Endpoint::GetResponses),
-            (Method::GET, "/keys", READ, Endpoint::ReadKeys),
-            (Method::GET, "/keys/{*key}", READ, Endpoint::ReadKeys),
-            (Method::PUT, "/keys/{*key}", WRITE, Endpoint::PutKey),
-            (Method::DELETE, "/keys/{*key}", WRITE, Endpoint::DeleteKey),
+            (Method::GET, "/keys", READ_KEYS, Endpoint::ReadKeys),
+            (Method::GET, "/keys/{*key}", READ_KEYS, Endpoint::ReadKeys),
+            (Method::PUT, "/keys/{*key}", WRITE_KEYS, Endpoint::PutKey),
+            (Method::DELETE, "/keys/{*key}", WRITE_KEYS, Endpoint::DeleteKey),
             (Method::POST, "/txn", READ_AND_WRITE, Endpoint::Txn),
             (Method::POST, "/revision", WRITE, Endpoint::RaiseRevision),
-            (Method::GET, "/watch/keys", READ, Endpoint::KeyEvents),
+            (Method::GET, "/watch/keys", READ_KEYS, Endpoint::KeyEvents),
             (Method::GET, "/leases", READ, Endpoint::Leases),
-            (Method::POST, "/leases", WRITE, Endpoint::GrantLease),
-            (Method::GET, "/leases/{id}", READ, Endpoint::Lease),
-            (Method::POST, "/leases/{id}", WRITE, Endpoint::RenewLease),
-            (Method::DELETE, "/leases/{id}", WRITE, Endpoint::RevokeLease),
+            (Method::POST, "/leases", WRITE_KEYS, Endpoint::GrantLease),
+            (Method::GET, "/leases/{id}", READ_KEYS, Endpoint::Lease),
+            (Method::POST, "/leases/{id}", WRITE_KEYS, Endpoint::RenewLease),
+            (Method::DELETE, "/leases/{id}", WRITE_KEYS, Endpoint::RevokeLease),
         ],
     }
 }
@@ -224,39 +228,39 @@ impl Endpoint {
 /// What client nodes serve for clients of etcd. The paths of gRPC lead to the same routes, see
 /// [`crate::etcd::route_of`].
 const ETCD: &[Route] = &[
-    (Method::GET, "/version", OPEN, Endpoint::EtcdVersion),
-    route(Rpc::Range, READ),
-    route(Rpc::RangeStream, READ),
-    route(Rpc::Put, WRITE),
-    route(Rpc::DeleteRange, WRITE),
+    (Method::GET, "/version", Needs::Encryption, Endpoint::EtcdVersion),
+    route(Rpc::Range, READ_KEYS),
+    route(Rpc::RangeStream, READ_KEYS),
+    route(Rpc::Put, WRITE_KEYS),
+    route(Rpc::DeleteRange, WRITE_KEYS),
     // What it needs depends on its operations.
     route(Rpc::Txn, READ_OR_WRITE),
     route(Rpc::Compact, WRITE),
-    route(Rpc::Watch, READ),
-    route(Rpc::LeaseGrant, WRITE),
-    route(Rpc::LeaseRevoke, WRITE),
-    route(Rpc::LeaseKeepAlive, WRITE),
-    route(Rpc::LeaseTimeToLive, READ),
+    route(Rpc::Watch, READ_KEYS),
+    route(Rpc::LeaseGrant, WRITE_KEYS),
+    route(Rpc::LeaseRevoke, WRITE_KEYS),
+    route(Rpc::LeaseKeepAlive, WRITE_KEYS),
+    route(Rpc::LeaseTimeToLive, READ_KEYS),
     route(Rpc::LeaseLeases, READ),
     route(Rpc::Lock, READ_AND_WRITE),
-    route(Rpc::Unlock, WRITE),
+    route(Rpc::Unlock, WRITE_KEYS),
     route(Rpc::Campaign, READ_AND_WRITE),
-    route(Rpc::Proclaim, WRITE),
-    route(Rpc::Leader, READ),
-    route(Rpc::Observe, READ),
-    route(Rpc::Resign, WRITE),
-    route(Rpc::MemberList, READ),
-    route(Rpc::Status, READ),
-    route(Rpc::Alarm, READ),
+    route(Rpc::Proclaim, WRITE_KEYS),
+    route(Rpc::Leader, READ_KEYS),
+    route(Rpc::Observe, READ_KEYS),
+    route(Rpc::Resign, WRITE_KEYS),
+    route(Rpc::MemberList, READ_KEYS),
+    route(Rpc::Status, READ_KEYS),
+    route(Rpc::Alarm, READ_KEYS),
     route(Rpc::Defragment, READ),
     route(Rpc::HashKv, READ),
     route(Rpc::Hash, READ),
     route(Rpc::Snapshot, READ),
-    route(Rpc::Authenticate, OPEN),
-    route(Rpc::AuthStatus, OPEN),
+    route(Rpc::Authenticate, Needs::Encryption),
+    route(Rpc::AuthStatus, Needs::Encryption),
     route(Rpc::HealthCheck, OPEN),
     route(Rpc::HealthWatch, OPEN),
-    route(Rpc::Unknown, OPEN),
+    route(Rpc::Unknown, Needs::Encryption),
 ];
 
 const fn route(rpc: Rpc, needs: Needs) -> Route {
@@ -270,7 +274,9 @@ mod tests {
     use hyper::Request;
 
     use super::*;
-    use crate::http::access::{NodeKeys, Tokens};
+    use crate::http::access::{Entry, NodeKeys, Tokens};
+    use crate::http::fixture::Authority;
+    use crate::http::tls::Secured;
     use crate::http::{Bearer, Guard};
 
     const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
@@ -288,7 +294,8 @@ mod tests {
         }
     }
 
-    /// Who may make each call: the rights of which one is needed, `node`, or nothing if everybody
+    /// Who may make each call: the rights of which one is needed, with `prefix` if a caller with
+    /// prefixes may too; or `node`; or `tls` if everybody may who encrypts; or nothing if everybody
     /// may. A new route needs a line.
     const DECISIONS: &[(&str, &str)] = &[
         ("GET /health", ""),
@@ -313,95 +320,129 @@ mod tests {
         ("GET /get-values", "read"),
         ("GET /values/{index}", "read"),
         ("GET /watch", "read"),
-        ("GET /requests/{id}", "read write"),
+        ("GET /requests/{id}", "read write prefix"),
         ("GET /deliveries/{client}", "read"),
         ("GET /backup", "read"),
         ("POST /send", "write"),
         ("POST /notify", "write"),
         ("GET /read", "read"),
         ("GET /get-responses", "read"),
-        ("GET /keys", "read"),
-        ("GET /keys/{*key}", "read"),
-        ("PUT /keys/{*key}", "write"),
-        ("DELETE /keys/{*key}", "write"),
+        ("GET /keys", "read prefix"),
+        ("GET /keys/{*key}", "read prefix"),
+        ("PUT /keys/{*key}", "write prefix"),
+        ("DELETE /keys/{*key}", "write prefix"),
         ("POST /keys", "node"),
         ("POST /ranges", "node"),
         ("POST /answers", "node"),
         ("POST /watch", "node"),
         ("GET /peer/watches", "node"),
         ("POST /saved-keys", "node"),
-        ("POST /txn", "read+write"),
+        ("POST /txn", "read+write prefix"),
         ("POST /revision", "write"),
-        ("GET /watch/keys", "read"),
+        ("GET /watch/keys", "read prefix"),
         ("GET /leases", "read"),
-        ("POST /leases", "write"),
-        ("GET /leases/{id}", "read"),
-        ("POST /leases/{id}", "write"),
-        ("DELETE /leases/{id}", "write"),
-        ("GET /version", ""),
-        ("POST /v3/kv/range", "read"),
-        ("POST /v3/kv/rangestream", "read"),
-        ("POST /v3/kv/put", "write"),
-        ("POST /v3/kv/deleterange", "write"),
-        ("POST /v3/kv/txn", "read write"),
+        ("POST /leases", "write prefix"),
+        ("GET /leases/{id}", "read prefix"),
+        ("POST /leases/{id}", "write prefix"),
+        ("DELETE /leases/{id}", "write prefix"),
+        ("GET /version", "tls"),
+        ("POST /v3/kv/range", "read prefix"),
+        ("POST /v3/kv/rangestream", "read prefix"),
+        ("POST /v3/kv/put", "write prefix"),
+        ("POST /v3/kv/deleterange", "write prefix"),
+        ("POST /v3/kv/txn", "read write prefix"),
         ("POST /v3/kv/compaction", "write"),
-        ("POST /v3/watch", "read"),
-        ("POST /v3/lease/grant", "write"),
-        ("POST /v3/lease/revoke", "write"),
-        ("POST /v3/lease/keepalive", "write"),
-        ("POST /v3/lease/timetolive", "read"),
+        ("POST /v3/watch", "read prefix"),
+        ("POST /v3/lease/grant", "write prefix"),
+        ("POST /v3/lease/revoke", "write prefix"),
+        ("POST /v3/lease/keepalive", "write prefix"),
+        ("POST /v3/lease/timetolive", "read prefix"),
         ("POST /v3/lease/leases", "read"),
-        ("POST /v3/lock/lock", "read+write"),
-        ("POST /v3/lock/unlock", "write"),
-        ("POST /v3/election/campaign", "read+write"),
-        ("POST /v3/election/proclaim", "write"),
-        ("POST /v3/election/leader", "read"),
-        ("POST /v3/election/observe", "read"),
-        ("POST /v3/election/resign", "write"),
-        ("POST /v3/cluster/member/list", "read"),
-        ("POST /v3/maintenance/status", "read"),
-        ("POST /v3/maintenance/alarm", "read"),
+        ("POST /v3/lock/lock", "read+write prefix"),
+        ("POST /v3/lock/unlock", "write prefix"),
+        ("POST /v3/election/campaign", "read+write prefix"),
+        ("POST /v3/election/proclaim", "write prefix"),
+        ("POST /v3/election/leader", "read prefix"),
+        ("POST /v3/election/observe", "read prefix"),
+        ("POST /v3/election/resign", "write prefix"),
+        ("POST /v3/cluster/member/list", "read prefix"),
+        ("POST /v3/maintenance/status", "read prefix"),
+        ("POST /v3/maintenance/alarm", "read prefix"),
         ("POST /v3/maintenance/defragment", "read"),
         ("POST /v3/maintenance/hashkv", "read"),
         ("POST /v3/maintenance/hash", "read"),
         ("POST /v3/maintenance/snapshot", "read"),
-        ("POST /v3/auth/authenticate", ""),
-        ("POST /v3/auth/status", ""),
+        ("POST /v3/auth/authenticate", "tls"),
+        ("POST /v3/auth/status", "tls"),
         ("POST /grpc.health.v1.Health/Check", ""),
         ("POST /grpc.health.v1.Health/Watch", ""),
-        ("POST /v3/{*call}", ""),
+        ("POST /v3/{*call}", "tls"),
     ];
 
     #[test]
-    fn every_route_of_every_role_refuses_callers_without_the_right_token() {
+    fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certificate() {
         let rights = [Right::Read, Right::Write, Right::Administer];
         let tokens = rights.map(|right| Tokens::line(right.as_str(), right.as_str(), &[right]));
-        let tokens = Some(Tokens::parse(&tokens.concat()).unwrap());
+        let hash = Entry::hash_of("team");
+        let tokens = format!(
+            "{}- {{name: team, sha256: '{hash}', may: [read, write], prefixes: [a/]}}\n\
+             - {{name: app, common_name: app, may: [read]}}",
+            tokens.concat()
+        );
+        let tokens = Some(Tokens::parse(&tokens).unwrap());
         let key = "0123456789abcdef0123456789abcdef";
         let keys = Some(NodeKeys::parse(key).unwrap());
-        let guard = Guard { tokens, keys, needs_tls: false };
+        let (nodes, callers) = (Authority::new(), Authority::new());
+        let certificates = nodes.certify_beside(&callers);
+        let issuers = certificates.issuers().cloned();
+        let [app, stranger] = ["app", "stranger"]
+            .map(|name| certificates.secured_by(&callers.issue_to(name, &[], &[])));
+        let short = Guard { needs_certificate: true, issuers, ..Guard::default() };
+        let guard = Guard { tokens, keys, ..short.clone() };
+        let encrypted = Guard { needs_tls: true, ..Guard::default() };
         let mut missing: BTreeMap<&str, &str> = DECISIONS.iter().copied().collect();
-        for (method, path, needs, _) in all_routes() {
+        for route @ (method, path, ..) in all_routes() {
             let call = format!("{method} {path}");
             let decision = DECISIONS.iter().find(|(it, _)| *it == call);
             let (_, who) = decision.unwrap_or_else(|| panic!("nobody decided about {call}"));
             missing.remove(&*call);
-            let status = |secret: Option<&str>| {
-                let mut request = Request::builder().method(method).uri("/").body(()).unwrap();
-                if let Some(secret) = secret {
-                    Bearer::token(secret).unwrap().write(request.headers_mut());
-                }
-                guard.admit(*needs, &request).map_or_else(|it| it.status().as_u16(), |_| 200)
-            };
-            let refused = if who.is_empty() { 200 } else { 401 };
-            assert_eq!([status(None), status(Some("unknown"))], [refused; 2], "{call}");
-            assert_eq!(status(Some(key)), 200, "{call}");
+            let is_open = matches!(*who, "" | "tls");
+            let has = |word| who.split(' ').any(|it| it == word);
+            let expected = |may: bool, refusal| if is_open || may { 200 } else { refusal };
+            let with_token = |secret| status(&guard, route, Some(secret), None);
+            let with_certificate = |guard, shown| status(guard, route, None, Some(shown));
+            let unknown = [
+                status(&guard, route, None, None),
+                status(&short, route, None, None),
+                with_token("unknown"),
+                with_certificate(&guard, &stranger),
+            ];
+            assert_eq!(unknown, [expected(false, 401); 4], "{call}");
+            assert_eq!(with_token(key), 200, "{call}");
             for right in rights.map(Right::as_str) {
-                let may = who.is_empty() || who.split(' ').any(|it| it == right);
-                assert_eq!(status(Some(right)), if may { 200 } else { 403 }, "{call} {right}");
+                assert_eq!(with_token(right), expected(has(right), 403), "{call} {right}");
             }
+            assert_eq!(with_token("team"), expected(has("prefix"), 403), "{call}");
+            assert_eq!(with_certificate(&guard, &app), expected(has("read"), 403), "{call}");
+            let is_usual = !has("node") && !has("administer");
+            assert_eq!(with_certificate(&short, &stranger), expected(is_usual, 403), "{call}");
+            let plain = status(&encrypted, route, None, None);
+            assert_eq!(plain, if who.is_empty() { 200 } else { 403 }, "{call}");
         }
         assert!(missing.is_empty(), "there are no such routes: {missing:?}");
+    }
+
+    /// What `guard` answers to a caller with this token and this certificate.
+    fn status(guard: &Guard, route: &Route, secret: Option<&str>, tls: Option<&Secured>) -> u16 {
+        let (method, _, needs, _) = route;
+        let mut request = Request::builder().method(method).uri("/").body(()).unwrap();
+        if let Some(secret) = secret {
+            Bearer::token(secret).unwrap().write(request.headers_mut());
+        }
+        if let Some(secured) = tls {
+            request.extensions_mut().insert(secured.clone());
+        }
+        guard.admit(*needs, &request).map_or_else(|it| it.status().as_u16(), |_| 200)
     }
 
     #[test]

@@ -15,6 +15,7 @@ use super::manual::BallotService;
 use super::response::HttpResult;
 use super::routes::Endpoint;
 use super::{App, admin, etcd, manual, page};
+use crate::http::access::Admission;
 use crate::http::link::InboundLinks;
 use crate::node::Shared;
 use crate::node::client::{KvClient, LearnerClient, ListClient, LocalLearner};
@@ -78,13 +79,16 @@ impl Services {
     ///
     /// Each future is in a box of its own size. One future for all would be as large as the
     /// largest, and each request would copy it.
+    #[expect(clippy::too_many_lines, reason = "one arm for each endpoint")]
     pub(super) fn call<'a>(
         &'a self,
         endpoint: Endpoint,
         param: &'a str,
         send: Option<&'static str>,
+        admission: &'a Admission,
         mut request: Request<Incoming>,
     ) -> Pin<Box<dyn Future<Output = HttpResult> + Send + 'a>> {
+        let scope = &admission.scope;
         match endpoint {
             Endpoint::Health => Box::pin(async move { Ok(self.admin.health().await) }),
             Endpoint::Livez => Box::pin(async move { self.admin.livez(&request).await }),
@@ -138,13 +142,17 @@ impl Services {
             }
             Endpoint::Read => Box::pin(of(self.list.as_ref()).read(request)),
             Endpoint::GetResponses => Box::pin(of(self.list.as_ref()).get_responses()),
-            Endpoint::Keys => Box::pin(async move { of(self.store.as_ref()).keys(&request).await }),
-            Endpoint::Key => Box::pin(async move { of(self.store.as_ref()).key(&request).await }),
-            Endpoint::ReadKeys => {
-                Box::pin(async move { of(self.kv.as_ref()).read_keys(&request).await })
+            Endpoint::Keys => {
+                Box::pin(async move { of(self.store.as_ref()).keys(scope, &request).await })
             }
-            Endpoint::PutKey => Box::pin(of(self.kv.as_ref()).put_key(request)),
-            Endpoint::DeleteKey => Box::pin(of(self.kv.as_ref()).delete_key(request)),
+            Endpoint::Key => {
+                Box::pin(async move { of(self.store.as_ref()).key(scope, &request).await })
+            }
+            Endpoint::ReadKeys => {
+                Box::pin(async move { of(self.kv.as_ref()).read_keys(scope, &request).await })
+            }
+            Endpoint::PutKey => Box::pin(of(self.kv.as_ref()).put_key(scope, request)),
+            Endpoint::DeleteKey => Box::pin(of(self.kv.as_ref()).delete_key(scope, request)),
             Endpoint::LookUpKeys => Box::pin(of(self.store.as_ref()).look_up_keys(request)),
             Endpoint::ScanRange => Box::pin(of(self.store.as_ref()).scan_range(request)),
             Endpoint::RecallAnswer => Box::pin(of(self.store.as_ref()).recall_answer(request)),
@@ -153,27 +161,33 @@ impl Services {
             Endpoint::SaveKeys => {
                 Box::pin(async move { of(self.store.as_ref()).save_keys(&request).await })
             }
-            Endpoint::Txn => Box::pin(of(self.kv.as_ref()).txn(request)),
+            Endpoint::Txn => Box::pin(of(self.kv.as_ref()).txn(scope, request)),
             Endpoint::RaiseRevision => Box::pin(of(self.kv.as_ref()).raise_revision(request)),
             Endpoint::KeyEvents => {
-                Box::pin(async move { of(self.kv.as_ref()).key_events(&request).await })
+                Box::pin(async move { of(self.kv.as_ref()).key_events(scope, &request).await })
             }
             Endpoint::Leases => {
-                Box::pin(async move { of(self.kv.as_ref()).leases(&request).await })
+                Box::pin(async move { of(self.kv.as_ref()).leases(scope, &request).await })
             }
             Endpoint::Lease => {
-                Box::pin(async move { of(self.kv.as_ref()).lease(param, &request).await })
+                Box::pin(async move { of(self.kv.as_ref()).lease(scope, param, &request).await })
             }
-            Endpoint::GrantLease => Box::pin(of(self.kv.as_ref()).grant_lease(request)),
+            Endpoint::GrantLease => Box::pin(of(self.kv.as_ref()).grant_lease(scope, request)),
             Endpoint::RenewLease => {
-                Box::pin(async move { of(self.kv.as_ref()).renew_lease(param, &request).await })
+                Box::pin(
+                    async move { of(self.kv.as_ref()).renew_lease(scope, param, &request).await },
+                )
             }
             Endpoint::RevokeLease => {
-                Box::pin(async move { of(self.kv.as_ref()).revoke_lease(param, &request).await })
+                Box::pin(
+                    async move { of(self.kv.as_ref()).revoke_lease(scope, param, &request).await },
+                )
             }
             Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version()))),
             Endpoint::Etcd(rpc) => {
-                Box::pin(async move { Ok(of(self.etcd.as_ref()).call(rpc, request).await) })
+                Box::pin(
+                    async move { Ok(of(self.etcd.as_ref()).call(rpc, admission, request).await) },
+                )
             }
         }
     }

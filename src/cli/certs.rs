@@ -21,6 +21,7 @@ use super::endpoint::cluster;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::{self, Config, Env, TlsMode};
+use crate::http::access::is_name;
 use crate::http::tls::pem::{Content, alternative_names};
 use crate::http::tls::{Expiry, Position};
 use crate::node::access::NamedFile;
@@ -36,9 +37,12 @@ const CA_KEY_FILE: &str = "ca.key";
 /// Each certificate is valid for these.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Makes a certificate for each node, and a CA if there is none yet.
+/// Makes a certificate for each node or for some callers, and a CA if there is none yet.
 pub(super) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     let config = cluster(args.config.as_deref(), env)?;
+    if !args.callers.is_empty() {
+        return for_callers(args, &config);
+    }
     let mut nodes = chosen(&config, &args.nodes);
     let mut kept = BTreeSet::new();
     for node in nodes.iter_mut().filter(|_| !args.forget_hosts) {
@@ -64,6 +68,40 @@ pub(super) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
         ))?;
     }
     if let Some(warning) = nodes.first().and_then(|node| ca_warning(&args.dir, node.name)) {
+        output::complain(&warning);
+    }
+    Ok(())
+}
+
+/// Makes certificates that are valid only for clients, so that none can be taken for a node's.
+fn for_callers(args: &CertsArgs, config: &Config) -> Result<(), Failure> {
+    let CertsArgs { dir, callers, days, .. } = args;
+    for name in callers {
+        if !is_name(name) {
+            let message = format!("`{name}` is not the name of a caller");
+            return Err(Failure::new(Exit::Usage, message)
+                .hint("write 1 to 63 letters, digits and any of `-_.@`"));
+        }
+        let old = text_of(dir, &format!("{name}.crt"), Content::Certificates).unwrap_or_default();
+        if name == "ca" || config.named(name).is_some() || !alternative_names(&old).is_empty() {
+            let message = format!("{name}.crt and {name}.key are the files of a node or of the CA");
+            return Err(Failure::new(Exit::Refused, message).hint("give the caller another name"));
+        }
+    }
+    let ca = authority(dir, &config.cluster.name)?;
+    for name in callers {
+        let mut params = CertificateParams::default();
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        issue(dir, name, params, *days, &ca)?;
+    }
+    output::line(&format!(
+        "{} has new certificates for {}, valid for {days} days.\n\
+         Give each caller its NAME.crt and NAME.key. The nodes need {CA_FILE} as \
+         tls.client_ca_file, unless it is their own CA.",
+        dir.display(),
+        callers.join(", ")
+    ))?;
+    if let Some(warning) = callers.first().and_then(|name| ca_warning(dir, name)) {
         output::complain(&warning);
     }
     Ok(())
@@ -117,6 +155,7 @@ pub(super) fn for_dev(dir: &Path, config: &Config) -> Result<config::Tls, Failur
         ca_file: file(CA_FILE),
         certificate_file: file("{name}.crt"),
         key_file: file("{name}.key"),
+        client_ca_file: config.tls.client_ca_file.clone(),
     })
 }
 
@@ -153,11 +192,6 @@ fn make(
             format!("no node can be called `ca`: {CA_FILE} and {CA_KEY_FILE} are the CA's");
         return Err(Failure::new(Exit::Refused, message).hint("give the node another name"));
     }
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
     let ca = authority(dir, &config.cluster.name)?;
     for Named { name, hosts: own, earlier } in nodes {
         let mut names = vec![*name];
@@ -177,22 +211,38 @@ fn make(
         }
         let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
         let mut params = CertificateParams::new(names).map_err(|error| failed(&error))?;
-        params.distinguished_name = called(name);
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        params.use_authority_key_identifier_extension = true;
-        last(&mut params, days);
-        let key = KeyPair::generate().map_err(|error| failed(&error))?;
-        let certificate = params.signed_by(&key, &ca).map_err(|error| failed(&error))?;
-        write(dir, &format!("{name}.key"), &key.serialize_pem())?;
-        write(dir, &format!("{name}.crt"), &certificate.pem())?;
+        issue(dir, name, params, days, &ca)?;
     }
     Ok(())
 }
 
+/// Writes a new key and a certificate with the common name `name`.
+fn issue(
+    dir: &Path,
+    name: &str,
+    mut params: CertificateParams,
+    days: u32,
+    ca: &Issuer<'_, KeyPair>,
+) -> Result<(), Failure> {
+    params.distinguished_name = called(name);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.use_authority_key_identifier_extension = true;
+    last(&mut params, days);
+    let key = KeyPair::generate().map_err(|error| failed(&error))?;
+    let certificate = params.signed_by(&key, ca).map_err(|error| failed(&error))?;
+    write(dir, &format!("{name}.key"), &key.serialize_pem())?;
+    write(dir, &format!("{name}.crt"), &certificate.pem())
+}
+
 /// The CA in `dir`, which is made if there is none.
 fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(dir)
+        .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
     if !dir.join(CA_FILE).exists() && !dir.join(CA_KEY_FILE).exists() {
         let mut params = CertificateParams::default();
         params.distinguished_name = called(&format!("paxosd CA of {cluster}"));

@@ -56,7 +56,7 @@ async fn follow(mut stream: Body, args: &GetArgs) -> Result<(), Failure> {
                 events.iter().map(|event| part(event.as_bytes(), pointer, &args.fields)).collect();
             bytes = parts?.into();
         }
-        if !output::bytes_if_read(&bytes)? {
+        if !output::data_if_read(&bytes)? {
             return Ok(());
         }
     }

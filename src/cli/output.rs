@@ -43,6 +43,34 @@ pub(super) fn bytes_if_read(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
+/// Writes keys or values that anybody may have stored. A file or a pipe gets them as they are.
+pub(super) fn data(data: &[u8]) -> Result<(), Failure> {
+    data_if_read(data).map(drop)
+}
+
+/// As [`data`]. Returns whether somebody still reads them.
+pub(super) fn data_if_read(data: &[u8]) -> Result<bool, Failure> {
+    if io::stdout().is_terminal() {
+        return bytes_if_read(for_terminal(data).as_bytes());
+    }
+    bytes_if_read(data)
+}
+
+/// `data` as [`printable`] text that keeps its lines and tabs. Bytes that are not UTF-8 become \x
+/// escapes.
+fn for_terminal(data: &[u8]) -> String {
+    let mut shown = String::with_capacity(data.len());
+    for chunk in data.utf8_chunks() {
+        for piece in chunk.valid().split_inclusive(['\n', '\t']) {
+            let text = piece.trim_end_matches(['\n', '\t']);
+            shown.push_str(&printable(text));
+            shown.push_str(piece.strip_prefix(text).unwrap_or_default());
+        }
+        shown.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    shown
+}
+
 /// `text` without control characters and without marks that change the direction of writing, so
 /// that a value cannot change the terminal. They become \u escapes, which mean the same in JSON.
 pub(super) fn printable(text: &str) -> Cow<'_, str> {
@@ -74,7 +102,7 @@ pub(super) fn raw(answer: Result<Reply, Failure>) -> Result<(), Failure> {
         Err(failure) => (failure.body.clone(), Some(failure)),
     };
     if let Some(body) = body {
-        bytes(&body)?;
+        data(&body)?;
         if !body.ends_with(b"\n") {
             bytes(b"\n")?;
         }
@@ -302,6 +330,12 @@ fn cut(text: &str, width: usize) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_terminal_gets_lines_and_tabs_but_no_other_control_characters() {
+        let shown = for_terminal(b"a\x1b[2J\r\n\n\t\xc3\xa4\xc2\x9b\x9b\n");
+        assert_eq!(shown, "a\\u001b[2J\\u000d\n\n\t\u{e4}\\u009b\\x9b\n");
+    }
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {

@@ -10,12 +10,15 @@ use super::args::TokenArgs;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::{Config, Env, variable};
-use crate::http::access::{NodeKeys, Tokens};
+use crate::http::access::{Entry, NodeKeys, Tokens};
+use crate::http::tls::pem::Content;
 use crate::http::{Bearer, Tls, TlsMode};
-use crate::node::access::{NamedFile, authorities, certificates};
+use crate::node::access::{NamedFile, authorities, certificates, showing};
 
 const PAXOSD_TOKEN: &str = "PAXOSD_TOKEN";
 const PAXOSD_TOKEN_FILE: &str = "PAXOSD_TOKEN_FILE";
+const PAXOSD_CERT_FILE: &str = "PAXOSD_CERT_FILE";
+const PAXOSD_KEY_FILE: &str = "PAXOSD_KEY_FILE";
 pub(super) const PAXOSD_CA_FILE: &str = "PAXOSD_CA_FILE";
 
 /// The first lines of a new file.
@@ -24,17 +27,27 @@ const HEAD: &str = "\
 # nodes follow it. `paxosd token` adds an entry; remove one, and its token is worth nothing.
 #
 # may: read (values, and the state of the nodes), write, administer
+# prefixes, read_prefixes: the only keys that the caller reaches
 ";
 
-/// Prints a new token, and adds it to the file if it gets a name.
+/// Prints a new token, and adds it to the file if it gets a name. A caller with a certificate gets
+/// only its entry.
 pub(super) fn token(args: &TokenArgs) -> Result<(), Failure> {
     // Each has 122 random bits from the operating system.
     let secret = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
     if let (Some(name), Some(file)) = (&args.name, &args.file) {
-        let may: Vec<_> = args.may.iter().map(|may| may.right()).collect();
-        add(file, &Tokens::line(name, &secret, &may))?;
+        let given = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());
+        let entry = Entry {
+            name: name.clone(),
+            sha256: args.common_name.is_none().then(|| Entry::hash_of(&secret)),
+            common_name: args.common_name.clone(),
+            may: args.may.iter().map(|may| may.right()).collect(),
+            prefixes: given(&args.prefixes),
+            read_prefixes: given(&args.read_prefixes),
+        };
+        add(file, &entry.line())?;
     }
-    output::line(&secret)
+    if args.common_name.is_some() { Ok(()) } else { output::line(&secret) }
 }
 
 /// Adds `line` to the tokens in `file`, which may not exist yet.
@@ -69,8 +82,9 @@ fn add(file: &Path, line: &str) -> Result<(), Failure> {
 /// The token that this program shows: `PAXOSD_TOKEN`, or else the text of `PAXOSD_TOKEN_FILE`. No
 /// option has it, because other users of the machine can read command lines.
 ///
-/// Without a token, it shows the key of the nodes if this user may read it. So commands work beside
-/// a node, and in its container. Only the nodes that `config` names get to see the key.
+/// Without a token or a certificate, it shows the key of the nodes if this user may read it. So
+/// commands work beside a node, and in its container. Only the nodes that `config` names get to see
+/// the key.
 pub(super) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failure> {
     let (source, token) = if let Some(token) = variable(env, PAXOSD_TOKEN) {
         (PAXOSD_TOKEN, token.to_owned())
@@ -79,6 +93,7 @@ pub(super) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failu
         let text = text.map_err(|error| Failure::new(Exit::Error, error))?;
         (PAXOSD_TOKEN_FILE, text.trim().to_owned())
     } else {
+        let config = config.filter(|_| variable(env, PAXOSD_CERT_FILE).is_none());
         return Ok(config.and_then(node_key).unwrap_or_default());
     };
     let is_one_word = !token.is_empty() && !token.contains(char::is_whitespace);
@@ -89,7 +104,8 @@ pub(super) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failu
 }
 
 /// The authorities whose nodes this program trusts: those of `PAXOSD_CA_FILE`, or else those that
-/// `config` names. Without them it does not encrypt.
+/// `config` names. Without them it does not encrypt. It shows the certificate in
+/// `PAXOSD_CERT_FILE`, if that is set.
 pub(super) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure> {
     let found = match variable(env, PAXOSD_CA_FILE) {
         Some(file) => authorities(TlsMode::Required, file)
@@ -97,8 +113,24 @@ pub(super) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure
             .map_err(|why| format!("{PAXOSD_CA_FILE}: {why}")),
         None => config.map_or(Ok(None), certificates),
     };
+    let found = found.map_err(|why| Failure::new(Exit::Error, why))?;
+    let file = |name, content| Some(NamedFile::new(name, variable(env, name)?, Some(content)));
+    let own = (file(PAXOSD_CERT_FILE, Content::Certificates), file(PAXOSD_KEY_FILE, Content::Key));
     let tls = Tls::default();
-    tls.set(found.map_err(|why| Failure::new(Exit::Error, why))?);
+    tls.set(match (found, own) {
+        (found, (None, None)) => found,
+        (Some(trusted), (Some(chain), Some(key))) => {
+            Some(showing(&trusted, &chain, &key).map_err(|why| Failure::new(Exit::Error, why))?)
+        }
+        (None, (Some(_), Some(_))) => {
+            return Err(Failure::new(Exit::Usage, format!("{PAXOSD_CERT_FILE} needs TLS"))
+                .hint(format!("name the certificate of the nodes' CA in {PAXOSD_CA_FILE}")));
+        }
+        (_, (Some(_), None) | (None, Some(_))) => {
+            let message = format!("only one of {PAXOSD_CERT_FILE} and {PAXOSD_KEY_FILE} is set");
+            return Err(Failure::new(Exit::Usage, message).hint("set both, or neither"));
+        }
+    });
     Ok(tls)
 }
 

@@ -210,6 +210,11 @@ impl Rules<'_> {
             let message = format!("there is no {missing}; TLS needs all three files");
             self.refuse(&KeyPath::top("tls"), message);
         }
+        if !is_on && !tls.client_ca_file.is_empty() {
+            let message = "callers show certificates only with TLS; write ca_file, \
+                           certificate_file and key_file too";
+            self.refuse(&KeyPath::top("tls").key("client_ca_file"), message.to_owned());
+        }
         // Then the nodes know each other by their certificates.
         let is_certain = is_on && tls.mode == TlsMode::Required;
         if !api.tokens_file.is_empty() && api.node_key_file.is_empty() && !is_certain {

@@ -332,6 +332,9 @@ section! {
         certificate_file: String = String::new(), [text], now;
         /// The file with the key of this certificate.
         key_file: String = String::new(), [text], now;
+        /// The file with the certificates of the CAs that vouch for callers. If it is set, every
+        /// caller needs a certificate from one of them, or a token.
+        client_ca_file: String = String::new(), [text], now;
     }
 }
 

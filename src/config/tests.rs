@@ -448,6 +448,8 @@ mod a_rule {
     fn wants_all_files_of_tls_or_none() {
         let error = "c.yaml:5:1: tls: there is no key_file; TLS needs all three files";
         refused("tls: {ca_file: ca.crt, certificate_file: a.crt}\n", &[error]);
+        let alone = parse(&format!("{SMALL}tls: {{client_ca_file: ca.crt}}\n"), &[]).unwrap_err();
+        assert!(alone.to_string().contains("callers show certificates only with TLS"), "{alone}");
         // Nodes that know each other by certificates need no key for tokens.
         let files = "tls: {ca_file: ca.crt, certificate_file: a.crt, key_file: a.key}\n";
         let both = format!("{SMALL}{files}api: {{tokens_file: t.yaml}}\n");

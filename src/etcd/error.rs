@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 
-use crate::kv::Refusal;
+use crate::kv::{OutOfScope, Refusal};
 
 /// The kind of an error: a status code of gRPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +116,12 @@ impl Error {
         Self::unavailable("etcdserver: request timed out")
     }
 
+    /// The caller may not do this.
+    #[must_use]
+    pub fn permission_denied() -> Self {
+        Self::new(Code::PermissionDenied, "etcdserver: permission denied")
+    }
+
     /// The request is longer than allowed.
     #[must_use]
     pub fn too_large() -> Self {
@@ -132,6 +138,12 @@ impl Error {
     #[must_use]
     pub fn to_json(&self) -> impl Serialize {
         Body { error: &self.text, message: &self.text, code: self.code.number() }
+    }
+}
+
+impl From<OutOfScope> for Error {
+    fn from(_: OutOfScope) -> Self {
+        Self::permission_denied()
     }
 }
 
@@ -161,6 +173,7 @@ impl From<Refusal> for Error {
             Refusal::AnswerTooLarge => {
                 return Self::new(Code::ResourceExhausted, refusal.to_string());
             }
+            Refusal::SharedLease => return Self::permission_denied(),
             Refusal::Malformed => return Self::invalid(refusal.to_string()),
         };
         Self::new(code, text)

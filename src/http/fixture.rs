@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -78,13 +80,13 @@ impl Server {
 }
 
 /// A CA of its own for a test.
-pub(super) struct Authority {
+pub(crate) struct Authority {
     pub(super) pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
@@ -101,6 +103,30 @@ impl Authority {
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }
 
+    /// A certificate with this common name, and these alternative names and extended key usages.
+    pub(crate) fn issue_to(
+        &self,
+        common_name: &str,
+        names: &[&str],
+        usages: &[ExtendedKeyUsagePurpose],
+    ) -> String {
+        let (certificate, _) = self.issue("replaced", |params| {
+            let names = names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+            *params = CertificateParams::new(names).unwrap();
+            params.distinguished_name.push(DnType::CommonName, common_name);
+            params.extended_key_usages = usages.to_vec();
+        });
+        certificate
+    }
+
+    /// The certificates of a node of this authority, whose callers have theirs from `callers`.
+    pub(crate) fn certify_beside(&self, callers: &Self) -> Certificates {
+        let (authorities, client_authorities) = (self.pem.clone(), Some(callers.pem.clone()));
+        let own = Some(self.issue("node", |_| {}));
+        let pem = Pem { mode: TlsMode::Required, authorities, client_authorities, own };
+        Certificates::read(pem).unwrap()
+    }
+
     /// A caller that trusts this authority and speaks these `protocols`.
     pub(super) fn client(&self, protocols: Vec<Vec<u8>>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
@@ -114,7 +140,7 @@ impl Authority {
 
     /// The certificates of a process that trusts this authority.
     pub(super) fn certify(&self, mode: TlsMode, own: Option<Shown>) -> Arc<Certificates> {
-        let pem = Pem { mode, authorities: self.pem.clone(), own };
+        let pem = Pem { mode, authorities: self.pem.clone(), client_authorities: None, own };
         Arc::new(Certificates::read(pem).unwrap())
     }
 }

@@ -50,4 +50,4 @@ pub use stream::Stream;
 pub use tls::{Certificates, Tls, TlsMode};
 
 #[cfg(test)]
-mod fixture;
+pub(crate) mod fixture;

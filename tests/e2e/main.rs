@@ -38,6 +38,7 @@ mod reload;
 mod retention;
 mod retries;
 mod revisions;
+mod rights;
 mod security;
 mod segment;
 mod sizes;

@@ -131,10 +131,34 @@ impl Reader {
             assert_eq!(self.run(&python, &["-c", &script], ""), "['x']\n", "{script}");
         }
     }
+
+    /// Adds a caller with prefixes and one with a certificate, and lets both use the keys.
+    fn add_callers(&mut self) {
+        let commands = self.blocks("### Limit a caller to prefixes", "bash");
+        let [token, as_team] = &commands[..] else { panic!("{commands:?}") };
+        let commands = self.blocks("### Callers with certificates", "bash");
+        let [certify, entry, etcdctl, paxosd] = &commands[..] else { panic!("{commands:?}") };
+        let token = self.shell(token, "");
+        self.shell(&format!("{certify}\n{entry}"), "");
+        self.configure(&self.blocks("### Callers with certificates", "yaml")[0]);
+        self.variables.retain(|(name, _)| *name != "PAXOSD_TOKEN");
+        let prints = |script: &str| self.shell(&format!("({script}) 2>&1 || true"), "");
+        self.cluster.poll("client1 knows the CA of the callers", || {
+            prints(paxosd).contains("404").then_some(())
+        });
+        let as_team = format!("PAXOSD_TOKEN={}\n{as_team}", token.trim());
+        assert_eq!(self.shell(&as_team, ""), "OK\na/colour\nblue\n");
+        let refused = prints(&as_team.replace(" a/", " b/"));
+        assert_eq!(refused.matches("Error: etcdserver: permission denied").count(), 2, "{refused}");
+        assert_eq!(self.shell(etcdctl, ""), "a/colour\nblue\n");
+        assert_eq!(self.shell(paxosd, ""), "blue\n");
+        let (without, _) = etcdctl.split_once('\\').unwrap();
+        assert!(prints(&format!("{without} get a/colour")).contains("user name is empty"));
+    }
 }
 
 #[test]
-#[ignore = "needs Python with requests"]
+#[ignore = "needs Python with requests, and etcdctl"]
 fn a_cluster_gets_tokens_and_tls_as_the_page_shows() {
     apart("it reads the log of one node");
     let mut reader = Reader::new();
@@ -184,4 +208,5 @@ fn a_cluster_gets_tokens_and_tls_as_the_page_shows() {
     reader.read_as_shown("### Call nodes with TLS");
     let status = reader.shell(&reader.blocks("### Use a token", "bash")[1], "");
     assert!(status.contains("10 of 10 nodes healthy"), "{status}");
+    reader.add_callers();
 }

@@ -71,6 +71,10 @@ pub fn text_of(config: &impl Schema) -> String {
     let mut document = serde_yaml::to_value(config).unwrap();
     // A node refuses a key without a value.
     document.as_mapping_mut().unwrap().retain(|_, value| !value.is_null());
+    // No released program knows this setting.
+    if let Some(tls) = document.get_mut("tls").and_then(serde_yaml::Value::as_mapping_mut) {
+        tls.retain(|key, value| key != "client_ca_file" || value != "");
+    }
     serde_yaml::to_string(&document).unwrap()
 }
 

@@ -1,7 +1,5 @@
 //! Serves etcd's calls for the member list, status, alarms, hashes and login.
 
-use hyper::Request;
-
 use super::{Etcd, VERSION, unexpected};
 use crate::etcd::messages::{
     AlarmAction, AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest,
@@ -9,12 +7,9 @@ use crate::etcd::messages::{
     MemberListResponse, StatusResponse,
 };
 use crate::etcd::{Code, Error};
-use crate::http::{Address, Bearer, Guard, Needs, Right};
+use crate::http::Address;
 use crate::kv::{Lookup, LookupContent};
 use crate::types::{Revision, Role};
-
-/// Any right, to find out whether a token exists.
-const ANY: Needs = Needs::OneOf(&[Right::Read, Right::Write, Right::Administer]);
 
 /// An empty database is not empty either. Programs divide by its size.
 const EMPTY_BYTES: u64 = 4096;
@@ -96,17 +91,14 @@ impl Etcd {
         request: &AuthenticateRequest,
     ) -> Result<AuthenticateResponse, Error> {
         let guard = self.service.shared.access.guard();
-        if !guard.is_on() {
-            let text = "etcdserver: authentication is not enabled";
-            return Err(Error::new(Code::FailedPrecondition, text));
+        if !guard.is_on() || !guard.knows(&request.password) {
+            return Err(if guard.tokens.is_some() {
+                Error::invalid("etcdserver: authentication failed, invalid user ID or password")
+            } else {
+                // Clients go on without a token then, and may have a certificate.
+                Error::new(Code::FailedPrecondition, "etcdserver: authentication is not enabled")
+            });
         }
-        let wrong =
-            || Error::invalid("etcdserver: authentication failed, invalid user ID or password");
-        let mut call = Request::new(());
-        Bearer::token(&request.password).ok_or_else(wrong)?.write(call.headers_mut());
-        // The token alone counts here. Every call that uses it must be encrypted again.
-        let guard = Guard { needs_tls: false, ..(*guard).clone() };
-        guard.admit(ANY, &call).map_err(|_| wrong())?;
         let header = self.member().header(Revision::ZERO);
         Ok(AuthenticateResponse { header, token: request.password.clone() })
     }

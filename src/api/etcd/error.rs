@@ -4,6 +4,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::{Response, StatusCode};
 
 use super::format::Format;
+use crate::api::revocation::REVOKED;
 use crate::etcd::{Code, Error};
 use crate::http::{Body, Problem};
 use crate::node::client::{CallError, Rejection};
@@ -51,6 +52,8 @@ pub(super) fn too_many_requests() -> Error {
 /// The answer to a call that was refused before anybody looked at its message.
 pub(in crate::api) fn refused(headers: &HeaderMap, problem: &Problem) -> Response<Body> {
     let error = match error_of(problem) {
+        // As in etcd, for a common name that is no user.
+        _ if problem.error() == "Unknown certificate" => Error::permission_denied(),
         // Clients log in then.
         Error { code: Code::Unauthenticated, .. } if !headers.contains_key(AUTHORIZATION) => {
             Error::invalid("etcdserver: user name is empty")
@@ -66,6 +69,11 @@ pub(in crate::api) fn refused(headers: &HeaderMap, problem: &Problem) -> Respons
     Format::of(headers).refuse(&error)
 }
 
+/// The answer to a call that was given up because its caller has lost the right to make it.
+pub(in crate::api) fn revoked(format: Format) -> Response<Body> {
+    format.refuse(&Error::unavailable(REVOKED))
+}
+
 /// The error for a request that HTTP itself refuses: for its token, or for its body.
 pub(super) fn error_of(problem: &Problem) -> Error {
     let text = || problem.to_string();
@@ -73,9 +81,7 @@ pub(super) fn error_of(problem: &Problem) -> Error {
         StatusCode::UNAUTHORIZED => {
             Error::new(Code::Unauthenticated, "etcdserver: invalid auth token")
         }
-        StatusCode::FORBIDDEN => {
-            Error::new(Code::PermissionDenied, "etcdserver: permission denied")
-        }
+        StatusCode::FORBIDDEN => Error::permission_denied(),
         StatusCode::PAYLOAD_TOO_LARGE => Error::too_large(),
         StatusCode::TOO_MANY_REQUESTS => too_many_requests(),
         StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => Error::timed_out(),

@@ -28,7 +28,7 @@ const USUAL_BYTES: usize = 512;
 
 /// How a caller writes messages. The answer is written in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
+pub(in crate::api) enum Format {
     /// One JSON object for each message.
     Json,
     /// Protobuf, as gRPC frames it.
@@ -37,7 +37,7 @@ pub(super) enum Format {
 
 impl Format {
     /// The format that the headers of a request declare.
-    pub(super) fn of(headers: &HeaderMap) -> Self {
+    pub(in crate::api) fn of(headers: &HeaderMap) -> Self {
         if grpc::is_declared(headers) { Self::Grpc } else { Self::Json }
     }
 

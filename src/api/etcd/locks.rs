@@ -221,6 +221,8 @@ impl Etcd {
         lease: i64,
         value: Option<Bytes>,
     ) -> Result<(Waiter, Revision), Error> {
+        // First, so that a refused caller gets no lease.
+        self.scope.check_write(&KeyRange::prefix(queue_prefix(name)))?;
         // In a task of its own: if the caller goes meanwhile, the key is written all the same, and
         // somebody must delete it.
         let entering = self.clone().enqueue(name.clone(), lease, value);
@@ -306,6 +308,7 @@ impl Etcd {
     /// queue blocks all others for as long as its lease is renewed.
     async fn insist_on(self, change: Change) {
         let closing = &self.service.shared.closing;
+        let Ok(change) = self.scope.confine(change) else { return };
         for _ in 0..LEAVE_ATTEMPTS_MAX {
             let changed = self.service.kv.change(change.clone(), self.timeout()).await;
             let has_failed = !matches!(changed, Ok(_) | Err(CallError::Refused(_)));

@@ -26,14 +26,16 @@ use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::error::error_of;
-pub(super) use self::error::refused;
-use self::format::{Answers, Format, Requests};
+pub(super) use self::error::{refused, revoked};
+pub(super) use self::format::Format;
+use self::format::{Answers, Requests};
 use self::terms::{Terms, is_write};
 use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
+use crate::http::access::Admission;
 use crate::http::body::{check_json, json_bytes, read};
-use crate::http::{Body, BodyLimit, MayWait, Needs, PollOnWake, Right, grpc};
-use crate::kv::{Content, KeyRange, Lookup, LookupResult, Range, Request as Change};
+use crate::http::{Body, BodyLimit, MayWait, PollOnWake, grpc};
+use crate::kv::{Content, KeyRange, Lookup, LookupResult, Range, Request as Change, Scope};
 use crate::node::Shared;
 use crate::node::client::{Changed, KvClient};
 use crate::types::Revision;
@@ -89,6 +91,7 @@ impl EtcdService {
     pub(super) async fn call(
         self: &Arc<Self>,
         rpc: Rpc,
+        admission: &Admission,
         request: Request<Incoming>,
     ) -> Response<Body> {
         let format = Format::of(request.headers());
@@ -96,12 +99,11 @@ impl EtcdService {
             Ok(terms) => terms,
             Err(error) => return format.refuse(&error),
         };
-        let guard = self.shared.access.guard();
-        let may = |right| guard.admit(Needs::OneOf(right), &request).is_ok();
-        let (may_read, may_write) = (may(&[Right::Read]), may(&[Right::Write]));
+        let (may_read, may_write) = (admission.may_read, admission.may_write);
+        let scope = admission.scope.clone();
         // Locks write again after their caller has gone, so its deadline does not count for them.
         let write_terms = is_write(rpc).then_some(terms);
-        let etcd = Etcd { service: self.clone(), may_read, may_write, write_terms };
+        let etcd = Etcd { service: self.clone(), may_read, may_write, scope, write_terms };
         let answer = tokio::select! {
             biased;
             answer = etcd.call(rpc, format, terms, request) => answer,
@@ -118,6 +120,8 @@ struct Etcd {
     /// What the caller may do.
     may_read: bool,
     may_write: bool,
+    /// The keys that it reaches. Every change, lookup, range and watch is checked against them.
+    scope: Scope,
     /// The terms of the call, if it is a single write.
     write_terms: Option<Terms>,
 }
@@ -228,7 +232,7 @@ impl Etcd {
     /// Refuses a call that reads or writes more than its caller may.
     fn check_rights(&self, reads: bool, writes: bool) -> Result<(), Error> {
         if reads && !self.may_read || writes && !self.may_write {
-            return Err(Error::new(Code::PermissionDenied, "etcdserver: permission denied"));
+            return Err(Error::permission_denied());
         }
         Ok(())
     }
@@ -298,18 +302,22 @@ impl Etcd {
     async fn change(&self, change: Change) -> Result<Changed, Error> {
         let left = self.write_terms.as_ref().and_then(Terms::time_left);
         let timeout = left.unwrap_or(Duration::MAX).saturating_add(GRACE).min(self.timeout());
-        Ok(self.service.kv.change(change, timeout).await?)
+        Ok(self.service.kv.change(self.scope.confine(change)?, timeout).await?)
     }
 
     async fn look_up(&self, lookup: Lookup, is_linearizable: bool) -> Result<LookupResult, Error> {
-        Ok(self.service.kv.look_up(&lookup, is_linearizable, self.timeout()).await?)
+        self.scope.check_lookup(&lookup)?;
+        let found = self.service.kv.look_up(&lookup, is_linearizable, self.timeout()).await?;
+        self.scope.check_found(&found.content)?;
+        Ok(found)
     }
 
     /// The revision of the keys. It may be a little late.
     async fn revision(&self) -> Result<Revision, Error> {
         let first = KeyRange::One(Bytes::from_static(&[0]));
         let count = Range { content: Content::Count, ..Range::of(first) };
-        Ok(self.look_up(Lookup::Range(count), false).await?.revision)
+        // The key may be outside of the caller's scope, but only the revision is used.
+        Ok(self.service.kv.look_up(&Lookup::Range(count), false, self.timeout()).await?.revision)
     }
 }
 

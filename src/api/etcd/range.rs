@@ -15,7 +15,7 @@ use crate::etcd::ranges::{
 };
 use crate::http::body::{BodyError, BodySender, JSON};
 use crate::http::{Body, PollOnWake, grpc};
-use crate::kv::{Entry, RangeAnswer};
+use crate::kv::{Entry, Range, RangeAnswer};
 use crate::node::client::{Parts, RangeRead, permit_for};
 
 /// A JSON answer of up to this size in protobuf is sent in one piece, which `?pretty` needs.
@@ -72,7 +72,9 @@ impl Etcd {
 
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {
         let is_linearizable = !request.serializable;
-        Ok(self.service.kv.range(request.try_into()?, is_linearizable, self.timeout()).await?)
+        let range = Range::try_from(request)?;
+        self.scope.check_read(&range.keys)?;
+        Ok(self.service.kv.range(range, is_linearizable, self.timeout()).await?)
     }
 
     async fn long_range(

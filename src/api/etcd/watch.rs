@@ -31,6 +31,9 @@ const NO_WATCH: i64 = -1;
 /// With so many unanswered requests for watches, the stream takes no more.
 const UNANSWERED_MAX: usize = 1024;
 
+/// What etcd says about a watch of keys that the caller may not read.
+const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+
 /// A watch, as its caller knows it.
 #[derive(Clone, Copy)]
 struct Open {
@@ -174,6 +177,7 @@ impl Stream {
     /// Asks for a watch, or returns why it is refused.
     fn begin(&mut self, request: &WatchCreateRequest) -> Result<(), String> {
         let watch = etcd::watch(request)?;
+        self.etcd.scope.check_read(&watch.keys).map_err(|_| DENIED)?;
         if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }

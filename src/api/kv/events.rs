@@ -6,16 +6,16 @@ use hyper::Request;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 
-use super::KvService;
 use super::event_text::EventText;
 use super::json::decoded;
+use super::{KvService, allowed};
 use crate::api::problem::RETRY;
 use crate::api::request::timeout_of;
 use crate::api::response::HttpResult;
 use crate::budget::hold;
 use crate::http::body::BodySender;
 use crate::http::{Body, MayWait, Problem, Query, sse};
-use crate::kv::{KeyRange, Watch};
+use crate::kv::{KeyRange, Scope, Watch};
 use crate::node::Shared;
 use crate::node::client::{Batch, WatchStream};
 use crate::types::Revision;
@@ -33,7 +33,11 @@ const PROGRESS_MS: (u64, u64) = (250, 15_000);
 
 impl KvService {
     /// Streams the changes of one key, of all keys with a prefix, or of all keys.
-    pub(in crate::api) async fn key_events(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn key_events(
+        &self,
+        scope: &Scope,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
         let query = Query::of(request.uri());
         let option = |name| query.get(name).map(decoded);
         let keys = match (option("key"), option("prefix")) {
@@ -45,6 +49,7 @@ impl KvService {
                     .hint("write key=KEY or prefix=TEXT, or neither to watch all keys"));
             }
         };
+        allowed(scope, |it| it.check_read(&keys))?;
         let resumed = sse::last_event_id(request.headers()).map(|last| last.saturating_add(1));
         let from = resumed.or(query.parse("from")?).map(Revision::new);
         let timeout = timeout_of(&self.shared, query)?;

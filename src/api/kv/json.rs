@@ -8,15 +8,27 @@ use hyper::{Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
+use super::allowed;
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Problem, Query};
-use crate::kv::{Entry, Head, KeyRange, LeaseId, Range, RangeAnswer};
+use crate::kv::{Entry, Head, KeyRange, LeaseId, Range, RangeAnswer, Scope};
 use crate::types::Revision;
 
 /// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
 pub(in crate::api) fn key_in(uri: &Uri) -> Bytes {
     decoded(uri.path().strip_prefix("/keys/").unwrap_or_default())
+}
+
+/// Checks that the caller may read what a `GET` of `uri` asks for: one key, or a prefix.
+pub(super) fn check_read(scope: &Scope, uri: &Uri) -> Result<(), Problem> {
+    if !scope.is_limited() {
+        return Ok(());
+    }
+    let key = key_in(uri);
+    let prefix = || decoded(Query::of(uri).get("prefix").unwrap_or_default());
+    let keys = if key.is_empty() { KeyRange::prefix(prefix()) } else { KeyRange::One(key) };
+    allowed(scope, |it| it.check_read(&keys))
 }
 
 /// The bytes that a part of a URL stands for.

@@ -7,8 +7,8 @@ use hyper::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::KvService;
 use super::json::name;
+use super::{KvService, allowed};
 use crate::api::problem::RETRY;
 use crate::api::request::{is_linearizable, json_body, timeout_of};
 use crate::api::response::HttpResult;
@@ -16,7 +16,7 @@ use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
 use crate::kv;
 use crate::kv::{
-    Grant, LeaseId, LeaseStatus, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
+    Grant, LeaseId, LeaseStatus, Lookup, LookupContent, Refusal, Request as Change, Scope, told_ttl,
 };
 use crate::node::client::CallError;
 use crate::paxos::state_machine::Outcome;
@@ -33,7 +33,11 @@ struct GrantBody {
 
 impl KvService {
     /// Creates a lease.
-    pub(in crate::api) async fn grant_lease(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn grant_lease(
+        &self,
+        scope: &Scope,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
         let received = self.shared.clock.uptime();
         let GrantBody { ttl } = parse_json(&json_body(&self.shared, &mut request).await?)?;
         if ttl == 0 {
@@ -42,32 +46,43 @@ impl KvService {
         }
         let id = i64::try_from(self.shared.random_u64() % (ID_END - 1) + 1).ok();
         let lease = id.and_then(LeaseId::new).expect("the number is positive");
-        let grant = Change::Grant(Grant { lease, ttl });
+        let grant = allowed(scope, |it| it.confine(Change::Grant(Grant { lease, ttl })))?;
         self.hold(lease, grant, received, &request).await
     }
 
     /// Renews a lease.
     pub(in crate::api) async fn renew_lease(
         &self,
+        scope: &Scope,
         id: &str,
         request: &Request<Incoming>,
     ) -> HttpResult {
         let received = self.shared.clock.uptime();
         let lease = lease_in(id)?;
-        self.hold(lease, Change::Renew(lease), received, request).await
+        let renewal = allowed(scope, |it| it.confine(Change::Renew(lease)))?;
+        self.hold(lease, renewal, received, request).await
     }
 
     /// Shows a lease with its keys.
-    pub(in crate::api) async fn lease(&self, id: &str, request: &Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn lease(
+        &self,
+        scope: &Scope,
+        id: &str,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
         let lease = lease_in(id)?;
-        let found = self.look_at(&Lookup::Lease(lease), request).await?;
+        let found = self.look_at(scope, &Lookup::Lease(lease), request).await?;
         let LookupContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
         Ok(json_answer(StatusCode::OK, &described(lease, &status)))
     }
 
     /// Lists the ids of all leases.
-    pub(in crate::api) async fn leases(&self, request: &Request<Incoming>) -> HttpResult {
-        let found = self.look_at(&Lookup::Leases, request).await?;
+    pub(in crate::api) async fn leases(
+        &self,
+        scope: &Scope,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
+        let found = self.look_at(scope, &Lookup::Leases, request).await?;
         let ids = if let LookupContent::Leases(ids) = found { ids } else { Vec::new() };
         let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
         Ok(json_answer(StatusCode::OK, &json!({ "leases": ids })))
@@ -76,12 +91,14 @@ impl KvService {
     /// Ends a lease, and deletes its keys.
     pub(in crate::api) async fn revoke_lease(
         &self,
+        scope: &Scope,
         id: &str,
         request: &Request<Incoming>,
     ) -> HttpResult {
         let lease = lease_in(id)?;
         let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
-        match self.kv.change(Change::Revoke(lease), timeout).await {
+        let revocation = allowed(scope, |it| it.confine(Change::Revoke(lease)))?;
+        match self.kv.change(revocation, timeout).await {
             Ok(changed) => {
                 let revision = changed.after.get();
                 Ok(json_answer(StatusCode::OK, &json!({ "revision": revision })))
@@ -119,12 +136,16 @@ impl KvService {
 
     async fn look_at(
         &self,
+        scope: &Scope,
         lookup: &Lookup,
         request: &Request<Incoming>,
     ) -> Result<LookupContent, Problem> {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
-        Ok(self.kv.look_up(lookup, is_linearizable(query)?, timeout).await?.content)
+        allowed(scope, |it| it.check_lookup(lookup))?;
+        let found = self.kv.look_up(lookup, is_linearizable(query)?, timeout).await?.content;
+        allowed(scope, |it| it.check_found(&found))?;
+        Ok(found)
     }
 }
 

@@ -16,6 +16,9 @@ mod writes;
 
 use std::sync::Arc;
 
+use crate::http::Problem;
+use crate::http::access::out_of_scope;
+use crate::kv::{OutOfScope, Scope};
 use crate::node::Shared;
 use crate::node::client::{KvClient, LearnerClient, LocalLearner};
 
@@ -44,4 +47,12 @@ impl StoreService {
     pub(super) const fn new(shared: Arc<Shared>, learner: LocalLearner) -> Self {
         Self { shared, learner }
     }
+}
+
+/// The result of a `check` of the caller's `scope`, with a refusal as 403.
+fn allowed<T>(
+    scope: &Scope,
+    check: impl FnOnce(&Scope) -> Result<T, OutOfScope>,
+) -> Result<T, Problem> {
+    check(scope).map_err(|why| out_of_scope(scope, why))
 }

@@ -7,16 +7,21 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 
 use super::KvService;
-use super::json::{key_in, one, range_of};
+use super::json::{check_read, key_in, one, range_of};
 use crate::api::request::{is_linearizable, timeout_of};
 use crate::api::response::{HttpResult, served_by};
 use crate::http::{Body, Problem, Query};
-use crate::kv::{Lookup, LookupContent, LookupResult};
+use crate::kv::{Lookup, LookupContent, LookupResult, Scope};
 use crate::node::client::UseHttp;
 
 impl KvService {
     /// One key goes over a link if it can. All else goes over HTTP: learners have the same paths.
-    pub(in crate::api) async fn read_keys(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn read_keys(
+        &self,
+        scope: &Scope,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
+        check_read(scope, request.uri())?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
         let use_http = match self.read_over_link(key_in(request.uri()), query, timeout).await {

@@ -5,14 +5,14 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 
-use super::StoreService;
-use super::json::{decoded, key_in, list, one, range_of};
+use super::json::{check_read, decoded, key_in, list, one, range_of};
+use super::{StoreService, allowed};
 use crate::api::problem::refused;
 use crate::api::request::{is_linearizable, timeout_of};
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
-use crate::kv::{Entry, KeyRange, Refusal, Store};
+use crate::kv::{Entry, KeyRange, Refusal, Scope, Store};
 use crate::types::Revision;
 
 /// Keys of one answer, unless asked for fewer or more.
@@ -26,14 +26,23 @@ const PAGE_BYTES: usize = 4 << 20;
 
 impl StoreService {
     /// One key.
-    pub(in crate::api) async fn key(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn key(
+        &self,
+        scope: &Scope,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
+        check_read(scope, request.uri())?;
         let (key, query) = (key_in(request.uri()), Query::of(request.uri()));
         let store = self.store(query).await?;
         one(&key, &store.range(&range_of(key.clone(), query)?).map_err(refused)?)
     }
 
     /// The keys with a prefix, a page of them.
-    pub(in crate::api) async fn keys(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn keys(
+        &self,
+        scope: &Scope,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
         let query = Query::of(request.uri());
         let with_values = query.flag("values", true)?;
         let limit = query.parse("limit")?.unwrap_or(KEYS_DEFAULT);
@@ -43,6 +52,7 @@ impl StoreService {
         }
         let option = |name| decoded(query.get(name).unwrap_or_default());
         let keys = following(&option("after"), option("prefix"));
+        allowed(scope, |it| it.check_read(&KeyRange::prefix(option("prefix"))))?;
         let at = query.parse("revision")?.map(Revision::new);
         let store = self.store(query).await?;
         let read = move || {

@@ -6,8 +6,8 @@ use hyper::header::{HeaderMap, IF_MATCH, IF_NONE_MATCH};
 use hyper::{Request, StatusCode};
 use serde_json::json;
 
-use super::KvService;
 use super::json::{key_in, no_key, with_etag};
+use super::{KvService, allowed};
 use crate::api::request::{any_body, timeout_of};
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
@@ -15,30 +15,38 @@ use crate::http::{Problem, Query};
 use crate::kv;
 use crate::kv::{
     Attach, Compare, Content, Delete, DeleteAnswer, KeyRange, LeaseId, Op, OpAnswer, Put, Range,
-    Relation, Target, Txn, TxnAnswer,
+    Relation, Scope, Target, Txn, TxnAnswer,
 };
 use crate::node::client::Changed;
 use crate::types::Revision;
 
 impl KvService {
     /// Writes a key. The body is its value, as it is. With `lease`, the key belongs to a lease.
-    pub(in crate::api) async fn put_key(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn put_key(
+        &self,
+        scope: &Scope,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
         let key = key_in(request.uri());
         let lease = Query::of(request.uri()).parse("lease")?.and_then(LeaseId::new);
         let value = any_body(&self.shared, &mut request).await?;
         let lease = lease.map_or(Attach::None, Attach::To);
         let put = Op::Put(Put { lease, ..Put::new(key.clone(), value) });
-        let (_, revision) = self.change_key(&request, &key, put).await?;
+        let (_, revision) = self.change_key(scope, &request, &key, put).await?;
         let response = json_answer(StatusCode::OK, &json!({ "revision": revision.get() }));
         Ok(with_etag(response, revision))
     }
 
     /// Deletes a key.
-    pub(in crate::api) async fn delete_key(&self, request: Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn delete_key(
+        &self,
+        scope: &Scope,
+        request: Request<Incoming>,
+    ) -> HttpResult {
         let key = key_in(request.uri());
         let keys = KeyRange::One(key.clone());
         let delete = Op::Delete(Delete { keys, returns_previous: false });
-        let (answer, revision) = self.change_key(&request, &key, delete).await?;
+        let (answer, revision) = self.change_key(scope, &request, &key, delete).await?;
         if let Some(OpAnswer::Delete(DeleteAnswer { count: 0, .. })) = answer {
             return Err(no_key(&key));
         }
@@ -49,6 +57,7 @@ impl KvService {
     /// lost, and the revision after it.
     async fn change_key(
         &self,
+        scope: &Scope,
         request: &Request<Incoming>,
         key: &Bytes,
         op: Op,
@@ -58,7 +67,8 @@ impl KvService {
         let read = Range { content: Content::Keys, ..Range::of(KeyRange::One(key.clone())) };
         let txn = Txn { compares, then: vec![op], or_else: vec![Op::Range(read)] };
         let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
-        let changed = self.kv.change(kv::Request::Txn(txn), timeout).await?;
+        let change = allowed(scope, |it| it.confine(kv::Request::Txn(txn)))?;
+        let changed = self.kv.change(change, timeout).await?;
         let Changed { answer, before, after } = changed;
         let (succeeded, mut answers) = match answer {
             Some(kv::Answer::Txn(TxnAnswer { succeeded, answers })) => (succeeded, answers),

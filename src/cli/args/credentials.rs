@@ -19,6 +19,15 @@ pub struct TokenArgs {
     /// the token, not the token itself.
     #[arg(long, value_name = "FILE", requires = "name")]
     pub file: Option<PathBuf>,
+    /// Limit the caller to the keys that begin with PREFIX. May be given more than once.
+    #[arg(long = "prefix", value_name = "PREFIX", requires = "name")]
+    pub prefixes: Vec<String>,
+    /// Like --prefix, but the caller may only read these keys.
+    #[arg(long = "read-prefix", value_name = "PREFIX", requires = "name")]
+    pub read_prefixes: Vec<String>,
+    /// Make no token. The caller shows a certificate with this common name instead.
+    #[arg(long, value_name = "NAME", requires = "name")]
+    pub common_name: Option<String>,
 }
 
 /// Which certificates to make.
@@ -34,7 +43,15 @@ pub struct CertsArgs {
     /// Make only the certificates of these nodes. They need not be in the configuration.
     #[arg(long = "node", value_name = "NAME,NAME", value_delimiter = ',')]
     pub nodes: Vec<String>,
-    /// For how many days the certificates of the nodes are valid.
+    /// Make certificates for callers with these common names, and none for nodes.
+    #[arg(
+        long = "caller",
+        value_name = "NAME,NAME",
+        value_delimiter = ',',
+        conflicts_with_all = ["nodes", "hosts", "forget_hosts"]
+    )]
+    pub callers: Vec<String>,
+    /// For how many days the certificates are valid.
     #[arg(
         long,
         value_name = "N",

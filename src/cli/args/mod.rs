@@ -236,14 +236,17 @@ pub enum Verb {
     /// Other commands show the token in `PAXOSD_TOKEN`, or in the file `PAXOSD_TOKEN_FILE`.
     #[command(after_help = example!(
         "paxosd token orders --may read,write --file tokens.yaml"
+        "paxosd token team-a --may read,write --prefix a/ --file tokens.yaml"
         "paxosd token > node.key    # a key that all nodes have"
     ))]
     Token(TokenArgs),
-    /// Make a certificate for each node, and a CA that vouches for them.
+    /// Make certificates for the nodes or for callers, and a CA that vouches for them.
     ///
-    /// If the directory has a CA, it is used again. So this also renews the certificates.
+    /// If the directory has a CA, it is used again. So this also renews the certificates. Other
+    /// commands show the certificate in `PAXOSD_CERT_FILE`, with the key in `PAXOSD_KEY_FILE`.
     #[command(after_help = example!(
         "paxosd certs tls --config config/cluster.yaml"
+        "paxosd certs callers --caller orders"
     ))]
     Certs(CertsArgs),
     /// Run one node of a cluster, or all nodes of a machine, until SIGTERM or SIGINT.

@@ -41,7 +41,7 @@ pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
     let mut stream = Stream::open(&nodes, &args).await?;
     if args.file == Path::new(STANDARD) {
         while let Some(bytes) = stream.next().await? {
-            output::bytes(&bytes)?;
+            output::data(&bytes)?;
         }
         return Ok(());
     }

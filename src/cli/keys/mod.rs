@@ -87,7 +87,7 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             if found.value.is_some() && !value.ends_with(b"\n") {
                 value.push(b'\n');
             }
-            output::bytes(&value)
+            output::data(&value)
         }
         KeysOrder::List { prefix, limit, stale, gateways } => {
             let mut nodes = nodes(&gateways, env).await?;

@@ -95,7 +95,7 @@ async fn print(mut stream: Events, next: &mut u64, format: Format) -> Result<boo
                 Format::Json => format!("{event}\n"),
                 Format::Text => lines(&changes.changes)?,
             };
-            if !output::bytes_if_read(text.as_bytes())? {
+            if !output::data_if_read(text.as_bytes())? {
                 return Ok(false);
             }
             *next = changes.revision + 1;

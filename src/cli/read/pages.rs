@@ -137,7 +137,7 @@ impl<'a> Pages<'a> {
                 Format::Text => {
                     output::bytes_if_read(page.lines(self.printer.numbered)?.as_bytes())?
                 }
-                Format::Json => output::bytes_if_read(&[body.trim_ascii_end(), b"\n"].concat())?,
+                Format::Json => output::data_if_read(&[body.trim_ascii_end(), b"\n"].concat())?,
             };
             if !goes_on || (next == self.next && !self.args.follow) {
                 return Ok(());

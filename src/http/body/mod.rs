@@ -2,6 +2,7 @@
 
 mod channel;
 mod collect;
+mod interrupt;
 mod json;
 mod request;
 mod response;
@@ -22,6 +23,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::channel::BodyReceiver;
 pub use self::channel::{BodySender, ReaderGone};
 pub(super) use self::collect::{CollectError, collect};
+pub use self::interrupt::Interrupter;
+use self::interrupt::Interruptible;
 pub use self::json::{
     JSON, NDJSON, check_json, is_ndjson, json, json_bytes, parse_json, pretty, with_ok,
 };
@@ -51,6 +54,7 @@ enum Kind {
     Channel(BodyReceiver, #[expect(dead_code, reason = "it acts when it is dropped")] DropGuard),
     Relay(Relay),
     Events(EventStream),
+    Interruptible(Interruptible),
 }
 
 /// Another node's answer, passed on as it arrives.
@@ -147,6 +151,7 @@ impl HttpBody for Body {
             Kind::Events(events) => {
                 events.poll_next(cx).map(|chunk| chunk.map(|c| Ok(Frame::data(c))))
             }
+            Kind::Interruptible(body) => body.poll_frame(cx),
         }
     }
 
@@ -156,7 +161,7 @@ impl HttpBody for Body {
             Kind::Trailed(_, trailers) => trailers.is_none(),
 
             Kind::Relay(relay) => relay.body.is_end_stream(),
-            Kind::Channel(..) | Kind::Events(_) => false,
+            Kind::Channel(..) | Kind::Events(_) | Kind::Interruptible(_) => false,
         }
     }
 
@@ -165,7 +170,9 @@ impl HttpBody for Body {
             Kind::Full(body) | Kind::Counted(body) => body.size_hint(),
 
             Kind::Relay(relay) => relay.body.size_hint(),
-            Kind::Channel(..) | Kind::Events(_) | Kind::Trailed(..) => SizeHint::default(),
+            Kind::Channel(..) | Kind::Events(_) | Kind::Trailed(..) | Kind::Interruptible(_) => {
+                SizeHint::default()
+            }
         }
     }
 }

@@ -20,7 +20,11 @@ pub(super) fn within(
 ) -> Response<Body> {
     let bytes = match &response.body().0 {
         Kind::Full(body) | Kind::Trailed(body, _) => body.size_hint().exact().unwrap_or(0),
-        Kind::Counted(_) | Kind::Channel(..) | Kind::Relay(_) | Kind::Events(_) => 0,
+        Kind::Counted(_)
+        | Kind::Channel(..)
+        | Kind::Relay(_)
+        | Kind::Events(_)
+        | Kind::Interruptible(_) => 0,
     };
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     if bytes <= UNCOUNTED_BYTES_MAX {

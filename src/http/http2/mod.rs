@@ -34,7 +34,7 @@ use super::server::{
     Activity, Answering, ServerLimits, Service, Wire, drain, record_tls, too_many_connections,
 };
 use super::stream::Stream;
-use super::tls::Tls;
+use super::tls::{Secured, Tls};
 
 /// How a caller who does not begin with TLS asks for HTTP/2. No other method begins so.
 pub(super) const PREFACE: &[u8] = b"PRI";
@@ -98,6 +98,8 @@ pub(super) struct Http2 {
     pub(super) tracker: TaskTracker,
     /// The certificates that count.
     pub(super) tls: Tls,
+    /// With TLS, what is known about the caller.
+    pub(super) secured: Option<Secured>,
     /// Whether callers without TLS were served when it opened.
     pub(super) is_plain_allowed: bool,
 }
@@ -105,9 +107,16 @@ pub(super) struct Http2 {
 impl Http2 {
     /// Serves a connection until it ends. One that `is_served` has a slot; others get a 503.
     pub(super) async fn serve<S: Service>(self, stream: Stream, service: Arc<S>, is_served: bool) {
-        let Self { activity, limits, idle_timeout, shutdown, tracker, tls, is_plain_allowed } =
-            self;
-        let secured = stream.secured();
+        let Self {
+            activity,
+            limits,
+            idle_timeout,
+            shutdown,
+            tracker,
+            tls,
+            secured,
+            is_plain_allowed,
+        } = self;
         let unread = Unread::default();
         let (its, parts, shown) = (activity.clone(), unread.clone(), secured.clone());
         // Cancelled when a caller without a slot has its answer.

@@ -390,7 +390,7 @@ async fn a_link_ends_when_the_authority_of_either_side_is_removed() {
     let (old, new) = (Authority::new(), Authority::new());
     let both = |authority: &Authority, name| {
         let (authorities, own) = (old.pem.clone() + &new.pem, Some(authority.issue(name, |_| {})));
-        let pem = Pem { mode: TlsMode::Required, authorities, own };
+        let pem = Pem { mode: TlsMode::Required, authorities, client_authorities: None, own };
         Some(Arc::new(Certificates::read(pem).unwrap()))
     };
     let node = async |number, authority, name| {

@@ -77,7 +77,7 @@ impl<S: Service> Connection<S> {
             opened = open(stream, certificates.as_deref(), &activity, timeout) => opened,
         };
         let Some((stream, is_http2)) = opened else { return };
-        let secured = stream.secured();
+        let secured = certificates.as_ref().and_then(|it| it.caller_on(&stream));
         if is_http2 {
             let connection = Http2 {
                 activity,
@@ -86,6 +86,7 @@ impl<S: Service> Connection<S> {
                 shutdown,
                 tracker,
                 tls,
+                secured,
                 is_plain_allowed,
             };
             return connection.serve(stream, service, is_served).await;

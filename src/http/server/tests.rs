@@ -384,7 +384,13 @@ async fn connections_end_when_the_authority_of_the_caller_is_removed() {
     let certified = |authorities: String| {
         let own = Some(new.issue("node", |_| {}));
         Some(Arc::new(
-            Certificates::read(Pem { mode: TlsMode::Required, authorities, own }).unwrap(),
+            Certificates::read(Pem {
+                mode: TlsMode::Required,
+                authorities,
+                client_authorities: None,
+                own,
+            })
+            .unwrap(),
         ))
     };
     let tls = Tls::default();
@@ -393,7 +399,12 @@ async fn connections_end_when_the_authority_of_the_caller_is_removed() {
     let server = Server::start(Encrypted(tls.clone(), answer)).await;
     let open = async |authority: &Authority| {
         let own = Some(authority.issue("other", |_| {}));
-        let pem = Pem { mode: TlsMode::Required, authorities: new.pem.clone(), own };
+        let pem = Pem {
+            mode: TlsMode::Required,
+            authorities: new.pem.clone(),
+            client_authorities: None,
+            own,
+        };
         let tls = using(&Arc::new(Certificates::read(pem).unwrap()));
         let to = &server.address;
         let mut raw =

@@ -1,8 +1,10 @@
 //! TLS: the certificate that this process shows, and whom it trusts.
 //!
+//! - `certificate` finds out whose certificate a peer has shown.
 //! - `expiry` finds out when a chain stops working.
 //! - [`pem`] explains what is wrong with a file.
 
+mod certificate;
 mod expiry;
 pub mod pem;
 
@@ -12,7 +14,7 @@ use std::fmt;
 use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use hyper::http::uri::Scheme;
 use rustls::client::danger::ServerCertVerifier;
@@ -21,19 +23,19 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{AlertDescription, CertificateError, ClientConfig, ServerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, warn};
-use x509_parser::extensions::GeneralName;
-use x509_parser::parse_x509_certificate;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::certificate::roots;
+pub use self::certificate::{Certificate, Issuers, ListedNode};
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
 use super::http2::PROTOCOLS;
 use super::stream::{Socket, Stream};
@@ -54,6 +56,8 @@ pub struct Pem {
     pub mode: TlsMode,
     /// The certificates of the authorities whose nodes are trusted.
     pub authorities: String,
+    /// Those of the authorities that vouch for callers, if they are set apart.
+    pub client_authorities: Option<String>,
     /// The certificate of this process with those that lead to its authority, and its key. A caller
     /// needs none.
     pub own: Option<(String, String)>,
@@ -82,23 +86,11 @@ pub enum TlsError {
     Refused(String),
 }
 
-/// A certificate, and what counts of it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Certificate {
-    /// The DNS names for which it is valid.
-    names: Vec<String>,
-    /// Whether it is good for servers. That of a caller need not be.
-    is_for_servers: bool,
-    /// When it ends.
-    pub ends: SystemTime,
-    /// The certificate itself, and those that lead to its authority.
-    chain: Vec<CertificateDer<'static>>,
-}
-
 /// How a request came over TLS. A request without TLS does not have it.
 #[derive(Debug, Clone)]
 pub struct Secured {
-    /// The certificate that the caller has shown, if any. It is from a CA that this node trusts.
+    /// The certificate that the caller has shown, if any. It is from the CA of the nodes, or from
+    /// that of the callers.
     pub certificate: Option<Arc<Certificate>>,
 }
 
@@ -106,65 +98,6 @@ pub struct Secured {
 /// and then the connection ends. So nobody loses a request when TLS becomes required.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenedPlain;
-
-impl Certificate {
-    /// Reads the first certificate of `chain`.
-    pub(super) fn read(chain: &[CertificateDer<'static>]) -> Result<Self, TlsError> {
-        let own = chain.first().ok_or(TlsError::Empty("certificate file"))?;
-        let damaged = |error: String| TlsError::Damaged("certificate", error);
-        let (_, parsed) =
-            parse_x509_certificate(own).map_err(|error| damaged(error.to_string()))?;
-        let names =
-            parsed.subject_alternative_name().map_err(|error| damaged(error.to_string()))?;
-        let names = names.iter().flat_map(|names| &names.value.general_names);
-        let names = names.filter_map(|name| {
-            if let GeneralName::DNSName(name) = name { Some((*name).to_owned()) } else { None }
-        });
-        let uses = parsed.extended_key_usage().map_err(|error| damaged(error.to_string()))?;
-        let ends = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
-        Ok(Self {
-            names: names.collect(),
-            is_for_servers: uses.is_none_or(|uses| uses.value.any || uses.value.server_auth),
-            ends: SystemTime::UNIX_EPOCH + Duration::from_secs(ends),
-            chain: chain.to_vec(),
-        })
-    }
-
-    /// Whether it is that of a node: nodes are servers, too. A certificate for clients alone only
-    /// proves that the caller may connect.
-    #[must_use]
-    pub const fn is_of_a_node(&self) -> bool {
-        self.is_for_servers
-    }
-
-    /// Whether it is the certificate of the node called `name`.
-    #[must_use]
-    pub fn is_of(&self, name: &str) -> bool {
-        self.is_of_a_node() && self.names.iter().any(|it| it.eq_ignore_ascii_case(name))
-    }
-
-    /// How long it is still valid; zero if it has ended.
-    #[must_use]
-    pub fn left(&self) -> Duration {
-        self.ends.duration_since(SystemTime::now()).unwrap_or_default()
-    }
-}
-
-impl fmt::Display for Certificate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.names[..] {
-            [] => f.write_str("a certificate without a name")?,
-            names => write!(f, "the certificate of {}", names.join(", "))?,
-        }
-        f.write_str(if self.is_for_servers { "" } else { " for clients alone" })
-    }
-}
-
-impl fmt::Debug for Certificate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
-    }
-}
 
 /// No connection is open for longer.
 const LONG: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -195,8 +128,12 @@ struct Node {
     server: Arc<ServerConfig>,
     own: Certificate,
     expiry: Option<Expiry>,
-    /// How this node checks other nodes, and callers.
-    checks: (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>),
+    /// How this node checks the nodes that it calls.
+    servers: Arc<dyn ServerCertVerifier>,
+    /// The CAs of the nodes, those of the callers, and both together.
+    nodes: Issuers,
+    callers: Issuers,
+    clients: Issuers,
 }
 
 impl fmt::Debug for Certificates {
@@ -221,13 +158,8 @@ impl Certificates {
     pub fn read(pem: Pem) -> Result<Self, TlsError> {
         let unusable = |error: &dyn fmt::Display| TlsError::Unusable(error.to_string());
         let provider = Arc::new(default_provider());
-        let mut roots = RootCertStore::empty();
-        for authority in certificates("CA file", &pem.authorities)? {
-            let damaged = |error: rustls::Error| TlsError::Damaged("CA file", error.to_string());
-            roots.add(authority).map_err(damaged)?;
-        }
-        let roots = Arc::new(roots);
-        let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone());
+        let roots = Arc::new(roots(&[&pem.authorities])?);
+        let servers = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
         let servers = servers.build().map_err(|error| unusable(&error))?;
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
@@ -239,9 +171,13 @@ impl Certificates {
             let client = Arc::new(client.with_no_client_auth());
             return Ok(Self { warned: Mutex::default(), pem, client, node: None, scheme });
         };
-        // Callers need no certificate: what they may do is decided later.
-        let callers = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
-        let callers = callers.allow_unauthenticated().build().map_err(|error| unusable(&error))?;
+        let nodes = Issuers::read(&[&pem.authorities])?;
+        let (callers, clients) = match &pem.client_authorities {
+            Some(theirs) if *theirs != pem.authorities => {
+                (Issuers::read(&[theirs])?, Issuers::read(&[&pem.authorities, theirs])?)
+            }
+            Some(_) | None => (nodes.clone(), nodes.clone()),
+        };
         let chain = certificates("certificate file", certificate)?;
         let own = Certificate::read(&chain)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
@@ -250,10 +186,10 @@ impl Certificates {
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(|error| unusable(&error))?;
         client.resumption = Resumption::disabled();
-        let server = server(provider, callers.clone(), chain, key);
+        let server = server(provider, clients.verifier.clone(), chain, key);
         let server = Arc::new(server.map_err(|error| unusable(&error))?);
         let expiry = Expiry::of(certificate, &pem.authorities);
-        let node = Some(Node { server, own, expiry, checks: (servers, callers) });
+        let node = Some(Node { server, own, expiry, servers, nodes, callers, clients });
         Ok(Self { warned: Mutex::default(), pem, client: Arc::new(client), node, scheme })
     }
 
@@ -263,7 +199,7 @@ impl Certificates {
     /// # Errors
     /// When they would refuse it.
     pub fn check_own(&self, names: &[&str]) -> Result<(), TlsError> {
-        let Some(Node { own, checks: (servers, callers), .. }) = &self.node else {
+        let Some(Node { own, servers, nodes, .. }) = &self.node else {
             return Ok(());
         };
         let Some((own, between)) = own.chain.split_first() else { return Ok(()) };
@@ -274,7 +210,7 @@ impl Certificates {
             Err(rustls::Error::InvalidCertificate(wrong)) => Err(TlsError::Refused(fault(&wrong))),
             Err(other) => Err(TlsError::Refused(format!("cannot be checked: {other}"))),
         };
-        check(callers.verify_client_cert(own, between, now).map(drop))?;
+        check(nodes.verifier.verify_client_cert(own, between, now).map(drop))?;
         for name in names {
             let name = ServerName::try_from(*name)
                 .map_err(|_| TlsError::Refused(format!("cannot have the name `{name}`")))?;
@@ -285,9 +221,10 @@ impl Certificates {
 
     /// Whether the authority of `certificate`, which was accepted before, is still trusted.
     fn trusts(&self, certificate: &Certificate) -> bool {
-        let Some(Node { checks: (_, callers), .. }) = &self.node else { return true };
+        let Some(Node { nodes, clients, .. }) = &self.node else { return true };
+        let issuers = if certificate.is_of_a_node() { nodes } else { clients };
         let Some((own, between)) = certificate.chain.split_first() else { return false };
-        match callers.verify_client_cert(own, between, UnixTime::now()) {
+        match issuers.verifier.verify_client_cert(own, between, UnixTime::now()) {
             Ok(_) => true,
             // It may be one for servers alone.
             Err(rustls::Error::InvalidCertificate(wrong)) => {
@@ -300,6 +237,34 @@ impl Certificates {
             }
             Err(_) => false,
         }
+    }
+
+    /// The CAs that vouch for the common names of callers.
+    #[must_use]
+    pub fn issuers(&self) -> Option<&Issuers> {
+        self.node.as_ref().map(|node| &node.callers)
+    }
+
+    /// What is known about the caller on a `stream` that these certificates have accepted. The
+    /// handshake does not tell which CA vouches for it.
+    pub(super) fn caller_on(&self, stream: &Stream) -> Option<Secured> {
+        let Secured { certificate } = stream.secured()?;
+        let certificate = certificate.map(|shown| self.classified(Arc::unwrap_or_clone(shown)));
+        Some(Secured { certificate })
+    }
+
+    /// Notes whether the CA of the nodes vouches for a certificate that a caller has shown.
+    fn classified(&self, mut shown: Certificate) -> Arc<Certificate> {
+        let is_of_nodes = |node: &Node| node.nodes == node.clients || node.nodes.issued(&shown);
+        shown.is_of_callers_ca = !self.node.as_ref().is_some_and(is_of_nodes);
+        Arc::new(shown)
+    }
+
+    /// What a request has whose caller has shown the certificate in the PEM `text`.
+    #[cfg(test)]
+    pub(crate) fn secured_by(&self, text: &str) -> Secured {
+        let shown = Certificate::read(&certificates("", text).unwrap()).unwrap();
+        Secured { certificate: Some(self.classified(shown)) }
     }
 
     /// The scheme of the addresses that are called with these certificates.

@@ -8,7 +8,7 @@ use super::Credentials;
 use crate::config::{self, Config, Encoding, NodeConfig};
 use crate::http::access::{NodeKeys, SecretsError, Tokens};
 use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
-use crate::http::tls::{Pem, TlsError};
+use crate::http::tls::{ListedNode, Pem, TlsError};
 use crate::http::{Certificates, Guard, TlsMode};
 use crate::node::own_host;
 
@@ -32,9 +32,10 @@ pub enum ReadError {
     Wrong(String),
 }
 
-/// The three files of a node that uses TLS.
+/// The files of a node that uses TLS.
 pub(super) struct TlsFiles {
     pub(super) authorities: NamedFile,
+    pub(super) client_authorities: Option<NamedFile>,
     pub(super) chain: NamedFile,
     pub(super) key: NamedFile,
 }
@@ -118,24 +119,34 @@ impl TlsFiles {
         };
         (!tls.ca_file.is_empty()).then(|| Self {
             authorities: file("tls.ca_file", &tls.ca_file, Content::Certificates),
+            client_authorities: (!tls.client_ca_file.is_empty())
+                .then(|| file("tls.client_ca_file", &tls.client_ca_file, Content::Certificates)),
             chain: file("tls.certificate_file", &tls.certificate_file, Content::Certificates),
             key: file("tls.key_file", &tls.key_file, Content::Key),
         })
     }
 
-    /// The texts of the files. Only a node has a certificate and a key.
+    /// The texts of the files. Only a node has a certificate and a key, and checks callers.
     fn pem(&self, config: &Config, is_node: bool) -> Result<Pem, String> {
         let own = if is_node { Some((self.chain.text()?, self.key.text()?)) } else { None };
         let mode = match config.tls.mode {
             config::TlsMode::Optional => TlsMode::Optional,
             config::TlsMode::Required => TlsMode::Required,
         };
-        Ok(Pem { mode, authorities: self.authorities.text()?, own })
+        let client_authorities = self.client_authorities.as_ref().filter(|_| is_node);
+        let client_authorities = client_authorities.map(NamedFile::text).transpose()?;
+        Ok(Pem { mode, authorities: self.authorities.text()?, client_authorities, own })
     }
 
     /// Says in the user's words why the texts `pem` of these files were refused with `error`.
     fn explain(&self, pem: &Pem, error: &TlsError) -> String {
         if let Some(fault) = self.authorities.content_fault(&pem.authorities) {
+            return fault;
+        }
+        if let Some((file, text)) =
+            self.client_authorities.as_ref().zip(pem.client_authorities.as_ref())
+            && let Some(fault) = file.content_fault(text)
+        {
             return fault;
         }
         let Some((chain, key)) = &pem.own else {
@@ -146,10 +157,7 @@ impl TlsFiles {
         let path = &self.chain.path;
         match (fault, issuer_fault(chain, &pem.authorities)) {
             (Some(fault), _) => fault,
-            (None, _) if !is_key_of(key, chain) => self.key.fault(&format!(
-                "the key does not belong to the certificate in {path}; copy the two files that \
-                 were made together"
-            )),
+            (None, _) if !is_key_of(key, chain) => other_key(&self.key, &self.chain),
             (None, Some(why)) => format!("tls: {error}: {why} (the certificate is in {path})"),
             (None, None) => format!("tls: {error} (the certificate is in {path})"),
         }
@@ -177,6 +185,9 @@ pub(super) fn read_again(
         tokens: NamedFile::tokens(config).map(|it| it.parsed(Tokens::parse)).transpose()?,
         keys: NamedFile::node_keys(config).map(|it| it.parsed(NodeKeys::parse)).transpose()?,
         needs_tls: certificates.as_ref().is_some_and(must_encrypt),
+        needs_certificate: !config.tls.client_ca_file.is_empty(),
+        issuers: certificates.as_ref().and_then(|it| it.issuers().cloned()),
+        nodes: config.nodes.iter().map(|node| listed(config, node)).collect(),
     };
     Ok(Credentials { guard, certificates })
 }
@@ -196,10 +207,50 @@ pub fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>, String
 pub fn authorities(mode: TlsMode, file: &str) -> Result<Arc<Certificates>, String> {
     let file = NamedFile::new("", file, Some(Content::Certificates));
     let text = file.text()?;
-    let read = Certificates::read(Pem { mode, authorities: text.clone(), own: None });
+    let read = Certificates::read(Pem {
+        mode,
+        authorities: text.clone(),
+        client_authorities: None,
+        own: None,
+    });
     read.map(Arc::new).map_err(|error| {
         file.content_fault(&text).unwrap_or_else(|| file.fault(&error.to_string()))
     })
+}
+
+/// The CAs of `trusted`, for a caller that shows the certificate in `chain`.
+///
+/// # Errors
+/// When a file cannot be read, or has a mistake.
+pub fn showing(
+    trusted: &Certificates,
+    chain: &NamedFile,
+    key: &NamedFile,
+) -> Result<Arc<Certificates>, String> {
+    let (chain_text, key_text) = (chain.text()?, key.text()?);
+    if let Some(fault) = chain.content_fault(&chain_text).or_else(|| key.content_fault(&key_text)) {
+        return Err(fault);
+    }
+    if !is_key_of(&key_text, &chain_text) {
+        return Err(other_key(key, chain));
+    }
+    let pem = Pem { own: Some((chain_text, key_text)), ..trusted.pem().clone() };
+    Certificates::read(pem).map(Arc::new).map_err(|error| chain.fault(&error.to_string()))
+}
+
+/// The message that `key` has the key of another certificate than that in `chain`.
+fn other_key(key: &NamedFile, chain: &NamedFile) -> String {
+    key.fault(&format!(
+        "the key does not belong to the certificate in {}; copy the two files that were made \
+         together",
+        chain.path
+    ))
+}
+
+/// The names that [`checked`] demands of the certificate of `node`.
+fn listed(config: &Config, node: &NodeConfig) -> ListedNode {
+    let hosts = [node.host.clone(), own_host(config.listen_host(node))];
+    ListedNode { name: node.name.clone(), hosts }
 }
 
 /// The certificates of `node`, if `config` has TLS. They are `known` if the files have not changed.
@@ -240,6 +291,10 @@ fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certi
             && let Some(other) = config.nodes.iter().find(is_its)
         {
             return Err(TlsError::Refused(format!("is that of {}", other.name)));
+        }
+        if listed.is_none() && !certificates.own().is_some_and(|it| it.has_names_of_a_node(&[])) {
+            let why = "needs a name, localhost and 127.0.0.1, because the node is not listed";
+            return Err(TlsError::Refused(why.to_owned()));
         }
     }
     Ok(certificates)

@@ -48,8 +48,9 @@ impl Inspection {
     fn tls(&mut self, config: &Config, node: &NodeConfig, files: &TlsFiles) {
         let [authorities, chain, key] =
             [&files.authorities, &files.chain, &files.key].map(|file| self.text(file));
+        let has_callers = files.client_authorities.iter().all(|file| self.text(file).is_some());
         let Some(chain) = chain else { return };
-        let fault = if authorities.is_some() && key.is_some() {
+        let fault = if authorities.is_some() && key.is_some() && has_callers {
             certificates_of(config, Some(node), None).err()
         } else {
             chain_fault(&chain, key.as_deref()).map(|why| files.chain.fault(&why))

@@ -12,10 +12,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::files::read_again;
-pub use self::files::{NamedFile, ReadError, authorities, certificates, read};
+pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
 use super::Shared;
 use crate::http::tls::{Expiry, is_not_valid_yet};
@@ -29,7 +30,7 @@ const NOT_VALID_YET: &str = "the certificate of this node is not valid yet; comp
 /// Who may call this node now, and what it shows to others.
 #[derive(Debug, Default)]
 pub struct Access {
-    guard: RwLock<Arc<Guard>>,
+    guard: watch::Sender<Arc<Guard>>,
     bearer: Bearer,
     tls: Tls,
     refusals: RwLock<Refusals>,
@@ -65,7 +66,13 @@ impl Access {
     /// Who may call this node now.
     #[must_use]
     pub fn guard(&self) -> Arc<Guard> {
-        Arc::clone(&self.guard.read().unwrap_or_else(PoisonError::into_inner))
+        self.guard.borrow().clone()
+    }
+
+    /// The same, and each change of it.
+    #[must_use]
+    pub fn guards(&self) -> watch::Receiver<Arc<Guard>> {
+        self.guard.subscribe()
     }
 
     /// What this node shows in its own calls. It follows the file of keys.
@@ -118,12 +125,15 @@ impl Access {
         if is_certified_anew {
             self.tls.set(certificates);
         }
-        if *self.guard() == guard {
+        let before = self.guard();
+        if *before == guard {
             return is_certified_anew;
         }
+        // The list of nodes comes from the configuration, which reports its own changes.
+        let has_other_files = Guard { nodes: guard.nodes.clone(), ..(*before).clone() } != guard;
         self.bearer.set(guard.keys.as_ref());
-        *self.guard.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(guard);
-        true
+        self.guard.send_replace(Arc::new(guard));
+        is_certified_anew || has_other_files
     }
 }
 
@@ -216,7 +226,8 @@ mod tests {
         let (tokens, keys) = (dir.path().join("tokens.yaml"), dir.path().join("node.key"));
         let text = include_str!("../../../config/cluster.yaml").to_owned();
         let mut config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
-        assert_eq!(read(&config, None), Ok(Credentials::default()));
+        let found = read(&config, None).unwrap();
+        assert!(!found.guard.is_on() && found.certificates.is_none());
         config.api.tokens_file = tokens.display().to_string();
         config.api.node_key_file = keys.display().to_string();
         let error = read(&config, None).unwrap_err();

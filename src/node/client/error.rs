@@ -125,6 +125,9 @@ pub enum Rejection {
     /// The format version in force has no keys.
     #[error("some nodes run an older version of paxosd")]
     OldPrograms,
+    /// The format version in force cannot check the lease of a caller with prefixes.
+    #[error("a caller with prefixes can use leases only from format version 7 on")]
+    NoPrefixes,
     /// The journals are full, because these learners lag.
     #[error("they wait for learners to catch up: {}", .0.join(", "))]
     JournalFull(Vec<String>),

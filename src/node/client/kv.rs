@@ -11,9 +11,9 @@ use tokio::time::timeout;
 use super::learners::{GRACE, Unanswered, UseHttp, post};
 use super::messages::STREAM;
 use super::sizes::{check_change, check_lookup};
-use super::{CallError, Feed, LearnerClient};
+use super::{CallError, Feed, LearnerClient, Rejection};
 use crate::http::{Body, Reply};
-use crate::kv::{Answer, Lookup, LookupContent, LookupResult, Request as Change};
+use crate::kv::{Answer, Lookup, LookupContent, LookupResult, Refusal, Request as Change};
 use crate::node::Shared;
 use crate::node::gateway::{Call, GatewayHandle, WriteReply};
 use crate::paxos::state_machine::Outcome;
@@ -59,12 +59,16 @@ impl KvClient {
     /// # Errors
     /// When it was refused or not applied, or its outcome is unknown after `timeout`.
     pub async fn change(&self, change: Change, timeout: Duration) -> Result<Changed, CallError> {
+        let is_confined = matches!(change, Change::Within(..));
         let request = encoded(change)?;
         check_change(&self.shared.config(), &request)?;
         let asked =
             self.gateway.ask(|reply| Call::Keys { request: request.clone(), timeout, reply });
         let WriteReply { id, answer } = asked.await.ok_or(CallError::Stopping)??;
         let result = answer.ok_or(CallError::Stopping)?;
+        if is_confined && result.outcome == Outcome::KeysRefused(Refusal::Malformed) {
+            return Err(CallError::NotApplied { id, why: Rejection::NoPrefixes });
+        }
         if let Outcome::KeysRefused(refusal) = result.outcome {
             return Err(CallError::Refused(refusal));
         }

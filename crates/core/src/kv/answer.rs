@@ -94,12 +94,15 @@ pub enum Refusal {
     /// The answer would be too large.
     #[error("the answer would be too large: read fewer keys at once")]
     AnswerTooLarge,
+    /// The lease has keys that the caller may not write.
+    #[error("the lease has keys outside of the caller's prefixes")]
+    SharedLease,
 }
 
 impl Refusal {
     /// All of them, in the order of their numbers, which begin with 1. Snapshots and messages
     /// contain these numbers.
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::EmptyKey,
         Self::TooManyOperations,
         Self::DuplicateKey,
@@ -112,6 +115,7 @@ impl Refusal {
         Self::NoSpace,
         Self::AnswerTooLarge,
         Self::Malformed,
+        Self::SharedLease,
     ];
 
     /// Its number.

@@ -19,6 +19,10 @@ impl Request {
             Self::Txn(txn) => txn.check(),
             Self::Skip(to) if to.get() > SKIP_MAX => Err(Refusal::Malformed),
             Self::Raise(above) if above.get() > RAISE_MAX => Err(Refusal::Malformed),
+            Self::Within(_, request) => {
+                let is_known = matches!(**request, Self::Txn(_) | Self::Renew(_) | Self::Revoke(_));
+                if is_known { request.check() } else { Err(Refusal::Malformed) }
+            }
             Self::Compact(_)
             | Self::Grant(_)
             | Self::Renew(_)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{Key, LeaseId};
+use super::{Key, KeyRange, LeaseId};
 use crate::types::{Bug, planted};
 
 /// The most that one tick lets the time pass, in microseconds. So an outage does not end every
@@ -135,6 +135,22 @@ impl Leases {
     pub(super) fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
         let all = self.attached.range((id, Key::new(&[]))..);
         all.take_while(move |(lease, _)| *lease == id).map(|(_, key)| key)
+    }
+
+    /// Whether a lease has a key that none of `ranges` contains. It skips to the end of each
+    /// range, because a lease may have thousands of keys.
+    pub(super) fn has_keys_outside(&self, id: LeaseId, ranges: &[KeyRange]) -> bool {
+        let mut from = Bound::Included((id, Key::new(&[])));
+        loop {
+            let next = self.attached.range((from, Bound::Unbounded)).next();
+            let Some((_, key)) = next.filter(|(lease, _)| *lease == id) else { return false };
+            from = match ranges.iter().find(|range| range.contains(key.as_bytes())) {
+                None => return true,
+                Some(KeyRange::From(_)) => return false,
+                Some(KeyRange::One(_)) => Bound::Excluded((id, key.clone())),
+                Some(KeyRange::Between(_, end)) => Bound::Included((id, Key::new(end))),
+            };
+        }
     }
 
     /// A key belongs to the lease `to` now, and no longer to `from`.

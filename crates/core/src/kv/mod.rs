@@ -5,7 +5,8 @@
 //! `evaluation` finds out what a transaction does, `watch` reads events off the history, `lookup`
 //! answers gateways, and `check` says what is wrong with a request that no store would apply.
 //! `short` finds the lookups that are cheap, and `scan` reads ranges of any size. `quota` limits
-//! the size of the store, and `history` counts the bytes of its revisions.
+//! the size of the store, and `history` counts the bytes of its revisions. `scope` limits a
+//! caller to prefixes.
 
 mod answer;
 mod check;
@@ -17,6 +18,7 @@ mod lookup;
 mod quota;
 mod request;
 mod scan;
+mod scope;
 mod short;
 mod snapshot;
 #[cfg(test)]
@@ -38,6 +40,7 @@ pub use self::request::{
     SortBy, Target, Txn, Window,
 };
 pub use self::scan::{CopyAge, Extent, NextPage, PageCounts, Scan};
+pub use self::scope::{OutOfScope, Scope};
 pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring};
 use self::versions::{Versions, count};
 pub use self::watch::{Changes, Event, Events, Watch};
@@ -219,6 +222,13 @@ impl Store {
                 self.versions.compact(self.reserved_from().min(*to));
                 Answer::Done
             }
+            Request::Within(keys, request) => {
+                let is_shared = |lease| self.leases.has_keys_outside(lease, keys);
+                if request.uses_lease(&is_shared) {
+                    return Err(Refusal::SharedLease);
+                }
+                return self.apply_recording(request, record);
+            }
         };
         self.trim_history();
         let grown_bytes = self.versions.grown_bytes().saturating_sub(bytes_before);
@@ -251,6 +261,7 @@ impl Store {
                 evaluation.run(txn).ok().map(Answer::Txn)
             }
             Request::Txn(_) => None,
+            Request::Within(_, request) => self.recall(request, before),
             Request::Grant(Grant { lease, .. }) | Request::Renew(lease) => {
                 Some(Answer::Lease(self.leases.get(*lease).map_or(0, |lease| lease.ttl)))
             }

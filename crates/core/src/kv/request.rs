@@ -40,6 +40,9 @@ pub enum Request {
     /// The history before this revision is old. It is compacted, as far as it exceeds the reserve.
     /// Learners propose it. It needs format version 7.
     Expire(Revision),
+    /// A transaction, renewal or revocation of a caller that may write only these keys. It is
+    /// refused if it uses a lease that has other keys. It needs format version 7.
+    Within(Vec<KeyRange>, Box<Request>),
 }
 
 impl Request {

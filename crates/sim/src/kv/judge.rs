@@ -220,7 +220,19 @@ impl Judge {
             format!("{name} is applied after all")
         })?;
         let before = self.model.revision();
-        let refusal = match request {
+        let expected = match self.apply(name, request, ticks) {
+            None => Outcome::Keys { before, after: self.model.revision() },
+            Some(refusal) => Outcome::KeysRefused(refusal),
+        };
+        check(outcome == expected, "keys are as the model says", || {
+            format!("{name} has the outcome {outcome:?}, but the model {expected:?}")
+        })
+    }
+
+    /// Applies a request to the model. Returns why it is refused, if it is.
+    fn apply(&mut self, name: CommandId, request: &Request, ticks: u64) -> Option<Refusal> {
+        let before = self.model.revision();
+        match request {
             Request::Txn(txn) => match self.model.apply(txn) {
                 Ok(answer) => {
                     self.answers.insert(name, answer);
@@ -253,8 +265,21 @@ impl Judge {
             }
             Request::Revoke(_) => Some(Refusal::LeaseNotFound),
             // So do the programs that do not know it.
-            Request::Raise(_) if self.log.format() < FormatVersion::JUMPS => {
+            Request::Raise(_) | Request::Within(..) if self.log.format() < FormatVersion::JUMPS => {
                 Some(Refusal::Malformed)
+            }
+            Request::Within(keys, request) => {
+                let (Request::Renew(lease) | Request::Revoke(lease)) = **request else {
+                    unreachable!("no caller asks for this")
+                };
+                let is_shared = self.model.newest().iter().any(|(key, entry)| {
+                    entry.head().lease == Some(lease) && !keys.iter().any(|it| it.contains(key))
+                });
+                if is_shared {
+                    Some(Refusal::SharedLease)
+                } else {
+                    self.apply(name, request, ticks)
+                }
             }
             Request::Raise(above) => {
                 if before <= *above {
@@ -267,14 +292,7 @@ impl Judge {
             | Request::Skip(_)
             | Request::Resize { .. }
             | Request::Expire(_) => None,
-        };
-        let expected = match refusal {
-            None => Outcome::Keys { before, after: self.model.revision() },
-            Some(refusal) => Outcome::KeysRefused(refusal),
-        };
-        check(outcome == expected, "keys are as the model says", || {
-            format!("{name} has the outcome {outcome:?}, but the model {expected:?}")
-        })
+        }
     }
 
     /// Time has passed, and some leases may have ended.

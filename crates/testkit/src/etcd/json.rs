@@ -35,7 +35,8 @@ pub fn request(request: &Request) -> (&'static str, Value) {
         | Request::Skip(_)
         | Request::Raise(_)
         | Request::Resize { .. }
-        | Request::Expire(_) => {
+        | Request::Expire(_)
+        | Request::Within(..) => {
             panic!("etcd has no such request: {request:?}")
         }
     }

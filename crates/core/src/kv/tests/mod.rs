@@ -6,6 +6,7 @@ mod leases;
 mod model;
 mod quota;
 mod reads;
+mod scopes;
 mod transactions;
 
 use bytes::Bytes;

@@ -73,7 +73,8 @@ impl Model {
             | Request::Skip(_)
             | Request::Raise(_)
             | Request::Resize { .. }
-            | Request::Expire(_) => {
+            | Request::Expire(_)
+            | Request::Within(..) => {
                 panic!("not in this test")
             }
         }

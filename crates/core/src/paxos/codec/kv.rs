@@ -236,7 +236,7 @@ alternatives! {
     Request {
         1 = Txn(txn), 2 = Compact(to), 3 = Grant(grant), 4 = Renew(lease), 5 = Revoke(lease),
         6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to), 9 = Raise(above),
-        16 = Resize { from, to }, 17 = Expire(to)
+        10 = Within(keys, request), 16 = Resize { from, to }, 17 = Expire(to)
     }
     Piece { 1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries), 8 = Quota(quota) }
     Op { 1 = Range(range), 2 = Put(put), 3 = Delete(delete), 4 = Txn(txn) }
@@ -252,6 +252,20 @@ alternatives! {
     LookupContent {
         1 = Range(answer), 2 = Txn(answer), 3 = Lease(status), 4 = Leases(ids), 5 = Events(events),
         6 = Refused(refusal), 7 = Size(keys, history), 8 = Hash(hash)
+    }
+}
+
+impl Coded for Box<Request> {
+    fn size(&self) -> usize {
+        Request::size(self)
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        Request::put(self, out);
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        from.nested(Input::take).map(Self::new)
     }
 }
 

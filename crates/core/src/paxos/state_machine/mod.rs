@@ -455,8 +455,10 @@ impl StateMachine {
     /// Whether all learners know `request`. An older program refuses an unknown one as malformed,
     /// so this one must do the same.
     fn is_in_force(&self, request: &Request) -> bool {
-        !matches!(request, Request::Raise(_) | Request::Resize { .. } | Request::Expire(_))
-            || self.format >= FormatVersion::JUMPS
+        !matches!(
+            request,
+            Request::Raise(_) | Request::Resize { .. } | Request::Expire(_) | Request::Within(..)
+        ) || self.format >= FormatVersion::JUMPS
             || planted(Bug::RaiseBeforeFormat)
     }
 

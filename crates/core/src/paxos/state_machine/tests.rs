@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::{Outcome, StateMachine, UnreadableSlot};
-use crate::kv::{Refusal, Request, Tick};
+use crate::kv::{LeaseId, Refusal, Request, Tick};
 use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::fixture::*;
 use crate::types::{
@@ -22,6 +22,17 @@ fn the_revision_is_raised_only_when_every_learner_knows_the_request() {
     story.deliver(&[raise(7)]);
     let (before, after) = (Revision::FIRST, Revision::new(1_000_000_070));
     assert_eq!(story.deliver(&[import(2)]), [Outcome::Keys { before, after }]);
+}
+
+#[test]
+fn a_lease_is_checked_against_prefixes_only_when_every_learner_knows_the_request() {
+    let mut story = Story::begin();
+    let revoke = Request::Within(Vec::new(), Box::new(Request::Revoke(LeaseId::new(1).unwrap())));
+    for (format, refusal) in [(6, Refusal::Malformed), (7, Refusal::LeaseNotFound)] {
+        story.deliver(&[raise(format)]);
+        let outcomes = story.deliver(&[request(1, (format - 5).into(), &revoke)]);
+        assert_eq!(outcomes, [Outcome::KeysRefused(refusal)]);
+    }
 }
 
 // Indices.

@@ -1,0 +1,212 @@
+//! Decides whether a caller that is limited to prefixes may make a request, a lookup or a watch.
+//!
+//! The gateway decides from the request alone, so a refusal says nothing about the keys. A request
+//! that reaches further than the prefixes is refused as a whole, in both of its branches.
+//!
+//! Only leases need the store: a lease belongs to whoever may write all its keys. The gateway
+//! wraps such a request in [`Request::Within`], and the learners check the lease when they apply
+//! it (ADR 0038).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Attach, KeyRange, LeaseId, Lookup, LookupContent, Op, Request, Txn};
+
+/// The keys that a caller reaches. The default is all of them. Whether the caller may read or
+/// write at all is decided elsewhere.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Scope(Option<Arc<Prefixes>>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct Prefixes {
+    /// Includes `writable`.
+    readable: Vec<KeyRange>,
+    writable: Vec<KeyRange>,
+}
+
+/// Why a request is outside of a [`Scope`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum OutOfScope {
+    /// It reads other keys.
+    #[error("the request reads keys outside of the caller's prefixes")]
+    Read,
+    /// It changes other keys.
+    #[error("the request changes keys outside of the caller's prefixes")]
+    Write,
+    /// Its answer would name the other keys of a lease.
+    #[error("the lease has keys outside of the caller's prefixes")]
+    Lease,
+    /// It is about the whole store.
+    #[error("the request concerns all keys, and the caller is limited to prefixes")]
+    Everybody,
+}
+
+impl Scope {
+    /// All keys.
+    pub const ALL: Self = Self(None);
+
+    /// The keys that begin with one of `prefixes`. Those that begin with one of `read_prefixes`
+    /// can be read too.
+    #[must_use]
+    pub fn of(prefixes: &[Bytes], read_prefixes: &[Bytes]) -> Self {
+        let ranges = prefixes.iter().chain(read_prefixes).cloned().map(KeyRange::prefix);
+        let readable: Vec<KeyRange> = ranges.collect();
+        let writable = readable.iter().take(prefixes.len()).cloned().collect();
+        Self(Some(Arc::new(Prefixes { readable, writable })))
+    }
+
+    /// Whether it has prefixes.
+    #[must_use]
+    pub const fn is_limited(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// The prefixes that can be read. There are none if it is not limited.
+    pub fn readable(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter().flat_map(|it| &it.readable).map(KeyRange::first)
+    }
+
+    /// The prefixes that can be written. There are none if it is not limited.
+    pub fn writable(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter().flat_map(|it| &it.writable).map(KeyRange::first)
+    }
+
+    /// Whether it allows everything that `other` allows.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        let Some(own) = &self.0 else { return true };
+        let Some(other) = &other.0 else { return false };
+        other.readable.iter().all(|keys| covers(&own.readable, keys))
+            && other.writable.iter().all(|keys| covers(&own.writable, keys))
+    }
+
+    /// Checks a read or a watch of `keys`.
+    ///
+    /// # Errors
+    /// When they do not lie within one prefix.
+    pub fn check_read(&self, keys: &KeyRange) -> Result<(), OutOfScope> {
+        self.0.as_ref().map_or(Ok(()), |prefixes| prefixes.check_read(keys))
+    }
+
+    /// Checks a change of `keys`.
+    ///
+    /// # Errors
+    /// When they do not lie within one prefix that can be written.
+    pub fn check_write(&self, keys: &KeyRange) -> Result<(), OutOfScope> {
+        self.0.as_ref().map_or(Ok(()), |prefixes| prefixes.check_write(keys))
+    }
+
+    /// Checks a lookup. Its answer must pass [`Self::check_found`].
+    ///
+    /// # Errors
+    /// When it reaches further than the prefixes.
+    pub fn check_lookup(&self, lookup: &Lookup) -> Result<(), OutOfScope> {
+        let Some(prefixes) = &self.0 else { return Ok(()) };
+        match lookup {
+            Lookup::Range(range) => prefixes.check_read(&range.keys),
+            Lookup::Txn(txn) => prefixes.check_txn(txn),
+            Lookup::Lease(_) | Lookup::Size => Ok(()),
+            // A lease without keys is protected only by its id.
+            Lookup::Leases | Lookup::Hash(_) => Err(OutOfScope::Everybody),
+        }
+    }
+
+    /// Checks the answer to a lookup.
+    ///
+    /// # Errors
+    /// When it shows a lease with keys that cannot be read.
+    pub fn check_found(&self, found: &LookupContent) -> Result<(), OutOfScope> {
+        let (Some(prefixes), LookupContent::Lease(Some(lease))) = (&self.0, found) else {
+            return Ok(());
+        };
+        let is_readable = |key: &[u8]| prefixes.readable.iter().any(|keys| keys.contains(key));
+        let is_own = lease.keys.iter().all(|key| is_readable(key.as_bytes()));
+        if is_own { Ok(()) } else { Err(OutOfScope::Lease) }
+    }
+
+    /// Checks a request for the log, and returns what to send in its place.
+    ///
+    /// # Errors
+    /// When it reaches further than the prefixes.
+    pub fn confine(&self, request: Request) -> Result<Request, OutOfScope> {
+        let Some(prefixes) = &self.0 else { return Ok(request) };
+        match &request {
+            Request::Txn(txn) => prefixes.check_txn(txn)?,
+            Request::Grant(_) | Request::Renew(_) | Request::Revoke(_) => {}
+            Request::Compact(_)
+            | Request::Tick(_)
+            | Request::Limit(_)
+            | Request::Skip(_)
+            | Request::Raise(_)
+            | Request::Resize { .. }
+            | Request::Expire(_)
+            | Request::Within(..) => return Err(OutOfScope::Everybody),
+        }
+        if !request.uses_lease(&|_| true) {
+            return Ok(request);
+        }
+        Ok(Request::Within(prefixes.writable.clone(), Box::new(request)))
+    }
+}
+
+impl Prefixes {
+    fn check_read(&self, keys: &KeyRange) -> Result<(), OutOfScope> {
+        if covers(&self.readable, keys) { Ok(()) } else { Err(OutOfScope::Read) }
+    }
+
+    fn check_write(&self, keys: &KeyRange) -> Result<(), OutOfScope> {
+        if covers(&self.writable, keys) { Ok(()) } else { Err(OutOfScope::Write) }
+    }
+
+    /// Previous values need no check of their own: what can be written can be read.
+    fn check_txn(&self, txn: &Txn) -> Result<(), OutOfScope> {
+        txn.compares.iter().try_for_each(|compare| self.check_read(&compare.keys))?;
+        txn.then.iter().chain(&txn.or_else).try_for_each(|op| match op {
+            Op::Range(range) => self.check_read(&range.keys),
+            Op::Put(put) if self.writable.iter().any(|keys| keys.contains(&put.key)) => Ok(()),
+            Op::Put(_) => Err(OutOfScope::Write),
+            Op::Delete(delete) => self.check_write(&delete.keys),
+            Op::Txn(txn) => self.check_txn(txn),
+        })
+    }
+}
+
+impl Request {
+    /// Whether it renews, ends or may attach a key to a lease that `is_wanted`.
+    pub(super) fn uses_lease(&self, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
+        match self {
+            Self::Txn(txn) => attaches(txn, is_wanted),
+            Self::Renew(lease) | Self::Revoke(lease) => is_wanted(*lease),
+            Self::Within(_, request) => request.uses_lease(is_wanted),
+            Self::Compact(_)
+            | Self::Grant(_)
+            | Self::Tick(_)
+            | Self::Limit(_)
+            | Self::Skip(_)
+            | Self::Raise(_)
+            | Self::Resize { .. }
+            | Self::Expire(_) => false,
+        }
+    }
+}
+
+fn attaches(txn: &Txn, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
+    txn.then.iter().chain(&txn.or_else).any(|op| match op {
+        Op::Put(put) => matches!(put.lease, Attach::To(lease) if is_wanted(lease)),
+        Op::Txn(txn) => attaches(txn, is_wanted),
+        Op::Range(_) | Op::Delete(_) => false,
+    })
+}
+
+/// Whether one of `ranges` has every key that `keys` could contain.
+fn covers(ranges: &[KeyRange], keys: &KeyRange) -> bool {
+    ranges.iter().any(|range| {
+        range.contains(keys.first())
+            && match (range, keys) {
+                (_, KeyRange::One(_)) | (KeyRange::From(_), _) => true,
+                (KeyRange::Between(_, limit), KeyRange::Between(_, end)) => end <= limit,
+                (KeyRange::One(_), _) | (_, KeyRange::From(_)) => false,
+            }
+    })
+}

@@ -1,0 +1,251 @@
+//! Tests of the guard and of the file of tokens.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper::Request;
+use hyper::header::{HOST, ORIGIN};
+use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
+
+use super::*;
+use crate::http::fixture::Authority;
+use crate::http::tls::{Certificates, ListedNode};
+
+const READ: Needs = Needs::OneOf(&[Right::Read]);
+const WRITE: Needs = Needs::OneOf(&[Right::Write]);
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+fn guard() -> Guard {
+    let text = Tokens::line("orders", "secret-1", &[Right::Read, Right::Write])
+        + &Tokens::line("backup@b.example", "secret-2", &[Right::Read]);
+    let tokens = Tokens::parse(&text).unwrap();
+    Guard { tokens: Some(tokens), keys: Some(NodeKeys::parse(KEY).unwrap()), ..Guard::default() }
+}
+
+fn request(authorization: &str) -> Request<()> {
+    let request = Request::post("/").header(HOST, "a:1");
+    match authorization {
+        "" => request.body(()).unwrap(),
+        shown => request.header(AUTHORIZATION, shown).body(()).unwrap(),
+    }
+}
+
+fn status(needs: Needs, authorization: &str) -> u16 {
+    let admitted = guard().admit(needs, &request(authorization));
+    admitted.map_or_else(|problem| problem.status().as_u16(), |_| 200)
+}
+
+#[test]
+fn a_token_allows_what_its_entry_says_and_nothing_else() {
+    for (needs, shown, expected) in [
+        (READ, "Bearer secret-1", 200),
+        (WRITE, "bearer  secret-1 ", 200),
+        (READ, "Bearer secret-2", 200),
+        (WRITE, "Bearer secret-2", 403),
+        (Needs::OneOf(&[Right::Administer]), "Bearer secret-1", 403),
+        (Needs::OneOf(&[Right::Read, Right::Administer]), "Bearer secret-1", 200),
+        (Needs::Node, "Bearer secret-1", 403),
+        (READ, "", 401),
+        (READ, "Bearer secret-3", 401),
+        (READ, "Bearer ", 401),
+        (READ, "secret-1", 401),
+        (READ, "Digest secret-1", 401),
+        (Needs::Nothing, "", 200),
+        (Needs::Nothing, "Bearer secret-3", 200),
+    ] {
+        assert_eq!(status(needs, shown), expected, "{needs:?} {shown}");
+    }
+    let refused = guard().admit(WRITE, &request("Bearer secret-2")).unwrap_err();
+    let detail = "the token `backup@b.example` may read; this call needs a token that may write";
+    assert!(String::from_utf8_lossy(&refused.to_json()).contains(detail));
+}
+
+#[test]
+fn nodes_may_do_everything_with_any_of_their_keys() {
+    let newer = "f".repeat(64);
+    let mut guard = guard();
+    guard.keys = Some(NodeKeys::parse(&format!("{newer}\n\n  {KEY}\r\n")).unwrap());
+    for key in [KEY, &newer] {
+        for needs in [READ, WRITE, Needs::Node] {
+            let caller = guard.admit(needs, &request(&format!("Bearer {key}")));
+            assert_eq!(caller.unwrap(), Caller::Node);
+        }
+    }
+    let bearer = Bearer::default();
+    bearer.set(guard.keys.as_ref());
+    let mut headers = HeaderMap::new();
+    bearer.write(&mut headers);
+    assert_eq!(headers[AUTHORIZATION], format!("Bearer {newer}"));
+    assert!(!format!("{bearer:?} {headers:?} {guard:?}").contains(&newer));
+}
+
+#[test]
+fn without_tokens_everybody_may_do_everything() {
+    for needs in [Needs::Nothing, READ, WRITE, Needs::Node] {
+        let caller = Guard::default().admit(needs, &request("Bearer x"));
+        assert_eq!(caller.unwrap(), Caller::Anybody);
+    }
+    // An empty file lets nobody in.
+    let tokens = Some(Tokens::parse("# none\n").unwrap());
+    let guard = Guard { tokens, ..Guard::default() };
+    assert_eq!(guard.admit(READ, &request("Bearer secret-1")).unwrap_err().status(), 401);
+}
+
+#[test]
+fn a_browser_shows_the_token_as_a_password_and_only_for_pages_of_this_node() {
+    let basic = |pair: &str| format!("Basic {}", STANDARD.encode(pair));
+    assert_eq!(status(WRITE, &basic("anybody:secret-1")), 200);
+    assert_eq!(status(WRITE, &basic("secret-1")), 401);
+    assert_eq!(status(WRITE, "Basic ???"), 401);
+    for (origin, expected) in
+        [("http://a:1", 200), ("https://a:1", 200), ("http://b:1", 403), ("null", 403)]
+    {
+        let mut request = request(&basic("orders:secret-1"));
+        request.headers_mut().insert(ORIGIN, HeaderValue::from_static(origin));
+        let status = guard().admit(WRITE, &request).map_or_else(|it| it.status().as_u16(), |_| 200);
+        assert_eq!(status, expected, "{origin}");
+        // A program that sets the header itself knows what it does.
+        let bearer = HeaderValue::from_static("Bearer secret-1");
+        request.headers_mut().insert(AUTHORIZATION, bearer);
+        assert!(guard().admit(WRITE, &request).is_ok());
+    }
+}
+
+#[test]
+fn a_file_with_a_mistake_is_refused_as_a_whole() {
+    let hash = "0".repeat(64);
+    for (text, error) in [
+        (format!("- {{name: a b, sha256: '{hash}', may: [read]}}"), "`a b` is not the name"),
+        (format!("- {{name: a, sha256: '{hash}', may: []}}"), "`a` may do nothing"),
+        (format!("- {{name: a, sha256: '{hash}', may: [fly]}}"), "unknown variant `fly`"),
+        (format!("- {{name: a, sha256: '{hash}', may: [read], only: x}}"), "unknown field `only`"),
+        ("- {name: a, sha256: '00', may: [read]}".to_owned(), "64 hex digits"),
+        (format!("- {{name: a, sha256: '{}', may: [read]}}", "é".repeat(32)), "64 hex digits"),
+        (Tokens::line("a", "x", &[Right::Read]).repeat(2), "two tokens called `a`"),
+        ("tokens: {}".to_owned(), "not a list of tokens"),
+        (format!("{KEY}\n"), "a token itself does not belong here"),
+        (format!("- {KEY}\n"), "a token itself does not belong here"),
+        (format!("- {{name: a, sha256: '{hash}', may: read}}"), "must look like `- {name"),
+    ] {
+        let refused = Tokens::parse(&text).unwrap_err().to_string();
+        assert!(refused.contains(error), "{text}: {refused}");
+        assert!(!refused.contains(KEY), "{refused}");
+    }
+    let tokens = Tokens::line("a", "x", &[Right::Read]);
+    assert_eq!(NodeKeys::parse(&tokens), Err(SecretsError::OtherFile("of tokens")));
+    assert_eq!(NodeKeys::parse("\n"), Err(SecretsError::NoKey));
+    assert_eq!(NodeKeys::parse(&format!("{KEY}\nshort")), Err(SecretsError::Key(2)));
+}
+
+#[test]
+fn prefixes_and_common_names_with_a_mistake_are_refused() {
+    for (fields, error) in [
+        ("may: [read]", "needs either the `sha256`"),
+        ("common_name: '', may: [read]", "needs either the `sha256`"),
+        ("common_name: x, sha256: '00', may: [read]", "needs either the `sha256`"),
+        ("common_name: b, may: [read]", "of an earlier entry"),
+        ("common_name: x, may: [read], prefixes: []", "an empty prefix"),
+        ("common_name: x, may: [read], prefixes: ", "an empty prefix"),
+        ("common_name: x, may: [read], prefixes: [a/, '']", "an empty prefix"),
+        ("common_name: x, may: [read], prefixes: a/", "expected a sequence"),
+        ("common_name: x, may: [administer], prefixes: [a/]", "cannot administer"),
+        ("common_name: x, may: [write], prefixes: [a/], read_prefixes: [b/]", "may not read"),
+        ("common_name: x, may: [read, write], read_prefixes: [b/]", "add `prefixes`"),
+    ] {
+        let text = format!("- {{name: b, common_name: b, may: [read]}}\n- {{name: a, {fields}}}");
+        let refused = Tokens::parse(&text).unwrap_err().to_string();
+        assert!(refused.contains(error), "{fields}: {refused}");
+    }
+}
+
+#[test]
+fn a_call_goes_on_unless_its_caller_has_lost_what_it_needs() {
+    let with = |fields: &str| {
+        let text = format!("- {{name: a, sha256: '{}', {fields}}}", Entry::hash_of("secret"));
+        Guard { tokens: Some(Tokens::parse(&text).unwrap()), ..Guard::default() }
+    };
+    let watch = |guard: &Guard| guard.authorize(Needs::OnKeys(&READ), &request("Bearer secret"));
+    let admission = watch(&with("may: [read, write], prefixes: [a/]")).unwrap();
+    for (fields, goes_on) in [
+        ("may: [read], prefixes: [a/]", true),
+        ("may: [read], prefixes: [a, b]", true),
+        ("may: [read]", true),
+        ("may: [write], prefixes: [a/]", false),
+        ("may: [read, write], prefixes: [a/x/]", false),
+    ] {
+        assert_eq!(with(fields).still_allows(&admission), goes_on, "{fields}");
+    }
+    assert!(!guard().still_allows(&admission) && Guard::default().still_allows(&admission));
+    // Tokens are switched on while the call runs.
+    let early = watch(&Guard::default()).unwrap();
+    assert!(with("may: [read]").still_allows(&early) && !guard().still_allows(&early));
+}
+
+#[test]
+fn only_a_certificate_of_the_nodes_ca_with_the_names_of_a_node_makes_a_node() {
+    let (nodes, callers) = (Authority::new(), Authority::new());
+    let certificates = nodes.certify_beside(&callers);
+    let hosts = ["machine1".to_owned(), "127.0.0.1".to_owned()];
+    let listed = vec![ListedNode { name: "client1".to_owned(), hosts }];
+    let guard = Guard { needs_tls: true, nodes: listed, ..guard() };
+    let is_node = |ca: &Authority, names: &[&str], usages: &[ExtendedKeyUsagePurpose]| {
+        let request = showing(&certificates, &ca.issue_to("x", names, usages));
+        guard.admit(READ, &request).is_ok_and(|caller| caller == Caller::Node)
+            && guard.admit(Needs::Node, &request).is_ok()
+    };
+    let (usual, both) = (["client9", "localhost", "127.0.0.1"], [ServerAuth, ClientAuth]);
+    assert!(is_node(&nodes, &usual, &both) && is_node(&nodes, &usual, &[]));
+    assert!(is_node(&nodes, &["client1", "machine1", "127.0.0.1"], &[]));
+    assert!(!is_node(&nodes, &usual, &[ClientAuth]));
+    assert!(!is_node(&callers, &usual, &both));
+    assert!(!is_node(&callers, &["client1", "machine1", "127.0.0.1"], &both));
+    for names in [
+        &["myapp"][..],
+        &["myapp", "localhost"],
+        &["myapp", "machine1", "127.0.0.1"],
+        &["localhost", "127.0.0.1"],
+        &["client1", "127.0.0.1"],
+    ] {
+        assert!(!is_node(&nodes, names, &both) && !is_node(&nodes, names, &[]), "{names:?}");
+    }
+}
+
+#[test]
+fn a_common_name_counts_only_from_the_ca_of_the_callers() {
+    let (nodes, callers) = (Authority::new(), Authority::new());
+    let certificates = nodes.certify_beside(&callers);
+    let issuers = certificates.issuers().cloned();
+    let short = Guard { needs_certificate: true, issuers, ..Guard::default() };
+    let text = Tokens::line("orders", "secret-1", &[Right::Read, Right::Write])
+        + "- {name: reader, common_name: app, may: [read]}";
+    let listed = Guard { tokens: Some(Tokens::parse(&text).unwrap()), ..short.clone() };
+    let of = |ca: &Authority, name| showing(&certificates, &ca.issue_to(name, &[], &[ClientAuth]));
+    let statuses = |guard: &Guard, request: &Request<()>| {
+        [READ, WRITE, Needs::OneOf(&[Right::Administer]), Needs::Node].map(|needs| {
+            guard.admit(needs, request).map_or_else(|it| it.status().as_u16(), |_| 200)
+        })
+    };
+    let mut app = of(&callers, "app");
+    assert_eq!(statuses(&short, &app), [200, 200, 403, 403]);
+    assert_eq!(statuses(&listed, &app), [200, 403, 403, 403]);
+    assert_eq!(statuses(&listed, &of(&callers, "other")), [401; 4]);
+    for guard in [&short, &listed] {
+        assert_eq!(statuses(guard, &of(&nodes, "app")), [401; 4]);
+        assert_eq!(statuses(guard, &request("")), [401; 4]);
+    }
+    // The CA is replaced while the connection is open.
+    let admission = short.authorize(READ, &app).unwrap();
+    let issuers = nodes.certify_beside(&Authority::new()).issuers().cloned();
+    assert!(!Guard { issuers, ..short.clone() }.still_allows(&admission));
+    // A browser shows the certificate for pages of other websites too.
+    app.headers_mut().insert(ORIGIN, HeaderValue::from_static("https://b:1"));
+    assert_eq!(statuses(&short, &app), [403; 4]);
+    app.headers_mut().insert(AUTHORIZATION, HeaderValue::from_static("Bearer secret-1"));
+    assert_eq!(statuses(&listed, &app), [200, 200, 403, 403]);
+}
+
+/// A request over a connection whose caller has shown `certificate`.
+fn showing(certificates: &Certificates, certificate: &str) -> Request<()> {
+    let mut request = request("");
+    request.extensions_mut().insert(certificates.secured_by(certificate));
+    request
+}

@@ -1,0 +1,224 @@
+//! The file of tokens: one entry for each caller, with its rights.
+//!
+//! ```yaml
+//! - {name: orders, sha256: 9f86d081…, may: [read, write], prefixes: [orders/]}
+//! - {name: kubernetes, common_name: kube-apiserver-etcd-client, may: [read, write]}
+//! ```
+//!
+//! Nothing can be guessed from the hash of a random text, so a fast one is enough. A field that
+//! this program does not know is an error: a later version may use it to limit a token, and the
+//! token must not be worth more here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer};
+use serde_yaml::Value;
+use subtle::ConstantTimeEq as _;
+
+use super::{Hash, Right, SecretsError, hash};
+use crate::kv::Scope;
+
+/// The longest name of a token.
+const NAME_CHARS_MAX: usize = 63;
+
+/// One line of the file.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Entry {
+    /// The name of the caller, for messages and the log.
+    pub name: String,
+    /// The hash of its token. See [`Entry::hash_of`].
+    pub sha256: Option<String>,
+    /// The common name of its certificate, if it has no token.
+    pub common_name: Option<String>,
+    /// What it may do.
+    pub may: Vec<Right>,
+    /// It may do that only with keys that have one of these prefixes.
+    #[serde(default, deserialize_with = "present")]
+    pub prefixes: Option<Vec<String>>,
+    /// Further prefixes, which it may only read.
+    #[serde(default, deserialize_with = "present")]
+    pub read_prefixes: Option<Vec<String>>,
+}
+
+/// A caller of the file.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Account {
+    pub(super) name: Arc<str>,
+    pub(super) may: Vec<Right>,
+    pub(super) scope: Scope,
+}
+
+/// The callers of a file.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Tokens {
+    by_token: Vec<(Hash, Account)>,
+    by_common_name: BTreeMap<String, Account>,
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = self.by_token.iter().map(|(_, it)| it).chain(self.by_common_name.values());
+        f.debug_list().entries(all.map(|account| &account.name)).finish()
+    }
+}
+
+impl Tokens {
+    /// Reads the text of a file. An empty file has no tokens: then only nodes are let in.
+    ///
+    /// # Errors
+    /// When any entry is wrong. Nothing is left out silently.
+    pub fn parse(text: &str) -> Result<Self, SecretsError> {
+        let entries: Option<Vec<Entry>> = serde_yaml::from_str(text).map_err(|error| {
+            // The parser would quote the text, which may be a token or a key.
+            let is_list =
+                |it: &Value| it.as_sequence().is_some_and(|it| it.iter().all(Value::is_mapping));
+            match serde_yaml::from_str(text) {
+                Ok(document) if !is_list(&document) => SecretsError::NoList,
+                Ok(_) | Err(_) => SecretsError::Yaml(error.to_string()),
+            }
+        })?;
+        let (mut tokens, mut names) = (Self::default(), BTreeSet::new());
+        for entry in entries.unwrap_or_default() {
+            if !is_name(&entry.name) {
+                return Err(SecretsError::Name(entry.name));
+            }
+            if !names.insert(entry.name.clone()) {
+                return Err(SecretsError::Twice(entry.name));
+            }
+            tokens.add(entry)?;
+        }
+        Ok(tokens)
+    }
+
+    /// The line of a file that stands for the token `secret`.
+    #[must_use]
+    pub fn line(name: &str, secret: &str, may: &[Right]) -> String {
+        let (name, sha256) = (name.to_owned(), Some(Entry::hash_of(secret)));
+        Entry { name, sha256, may: may.to_vec(), ..Entry::default() }.line()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_token.is_empty() && self.by_common_name.is_empty()
+    }
+
+    /// The owner of the token with this hash. The time that it takes does not depend on the hashes.
+    pub(super) fn of_token(&self, wanted: &Hash) -> Option<&Account> {
+        self.by_token.iter().fold(None, |found, (hash, account)| {
+            if hash.ct_eq(wanted).into() { Some(account) } else { found }
+        })
+    }
+
+    /// The owner of the certificate with this common name.
+    pub(super) fn of_certificate(&self, common_name: &str) -> Option<&Account> {
+        self.by_common_name.get(common_name)
+    }
+
+    fn add(&mut self, entry: Entry) -> Result<(), SecretsError> {
+        if entry.may.is_empty() {
+            return Err(SecretsError::Useless(entry.name));
+        }
+        let wrong = |why| SecretsError::Entry(entry.name.clone(), why);
+        let may = BTreeSet::from_iter(&entry.may).into_iter().copied().collect();
+        let scope = entry.scope().map_err(wrong)?;
+        let account = Account { name: entry.name.as_str().into(), may, scope };
+        match (entry.sha256, entry.common_name) {
+            (Some(sha256), None) => {
+                let hash = from_hex(&sha256).ok_or(SecretsError::Hash(entry.name))?;
+                self.by_token.push((hash, account));
+            }
+            (None, Some(common_name)) if !common_name.is_empty() => {
+                if self.by_common_name.insert(common_name, account).is_some() {
+                    return Err(wrong("has the `common_name` of an earlier entry; remove one"));
+                }
+            }
+            (Some(_), Some(_)) | (None, _) => {
+                return Err(wrong(
+                    "needs either the `sha256` of a token or the `common_name` of a certificate",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Entry {
+    /// What the file has in place of the token `secret`.
+    #[must_use]
+    pub fn hash_of(secret: &str) -> String {
+        let mut text = String::new();
+        for byte in hash(secret.as_bytes()) {
+            write!(text, "{byte:02x}").expect("a string takes all that is written");
+        }
+        text
+    }
+
+    /// The entry as a line of the file.
+    #[must_use]
+    pub fn line(&self) -> String {
+        // YAML reads the strings of JSON.
+        let quoted = |text: &String| serde_json::Value::from(text.as_str()).to_string();
+        let list = |texts: &Vec<String>| texts.iter().map(quoted).collect::<Vec<_>>().join(", ");
+        let may: Vec<&str> = self.may.iter().map(|right| right.as_str()).collect();
+        let fields = [
+            Some(format!("name: {}", quoted(&self.name))),
+            self.sha256.as_ref().map(|it| format!("sha256: {}", quoted(it))),
+            self.common_name.as_ref().map(|it| format!("common_name: {}", quoted(it))),
+            Some(format!("may: [{}]", may.join(", "))),
+            self.prefixes.as_ref().map(|it| format!("prefixes: [{}]", list(it))),
+            self.read_prefixes.as_ref().map(|it| format!("read_prefixes: [{}]", list(it))),
+        ];
+        format!("- {{{}}}\n", fields.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    }
+
+    /// The keys that the caller reaches, or what is wrong with its prefixes.
+    fn scope(&self) -> Result<Scope, &'static str> {
+        let lists = [&self.prefixes, &self.read_prefixes];
+        if lists.iter().all(|list| list.is_none()) {
+            return Ok(Scope::ALL);
+        }
+        // Often a variable was not set. That must not open all keys.
+        let is_blank = |list: &Vec<String>| list.is_empty() || list.iter().any(String::is_empty);
+        if lists.into_iter().flatten().any(is_blank) {
+            return Err("has an empty prefix; name one, or leave out the prefixes for all keys");
+        }
+        if self.may.contains(&Right::Administer) {
+            return Err("has prefixes, so it cannot administer; make another entry for that");
+        }
+        if self.read_prefixes.is_some() && !self.may.contains(&Right::Read) {
+            return Err("has `read_prefixes`, but may not read; add `read` to `may`");
+        }
+        if self.prefixes.is_none() && self.may.contains(&Right::Write) {
+            return Err("may write, but has only `read_prefixes`; add `prefixes` for its writes");
+        }
+        let [prefixes, read_prefixes]: [Vec<Bytes>; 2] =
+            lists.map(|list| list.iter().flatten().cloned().map(Bytes::from).collect());
+        Ok(Scope::of(&prefixes, &read_prefixes))
+    }
+}
+
+/// Reads a list that the entry has. So `prefixes:` without a value is not the same as no prefixes.
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+    Ok(Some(Option::deserialize(from)?.unwrap_or_default()))
+}
+
+/// Whether `name` can be the name of a caller.
+#[must_use]
+pub fn is_name(name: &str) -> bool {
+    (1..=NAME_CHARS_MAX).contains(&name.len())
+        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.@".contains(letter))
+}
+
+fn from_hex(text: &str) -> Option<Hash> {
+    let mut hash = Hash::default();
+    if text.len() != 2 * hash.len() || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    for (at, byte) in hash.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
+    }
+    Some(hash)
+}

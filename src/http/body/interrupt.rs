@@ -1,0 +1,114 @@
+//! Lets somebody else than its writer end a streamed body.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use hyper::body::{Body as _, Frame};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{Body, BodyError, Kind};
+
+/// Ends a body from outside. The original body is dropped at once, so its writer stops even if the
+/// caller does not read.
+#[derive(Debug)]
+pub struct Interrupter(Arc<Mutex<State>>);
+
+/// A body that an [`Interrupter`] can end.
+#[derive(Debug)]
+pub(super) struct Interruptible {
+    state: Arc<Mutex<State>>,
+    _gone: DropGuard,
+}
+
+#[derive(Debug)]
+enum State {
+    /// With the task that waits for the next frame.
+    Running(Body, Waker),
+    /// With the last frame, until it is taken.
+    Ended(Option<Result<HeaderMap, BodyError>>),
+}
+
+impl Body {
+    /// Whether it is written while it is sent, and so may go on for long.
+    #[must_use]
+    pub fn is_stream(&self) -> bool {
+        !matches!(self.0, Kind::Trailed(..)) && self.size_hint().exact().is_none()
+    }
+
+    /// Makes this body interruptible. The token is cancelled when the body is sent or its reader
+    /// has disconnected.
+    pub fn interrupter(&mut self) -> (Interrupter, CancellationToken) {
+        let body = std::mem::replace(self, Self::empty());
+        let state = Arc::new(Mutex::new(State::Running(body, Waker::noop().clone())));
+        let gone = CancellationToken::new();
+        let body = Interruptible { state: state.clone(), _gone: gone.clone().drop_guard() };
+        self.0 = Kind::Interruptible(body);
+        (Interrupter(state), gone)
+    }
+}
+
+impl Interrupter {
+    /// Ends the body with these trailers, or aborts it. Frames that wait are not sent.
+    pub fn end(self, last: Result<HeaderMap, BodyError>) {
+        let before = std::mem::replace(&mut *lock(&self.0), State::Ended(Some(last)));
+        if let State::Running(_, reader) = before {
+            reader.wake();
+        }
+    }
+}
+
+impl Interruptible {
+    pub(super) fn poll_frame(
+        &self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        match &mut *lock(&self.state) {
+            State::Running(body, reader) => {
+                reader.clone_from(cx.waker());
+                Pin::new(body).poll_frame(cx)
+            }
+            State::Ended(last) => Poll::Ready(last.take().map(|last| last.map(Frame::trailers))),
+        }
+    }
+}
+
+impl Drop for Interruptible {
+    /// The writer must not wait until the interrupter is dropped too.
+    fn drop(&mut self) {
+        *lock(&self.state) = State::Ended(None);
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    #[test]
+    fn the_writer_stops_at_once_and_frames_that_wait_are_not_sent() {
+        let (mut to, writer_may_stop, mut body) = Body::channel(2);
+        let (interrupter, gone) = body.interrupter();
+        for text in ["first", "second"] {
+            to.send_data(text.into()).now_or_never().unwrap().unwrap();
+        }
+        let mut next = || body.frame().now_or_never().unwrap();
+        assert_eq!(next().unwrap().unwrap().into_data().unwrap(), "first");
+
+        interrupter.end(Err(BodyError::Late));
+
+        assert!(writer_may_stop.is_cancelled());
+        assert!(matches!(next(), Some(Err(BodyError::Late))));
+        assert!(!gone.is_cancelled());
+        drop(body);
+        assert!(gone.is_cancelled());
+    }
+}
