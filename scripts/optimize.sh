@@ -116,6 +116,49 @@ watch_keys() {
     exec cat <&3
 }
 
+# Protobuf, written as the escapes of printf: four characters for each byte.
+text() { printf '%s' "$1" | od -An -v -tx1 | tr -d '\n' | sed 's/ /\\x/g'; }
+
+# field TAG BYTES: a field of less than 16 KiB.
+field() {
+    local length=$((${#2} / 4))
+    printf '\\x%02x\\x%02x\\x%02x%s' $(($1 << 3 | 2)) $((length & 127 | 128)) $((length >> 7)) "$2"
+}
+
+# grpc COUNT METHOD MESSAGE: makes a call so many times on one connection, and prints the answers.
+grpc() {
+    local length=$((${#3} / 4)) call left
+    printf -v call 'Content-Length: %s\r\n\r\n\\x00\\x00\\x00\\x%02x\\x%02x%s' \
+        $((length + 5)) $((length >> 8)) $((length & 255)) "$3"
+    exec 3<>/dev/tcp/127.0.0.1/26001
+    for ((left = $1; left > 0; left--)); do
+        printf 'POST /etcdserverpb.%s HTTP/1.1\r\nHost: localhost\r\n' "$2"
+        ((left > 1)) || printf 'Connection: close\r\n'
+        printf 'Content-Type: application/grpc\r\n%b' "$call"
+    done >&3 &
+    cat <&3
+    exec 3>&-
+}
+
+# repeat COUNT METHOD MESSAGE: the same, but it only checks that the calls succeed.
+repeat() {
+    say "running: $2"
+    (($(grpc "$@" | grep -aic '^grpc-status') == 0)) || fail "a call of $2 failed"
+}
+
+# What Kubernetes does: updates that compare, watches with previous values, ranges and pages.
+use_as_kubernetes() {
+    local pods pod is_there put
+    pods=$(field 1 "$(text /pods/)")$(field 2 "$(text /pods0)")
+    pod=$(field 1 "$(text /pods/a)")
+    is_there='\x08\x03\x10\x02'$(field 3 "$(text /pods/a)")'\x30\x01'
+    put=$(field 2 "$pod$(field 2 "$(text "$(printf '%4000s' '')")")")
+    for _ in {1..3}; do grpc 1 Watch/Watch "$(field 1 "$pods\\x30\\x01")" &>/dev/null & done
+    repeat $((seconds * 1000)) KV/Txn "$(field 1 "$is_there")$(field 2 "$put")"
+    repeat $((seconds * 3000)) KV/Range "$pods"
+    repeat $((seconds * 30)) KV/Range "$(field 1 '\x00')$(field 2 '\x00')\\x18\\xf4\\x03"
+}
+
 # The compiler makes code small and slow if no load has run it.
 for cluster in config/{cluster,three}.yaml; do
     start "$cluster"
@@ -128,6 +171,7 @@ for cluster in config/{cluster,three}.yaml; do
     load read-stale --clients 64
     load mixed --clients 16
     load write --clients 8 --values 100
+    use_as_kubernetes
     for _ in {1..50}; do watch_keys &>/dev/null & done
     load write --clients 1 --api etcd-grpc
     # Learners load their keys when they start.

@@ -81,6 +81,7 @@ impl LocalLearner {
         let counts = || self.handle.page_counts.lock().unwrap_or_else(PoisonError::into_inner);
         let known = counts().get(&store, &range);
         let with_values = range.content == Content::Whole;
+        let is_quick = skipped == 0 && Scan::begins_quickly(&range, known);
         let begin = move || {
             let mut begun = Scan::begin(store, range, known, |it| part_bytes(it, with_values))?;
             let parts = std::iter::from_fn(|| begun.0.next_part(PART_BYTES));
@@ -90,8 +91,8 @@ impl LocalLearner {
                 .for_each(drop);
             Ok(begun)
         };
-        let (scan, extent, next) =
-            self.read_blocking(timeout, begin).await?.map_err(CallError::Refused)?;
+        let begun = if is_quick { begin() } else { self.read_blocking(timeout, begin).await? };
+        let (scan, extent, next) = begun.map_err(CallError::Refused)?;
         if let Some(next) = next {
             counts().insert(next);
         }

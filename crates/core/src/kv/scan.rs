@@ -15,6 +15,9 @@ use crate::types::Revision;
 /// The most keys that one part looks at. A filter may let none of them through.
 const VISITS_MAX: usize = 4096;
 
+/// The most keys of a page whose first pass is quick.
+const QUICK_KEYS_MAX: u64 = 1024;
+
 /// The most pages whose counts are remembered.
 const PAGES_MAX: usize = 256;
 
@@ -98,6 +101,16 @@ impl PageCounts {
 }
 
 impl Scan {
+    /// Whether the first pass looks at no more keys than a part may. Then it costs less than the way
+    /// to another thread.
+    #[must_use]
+    pub fn begins_quickly(range: &Range, known_count: Option<u64>) -> bool {
+        let plain = Range { limit: range.limit, at: range.at, ..Range::of(range.keys.clone()) };
+        known_count.is_some()
+            && range.limit.is_some_and(|limit| limit <= QUICK_KEYS_MAX)
+            && *range == Range { content: range.content, ..plain }
+    }
+
     /// Makes the first pass. `known_count` comes from [`PageCounts`], and the [`NextPage`] belongs
     /// there. `measure` gives the size of a key in the answer.
     ///
