@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::budget::hold;
 use crate::etcd::messages::TxnRequest;
 use crate::etcd::{Error, Frames, frame, message_in, unframe, weigh_json, weigh_txn};
-use crate::http::body::{BodySender, JSON, json_bytes};
+use crate::http::body::{BodyError, BodySender, JSON, json_bytes};
 use crate::http::grpc::GRPC;
 use crate::http::sse::unbuffered;
 use crate::http::{Body, grpc};
@@ -167,7 +167,13 @@ const WAITING_MAX: usize = 2;
 #[derive(Clone)]
 pub(super) struct Answers {
     format: Format,
-    to: Arc<Mutex<BodySender>>,
+    to: Arc<Mutex<Option<Sending>>>,
+}
+
+struct Sending {
+    to: BodySender,
+    /// Whether the last bytes have ended a line. Only then an error in JSON can follow.
+    has_ended_line: bool,
 }
 
 impl Answers {
@@ -177,7 +183,11 @@ impl Answers {
         let mut response = unbuffered(Response::new(body));
         let kind = if format == Format::Json { JSON } else { GRPC };
         response.headers_mut().insert(CONTENT_TYPE, kind);
-        (Self { format, to: Arc::new(Mutex::new(to)) }, gone, response)
+        (
+            Self { format, to: Arc::new(Mutex::new(Some(Sending { to, has_ended_line: true }))) },
+            gone,
+            response,
+        )
     }
 
     pub(super) const fn format(&self) -> Format {
@@ -204,15 +214,22 @@ impl Answers {
 
     /// Sends bytes that are in the format of this answer already.
     pub(super) async fn send_encoded(&mut self, bytes: Bytes) {
-        drop(self.to.lock().await.send_data(bytes).await);
+        let mut sending = self.to.lock().await;
+        let Some(Sending { to, has_ended_line }) = &mut *sending else { return };
+        let ends_line = bytes.ends_with(b"\n");
+        drop(to.send_data(bytes).await);
+        *has_ended_line = ends_line;
     }
 
     /// Ends the answer, maybe with an error.
     pub(super) async fn end(self, result: Result<(), Error>) {
-        let mut to = self.to.lock().await;
+        let Some(Sending { mut to, has_ended_line }) = self.to.lock().await.take() else { return };
         // The caller may have gone; then nobody needs this.
         drop(match (self.format, result) {
             (Format::Json, Ok(())) => Ok(()),
+            (Format::Json, Err(error)) if !has_ended_line => {
+                return to.abort(BodyError::Abandoned(error.text.to_string()));
+            }
             (Format::Json, Err(error)) => to.send_data(line(&json_error(&error))).await,
             (Format::Grpc, Ok(())) => to.send_trailers(grpc::success()).await,
             (Format::Grpc, Err(Error { code, text })) => {
@@ -250,6 +267,16 @@ mod tests {
     use super::*;
     use crate::etcd::messages::RequestOp;
     use crate::kv::Refusal;
+
+    #[tokio::test]
+    async fn an_error_never_continues_a_line_of_json() {
+        for (sent, is_aborted) in [("{}\n", false), ("{\"result\":", true)] {
+            let (mut answers, _gone, response) = Answers::begin(Format::Json);
+            answers.send_encoded(sent.into()).await;
+            answers.end(Err(Error::timed_out())).await;
+            assert_eq!(response.into_body().collect().await.is_err(), is_aborted);
+        }
+    }
 
     #[test]
     fn a_transaction_with_very_many_empty_operations_is_not_read_into_memory() {

@@ -330,7 +330,6 @@ impl Task {
                 Effect::Restore(snapshot) => {
                     // It covers what was delivered before.
                     entries.clear();
-                    self.watches.step(hub::Input::Restored);
                     self.restore(*snapshot).await;
                 }
                 Effect::Unreadable(error) => self.shared.failed.fail(error.into()),

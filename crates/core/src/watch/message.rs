@@ -48,7 +48,8 @@ pub enum ToHub {
 
 impl ToHub {
     /// The stream that it is about.
-    pub(super) const fn stream(&self) -> StreamId {
+    #[must_use]
+    pub const fn stream(&self) -> StreamId {
         match self {
             Self::Create { id, .. } | Self::Cancel(id) => id.stream,
             Self::Close(stream)

@@ -4,6 +4,7 @@
 //! there, keeps the newest changes in a [`Mirror`], and runs a hub on it. For a watch that begins
 //! before the mirror, it first fetches what is missing.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::pin::Pin;
 
@@ -23,7 +24,7 @@ use crate::node::client::learners::post;
 use crate::node::client::messages::{Messages, SILENCE, STREAM};
 use crate::types::{Instant, Revision};
 use crate::watch::hub::{Effect, Input};
-use crate::watch::{ChannelId, FromHub, History as _, Hub, Mirror, Settings, ToHub};
+use crate::watch::{ChannelId, FromHub, History as _, Hub, Mirror, Settings, StreamId, ToHub};
 
 /// The hub's only channel.
 const CHANNEL: ChannelId = ChannelId(0);
@@ -36,8 +37,10 @@ struct StandIn {
     hub: Hub,
     mirror: Mirror,
     out: Vec<Effect>,
-    /// The messages of the client that wait for earlier changes.
-    held: Vec<ToHub>,
+    /// The messages of the streams that wait for earlier changes.
+    held: BTreeMap<StreamId, Vec<ToHub>>,
+    /// Whether earlier changes were gone, or did not fit. They need not be fetched again.
+    has_all: bool,
     /// The round of the hub ends when the mirror has this revision.
     confirmed: Option<Revision>,
 }
@@ -61,6 +64,11 @@ pub(super) async fn carry(
         if wants_round {
             round = Some(Box::pin(newest_revision(kv)));
         }
+        if backfill.is_none()
+            && let Some(from) = stand_in.missing()
+        {
+            backfill = Some(Box::pin(fetch(kv, address, from, stand_in.mirror.compacted())));
+        }
         if !messages.is_empty() {
             to_task.send(messages).await?;
         }
@@ -69,12 +77,9 @@ pub(super) async fn carry(
             next = changes.next() => stand_in.on_changes(next?),
             newest = finish(&mut round) => stand_in.confirmed = Some(newest),
             earlier = finish(&mut backfill) => stand_in.on_earlier(earlier?),
-            turn = requests.recv(), if backfill.is_none() => {
+            turn = requests.recv() => {
                 let Some(turn) = turn else { return Ok(()) };
-                if let Some(from) = stand_in.on_requests(turn) {
-                    let until = stand_in.mirror.compacted();
-                    backfill = Some(Box::pin(fetch(kv, address, from, until)));
-                }
+                turn.into_iter().for_each(|message| stand_in.on_request(message));
             }
             () = sleep_until(clock.to_tokio(deadline)) => {}
         }
@@ -85,7 +90,14 @@ impl StandIn {
     fn after(revision: Revision) -> Self {
         let (mut hub, mut out) = (Hub::new(Settings::new(encoded_len)), Vec::new());
         hub.step(Input::Connected(CHANNEL), &mut out);
-        Self { hub, mirror: mirror_after(revision), out, held: Vec::new(), confirmed: None }
+        Self {
+            hub,
+            mirror: mirror_after(revision),
+            out,
+            held: BTreeMap::new(),
+            has_all: false,
+            confirmed: None,
+        }
     }
 
     fn on_changes(&mut self, (events, compacted): (Events, Revision)) {
@@ -95,27 +107,35 @@ impl StandIn {
         self.mirror.compact(compacted);
     }
 
-    /// Returns the revision from which changes must be fetched before the hub gets `messages`.
-    fn on_requests(&mut self, messages: Vec<ToHub>) -> Option<Revision> {
-        let starts = messages.iter().filter_map(|message| {
-            if let ToHub::Create { from, .. } = message { *from } else { None }
-        });
-        let missing = starts.min().filter(|from| *from < self.mirror.compacted());
-        self.held = messages;
-        if missing.is_none() {
-            self.release();
+    fn on_request(&mut self, mut message: ToHub) {
+        if let ToHub::Create { from: Some(from), .. } = &mut message {
+            *from = Revision::FIRST.max(*from);
         }
-        missing
-    }
-
-    fn on_earlier(&mut self, earlier: Mirror) {
-        self.mirror.prepend(earlier);
-        self.release();
-    }
-
-    fn release(&mut self) {
-        for message in self.held.drain(..) {
+        let waits =
+            !matches!(message, ToHub::Credit(..)) && self.held.contains_key(&message.stream());
+        if waits || self.missing_start(&message).is_some() {
+            self.held.entry(message.stream()).or_default().push(message);
+        } else {
             self.hub.step(Input::Received(CHANNEL, message), &mut self.out);
+        }
+    }
+
+    /// The revision from which changes must be fetched.
+    fn missing(&self) -> Option<Revision> {
+        self.held.values().flatten().filter_map(|message| self.missing_start(message)).min()
+    }
+
+    fn missing_start(&self, message: &ToHub) -> Option<Revision> {
+        let ToHub::Create { from, .. } = message else { return None };
+        from.filter(|from| *from < self.mirror.compacted() && !self.has_all)
+    }
+
+    /// The changes from the revision `wanted` on were fetched, as far as possible.
+    fn on_earlier(&mut self, (wanted, earlier): (Revision, Mirror)) {
+        self.mirror.prepend(earlier);
+        self.has_all = self.mirror.compacted() > wanted;
+        for message in std::mem::take(&mut self.held).into_values().flatten() {
+            self.on_request(message);
         }
     }
 
@@ -164,13 +184,15 @@ impl Changes {
     }
 }
 
-/// The changes from `from` until before `until`, as far as the learner still has them.
+/// The changes from `wanted` until before `until`, as far as the learner still has them. Also returns
+/// `wanted`.
 async fn fetch(
     kv: &KvClient,
     at: &Address,
-    mut from: Revision,
+    wanted: Revision,
     until: Revision,
-) -> anyhow::Result<Mirror> {
+) -> anyhow::Result<(Revision, Mirror)> {
+    let mut from = wanted;
     'again: loop {
         let mut earlier = mirror_after(from.previous());
         let mut changes = Changes::open(kv, at, Some(from)).await?;
@@ -183,7 +205,7 @@ async fn fetch(
             };
             earlier.extend(&events.events, events.next.min(until).previous());
         }
-        return Ok(earlier);
+        return Ok((wanted, earlier));
     }
 }
 

@@ -14,6 +14,14 @@ use crate::watch::{ChannelId, Settings};
 /// After a channel has failed, the next attempt waits for this part of the failover timeout.
 const RETRY_DIVISOR: u32 = 20;
 
+/// After each pass over all learners, a new channel gets one more failover timeout to confirm, up to
+/// this many. So a node finds a hub on a slow network too.
+const ATTEMPT_TIMEOUTS_MAX: u32 = 4;
+
+/// Confirmations wait behind events. While these arrive, a hub keeps its channel for up to this many
+/// failover timeouts.
+const BUSY_TIMEOUTS_MAX: u32 = 5;
+
 /// The channels of a client node: the one that serves, and the one that it tries.
 #[derive(Debug)]
 pub(super) struct Failover {
@@ -28,6 +36,9 @@ pub(super) struct Failover {
     attempt_at: Instant,
     /// When the first attempt after the last confirmation began.
     searching_since: Option<Instant>,
+    /// How many passes over all learners have ended since then.
+    passes: u32,
+    confirmed_at: Instant,
     last_id: ChannelId,
 }
 
@@ -47,6 +58,8 @@ impl Failover {
             candidate: None,
             attempt_at: Instant::default(),
             searching_since: None,
+            passes: 0,
+            confirmed_at: Instant::default(),
             last_id: ChannelId(0),
         }
     }
@@ -74,12 +87,13 @@ impl Failover {
         if now < self.attempt_at {
             return;
         }
-        self.attempt_at = now + self.timeout;
         self.searching_since.get_or_insert(now);
         close(self.candidate.take(), out);
         if self.learners.iter().all(|learner| self.tried.contains(learner)) {
             self.tried.clear();
+            self.passes = self.passes.saturating_add(1).min(ATTEMPT_TIMEOUTS_MAX - 1);
         }
+        self.attempt_at = now + self.timeout * (1 + self.passes);
         let Some(&learner) = self.learners.iter().find(|it| !self.tried.contains(it)) else {
             return;
         };
@@ -104,9 +118,17 @@ impl Failover {
             close(self.candidate.take(), out);
             self.tried = BTreeSet::from([serving.learner]);
             self.attempt_at = now + self.timeout;
-            self.searching_since = None;
+            (self.searching_since, self.passes, self.confirmed_at) = (None, 0, now);
         }
         successor.is_some()
+    }
+
+    /// Events have arrived on the channel that serves.
+    pub(super) fn on_events(&mut self, now: Instant) {
+        if self.searching_since.is_none() {
+            let latest = self.confirmed_at + self.timeout * BUSY_TIMEOUTS_MAX;
+            self.attempt_at = latest.min(now + self.timeout);
+        }
     }
 
     /// A channel has failed. Returns whether it carried the watches.
@@ -127,7 +149,7 @@ impl Failover {
         close(self.candidate.take(), out);
         self.tried.clear();
         self.attempt_at = Instant::default();
-        self.searching_since = None;
+        (self.searching_since, self.passes) = (None, 0);
     }
 }
 

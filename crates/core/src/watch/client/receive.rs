@@ -24,6 +24,9 @@ impl Client {
         if self.failover.serving() != Some(channel) {
             return;
         }
+        if matches!(message, FromHub::Events { .. } | FromHub::Piece { .. }) {
+            self.failover.on_events(now);
+        }
         match message {
             FromHub::Confirmed(revision) | FromHub::Announced(revision) => {
                 self.announced = self.announced.max(revision);

@@ -30,10 +30,9 @@ pub enum Input {
     Disconnected(ChannelId),
     /// A message has arrived.
     Received(ChannelId, ToHub),
-    /// The learner has applied the next revision. The hub needs every one, in order.
+    /// The learner has applied a revision. The hub needs them in order. A snapshot or an import
+    /// leaves a gap, and all watches catch up then.
     Applied(Changes),
-    /// The learner continues after a snapshot of another learner.
-    Restored,
     /// The read of [`Effect::Confirm`] is ready.
     Confirmed,
 }
@@ -110,8 +109,6 @@ impl Hub {
             }
             Input::Received(..) => {}
             Input::Applied(changes) => self.on_applied(changes, out),
-            Input::Restored if planted(Bug::CurrentAcrossSnapshot) => {}
-            Input::Restored => self.demote_all(out),
             Input::Confirmed => self.rounds.end(),
         }
     }
@@ -122,8 +119,7 @@ impl Hub {
     /// When the store is older than that.
     pub fn flush(&mut self, store: &impl History, out: &mut Vec<Effect>) {
         assert!(store.revision() >= self.revision, "revisions only rise");
-        // A snapshot or an import moves the revision without changes.
-        self.revision = store.revision();
+        self.skip_to(store.revision(), out);
         self.announce(store, out);
         for key in self.busy.clone() {
             self.create_watches(key, out);
@@ -196,6 +192,7 @@ impl Hub {
 
     fn on_applied(&mut self, changes: Changes, out: &mut Vec<Effect>) {
         assert!(changes.revision > self.revision, "the hub gets each revision once");
+        self.skip_to(changes.revision.previous(), out);
         if planted(Bug::CurrentReadsHistory) {
             self.demote_all(&mut Vec::new());
         }
@@ -209,6 +206,15 @@ impl Hub {
         for key in stopped {
             self.demote(key, self.revision, out);
         }
+    }
+
+    /// Moves to `revision` without its changes. If that leaves a gap, the history decides whether
+    /// a watch goes on.
+    fn skip_to(&mut self, revision: Revision, out: &mut Vec<Effect>) {
+        if revision > self.revision && !planted(Bug::CurrentAcrossSnapshot) {
+            self.demote_all(out);
+        }
+        self.revision = revision;
     }
 
     fn demote_all(&mut self, out: &mut Vec<Effect>) {

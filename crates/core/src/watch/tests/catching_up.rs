@@ -77,8 +77,18 @@ fn a_watch_gets_the_events_that_a_snapshot_has_skipped() {
     cluster.learners[0].store = cluster.learners[1].store.clone();
     cluster.learners[0].missed.clear();
     cluster.learners[0].is_connected = true;
-    cluster.step_hub(0, hub::Input::Restored);
     cluster.apply(&[put("a", 1)]);
 
     assert_eq!(cluster.read_revisions(stream), [2, 3, 4]);
+}
+
+#[test]
+fn an_import_ends_a_watch_that_waits_for_a_revision_of_the_old_store() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    let watch = cluster.watch(stream, "a", Some(5_000_000));
+
+    cluster.apply(&[Request::Raise(Revision::new(5_000_000)), put("b", 1)]);
+
+    assert!(matches!(cluster.read(stream)[..], [Notice::Compacted { id, .. }] if id == watch));
 }

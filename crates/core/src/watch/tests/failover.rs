@@ -116,3 +116,42 @@ fn fifty_thousand_watches_move_in_batches_and_all_get_the_next_event() {
     cluster.apply(&[put("a", 100)]);
     assert!(streams.iter().all(|stream| cluster.read_revisions(*stream) == [2; 500]));
 }
+
+#[test]
+fn a_hub_that_sends_events_has_five_seconds_to_confirm() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.watch(stream, "a", None);
+    cluster.apply(&vec![put("a", 1_000); 5_000]);
+    cluster.learners[0].is_connected = false;
+    let read_for = |cluster: &mut Cluster, halves: u32| {
+        for _ in 0..halves {
+            // Some bytes stay unread, so the stream borrows no credit.
+            cluster.input(client::Input::Read(stream, 32 << 10));
+            cluster.wait(SECOND / 2);
+        }
+    };
+
+    read_for(&mut cluster, 9);
+    assert_eq!(learners_in_use(&cluster), [0]);
+    read_for(&mut cluster, 2);
+    assert_eq!(learners_in_use(&cluster), [1]);
+}
+
+#[test]
+fn a_node_finds_a_hub_that_takes_three_seconds_to_confirm() {
+    let mut client = Client::new(Settings::new(Event::bytes));
+    let (mut now, mut out) = (Instant::default(), Vec::new());
+    let learners = vec![LearnerId(NodeId::new(1).unwrap())];
+    client.step(now, client::Input::Learners(learners), &mut out);
+    client.step(now, client::Input::Open { id: StreamId(1), needs_leader: false }, &mut out);
+
+    let mut attempts = Vec::new();
+    for second in 0..15 {
+        client.flush(now, &mut out);
+        let connects = out.drain(..).any(|effect| matches!(effect, client::Effect::Connect(..)));
+        attempts.extend(connects.then_some(second));
+        now = now + SECOND;
+    }
+    assert_eq!(attempts, [0, 1, 3, 6, 10, 14]);
+}

@@ -59,14 +59,11 @@ impl Scene<'_> {
             if let Output::Delivered(slot) = output {
                 // A learner that serves watches hardly ever needs a snapshot. So some slots reach
                 // its hub as a snapshot would: the store moves on, and the changes are left out.
-                if !slot.changes.is_empty() && self.watches.rng.random_bool(self.watches.trouble) {
-                    inputs.push(hub::Input::Restored);
-                } else {
+                if slot.changes.is_empty() || !self.watches.rng.random_bool(self.watches.trouble) {
                     inputs.extend(slot.changes.iter().cloned().map(hub::Input::Applied));
                 }
             } else if matches!(output, Output::Event(Event::Restores { .. })) {
                 self.count("snapshots");
-                inputs.push(hub::Input::Restored);
             } else if matches!(output, Output::Ready(token, ..) if *token == CONFIRMATION.token) {
                 inputs.push(hub::Input::Confirmed);
             }
