@@ -116,6 +116,7 @@ client:
   in_flight_bytes_max: 268435456 # bytes of requests without an answer yet; more get status 429
   responses_kept: 1000          # how many of the newest values /get-responses shows
   requests_kept: 10000          # how many finished requests /requests/{id} finds in memory
+  # etcd_version: 3.6.4         # the version that etcd's API reports, for programs that check it
 
 # The files in which acceptors store their votes, and learners the delivered values.
 journal:
@@ -143,7 +144,7 @@ limits:
   session_window: 1000000       # (fixed) forget an unused client session after this many values
   sessions_max: 100000          # (fixed) client sessions to remember; above it, the session that
                                 # has been unused for longest is forgotten
-  connections_max: 4096         # open connections of one port; more get status 503
+  connections_max: 8192         # open connections of one port; more get status 503
   frame_bytes_max: 16777216     # (restart) maximum size of a message between nodes; it must have
                                 # room for the largest request
   peer_queue_frames: 16384      # (restart) messages that can wait for one node; more are dropped

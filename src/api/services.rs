@@ -183,7 +183,7 @@ impl Services {
                     async move { of(self.kv.as_ref()).revoke_lease(scope, param, &request).await },
                 )
             }
-            Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version()))),
+            Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version(&self.shared.config())))),
             Endpoint::Etcd(rpc) => {
                 Box::pin(
                     async move { Ok(of(self.etcd.as_ref()).call(rpc, admission, request).await) },

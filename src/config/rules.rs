@@ -29,6 +29,7 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     rules.times();
     rules.sizes();
     rules.access();
+    rules.etcd_version();
     rules.errors
 }
 
@@ -221,6 +222,16 @@ impl Rules<'_> {
             let message = "the nodes would refuse each other; write api.node_key_file too, with a \
                            key that `paxosd token` prints";
             self.refuse(&KeyPath::top("api").key("tokens_file"), message.to_owned());
+        }
+    }
+
+    /// Programs compare the three numbers, and some crash on anything else.
+    fn etcd_version(&mut self) {
+        let version = &self.config.client.etcd_version;
+        let is_number = |it: &str| it.parse::<u16>().is_ok_and(|number| number.to_string() == it);
+        if version.split('.').count() != 3 || !version.split('.').all(is_number) {
+            let message = format!("`{version}` is no version; write three numbers, such as 3.6.4");
+            self.refuse(&KeyPath::top("client").key("etcd_version"), message);
         }
     }
 

@@ -249,7 +249,19 @@ section! {
         responses_kept: usize = 1_000, [1..=1_000_000], now;
         /// How many finished requests `/requests/{id}` finds in memory.
         requests_kept: usize = 10_000, [1..=10_000_000], now;
+        /// The version that etcd's API reports. Some programs refuse versions that they do not
+        /// know. It changes nothing else.
+        #[serde(skip_serializing_if = "is_usual_etcd_version")]
+        etcd_version: String = ETCD_VERSION.to_owned(), [text], now;
     }
+}
+
+/// The version of etcd whose API this is.
+const ETCD_VERSION: &str = "3.6.4";
+
+/// Released programs refuse a file that names this setting.
+fn is_usual_etcd_version(version: &str) -> bool {
+    version == ETCD_VERSION
 }
 
 section! {
@@ -297,7 +309,7 @@ section! {
         /// forgotten.
         sessions_max: usize = 100_000, [1..=10_000_000], never;
         /// Maximum number of open connections of one port.
-        connections_max: usize = 4_096, [1..=1_000_000], now;
+        connections_max: usize = 8_192, [1..=1_000_000], now;
         /// Maximum size of a message between nodes, in bytes. A larger one closes its connection.
         frame_bytes_max: usize = 16_777_216, [65_536..=1_073_741_824], next_start;
         /// Messages that can wait for one node. More are dropped.

@@ -436,6 +436,17 @@ mod a_rule {
     }
 
     #[test]
+    fn takes_only_three_numbers_as_the_version_of_etcd() {
+        for version in ["v3.6.4", "3.6.4.1", "3.06.4"] {
+            let expected = format!(
+                "c.yaml:5:10: client.etcd_version: `{version}` is no version; write three numbers, \
+                 such as 3.6.4"
+            );
+            refused(&format!("client: {{etcd_version: {version}}}\n"), &[&expected]);
+        }
+    }
+
+    #[test]
     fn lets_no_node_ask_for_tokens_that_the_others_lack() {
         refused(
             "api: {tokens_file: t.yaml}\n",

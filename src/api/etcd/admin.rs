@@ -1,6 +1,6 @@
 //! Serves etcd's calls for the member list, status, alarms, hashes and login.
 
-use super::{Etcd, VERSION, unexpected};
+use super::{Etcd, unexpected};
 use crate::etcd::messages::{
     AlarmAction, AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest,
     AuthenticateResponse, HashKVRequest, HashKVResponse, HashResponse, MemberInfo,
@@ -44,7 +44,7 @@ impl Etcd {
         let header = self.member().header(found.revision);
         let leader = self.service.shared.leader();
         Ok(StatusResponse {
-            version: VERSION.to_owned(),
+            version: self.service.shared.config().client.etcd_version.clone(),
             dbSize: long(EMPTY_BYTES + keys + history),
             dbSizeInUse: long(EMPTY_BYTES + keys),
             leader: leader.map_or(0, |leader| leader.proposer.node().get().into()),

@@ -30,6 +30,7 @@ pub(super) use self::error::{refused, revoked};
 pub(super) use self::format::Format;
 use self::format::{Answers, Requests};
 use self::terms::{Terms, is_write};
+use crate::config::Config;
 use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::access::Admission;
@@ -39,9 +40,6 @@ use crate::kv::{Content, KeyRange, Lookup, LookupResult, Range, Request as Chang
 use crate::node::Shared;
 use crate::node::client::{Changed, KvClient};
 use crate::types::Revision;
-
-/// The version of etcd whose API this is. Clients compare it, so it has digits and dots only.
-const VERSION: &str = "3.5.17";
 
 /// The longest request, unless `limits.request_bytes` is lower. A write has at most half of it; in
 /// JSON it is a third longer.
@@ -58,8 +56,10 @@ const GRACE: Duration = Duration::from_millis(5);
 const TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// The answer to `GET /version`.
-pub(super) fn version() -> Response<Body> {
-    let versions = json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" });
+pub(super) fn version(config: &Config) -> Response<Body> {
+    let server = &config.client.etcd_version;
+    let minor = server.rsplit_once('.').map_or(&**server, |(minor, _)| minor);
+    let versions = json!({ "etcdserver": server, "etcdcluster": format!("{minor}.0") });
     json_bytes(StatusCode::OK, versions.to_string().into())
 }
 

@@ -36,6 +36,22 @@ fn a_call_at_the_wrong_path_node_or_port_is_unimplemented() {
 }
 
 #[test]
+fn the_version_is_one_that_kubeadm_accepts_unless_the_file_names_another() {
+    for (named, server, of_cluster) in
+        [(None, "3.6.4", "3.6.0"), (Some("3.5.17"), "3.5.17", "3.5.0")]
+    {
+        let mut cluster = Cluster::prepare(|config| {
+            if let Some(named) = named {
+                named.clone_into(&mut config.client.etcd_version);
+            }
+        });
+        cluster.start_node("client1");
+        let version = cluster.poll("client1 answers", || cluster.client(1).get("/version").ok());
+        assert_eq!(version.json, json!({ "etcdserver": server, "etcdcluster": of_cluster }));
+    }
+}
+
+#[test]
 fn a_full_port_is_unavailable() {
     without_tls("the client for gRPC does not encrypt");
     let mut cluster = Cluster::prepare(|config| config.limits.connections_max = 8);

@@ -98,6 +98,18 @@ fn fifty_thousand_watches_go_on_after_a_pause_of_the_cluster_and_the_end_of_thei
     }
 }
 
+/// Three API servers of Kubernetes with 1,300 custom types open so many.
+#[test]
+fn a_client_node_holds_4400_connections_with_a_watch_each() {
+    apart("the nodes of a process share its open files");
+    paxosd::api::files::raise_limit();
+    let (cluster, connection) = start_with(tolerate_load);
+    let open = |_| Connection::to(&cluster, "client1").stream(WATCH, &create(of("k")));
+    let mut streams: Vec<Call> = (0..4400).map(open).collect();
+    assert!(streams.iter_mut().all(|stream| next(stream).created));
+    check_all_get(&mut streams, 1, write(&connection, "k", 1));
+}
+
 #[test]
 fn progress_covers_the_last_write_and_the_start_of_each_watch() {
     let (cluster, connection) = start_with(tolerate_load);
