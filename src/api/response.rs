@@ -56,6 +56,6 @@ pub(super) fn served_by(
 /// Ends a streamed body. An incomplete one is aborted, so that its caller notices.
 pub(super) fn abort_unless(is_complete: bool, to: BodySender) {
     if !is_complete {
-        to.abort(BodyError::Abandoned("the learner could not go on".to_owned()));
+        to.abort(BodyError::Abandoned("the node could not go on".to_owned()));
     }
 }

@@ -11,7 +11,7 @@ use super::json::decoded;
 use super::{KvService, allowed};
 use crate::api::problem::RETRY;
 use crate::api::request::timeout_of;
-use crate::api::response::HttpResult;
+use crate::api::response::{HttpResult, abort_unless};
 use crate::budget::hold;
 use crate::http::body::BodySender;
 use crate::http::{Body, MayWait, Problem, Query, sse};
@@ -66,10 +66,18 @@ impl KvService {
         })??;
         let (to, gone, body) = Body::channel(CHUNKS_MAX);
         let shared = self.shared.clone();
-        let reader = Reader { to, text: EventText::default(), quiet, sent_at: None };
+        let mut reader = Reader {
+            to,
+            text: EventText::default(),
+            quiet,
+            sent_at: None,
+            is_between_events: true,
+        };
         self.shared.tracker.spawn(async move {
             let events = reader.follow(first, stream, &shared);
             gone.run_until_cancelled(shared.closing.run_until_cancelled(events)).await;
+            // A reader must not take half an event for the end of the stream.
+            abort_unless(reader.is_between_events, reader.to);
         });
         let mut response = sse::stream(body);
         response.headers_mut().extend(progress_ms.map(|it| (sse::PROGRESS_MS, it.into())));
@@ -105,6 +113,7 @@ struct Reader {
     /// After this time without an event, it is told how far it is.
     quiet: Duration,
     sent_at: Option<Instant>,
+    is_between_events: bool,
 }
 
 impl Reader {
@@ -114,7 +123,7 @@ impl Reader {
     /// It tells progress only when a learner does. So a stream that gets no changes any more is
     /// silent.
     async fn follow(
-        mut self,
+        &mut self,
         mut next: Option<Batch>,
         mut stream: WatchStream,
         shared: &Shared,
@@ -158,7 +167,9 @@ impl Reader {
         }
         let text = self.text.take();
         if !text.is_empty() {
+            let ends_event = text.ends_with(b"\n\n");
             self.to.send_data(hold(text, receipt)).await.ok()?;
+            self.is_between_events = ends_event;
         }
         (!has_ended).then_some(())
     }

@@ -372,7 +372,9 @@ impl Task {
     async fn write_checkpoint(&mut self) {
         let Some(log) = self.learner.log() else { return };
         let every = self.shared.config().learner.checkpoint_slots;
-        if self.checkpoints.begins(log.slot(), every, log.store().bytes()) {
+        // A checkpoint contains the history too, which can be far larger than the keys.
+        let bytes = log.store().bytes() + log.store().history_bytes();
+        if self.checkpoints.begins(log.slot(), every, bytes) {
             let snapshot = log.snapshot();
             self.log_writer.checkpoint(snapshot).await;
         }

@@ -101,8 +101,8 @@ impl PageCounts {
 }
 
 impl Scan {
-    /// Whether the first pass looks at no more keys than a part may. Then it costs less than the way
-    /// to another thread.
+    /// Whether the first pass looks at no more keys than a part may. Then it costs less than the
+    /// way to another thread.
     #[must_use]
     pub fn begins_quickly(range: &Range, known_count: Option<u64>) -> bool {
         let plain = Range { limit: range.limit, at: range.at, ..Range::of(range.keys.clone()) };

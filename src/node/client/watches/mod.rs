@@ -21,7 +21,7 @@ use self::stream::Queue;
 pub(crate) use self::stream::{Batch, WatchStream};
 use super::KvClient;
 use super::learners::learners;
-use crate::budget::Budgets;
+use crate::budget::{Budgets, Permit};
 use crate::etcd::events::encoded_len;
 use crate::node::Shared;
 use crate::node::wakeups::{Wakeup, Wakeups};
@@ -31,6 +31,10 @@ use crate::watch::{ChannelId, Client, Settings, StreamId};
 
 /// The most requests that are handled before their effects are carried out.
 const REQUESTS_PER_TURN: usize = 1024;
+
+/// The requests that may wait for the task. A stream has at most four, a watch two, and their
+/// permits of [`Budgets::watches`] outlive them. So this queue is never full.
+const REQUESTS_WAITING_MAX: usize = 1 << 20;
 
 /// Reads of the channels that may wait for the task.
 const ARRIVALS_WAITING_MAX: usize = 64;
@@ -44,9 +48,8 @@ pub struct Feed(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The task starts with the first stream. This queue needs no limit of its own: each stream and
-    /// each watch has a permit, and a few requests at most.
-    requests: OnceLock<mpsc::UnboundedSender<Request>>,
+    /// The task starts with the first stream.
+    requests: OnceLock<mpsc::Sender<Request>>,
     last_stream: AtomicU64,
     /// The highest revision in any answer of this node.
     answered: AtomicU64,
@@ -55,8 +58,15 @@ struct Inner {
 /// What a stream asks of the task.
 #[derive(Debug)]
 enum Request {
-    Open { id: StreamId, needs_leader: bool, queue: Arc<Queue> },
+    Open {
+        id: StreamId,
+        needs_leader: bool,
+        queue: Arc<Queue>,
+    },
     AskProgress(StreamId),
+    /// Its [`Queue`] knows how much its caller has read.
+    Read(StreamId),
+    Close(StreamId, Vec<Permit>),
     Input(Input),
 }
 
@@ -66,9 +76,9 @@ impl Feed {
         self.0.answered.fetch_max(revision.get(), Ordering::Relaxed);
     }
 
-    fn requests(&self, kv: &KvClient) -> &mpsc::UnboundedSender<Request> {
+    fn requests(&self, kv: &KvClient) -> &mpsc::Sender<Request> {
         self.0.requests.get_or_init(|| {
-            let (to, requests) = mpsc::unbounded_channel();
+            let (to, requests) = mpsc::channel(REQUESTS_WAITING_MAX);
             kv.shared.tracker.spawn(run(kv.clone(), requests));
             to
         })
@@ -84,7 +94,7 @@ struct Task {
     arrivals: mpsc::Sender<Arrival>,
 }
 
-async fn run(kv: KvClient, mut requests: mpsc::UnboundedReceiver<Request>) {
+async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
     let shared = kv.shared.clone();
     let _guard = shared.failed.on_panic("watches");
     let (to_task, mut arrivals) = mpsc::channel(ARRIVALS_WAITING_MAX);
@@ -127,11 +137,15 @@ impl Task {
                 let answered = self.kv.feed.0.answered.load(Ordering::Relaxed);
                 Input::AskProgress(id, Revision::new(answered))
             }
+            Request::Read(id) => {
+                Input::Read(id, self.queues.get(&id).map_or(0, |queue| queue.take_read_bytes()))
+            }
+            Request::Close(id, _permits) => {
+                self.queues.remove(&id);
+                Input::Close(id)
+            }
             Request::Input(input) => input,
         };
-        if let Input::Close(id) = input {
-            self.queues.remove(&id);
-        }
         self.client.step(now, input, &mut self.out);
     }
 
@@ -182,6 +196,7 @@ impl Task {
                 }
                 Effect::Tell(id, notice) => {
                     if let Some(why) = why_ended(&notice) {
+                        debug!(why, "a watch or its stream has ended");
                         self.kv.shared.metrics.watches().on_ended(why);
                     }
                     self.queues.get(&id).inspect(|queue| queue.push(notice));

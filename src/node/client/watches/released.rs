@@ -184,8 +184,8 @@ impl Changes {
     }
 }
 
-/// The changes from `wanted` until before `until`, as far as the learner still has them. Also returns
-/// `wanted`.
+/// The changes from `wanted` until before `until`, as far as the learner still has them. Also
+/// returns `wanted`.
 async fn fetch(
     kv: &KvClient,
     at: &Address,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
 use super::{KvClient, Request};
@@ -29,12 +30,12 @@ const BATCH_NOTICES: usize = 512;
 #[derive(Debug)]
 pub(crate) struct WatchStream {
     id: StreamId,
-    requests: mpsc::UnboundedSender<Request>,
+    requests: mpsc::Sender<Request>,
     queue: Arc<Queue>,
     /// The permit of each watch, until its last notice is taken.
     watches: BTreeMap<u64, Permit>,
     last_number: u64,
-    _permit: Permit,
+    permit: Option<Permit>,
 }
 
 /// The next notices of a stream.
@@ -49,8 +50,9 @@ pub(crate) struct Batch {
 /// Tells the task that a caller has read a [`Batch`].
 #[derive(Debug)]
 pub(crate) struct Receipt {
-    requests: mpsc::UnboundedSender<Request>,
+    requests: mpsc::Sender<Request>,
     stream: StreamId,
+    queue: Arc<Queue>,
     bytes: u64,
 }
 
@@ -69,6 +71,8 @@ struct QueueState {
     watches: usize,
     /// Whether a request for progress is on its way to the task.
     asks_progress: bool,
+    /// What the caller has read, and the task does not know yet.
+    read_bytes: u64,
 }
 
 /// A single watch that gives whole revisions, and continues when its stream ends.
@@ -96,7 +100,7 @@ impl KvClient {
             queue: Arc::default(),
             watches: BTreeMap::new(),
             last_number: 0,
-            _permit: permit,
+            permit: Some(permit),
         };
         stream.send(Request::Open { id, needs_leader, queue: stream.queue.clone() });
         Ok(stream)
@@ -165,20 +169,21 @@ impl WatchStream {
                     self.watches.remove(&id.number);
                 }
             }
-            let receipt = Receipt { requests: self.requests.clone(), stream: self.id, bytes };
+            let (requests, queue) = (self.requests.clone(), self.queue.clone());
+            let receipt = Receipt { requests, stream: self.id, queue, bytes };
             return Batch { notices, receipt };
         }
     }
 
     fn send(&self, request: Request) {
-        // Without the task, the node stops.
-        drop(self.requests.send(request));
+        send(&self.requests, request);
     }
 }
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.send(Request::Input(Input::Close(self.id)));
+        let permits = mem::take(&mut self.watches).into_values().chain(self.permit.take());
+        self.send(Request::Close(self.id, permits.collect()));
     }
 }
 
@@ -191,8 +196,12 @@ impl Receipt {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        if self.bytes > 0 {
-            drop(self.requests.send(Request::Input(Input::Read(self.stream, self.bytes))));
+        let mut state = self.queue.lock();
+        let is_news = state.read_bytes == 0 && self.bytes > 0;
+        state.read_bytes += self.bytes;
+        drop(state);
+        if is_news {
+            send(&self.requests, Request::Read(self.stream));
         }
     }
 }
@@ -213,6 +222,10 @@ impl Queue {
 
     pub(super) fn on_progress_asked(&self) {
         self.lock().asks_progress = false;
+    }
+
+    pub(super) fn take_read_bytes(&self) -> u64 {
+        mem::take(&mut self.lock().read_bytes)
     }
 
     /// Takes a batch, and also returns its bytes.
@@ -280,6 +293,12 @@ impl Revisions {
             (self.unread, self.receipt) = (notices.into(), Some(receipt));
         }
     }
+}
+
+/// Without the task, the node stops, and nobody needs the request.
+fn send(to: &mpsc::Sender<Request>, request: Request) {
+    let is_full = matches!(to.try_send(request), Err(TrySendError::Full(_)));
+    assert!(!is_full, "the budget for watches limits their requests");
 }
 
 fn permit(bytes: usize) -> Result<Permit, CallError> {

@@ -14,12 +14,12 @@ use crate::watch::{ChannelId, Settings};
 /// After a channel has failed, the next attempt waits for this part of the failover timeout.
 const RETRY_DIVISOR: u32 = 20;
 
-/// After each pass over all learners, a new channel gets one more failover timeout to confirm, up to
-/// this many. So a node finds a hub on a slow network too.
+/// After each pass over all learners, a new channel gets one more failover timeout to confirm, up
+/// to this many. So a node finds a hub on a slow network too.
 const ATTEMPT_TIMEOUTS_MAX: u32 = 4;
 
-/// Confirmations wait behind events. While these arrive, a hub keeps its channel for up to this many
-/// failover timeouts.
+/// Confirmations wait behind events. While these arrive, a hub keeps its channel for up to this
+/// many failover timeouts.
 const BUSY_TIMEOUTS_MAX: u32 = 5;
 
 /// The channels of a client node: the one that serves, and the one that it tries.
