@@ -91,8 +91,9 @@ impl LocalLearner {
                 .for_each(drop);
             Ok(begun)
         };
-        let begun = if is_quick { begin() } else { self.read_blocking(timeout, begin).await? };
-        let (scan, extent, next) = begun.map_err(CallError::Refused)?;
+        let first_pass =
+            if is_quick { begin() } else { self.read_blocking(timeout, begin).await? };
+        let (scan, extent, next) = first_pass.map_err(CallError::Refused)?;
         if let Some(next) = next {
             counts().insert(next);
         }

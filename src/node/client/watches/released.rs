@@ -79,7 +79,7 @@ pub(super) async fn carry(
             earlier = finish(&mut backfill) => stand_in.on_earlier(earlier?),
             turn = requests.recv() => {
                 let Some(turn) = turn else { return Ok(()) };
-                turn.into_iter().for_each(|message| stand_in.on_request(message));
+                for message in turn { stand_in.on_request(message); }
             }
             () = sleep_until(clock.to_tokio(deadline)) => {}
         }
