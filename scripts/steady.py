@@ -62,7 +62,11 @@ class Sample:
 @contextmanager
 def cluster(paxosd: str, data: Path, keep: int) -> Iterator[None]:
     """Runs ten nodes that keep so many values."""
-    environment = os.environ | {"PAXOSD__LEARNER__RETAIN_VALUES": str(keep)}
+    environment = os.environ | {
+        "PAXOSD__LEARNER__RETAIN_VALUES": str(keep),
+        # Otherwise the history would grow for a quarter of an hour.
+        "PAXOSD__KEYS__HISTORY_MINUTES": "0",
+    }
     arguments = [paxosd, "dev", "--data", str(data)]
     dev = subprocess.Popen(arguments, stdout=subprocess.DEVNULL, env=environment)
     try:
