@@ -60,8 +60,8 @@ struct Stream {
     unanswered: VecDeque<Unanswered>,
     /// When to check why a watch is still not created.
     overdue_at: Instant,
-    /// A request that names the id of a canceled watch. It waits for that watch's last answer.
-    held: Option<WatchCreateRequest>,
+    /// A request that must wait for an earlier answer.
+    held: Option<WatchRequest>,
 }
 
 impl Etcd {
@@ -128,7 +128,7 @@ impl Stream {
                 }
             }
             if let Some(held) = self.held.take() {
-                self.create(held).await?;
+                self.on_request(held).await?;
             }
             self.write_refusals();
             let bytes = self.writer.take();
@@ -139,8 +139,12 @@ impl Stream {
     }
 
     async fn on_request(&mut self, request: WatchRequest) -> Result<(), Error> {
+        if self.must_wait(&request) {
+            self.held = Some(request);
+            return Ok(());
+        }
         if let Some(create) = request.create_request {
-            return self.create(create).await;
+            return self.create(&create).await;
         }
         if let Some(cancel) = request.cancel_request
             && let Some(number) = self.numbers.get_mut(&cancel.watch_id).and_then(Option::take)
@@ -153,15 +157,21 @@ impl Stream {
         Ok(())
     }
 
-    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Error> {
-        if request.watch_id != 0 && self.numbers.get(&request.watch_id) == Some(&None) {
-            self.held = Some(request);
-            return Ok(());
+    /// Answers come in the order of the requests, and an id is free only after its last answer.
+    fn must_wait(&self, request: &WatchRequest) -> bool {
+        match &request.create_request {
+            Some(create) => {
+                create.watch_id != 0 && self.numbers.get(&create.watch_id) == Some(&None)
+            }
+            None => request.cancel_request.is_some() && !self.unanswered.is_empty(),
         }
+    }
+
+    async fn create(&mut self, request: &WatchCreateRequest) -> Result<(), Error> {
         if self.unanswered.is_empty() {
             self.overdue_at = Instant::now() + self.etcd.timeout();
         }
-        let unanswered = match self.begin(&request) {
+        let unanswered = match self.begin(request) {
             Ok(()) => Unanswered::Creating,
             Err(cancel_reason) => {
                 let (created, canceled) = (true, true);
