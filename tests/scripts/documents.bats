@@ -28,7 +28,7 @@ ELSEWHERE=(
     './setup-kubernetes-wsl.sh' 'setup.bats'
     'curl */requests/*' 'the name of a write in another cluster; tests/e2e/api.rs asks for its own'
     'etcdctl * --user "team-a:*' 'tests/e2e/security.rs, on a cluster with tokens and TLS'
-    'etcdctl * --cert callers/*' 'the same'
+    'etcdctl *--cert callers/*' 'the same'
     'paxosd keys get a/colour *' 'the same'
     'curl */members[?]*' 'tests/e2e/members.rs'
     'paxosd members [ar]*' 'the last test of this file'
