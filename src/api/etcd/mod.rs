@@ -36,7 +36,7 @@ use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::access::Admission;
 use crate::http::body::{check_json, json_bytes, read};
 use crate::http::{Body, BodyLimit, MayWait, PollOnWake, grpc};
-use crate::kv::{Content, KeyRange, Lookup, LookupResult, Range, Request as Change, Scope};
+use crate::kv::{Lookup, LookupResult, Request as Change, Scope};
 use crate::node::Shared;
 use crate::node::client::{Changed, KvClient};
 use crate::types::Revision;
@@ -314,10 +314,7 @@ impl Etcd {
 
     /// The revision of the keys. It may be a little late.
     async fn revision(&self) -> Result<Revision, Error> {
-        let first = KeyRange::One(Bytes::from_static(&[0]));
-        let count = Range { content: Content::Count, ..Range::of(first) };
-        // The key may be outside of the caller's scope, but only the revision is used.
-        Ok(self.service.kv.look_up(&Lookup::Range(count), false, self.timeout()).await?.revision)
+        Ok(self.service.kv.revision(false, self.timeout()).await?)
     }
 }
 

@@ -13,7 +13,10 @@ use super::messages::STREAM;
 use super::sizes::{check_change, check_lookup};
 use super::{CallError, Feed, LearnerClient, Rejection};
 use crate::http::{Body, Reply};
-use crate::kv::{Answer, Lookup, LookupContent, LookupResult, Refusal, Request as Change};
+use crate::kv::{
+    Answer, Content, KeyRange, Lookup, LookupContent, LookupResult, Range, Refusal,
+    Request as Change,
+};
 use crate::node::Shared;
 use crate::node::gateway::{Call, GatewayHandle, WriteReply};
 use crate::paxos::state_machine::Outcome;
@@ -97,6 +100,20 @@ impl KvClient {
     ) -> Result<LookupResult, CallError> {
         let found = self.find(lookup, is_linearizable, timeout).await;
         found.inspect(|found| self.feed.on_answer(found.revision))
+    }
+
+    /// The revision of the keys. A linearizable one covers every change that was confirmed before.
+    ///
+    /// # Errors
+    /// When no learner answers within `timeout`.
+    pub async fn revision(
+        &self,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<Revision, CallError> {
+        let first = KeyRange::One(Bytes::from_static(&[0]));
+        let count = Lookup::Range(Range { content: Content::Count, ..Range::of(first) });
+        Ok(self.look_up(&count, is_linearizable, timeout).await?.revision)
     }
 
     async fn find(

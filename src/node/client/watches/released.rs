@@ -19,7 +19,7 @@ use super::channel::ToTask;
 use crate::budget::Budgets;
 use crate::etcd::events::encoded_len;
 use crate::http::Address;
-use crate::kv::{Content, Events, KeyRange, Lookup, LookupContent, LookupResult, Range, Watch};
+use crate::kv::{Events, KeyRange, LookupContent, LookupResult, Watch};
 use crate::node::client::learners::post;
 use crate::node::client::messages::{Messages, SILENCE, STREAM};
 use crate::types::{Instant, Revision};
@@ -211,12 +211,10 @@ async fn fetch(
 
 /// The revision after every change that was answered before. It tries until a quorum answers.
 async fn newest_revision(kv: &KvClient) -> Revision {
-    let first = Range::of(KeyRange::One(Bytes::from_static(&[0])));
-    let count = Lookup::Range(Range { content: Content::Count, ..first });
     loop {
         let again = tokio::time::sleep(SILENCE / 16);
-        match kv.look_up(&count, true, SILENCE).await {
-            Ok(found) => return found.revision,
+        match kv.revision(true, SILENCE).await {
+            Ok(revision) => return revision,
             Err(_) => again.await,
         }
     }
