@@ -29,7 +29,7 @@ survey() {
     ((${#nodes[@]} > 0))
 }
 
-# add_node FIELD...: remembers the fields of a record `node`; docs/cli.md lists them.
+# add_node FIELD...: remembers the fields of a record `node`; docs/reference/cli.md lists them.
 add_node() {
     local name=$1
     nodes+=("$name")

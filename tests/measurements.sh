@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs each measuring command of docs/PERFORMANCE.md as briefly as it can, to see that it still works.
+# Runs each measuring command of docs/reference/benchmarks.md as briefly as it can, to see that it
+# still works.
 # The figures mean nothing. Needs root and etcd; it runs on a loopback network of its own.
 #
 #   tests/measurements.sh     PAXOSD_BIN: the paxosd to test; default the release build

@@ -10,7 +10,15 @@ use testkit::documents::{commands, path, read};
 const PAGES: [&str; 3] = ["README.md", "README.pt-BR.md", "CONTRIBUTING.md"];
 
 /// Folders of more pages.
-const FOLDERS: [&str; 2] = ["docs", "docs/pt-BR"];
+const FOLDERS: [&str; 7] = [
+    "docs",
+    "docs/start",
+    "docs/use",
+    "docs/operate",
+    "docs/reference",
+    "docs/internals",
+    "docs/pt-BR",
+];
 
 /// What may follow a verb to make a verb of its own.
 const ORDERS: [&str; 4] = ["start", "kill", "stop", "status"];

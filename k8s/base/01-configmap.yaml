@@ -108,9 +108,9 @@ data:
       # retain_bytes: 10737418240    # how many bytes of the newest values to keep
       # retain_hours: 720            # how long to keep a value
 
-    # The size of the key-value store; see docs/sizing.md. The leader puts these settings in force for
-    # all learners. One that this file does not name keeps the value that is in force. These are the
-    # values of a new cluster.
+    # The size of the key-value store; see docs/operate/sizing.md. The leader puts these settings in
+    # force for all learners. One that this file does not name keeps the value that is in force.
+    # These are the values of a new cluster.
     # keys:
       # max_bytes: 2147483648       # memory for keys, values and history together. A lower limit deletes
                                     # no key; writes that do not fit get status 507

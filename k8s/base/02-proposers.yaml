@@ -138,7 +138,7 @@ spec:
             failureThreshold: 2
           # Idle it uses 25 MiB. What may wait in it (client.in_flight_bytes_max of its own callers,
           # proposer.queue_bytes_max of the others) was seen to take 0.9 GB.
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 50m
@@ -262,7 +262,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 50m
@@ -384,7 +384,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 50m

@@ -167,7 +167,7 @@ spec:
             failureThreshold: 2
           # Idle it uses 25 MiB. Votes that learners have not taken over stay in memory, small ones
           # at up to three times their bytes in the journal (journal.max_bytes).
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m
@@ -321,7 +321,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m
@@ -473,7 +473,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m

@@ -163,7 +163,7 @@ spec:
             failureThreshold: 2
           # Idle it uses 25 MiB. A full memory of idempotency keys (limits.idempotency_window) takes
           # some 0.6 GB, with the copy of it for a checkpoint.
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m
@@ -312,7 +312,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m

@@ -137,7 +137,7 @@ spec:
             failureThreshold: 2
           # Idle it uses 25 MiB. What may be in flight (client.in_flight_bytes_max) was seen to take
           # 0.6 GB.
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 50m
@@ -261,7 +261,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 50m

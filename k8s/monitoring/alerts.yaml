@@ -1,4 +1,5 @@
-# Alert rules for Prometheus, with or without Kubernetes. docs/operations.md shows how to use them.
+# Alert rules for Prometheus, with or without Kubernetes. docs/operate/monitoring.md shows how to
+# use them.
 #
 # severity: critical means that writes fail now, or that Prometheus cannot see the cluster; warning
 # means that the cluster works, but somebody should look at it today.

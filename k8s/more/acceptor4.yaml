@@ -1,5 +1,5 @@
-# A fourth acceptor. It votes when you add it to the ConfigMap; docs/kubernetes.md shows how. For
-# another one, change the name, NODE_ID and the port.
+# A fourth acceptor. It votes when you add it to the ConfigMap; docs/operate/kubernetes.md shows
+# how. For another one, change the name, NODE_ID and the port.
 
 apiVersion: v1
 kind: Service
@@ -125,7 +125,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m

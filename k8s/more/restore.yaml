@@ -1,5 +1,6 @@
 # Restores the backup of backup.yaml into a new volume for learner1. Use it while no node runs:
-# docs/kubernetes.md, "Back up and restore". If your volumes need a storage class, add it here too.
+# docs/operate/kubernetes.md, "Back up and restore". If your volumes need a storage class, add it
+# here too.
 
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -1,6 +1,6 @@
 # Switches TLS and tokens on, in any overlay:
 #   components: [../../tls]
-# docs/kubernetes.md says how to make the Secrets that this needs.
+# docs/operate/kubernetes.md says how to make the Secrets that this needs.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

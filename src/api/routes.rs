@@ -447,10 +447,10 @@ mod tests {
 
     #[test]
     fn every_route_is_in_the_documentation() {
-        let page = include_str!("../../docs/http-api.md");
+        let page = testkit::documents::read("docs/reference/http-api.md");
         for (method, path, ..) in all_routes() {
             let shown = page.contains(&format!("`{method} {path}`"));
-            assert!(shown, "docs/http-api.md does not show `{method} {path}`");
+            assert!(shown, "docs/reference/http-api.md does not show `{method} {path}`");
         }
     }
 

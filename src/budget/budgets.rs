@@ -10,8 +10,8 @@ const MIB: usize = 1 << 20;
 static PROCESS: Budgets = Budgets::new();
 
 /// All memory budgets of a process. The nodes of a process share each [`MemoryBudget`] here, and
-/// each node creates its own from a [`PerNode`]. `docs/limits.md` says what happens when one is
-/// full.
+/// each node creates its own from a [`PerNode`]. `docs/reference/memory.md` says what happens when
+/// one is full.
 #[derive(Debug)]
 pub struct Budgets {
     /// Request bodies that are long or of unknown length, until they are parsed.

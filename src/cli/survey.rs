@@ -292,8 +292,8 @@ fn store_size(cluster: &Cluster) -> Option<String> {
     ))
 }
 
-/// The state for shell scripts, in the format that `docs/cli.md` promises. New fields go to the end
-/// of a record.
+/// The state for shell scripts, in the format that `docs/reference/cli.md` promises. New fields go
+/// to the end of a record.
 pub(super) fn records(cluster: &Cluster) -> String {
     let number = |number: Option<u64>| number.map(|it| it.to_string()).unwrap_or_default();
     let Votes { need, have, missing } = &cluster.quorum;

@@ -8,7 +8,7 @@ use super::Kind;
 /// From so many percent on, the store or a disk counts as nearly full.
 const WARNING_PERCENT: u64 = 80;
 
-/// Memory that a learner needs beside its store; see docs/sizing.md.
+/// Memory that a learner needs beside its store; see docs/operate/sizing.md.
 const OTHER_MEMORY_BYTES: u64 = 200 << 20;
 
 /// A learner needs so many percent of `keys.max_bytes` as memory, and as disk.

@@ -115,7 +115,7 @@ fn containers_encrypt_with_the_certificates_that_the_manual_puts_there() {
     let mut text = documents::read("config/cluster.yaml");
     text.push_str(TLS);
     fs::write(config.join("cluster.yaml"), text).unwrap();
-    let commands = documents::commands(&documents::read("docs/operations.md"));
+    let commands = documents::commands(&documents::read("docs/operate/docker.md"));
     let commands: Vec<String> =
         commands.into_iter().filter(|command| command.contains("config/tls")).collect();
     assert_eq!(commands.len(), 4, "{commands:?}");
@@ -136,7 +136,7 @@ fn containers_encrypt_with_the_certificates_that_the_manual_puts_there() {
     assert!(why.contains("encrypted calls only"), "{why}");
 }
 
-/// What docs/security.md adds to the configuration.
+/// What docs/operate/security.md adds to the configuration.
 const TLS: &str = "
 tls:
   mode: required

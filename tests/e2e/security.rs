@@ -1,5 +1,5 @@
-//! Follows docs/security.md: a running cluster gets tokens and TLS, and all callers get in as the
-//! page shows. Only addresses, users and directories are those of the test.
+//! Follows docs/operate/security.md: a running cluster gets tokens and TLS, and all callers get in
+//! as the page shows. Only addresses, users and directories are those of the test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ impl Reader {
             let link = home.join(dir).join("cluster.yaml");
             std::os::unix::fs::symlink(cluster.config_file(), link).unwrap();
         }
-        let page = read("docs/security.md");
+        let page = read("docs/operate/security.md");
         Self { page, cluster, home, variables: Vec::new(), changes: 0 }
     }
 

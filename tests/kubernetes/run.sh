@@ -170,7 +170,7 @@ repository
     soon config-applied paxosd_in client1 logs client1
 
     shown 'kubectl apply -f k8s/more/acceptor4.yaml'
-    entry=$(grep '^  - {name: acceptor4, ' "$root/docs/kubernetes.md")
+    entry=$(grep '^  - {name: acceptor4, ' "$root/docs/operate/kubernetes.md")
     sed -i "s/^  - {name: acceptor3, .*/$entry/" config/cluster.yaml
     shown 'k8s/configmap.sh'
     soon 'that you can delete: acceptor3' paxosd_in proposer1 members

@@ -35,7 +35,7 @@ fn the_budgets_of_a_whole_machine_fit_into_its_pod() {
 
 #[test]
 fn the_documentation_shows_the_sums_and_the_limits() {
-    let (set, config, text) = (base(), parse(configuration()), read("docs/limits.md"));
+    let (set, config, text) = (base(), parse(configuration()), read("docs/reference/memory.md"));
     for node in &config.nodes {
         let role = node.role;
         let limit = limit(set.get("Deployment", &node.name).expect("each node has a Deployment"));
@@ -43,7 +43,7 @@ fn the_documentation_shows_the_sums_and_the_limits() {
             [budgets(&[role]), other_limits(&config, role), needed(&config, &[role]), limit]
                 .map(|bytes| bytes.div_ceil(1 << 20));
         let row = format!("| {role} | {budgets} | {other} | {sum} | {limit} |");
-        assert!(text.contains(&row), "docs/limits.md lacks the row\n{row}");
+        assert!(text.contains(&row), "docs/reference/memory.md lacks the row\n{row}");
     }
 }
 

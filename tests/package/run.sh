@@ -8,7 +8,7 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.."
 
 # shellcheck source=tests/scripts/blocks.bash
 source tests/scripts/blocks.bash
-pages=(docs/operations.md docs/security.md)
+pages=(docs/operate/{install,members,backup,docker,security,upgrades}.md)
 image=${IMAGE:-paxosd-test-debian}
 tag=paxosd-package-$$
 machines=(machine1 machine2 machine3)
@@ -178,7 +178,7 @@ soon is_well machine1
 say "replaced a lost machine with one command, and went back to four processes"
 
 as_shown machine1 'sudo install -d -o paxosd -m 700 /srv/backup'
-nightly=$(sed -n 's/^30 2 \* \* \*  paxosd  //p' docs/operations.md)
+nightly=$(sed -n 's/^30 2 \* \* \*  paxosd  //p' docs/operate/backup.md)
 on machine1 "sudo -u paxosd sh -c '$nightly'"
 on machine1 'sudo sh -c "cd /srv/backup && mv -- *.backup made && mv made Mon.backup"'
 soon on machine1 'paxosd send "after the backup"'
@@ -278,7 +278,7 @@ docker cp "${archive:-$work/archive}" "$tag-machine3:/root/$directory.tar.gz"
 on machine3 'userdel paxosd'
 while IFS= read -r -d $'\036' block <&4; do
     [[ $block != *"tar -xzf $directory"* ]] || on machine3 "$(tee -a "$work/ran" <<<"$block")"
-done 4< <(blocks docs/operations.md)
+done 4< <(blocks docs/operate/install.md)
 expect 'paxosd run' "$(on machine3 'paxosd --version; systemctl cat paxosd@acceptor3')"
 expect '--host' "$(on machine3 'systemctl cat paxosd-host@10.0.0.3')"
 say "installed from an archive"

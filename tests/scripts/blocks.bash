@@ -2,7 +2,10 @@
 # Reads the commands that the documents show.
 
 # pages: the documents, in the order in which somebody reads them.
-pages() { printf '%s\n' README.md README.pt-BR.md CONTRIBUTING.md docs/*.md docs/pt-BR/*.md; }
+pages() {
+    printf '%s\n' README.md README.pt-BR.md CONTRIBUTING.md \
+        docs/{start,use,operate,reference,internals,pt-BR}/*.md
+}
 
 # blocks PAGE: its blocks of commands, with a record separator after each.
 blocks() {

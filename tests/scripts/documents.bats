@@ -182,7 +182,7 @@ start_old_etcd() {
 @test "the script of the page about locks writes only while it has the lock" {
     ./run.sh 3>&-
     # shellcheck disable=SC2016 # These are the fences of a block.
-    as_here "$(sed -n '/^```sh$/,/^```$/{/^```/!p}' "$ROOT/docs/locks.md")" >write.sh
+    as_here "$(sed -n '/^```sh$/,/^```$/{/^```/!p}' "$ROOT/docs/use/locks.md")" >write.sh
     paxosd lock report -- sh -c 'export -p >held; sh write.sh' | grep '"succeeded":true'
     sh -c '. ./held; sh write.sh' | grep '"succeeded":false'
 }
@@ -190,7 +190,7 @@ start_old_etcd() {
 # shown COMMAND: runs a command of the page about operations. No file lists the new acceptors here, so
 # they are called by their ids.
 shown() {
-    grep -qxF -- "$1" "$ROOT/docs/operations.md"
+    grep -qxF -- "$1" "$ROOT/docs/operate/members.md"
     bash -c "$(sed 's/acceptor4/11/; s/acceptor5/12/' <<<"$1")" 3>&-
 }
 

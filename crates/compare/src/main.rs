@@ -53,9 +53,13 @@ use options::Options;
 use programs::root;
 use results::{Results, Sample, write_json};
 
-/// The document that the figures go into, below docs/, and what lies beside it.
-const DOCUMENT: &str = "PERFORMANCE.md";
-const CHART: &str = "performance.svg";
+/// The document that the figures go into.
+const DOCUMENT: &str = "docs/reference/benchmarks.md";
+/// Its chart, and how the document links to it.
+const CHART: &str = "docs/images/performance.svg";
+const CHART_LINK: &str = "../images/performance.svg";
+/// The folder of the raw results.
+const RESULTS: &str = "benches/results";
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -118,7 +122,7 @@ fn run(options: &Options) -> Result<()> {
                 None => rounds::measure(options)?,
             };
             let words = report::in_words(&results);
-            target.show(&report::markdown(&results, CHART, &words), &results)?;
+            target.show(&report::markdown(&results, CHART_LINK, &words), &results)?;
             target.draw(&chart::svg(&results))
         }
     }
@@ -148,8 +152,8 @@ fn none_failed(failed: u64) -> Result<()> {
 
 /// Where results go, beside standard output.
 struct Target {
-    /// Where documents are, if they are to be changed.
-    docs: Option<PathBuf>,
+    /// The repository, if its documents are to be changed.
+    root: Option<PathBuf>,
     /// The part of the document.
     part: &'static str,
     /// The file with all figures.
@@ -160,29 +164,29 @@ impl Target {
     /// # Errors
     /// When the document is to be changed, and has no such part.
     fn of(options: &Options, part: &'static str, figures: &'static str) -> Result<Self> {
-        let docs = options.write.then(|| root().join("docs"));
-        if let Some(docs) = &docs {
-            document::check(&docs.join(DOCUMENT), part)?;
+        let root = options.write.then(root);
+        if let Some(root) = &root {
+            document::check(&root.join(DOCUMENT), part)?;
         }
-        Ok(Self { docs, part, figures })
+        Ok(Self { root, part, figures })
     }
 
     /// Shows `results`, of which `text` tells.
     fn show(&self, text: &str, results: &impl Serialize) -> Result<()> {
         println!("\n{text}");
-        let Some(docs) = &self.docs else { return Ok(()) };
-        document::put(&docs.join(DOCUMENT), self.part, text)?;
-        write_json(results, &docs.join(self.figures))?;
-        println!("\nwritten: docs/{DOCUMENT}, docs/{}", self.figures);
+        let Some(root) = &self.root else { return Ok(()) };
+        document::put(&root.join(DOCUMENT), self.part, text)?;
+        write_json(results, &root.join(RESULTS).join(self.figures))?;
+        println!("\nwritten: {DOCUMENT}, {RESULTS}/{}", self.figures);
         Ok(())
     }
 
     /// Writes the chart.
     fn draw(&self, svg: &str) -> Result<()> {
-        let Some(docs) = &self.docs else { return Ok(()) };
-        let chart = docs.join(CHART);
+        let Some(root) = &self.root else { return Ok(()) };
+        let chart = root.join(CHART);
         fs::write(&chart, svg).with_context(|| format!("write {}", chart.display()))?;
-        println!("written: docs/{CHART}");
+        println!("written: {CHART}");
         Ok(())
     }
 }

@@ -139,7 +139,7 @@ pub(crate) struct Options {
     /// Measures nothing, and renders this file of results again.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["only", "cells", "rounds", "seconds"])]
     pub(crate) from: Option<PathBuf>,
-    /// Puts the results into docs/: PERFORMANCE.md, its chart, and every figure as JSON.
+    /// Puts the results into docs/reference/benchmarks.md, and as JSON into benches/results.
     #[arg(long)]
     pub(crate) write: bool,
 }

@@ -1,4 +1,4 @@
-//! What was measured as text: lines as it goes on, and the part of docs/PERFORMANCE.md.
+//! What was measured as text: lines as it goes on, and the part of docs/reference/benchmarks.md.
 
 use std::collections::BTreeMap;
 

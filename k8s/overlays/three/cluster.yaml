@@ -6,7 +6,7 @@ data_dir: /var/lib/paxosd
 cluster:
   name: paxos
 
-# What fits the pods. Raise their memory and their volumes with it; see docs/sizing.md.
+# What fits the pods. Raise their memory and their volumes with it; see docs/operate/sizing.md.
 keys:
   max_bytes: 603979776
 

@@ -437,9 +437,9 @@ fn the_store_and_the_disks_are_named_from_80_percent_on() {
 fn every_kind_has_a_word_of_its_own_and_is_explained() {
     let words: BTreeSet<&str> = Kind::ALL.iter().map(|kind| kind.word()).collect();
     assert_eq!(words.len(), Kind::ALL.len());
-    let page = include_str!("../../../docs/http-api.md");
+    let page = testkit::documents::read("docs/reference/findings.md");
     for word in words {
-        assert!(page.contains(&format!("`{word}`")), "docs/http-api.md does not explain {word}");
+        assert!(page.contains(&format!("`{word}`")), "findings.md does not explain {word}");
         let portuguese = include_str!("../../api/page/portuguese.js");
         assert!(
             portuguese.contains(&format!("\n    {word}: ")),

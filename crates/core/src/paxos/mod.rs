@@ -1,7 +1,7 @@
 //! The pure core: the logic of all roles, without a clock, sockets or files.
 //!
 //! The chart shows which role sends which message. [`message`] explains each message, and
-//! docs/PROTOCOL.md shows their order.
+//! docs/internals/protocol.md shows their order.
 //!
 //! ```text
 //!            Submit               Prepare, Accept, Identify, Form

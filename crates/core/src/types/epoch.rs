@@ -1,8 +1,8 @@
 //! Epochs: who votes, and since when.
 //!
 //! The first epoch begins when the cluster is formed. Later, a leader can replace the members: it
-//! ends the epoch with a *seal*, a command that contains the next epoch. docs/PROTOCOL.md,
-//! "Changing the members", has the rules.
+//! ends the epoch with a *seal*, a command that contains the next epoch.
+//! docs/internals/protocol.md, "Changing the members", has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -7,7 +7,7 @@ use std::fmt;
 ///
 /// A program reads its own version and all earlier ones. The log says which version is *in force*:
 /// nodes write nothing that needs a later one, so an older program can still take over. See
-/// docs/PROTOCOL.md, "Format versions".
+/// docs/internals/protocol.md, "Format versions".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FormatVersion(u32);
 

@@ -97,7 +97,7 @@ spec:
             preStop:
               exec:
                 command: [/usr/local/bin/paxosd, sleep, "3"]
-          # The limit covers the sum of all memory budgets in docs/limits.md.
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests: {cpu: 200m, memory: 256Mi}
             limits: {cpu: "2", memory: 4608Mi}

@@ -10,7 +10,7 @@
 //! | `watch` | messages between a client node and a hub | the channels of watches |
 //!
 //! A format never changes in place. What a program of the first release would misread needs a later
-//! [`FormatVersion`](crate::types::FormatVersion): docs/PROTOCOL.md, "Format versions".
+//! [`FormatVersion`](crate::types::FormatVersion): docs/internals/protocol.md, "Format versions".
 
 pub mod command;
 pub mod frame;
