@@ -109,8 +109,8 @@ data:
       # retain_hours: 720            # how long to keep a value
 
     # The size of the key-value store; see docs/operate/sizing.md. The leader puts these settings in
-    # force for all learners. One that this file does not name keeps the value that is in force.
-    # These are the values of a new cluster.
+    # force for all learners. One that this file does not name keeps the value that is in force. These
+    # are the values of a new cluster.
     # keys:
       # max_bytes: 2147483648       # memory for keys, values and history together. A lower limit deletes
                                     # no key; writes that do not fit get status 507
