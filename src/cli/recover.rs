@@ -104,7 +104,7 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
 
 /// The name of an old acceptor, if the new configuration still has it.
 fn name_of(id: AcceptorId, founder: &Founder) -> String {
-    let mut nodes = founder.nodes.iter();
+    let mut nodes = founder.config.nodes.iter();
     match nodes.find(|node| node.role == Role::Acceptor && AcceptorId(node.id) == id) {
         Some(node) => format!("{} (id {id})", node.name),
         None => format!("the one with id {id}"),

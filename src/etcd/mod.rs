@@ -27,6 +27,7 @@ mod snapshot;
 mod weight;
 
 pub use self::answers::{Member, event, fragments};
+pub(crate) use self::bolt::is_database;
 pub use self::calls::{Rpc, route_of};
 pub use self::error::{Code, Error};
 pub use self::frames::{Frames, frame, message_in, unframe};

@@ -20,6 +20,7 @@ mod credentials;
 mod diagnosis;
 mod etcd;
 mod failover;
+mod from_etcd;
 mod kv;
 mod leases;
 mod lines;

@@ -49,7 +49,7 @@ pub struct BackupArgs {
 /// The backup to restore, and the learner that gets it.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The backup. `-` is standard input.
+    /// The backup, or a file of `etcdctl snapshot save`. `-` is a backup on standard input.
     pub file: PathBuf,
     /// The learner that gets it.
     #[command(flatten)]

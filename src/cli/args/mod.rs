@@ -203,13 +203,17 @@ pub enum Verb {
         "paxosd backup - | gpg -e -r ops > monday.gpg"
     ))]
     Backup(BackupArgs),
-    /// Begin a new cluster with the contents of a backup.
+    /// Begin a new cluster with the contents of a backup, or of a snapshot of etcd.
     ///
     /// Run it once, for one learner, before the first start of the nodes. The other learners get
     /// everything from that one.
+    ///
+    /// The keys of an etcd keep their revisions, versions and leases. Its users and roles are not
+    /// taken over.
     #[command(after_help = example!(
         "paxosd restore monday.backup --config new.yaml --name learner1"
         "paxosd restore monday.backup --skip-to 5000000"
+        "paxosd restore etcd.db --config new.yaml --name learner1"
     ))]
     Restore(RestoreArgs),
     /// Begin a new cluster with what is left, after most acceptors were lost for good.

@@ -35,6 +35,11 @@ const BUCKET: u32 = 1;
 
 const MAGIC: u32 = 0xED0C_DAED;
 
+/// Whether a file that begins with `head` claims to be a database.
+pub(crate) fn is_database(head: &[u8]) -> bool {
+    head.get(PAGE_HEAD..).is_some_and(|meta| meta.starts_with(&MAGIC.to_le_bytes()))
+}
+
 /// The checksum of a description: FNV-1a.
 fn checksum(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {

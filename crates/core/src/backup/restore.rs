@@ -1,18 +1,18 @@
 //! Fills the log of a learner from a backup. A new cluster begins with it.
 
-use std::io::Read;
+use std::io::{Cursor, Read};
 
 use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Backup, BackupError, Contents};
+use super::{Backup, BackupError, Contents, end_part};
 use crate::kv::Store;
 use crate::paxos::journal::{JournalError, Storage, StorageError};
 use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::{
     Ballot, Batch, Command, CommandId, Epoch, EpochDigest, FormatVersion, Incarnation, Index,
-    NodeId, Operation, ProposerId, Sequence, SessionId, Slot,
+    LogLimits, NodeId, Operation, ProposerId, Sequence, SessionId, Slot,
 };
 
 /// Why a backup was not written into a log.
@@ -61,6 +61,22 @@ impl Continuation {
             operations.push(Operation::Keys { request: log.skip_revisions().to_bytes() });
         }
         (operations.len() > 1).then(|| deliver_unproposed(log, operations, now_ms))
+    }
+}
+
+impl Backup<Cursor<Vec<u8>>> {
+    /// The backup of a cluster that has nothing but the keys of `store`. They are not copied.
+    ///
+    /// # Panics
+    /// When this program cannot read what it writes, which only a bug can cause.
+    #[must_use]
+    pub fn of_keys(store: Store, limits: LogLimits) -> Self {
+        let log = StateMachine::with_keys(limits, store);
+        let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
+        let epoch = Epoch::restored("keys".to_owned(), limits, EpochDigest(0), (slot, no_ballot()));
+        let file = [Contents { epoch, slot, index, format, hash }.to_bytes(), end_part()].concat();
+        let empty = Self::open(Cursor::new(file)).expect("this program reads what it writes");
+        Self { log, ..empty }
     }
 }
 

@@ -6,8 +6,9 @@
 //! answers gateways, and `check` says what is wrong with a request that no store would apply.
 //! `short` finds the lookups that are cheap, and `scan` reads ranges of any size. `quota` limits
 //! the size of the store, and `history` counts the bytes of its revisions. `scope` limits a
-//! caller to prefixes.
+//! caller to prefixes. `adoption` builds a store from the keys of an etcd.
 
+mod adoption;
 mod answer;
 mod check;
 mod entry;
@@ -28,6 +29,7 @@ mod watch;
 
 use xxhash_rust::xxh3::Xxh3;
 
+pub use self::adoption::{Adoption, AdoptionError};
 pub use self::answer::{Answer, DeleteAnswer, OpAnswer, RangeAnswer, Refusal, TxnAnswer};
 pub use self::entry::{Entry, Head, Key, LeaseId};
 use self::evaluation::Evaluation;
@@ -370,14 +372,7 @@ impl Store {
         let mut chained = Xxh3::new();
         chained.update(&hash.to_le_bytes());
         for entry in changes.flat_map(|(_, changes)| changes.iter()) {
-            let Head { created, modified, version, lease } = *entry.head();
-            let lease = lease.map_or(0, LeaseId::get).unsigned_abs();
-            let length = count(entry.key().as_bytes().len());
-            for number in [created.get(), modified.get(), version, lease, length] {
-                chained.update(&number.to_le_bytes());
-            }
-            chained.update(entry.key().as_bytes());
-            chained.update(entry.value());
+            hash_into(&mut chained, entry);
         }
         chained.digest128()
     }
@@ -456,4 +451,15 @@ impl Store {
         let revision = self.revision().next();
         self.write(keys.into_iter().map(|key| Entry::deletion(key, revision)).collect(), record);
     }
+}
+
+fn hash_into(hash: &mut Xxh3, entry: &Entry) {
+    let Head { created, modified, version, lease } = *entry.head();
+    let lease = lease.map_or(0, LeaseId::get).unsigned_abs();
+    let length = count(entry.key().as_bytes().len());
+    for number in [created.get(), modified.get(), version, lease, length] {
+        hash.update(&number.to_le_bytes());
+    }
+    hash.update(entry.key().as_bytes());
+    hash.update(entry.value());
 }

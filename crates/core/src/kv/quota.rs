@@ -145,7 +145,7 @@ impl Store {
         self.versions.compact(first);
     }
 
-    fn set_quota(&mut self, quota: Quota) {
+    pub(super) fn set_quota(&mut self, quota: Quota) {
         (self.quota, self.limits) = (Some(quota), quota.limits());
     }
 }

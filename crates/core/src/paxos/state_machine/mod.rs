@@ -148,6 +148,14 @@ impl StateMachine {
         }
     }
 
+    /// A log whose first slot has brought the keys of another store. That slot is in no learner's
+    /// files, so the other learners get a snapshot.
+    #[must_use]
+    pub(crate) fn with_keys(limits: LogLimits, store: Store) -> Self {
+        let (keys_hash, format) = (store.digest(), FormatVersion::JUMPS);
+        Self { slot: Slot::FIRST, store, keys_hash, format, ..Self::new(limits) }
+    }
+
     /// The last delivered slot.
     #[must_use]
     pub fn slot(&self) -> Slot {

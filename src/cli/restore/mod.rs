@@ -1,4 +1,7 @@
-//! `paxosd restore`: creates the directory of a learner from a backup, and so a new cluster.
+//! `paxosd restore`: creates the directory of a learner from a backup or from a snapshot of
+//! etcd, and so a new cluster.
+
+mod etcd;
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -9,7 +12,7 @@ use super::backup::{input, keys_in, unusable};
 use super::endpoint::config_file;
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::{Env, NodeConfig, Origin};
+use crate::config::{Config, Env, Origin};
 use crate::storage::{
     Backup, BackupError, Continuation, Identity, RestoreError, check_target, restore_directory,
 };
@@ -18,7 +21,15 @@ use crate::types::{Index, Role};
 /// Restores the backup.
 pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
     let founder = Founder::of(&args.founder, env)?;
-    let broken = |error: BackupError| unusable(&args.file, &error);
+    if etcd::is_snapshot(&args.file) {
+        return etcd::restore(&args.file, &founder);
+    }
+    let broken = |error: BackupError| match unusable(&args.file, &error) {
+        failure if matches!(error, BackupError::Foreign) => {
+            failure.also_hint("a snapshot of etcd must be an unpacked file, and not a pipe")
+        }
+        failure => failure,
+    };
     let backup = Backup::open(input(&args.file)?).map_err(broken)?;
     founder.begin_with(backup, broken)
 }
@@ -31,8 +42,8 @@ pub(super) struct Founder {
     /// The size of a segment, and the time.
     pub(super) settings: (u64, u64),
     pub(super) continuation: Continuation,
-    /// All nodes of the new cluster.
-    pub(super) nodes: Vec<NodeConfig>,
+    /// The configuration of the new cluster.
+    pub(super) config: Config,
 }
 
 impl Founder {
@@ -59,7 +70,7 @@ impl Founder {
                 skip_to: args.skip_to.map(Index::new),
                 keeps_revisions: args.keep_revisions,
             },
-            nodes: config.nodes,
+            config,
         })
     }
 

@@ -1,0 +1,235 @@
+//! Builds a store from the keys and leases of another one, such as an etcd.
+//!
+//! The keys keep their revisions, versions and leases. The store has no history: everything before
+//! its revision is compacted.
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::leases::Leases;
+use super::{Entry, Grant, Head, Key, LeaseId, NamedQuota, Quota, SKIP_MAX, Store, TTL_MAX};
+use super::{hash_into, versions};
+use crate::types::Revision;
+
+/// The highest revision of the other store. The jumps of a restored cluster must fit above it.
+const REVISION_MAX: u64 = SKIP_MAX / 2;
+
+/// A quota that nobody has named grows in steps of so many bytes.
+const QUOTA_STEP_BYTES: u64 = 1 << 30;
+
+/// Why the keys of another store cannot be taken over.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AdoptionError {
+    /// Too few revisions are left.
+    #[error("its revision {0} is too high")]
+    Revision(Revision),
+    /// A lease lasts longer than any may.
+    #[error("its lease {0} has an impossible time to live")]
+    Lease(LeaseId),
+    /// A key is empty, comes twice or out of order, or has impossible revisions.
+    #[error("its key {0:?} has an impossible name, revision or version")]
+    Key(Key),
+    /// A key of the newest revision comes twice.
+    #[error("its newest revision has a key twice")]
+    Twice,
+    /// The store would refuse all writes.
+    #[error("its keys take {bytes} bytes, and do not fit into the quota")]
+    NoSpace {
+        /// The memory that the keys and leases take.
+        bytes: u64,
+        /// A quota that leaves room for more.
+        enough_bytes: u64,
+    },
+}
+
+/// A store that gets its keys one by one.
+#[derive(Debug)]
+pub struct Adoption {
+    revision: Revision,
+    leases: Leases,
+    versions: versions::Restoring,
+}
+
+impl Adoption {
+    /// Begins a store at `revision`. The time of its `leases` begins when the cluster runs.
+    ///
+    /// # Errors
+    /// When no store can have this revision, or one of the leases.
+    pub fn begin(
+        revision: Revision,
+        grants: impl IntoIterator<Item = Grant>,
+    ) -> Result<Self, AdoptionError> {
+        let revision = revision.max(Revision::FIRST);
+        let versions = versions::Restoring::new(revision, revision)
+            .filter(|_| revision.get() <= REVISION_MAX)
+            .ok_or(AdoptionError::Revision(revision))?;
+        let mut leases = Leases::default();
+        for Grant { lease, ttl } in grants {
+            if ttl > TTL_MAX {
+                return Err(AdoptionError::Lease(lease));
+            }
+            leases.begin(lease, ttl);
+        }
+        Ok(Self { revision, leases, versions })
+    }
+
+    /// Adds a key. Those of the newest revision must come last. A key whose lease does not exist
+    /// gets none, because nothing would ever delete it in the other store either.
+    ///
+    /// # Errors
+    /// When no store can have this key. The adoption is of no use then.
+    pub fn add(&mut self, key: &[u8], head: Head, value: &[u8]) -> Result<(), AdoptionError> {
+        let Head { created, modified, version, lease } = head;
+        let is_possible = !key.is_empty()
+            && (Revision::FIRST..=modified).contains(&created)
+            && modified <= self.revision
+            && (1..=REVISION_MAX).contains(&version);
+        let lease = lease.filter(|lease| self.leases.get(*lease).is_some());
+        let key = Key::new(key);
+        let entry = Entry::new(key.clone(), Head { lease, ..head }, value);
+        if !is_possible || self.versions.add(entry).is_none() {
+            return Err(AdoptionError::Key(key));
+        }
+        self.leases.attach(&key, None, lease);
+        Ok(())
+    }
+
+    /// The store, with the quota that the configuration has `named`. If that names no size, the
+    /// store gets the size of a new one, or more if its keys need it.
+    ///
+    /// # Errors
+    /// When the keys do not fit into the named size.
+    pub fn finish(self, named: NamedQuota) -> Result<Store, AdoptionError> {
+        let versions = self.versions.finish().ok_or(AdoptionError::Twice)?;
+        let mut store = Store { versions, leases: self.leases, ..Store::default() };
+        let bytes = store.bytes();
+        let enough_bytes = enough_for(bytes);
+        store.set_quota(named.over(Quota { max_bytes: enough_bytes, ..Quota::NEW }));
+        if store.usage().is_full() {
+            return Err(AdoptionError::NoSpace { bytes, enough_bytes });
+        }
+        Ok(store)
+    }
+}
+
+impl Store {
+    /// A hash over the newest keys, the leases and the quota.
+    pub(crate) fn digest(&self) -> u128 {
+        let mut hash = Xxh3::new();
+        let quota = self.quota.map_or([0, 0], |it| [it.max_bytes, it.history_ms]);
+        for number in [self.revision().get()].into_iter().chain(quota) {
+            hash.update(&number.to_le_bytes());
+        }
+        for (id, lease) in self.leases.iter() {
+            hash.update(&id.get().to_le_bytes());
+            hash.update(&lease.ttl.to_le_bytes());
+        }
+        for entry in self.versions.newest() {
+            hash_into(&mut hash, entry);
+        }
+        hash.digest128()
+    }
+}
+
+/// A quota of which `bytes` take at most two thirds.
+fn enough_for(bytes: u64) -> u64 {
+    (bytes + bytes / 2).next_multiple_of(QUOTA_STEP_BYTES).max(Quota::NEW.max_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::{KeyRange, Op, Put, Range, Refusal, Request, Txn};
+
+    fn head(created: u64, modified: u64, version: u64, lease: i64) -> Head {
+        let [created, modified] = [created, modified].map(Revision::new);
+        Head { created, modified, version, lease: LeaseId::new(lease) }
+    }
+
+    fn lease() -> LeaseId {
+        LeaseId::new(7).unwrap()
+    }
+
+    fn adoption() -> Adoption {
+        Adoption::begin(Revision::new(90), [Grant { lease: lease(), ttl: 60 }]).unwrap()
+    }
+
+    fn adopted(keys: &[(&str, Head, &str)]) -> Result<Store, AdoptionError> {
+        let mut adoption = adoption();
+        for (key, head, value) in keys {
+            adoption.add(key.as_bytes(), *head, value.as_bytes())?;
+        }
+        adoption.finish(NamedQuota::default())
+    }
+
+    fn heads(store: &Store) -> Vec<Head> {
+        let all = store.range(&Range::of(KeyRange::From(vec![0].into()))).unwrap();
+        all.entries.iter().map(|entry| *entry.head()).collect()
+    }
+
+    #[test]
+    fn keys_continue_with_their_revisions_versions_and_leases() {
+        let (a, b, c) = (head(2, 40, 9, 0), head(50, 50, 1, 7), head(3, 90, 2, 7));
+        let mut store = adopted(&[("a", a, "1"), ("b", b, "2"), ("c", c, "3")]).unwrap();
+        assert_eq!(heads(&store), [a, b, c]);
+        let all = KeyRange::From(vec![0].into());
+        assert_eq!(store.entries(&all, Some(Revision::new(89))).err(), Some(Refusal::Compacted));
+        store.apply(&Request::Txn(Txn::of(vec![Op::Put(Put::new("a", "4"))]))).unwrap();
+        store.apply(&Request::Revoke(lease())).unwrap();
+        assert_eq!(heads(&store), [head(2, 91, 10, 0)]);
+    }
+
+    #[test]
+    fn a_key_whose_lease_has_ended_has_none() {
+        let store = adopted(&[("a", head(2, 2, 1, 8), "")]).unwrap();
+        assert_eq!(heads(&store), [head(2, 2, 1, 0)]);
+    }
+
+    #[test]
+    fn what_no_store_can_have_is_refused() {
+        let good = head(2, 3, 2, 0);
+        for keys in [
+            &[("", good, "")][..],
+            &[("a", head(0, 3, 1, 0), "")],
+            &[("a", head(4, 3, 1, 0), "")],
+            &[("a", head(2, 91, 1, 0), "")],
+            &[("a", head(2, 3, 0, 0), "")],
+            &[("a", head(2, 3, u64::MAX, 0), "")],
+            &[("a", good, ""), ("a", good, "")],
+            &[("a", head(2, 90, 2, 0), ""), ("b", good, "")],
+        ] {
+            assert!(matches!(adopted(keys), Err(AdoptionError::Key(_))), "{keys:?}");
+        }
+        assert_eq!(adopted(&[("a", head(2, 90, 2, 0), ""); 2]), Err(AdoptionError::Twice));
+        let high = Revision::new(REVISION_MAX + 1);
+        assert_eq!(Adoption::begin(high, []).err(), Some(AdoptionError::Revision(high)));
+        let long = [Grant { lease: lease(), ttl: TTL_MAX + 1 }];
+        let refused = Adoption::begin(Revision::FIRST, long).err();
+        assert_eq!(refused, Some(AdoptionError::Lease(lease())));
+    }
+
+    #[test]
+    fn a_named_quota_counts_and_must_have_room() {
+        let finish = |max_bytes| {
+            let mut adoption = adoption();
+            adoption.add(b"a", head(2, 2, 1, 0), &vec![0; 1 << 20]).unwrap();
+            adoption.finish(NamedQuota { max_bytes, history_ms: None })
+        };
+        assert_eq!(finish(None).unwrap().quota(), Some(Quota::NEW));
+        assert_eq!(finish(Some(4 << 20)).unwrap().usage().total_bytes_max, 4 << 20);
+        assert!(matches!(finish(Some(1 << 20)), Err(AdoptionError::NoSpace { .. })));
+    }
+
+    #[test]
+    fn a_quota_that_nobody_has_named_grows_with_the_keys() {
+        assert_eq!([0, 1 << 30, 2 << 30, 7 << 30].map(|it| enough_for(it) >> 30), [2, 2, 3, 11]);
+    }
+
+    #[test]
+    fn other_keys_have_another_digest() {
+        let digest = |head, value| adopted(&[("a", head, value)]).unwrap().digest();
+        let first = digest(head(2, 3, 2, 0), "1");
+        assert_eq!(first, digest(head(2, 3, 2, 0), "1"));
+        assert_ne!(first, digest(head(2, 3, 2, 0), "2"));
+        assert_ne!(first, digest(head(2, 4, 2, 0), "1"));
+    }
+}

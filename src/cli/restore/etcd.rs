@@ -1,0 +1,109 @@
+//! Begins a new cluster with the keys and leases in a snapshot of etcd.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use super::Founder;
+use crate::backup::Backup;
+use crate::cli::backup::unusable;
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::output;
+use crate::config::Config;
+use crate::etcd::messages::KeyValue;
+use crate::etcd::{Saved, SavedError};
+use crate::kv::{Adoption, AdoptionError, Grant, Head, LeaseId, NamedQuota, Quota, Store};
+use crate::types::{FormatVersion, Index, Revision};
+
+/// Whether `file` begins like a database of etcd. A pipe is not read, because that would use it up.
+pub(super) fn is_snapshot(file: &Path) -> bool {
+    let mut head = Vec::new();
+    file.is_file()
+        && File::open(file).and_then(|file| file.take(64).read_to_end(&mut head)).is_ok()
+        && crate::etcd::is_database(&head)
+}
+
+/// Gives the `founder` the keys and leases in `file`.
+pub(super) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
+    let config = &founder.config;
+    if config.cluster.format_max < u64::from(FormatVersion::JUMPS.get()) {
+        let message = "a cluster that begins with a snapshot of etcd needs format version 7";
+        return Err(Failure::new(Exit::Refused, message).hint("remove cluster.format_max"));
+    }
+    // A large file takes long to read.
+    founder.check(Index::ZERO)?;
+    let store = read(file, config)?;
+    let max_bytes = store.usage().total_bytes_max;
+    let backup = Backup::of_keys(store, config.log_limits());
+    founder.begin_with(backup, |error| unusable(file, &error))?;
+    if config.keys.max_bytes.is_none() && max_bytes > Quota::NEW.max_bytes {
+        output::line(&format!(
+            "The keys need more than the default, so keys.max_bytes is {max_bytes}. Each learner \
+             needs memory for that."
+        ))?;
+    }
+    output::line(
+        "etcd's users and roles are not taken over. Give callers tokens or certificates instead.",
+    )
+}
+
+fn read(file: &Path, config: &Config) -> Result<Store, Failure> {
+    let damaged = |error: SavedError| failure(file, &error).hint(error.hint());
+    let refused = |error| refusal(file, &error);
+    let opened = File::open(file);
+    let opened = opened.map_err(|error| Failure::io(format!("open {}", file.display()), &error))?;
+    let mut saved = Saved::open(opened).map_err(damaged)?;
+    if !saved.has_checksum() {
+        output::complain(&format!(
+            "warning: {} has no checksum, so damage may go unnoticed",
+            file.display()
+        ));
+    }
+    let grants = saved.leases().iter().filter_map(|(id, ttl)| {
+        Some(Grant { lease: LeaseId::new(*id)?, ttl: u64::try_from(*ttl).unwrap_or(0) })
+    });
+    let mut adoption = Adoption::begin(Revision::new(saved.revision()), grants).map_err(refused)?;
+    for key in saved.keys().map_err(damaged)? {
+        let key = key.map_err(damaged)?;
+        check_length(file, &key, config.limits.request_bytes)?;
+        adoption.add(&key.key, head_of(&key), &key.value).map_err(refused)?;
+    }
+    let history_ms = config.keys.history_minutes.map(|minutes| minutes * 60_000);
+    adoption.finish(NamedQuota { max_bytes: config.keys.max_bytes, history_ms }).map_err(refused)
+}
+
+/// A key that no request can contain may not fit into a message to another learner either.
+fn check_length(file: &Path, key: &KeyValue, bytes_max: usize) -> Result<(), Failure> {
+    let bytes = key.key.len() + key.value.len();
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    let (file, name) = (file.display(), key.key.escape_ascii());
+    let message = format!("{file} cannot be restored: its key \"{name}\" has {bytes} bytes");
+    Err(Failure::new(Exit::Refused, message)
+        .hint(format!("raise limits.request_bytes, which is {bytes_max}")))
+}
+
+/// A negative number becomes 0, which no key has.
+fn head_of(key: &KeyValue) -> Head {
+    let number = |number: i64| u64::try_from(number).unwrap_or(0);
+    Head {
+        created: Revision::new(number(key.create_revision)),
+        modified: Revision::new(number(key.mod_revision)),
+        version: number(key.version),
+        lease: LeaseId::new(key.lease),
+    }
+}
+
+fn refusal(file: &Path, error: &AdoptionError) -> Failure {
+    let failure = failure(file, error);
+    if let AdoptionError::NoSpace { enough_bytes, .. } = error {
+        return Failure::new(Exit::Refused, failure.message)
+            .hint(format!("raise keys.max_bytes, for example to {enough_bytes}"));
+    }
+    failure.hint("`paxosd keys import` gives the keys new revisions, in a running cluster")
+}
+
+fn failure(file: &Path, error: &dyn std::error::Error) -> Failure {
+    Failure::new(Exit::Error, format!("{} cannot be restored: {error}", file.display()))
+}
