@@ -7,6 +7,9 @@ use std::process::ExitCode;
 
 use paxosd::{cli, config};
 
+// mimalloc asks for transparent huge pages, which saves page faults for the many small objects of a
+// write. jemalloc and glibc's allocator are slower here. tcmalloc is a little faster but needs a
+// C++ compiler, and a cache of freed blocks would need unsafe code.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -28,7 +28,8 @@ const TURN_BYTES: usize = 512 << 10;
 const ENTRY_BYTES: usize = size_of::<Entry>();
 
 /// How long delivered entries are collected before they are written, unless there are enough
-/// earlier. If a crash loses them, this learner fetches them from the acceptors.
+/// earlier. If a crash loses them, this learner fetches them from the acceptors. No answer waits
+/// for this sync, but it competes with the acceptors' syncs on a shared disk, so it should be rare.
 const GATHER: Duration = Duration::from_millis(20);
 
 /// What the thread is asked to write.

@@ -52,6 +52,12 @@ impl Queue {
 
     /// Whether another slot should open now, although `in_flight` slots are in flight. This needs
     /// enough bytes for each of them, a full batch, or a full queue.
+    ///
+    /// A slot costs about the same for one command as for forty, and acceptors sync one slot after
+    /// the other, so a small second slot mostly waits for their disks. Where a round trip takes
+    /// much longer than a sync, `batch_bytes_min: 1` is better. Safety does not depend on this.
+    /// Holding a slot back on a timer saves CPU time too, but needs a finer timer than the runtime
+    /// has, and only adds latency on a machine with CPUs to spare.
     pub(super) fn is_worth_a_slot(&self, settings: &ProposerSettings, in_flight: usize) -> bool {
         let bytes_min = settings
             .batch_bytes_min
