@@ -22,7 +22,7 @@ pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
 /// Bytes of each value.
 pub(crate) const VALUE_BYTES: u64 = 128;
 /// Commands of one slot: so many it carries while 64 callers write, see
-/// docs/reference/benchmarks.md.
+/// benches/results/README.md.
 pub(crate) const COMMANDS: u64 = 20;
 /// Every so many slots those who wait hear that they are delivered, as by the learners' reports.
 pub(crate) const REPORT_SLOTS: u64 = 128;
