@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The long runs of which .ci/run takes samples. docs/internals/testing.md has their results.
+# The long runs of which .ci/run takes samples. docs/internals/testing.md describes them.
 #
 #   scripts/long.sh [PART...]      without a part, all of them
 #

@@ -292,8 +292,8 @@ message ask_delete 'Delete Minikube and everything in it?' 'Excluir o Minikube e
 # setup-kubernetes-wsl.sh.
 message linux_only 'this is %s; run the script on Ubuntu, for example in WSL' \
     'isto é %s; execute o script no Ubuntu, por exemplo no WSL'
-message apt_only 'this script installs with apt, as on Ubuntu; README.md lists what to install by hand' \
-    'este script instala com apt, como no Ubuntu; o README.pt-BR.md diz o que instalar à mão'
+message apt_only 'this script installs with apt, as on Ubuntu; docs/operate/kubernetes.md lists what to install by hand' \
+    'este script instala com apt, como no Ubuntu; docs/pt-BR/guia.md diz o que instalar à mão'
 message no_sudo 'install sudo, or run this as root' 'instale o sudo ou execute como root'
 message bad_architecture 'there is no Minikube for %s' 'não há Minikube para %s'
 message is_wsl 'this is Ubuntu in WSL' 'este é um Ubuntu no WSL'

@@ -7,7 +7,7 @@ use serde_yaml::Value;
 use testkit::documents::{commands, path, read};
 
 /// The pages that people read to use paxosd, beside those in [`FOLDERS`].
-const PAGES: [&str; 3] = ["README.md", "README.pt-BR.md", "CONTRIBUTING.md"];
+const PAGES: [&str; 4] = ["README.md", "README.pt-BR.md", "CONTRIBUTING.md", "SECURITY.md"];
 
 /// Folders of more pages.
 const FOLDERS: [&str; 7] = [
@@ -84,6 +84,8 @@ fn every_verb_of_run_sh_is_in_its_help() {
 #[test]
 fn every_linked_file_exists() {
     let mut documents = pages();
+    let beside_the_code = ["crates/sim/README.md", "benches/results/README.md"];
+    documents.extend(beside_the_code.map(str::to_owned));
     documents.push("CHANGELOG.md".to_owned());
     documents.extend(markdown_in("docs/adr"));
     for document in documents {
@@ -153,6 +155,12 @@ fn the_readme_says_how_the_tests_are_run() {
     assert!(tests.iter().any(|command| command == "cargo test --workspace"));
 }
 
+#[test]
+fn the_readme_is_short() {
+    let words = read("README.md").split_whitespace().count();
+    assert!(words <= 700, "README.md has {words} words; move details into docs/");
+}
+
 /// The shipped configuration, with the newer settings that it shows in comments.
 fn shipped() -> Value {
     let is_key = |key: &str| key.chars().all(|it| it.is_ascii_lowercase() || it == '_');
@@ -188,7 +196,9 @@ fn assert_is_understood(page: &str, command: &str, arguments: &[&str]) {
         .copied()
         .collect();
     let help = help(&verb);
-    for word in arguments.iter().skip(1).filter(|word| word.starts_with('-')) {
+    // What follows `--` belongs to another program.
+    let own = arguments.iter().skip(1).take_while(|word| **word != "--");
+    for word in own.filter(|word| word.starts_with('-')) {
         let flag = word.split_once('=').map_or(*word, |(flag, _)| flag);
         let is_listed = help
             .split(|letter: char| !(letter.is_alphanumeric() || letter == '-'))
@@ -253,9 +263,10 @@ fn inline_code(markdown: &str) -> Vec<String> {
     found
 }
 
-/// The links of `markdown` that lead into the repository.
+/// The links of `markdown` that lead into the repository, outside of fenced blocks.
 fn links(markdown: &str) -> Vec<String> {
-    let targets = markdown.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
+    let prose: String = markdown.split("```").step_by(2).collect();
+    let targets = prose.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
     let targets = targets.map(|(target, _)| target.to_owned());
     targets.filter(|target| !target.contains("://")).collect()
 }

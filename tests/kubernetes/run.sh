@@ -70,6 +70,8 @@ repository() {
 find_block() {
     local page
     for page in "${pages[@]}"; do
+        # A README only repeats single commands, and every_command_ran checks that.
+        [[ $page != README* ]] || continue
         while IFS= read -r -d $'\036' block <&4; do
             [[ $'\n'$block == *$'\n'"$1"$'\n'* ]] || continue
             say "$block"

@@ -42,6 +42,9 @@ ENDLESS=(
     'paxosd dev --tls' as_the_cluster
 )
 
+# In etcd 3.4, etcdctl does its work.
+ETCDUTL=$(command -v etcdutl || echo etcdctl)
+
 setup() {
     started=()
     with_stand_ins
@@ -76,7 +79,6 @@ PAXOSD
     printf 'fail\n' >"$HOME/.curlrc"
     paxosd token >"$HOME/.paxosd-token"
     ln -s data/tls/ca.crt "$COPY/ca.crt"
-    printf '1\n"x"\n' >"$COPY/values.ndjson"
     cd "$COPY" || return
 }
 
@@ -107,7 +109,7 @@ as_here() {
     done
     sed -E 's#(127\.0\.0\.1|10\.0\.0\.1):#127.0.0.1:1#g
         s#/etc/paxosd/cluster.yaml#data/cluster.dev.yaml#g; s#/tmp/#./#g
-        s#old-etcd:2379#127.0.0.1:19379#g' <<<"$1"
+        s#old-etcd:2379#127.0.0.1:19379#g' <<<"${1/#etcdutl/$ETCDUTL}"
 }
 
 # for_a_while COMMAND...: it must print something, and not end by itself.
@@ -185,6 +187,11 @@ start_old_etcd() {
     as_here "$(sed -n '/^```sh$/,/^```$/{/^```/!p}' "$ROOT/docs/use/locks.md")" >write.sh
     paxosd lock report -- sh -c 'export -p >held; sh write.sh' | grep '"succeeded":true'
     sh -c '. ./held; sh write.sh' | grep '"succeeded":false'
+}
+
+@test "the example in Python prints what its page says" {
+    ./run.sh 3>&-
+    "$ROOT/tests/examples.sh" python 1600
 }
 
 # shown COMMAND: runs a command of the page about operations. No file lists the new acceptors here, so
