@@ -100,10 +100,10 @@ Installed-Size: $(du -sk --apparent-size "$root" | cut -f 1)
 Depends: passwd, ${needs#shlibs:Depends=}
 Section: database
 Priority: optional
-Description: ordered list of values, the same on several machines
- paxosd keeps an ordered list of values on several machines and keeps it the
- same on all of them, while some of them fail. It is Multi-Paxos as a service:
- one program, plain HTTP and JSON.
+Description: replicated log and key-value store with the API of etcd
+ paxosd keeps keys, locks and an ordered list of values the same on several
+ machines, while some of them fail. It is Multi-Paxos as a service: one program,
+ with plain HTTP and the API of etcd.
 TEXT
     dpkg-deb --build --root-owner-group -Zxz "$root" dist
 }

@@ -52,7 +52,7 @@ pub(super) const DATA_DEFAULT: &str = "./data";
 /// The greatest width of a help text: longer lines are hard to read.
 const HELP_COLUMNS_MAX: usize = 100;
 
-/// Keep an ordered list of values, the same on several machines (Multi-Paxos).
+/// A replicated log and key-value store on Multi-Paxos, with etcd's API.
 #[derive(Debug, Parser)]
 #[command(
     name = "paxosd",
@@ -64,6 +64,8 @@ const HELP_COLUMNS_MAX: usize = 100;
     after_help = example!(
         "paxosd dev                       # start ten nodes here; Ctrl-C stops them"
         "paxosd send hello; paxosd read   # in another terminal: write and read"
+        "paxosd keys put color blue       # write a key; also get, list and watch"
+        "paxosd lock job -- ./job.sh      # run a command on one machine at a time"
         "paxosd help read                 # explain a command"
     )
 )]
