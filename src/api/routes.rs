@@ -272,6 +272,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use hyper::Request;
+    use testkit::documents::{assert_same, codes, read, rows};
 
     use super::*;
     use crate::http::access::{Entry, NodeKeys, Tokens};
@@ -446,11 +447,28 @@ mod tests {
     }
 
     #[test]
-    fn every_route_is_in_the_documentation() {
-        let page = testkit::documents::read("docs/reference/http-api.md");
-        for (method, path, ..) in all_routes() {
-            let shown = page.contains(&format!("`{method} {path}`"));
-            assert!(shown, "docs/reference/http-api.md does not show `{method} {path}`");
+    fn the_manual_lists_every_route_with_the_rights_that_it_needs() {
+        const PAGE: &str = "docs/reference/http-api.md";
+        let page = read(PAGE);
+        let rows = rows(&page, &["call", "right"]);
+        let in_table = rows.iter().flat_map(|row| {
+            codes(row[0]).into_iter().map(|call| (call.to_owned(), row[1].to_owned()))
+        });
+        let in_code = all_routes()
+            .map(|(method, path, needs, _)| (format!("{method} {path}"), in_words(*needs)));
+        assert_same(PAGE, &in_code.collect(), &in_table.collect());
+    }
+
+    /// `needs` as the manual writes it.
+    fn in_words(needs: Needs) -> String {
+        let names = |rights: &[Right]| rights.iter().map(|it| it.as_str()).collect::<Vec<_>>();
+        match needs {
+            Needs::Nothing => "none".to_owned(),
+            Needs::Encryption => "none, but TLS if required".to_owned(),
+            Needs::OneOf(rights) => names(rights).join(" or "),
+            Needs::AllOf(rights) => names(rights).join(" and "),
+            Needs::OnKeys(needs) => format!("{}, prefix", in_words(*needs)),
+            Needs::Node => "node".to_owned(),
         }
     }
 

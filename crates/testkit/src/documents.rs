@@ -1,5 +1,7 @@
-//! Reads the files of the repository, and the commands in its Markdown.
+//! Reads the files of the repository, and the commands and tables in its Markdown.
 
+use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -30,4 +32,37 @@ pub fn commands(markdown: &str) -> Vec<String> {
         }
     }
     commands
+}
+
+/// The rows of all tables in `markdown` whose head begins with the cells `head`.
+pub fn rows<'a>(markdown: &'a str, head: &[&str]) -> Vec<Vec<&'a str>> {
+    let cells = |line: &'a str| -> Vec<&'a str> {
+        line.strip_prefix('|').unwrap_or_default().split_terminator('|').map(str::trim).collect()
+    };
+    let tables = markdown.split("\n\n").map(|block| block.lines().map(cells));
+    let rows = tables.filter_map(|mut rows| rows.next()?.starts_with(head).then(|| rows.skip(1)));
+    rows.flatten().collect()
+}
+
+/// What stands between backticks in `cell`. Double backticks may enclose single ones.
+pub fn codes(cell: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    let mut rest = cell;
+    while let Some(at) = rest.find('`') {
+        let fence = if rest[at..].starts_with("``") { "``" } else { "`" };
+        let (code, after) = rest[at + fence.len()..].split_once(fence).expect("the code ends");
+        found.push(code.trim());
+        rest = after;
+    }
+    found
+}
+
+/// Panics unless a table of `page` has exactly what the code has.
+pub fn assert_same<T: Ord + Debug>(page: &str, in_code: &BTreeSet<T>, in_table: &BTreeSet<T>) {
+    let missing: Vec<&T> = in_code.difference(in_table).collect();
+    let stale: Vec<&T> = in_table.difference(in_code).collect();
+    assert!(
+        missing.is_empty() && stale.is_empty(),
+        "{page} lacks {missing:?}, and the code lacks {stale:?}"
+    );
 }

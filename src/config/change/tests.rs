@@ -185,6 +185,36 @@ fn a_mix_of_old_and_new_settings_must_follow_the_rules() {
     assert_eq!(followed.config, parse(FILE));
 }
 
+/// The next test compares the marks of the shipped file with the code.
+#[test]
+fn the_manual_lists_every_setting_and_when_it_takes_effect() {
+    use testkit::documents::{assert_same, codes, read, rows};
+
+    const PAGE: &str = "docs/reference/configuration.md";
+    const HEAD: [&str; 4] = ["section", "at once", "after a restart", "never"];
+    let shipped = with_new_settings(&read("config/cluster.yaml"));
+    let when = |section: &str, key: &str| {
+        let mut lines = shipped.lines().skip_while(|line| *line != format!("{section}:"));
+        match lines.find(|line| line.starts_with(&format!("  {key}: "))).unwrap() {
+            line if line.contains("# (fixed) ") => HEAD[3],
+            line if line.contains("# (restart) ") => HEAD[2],
+            _ => HEAD[1],
+        }
+    };
+    let in_code = SECTIONS.iter().flat_map(|&(section, settings)| {
+        settings.iter().map(move |&(key, _)| (section, key, when(section, key)))
+    });
+
+    let page = read(PAGE);
+    let mut in_table = std::collections::BTreeSet::new();
+    for row in rows(&page, &HEAD) {
+        for (cell, when) in row.iter().zip(HEAD).skip(1) {
+            in_table.extend(codes(cell).into_iter().map(|key| (codes(row[0])[0], key, when)));
+        }
+    }
+    assert_same(PAGE, &in_code.collect(), &in_table);
+}
+
 /// The compiler checks that each setting says when a change takes effect. This test checks that the
 /// shipped file says the same.
 #[test]

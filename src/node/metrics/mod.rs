@@ -445,3 +445,33 @@ impl Gauges {
 fn set(gauge: &Gauge, count: usize) {
     gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
 }
+
+#[cfg(test)]
+mod tests {
+    use testkit::documents::{assert_same, codes, path, read, rows};
+
+    use super::*;
+    use crate::config::{Config, Env};
+
+    #[test]
+    fn the_manual_lists_every_metric() {
+        const PAGE: &str = "docs/reference/metrics.md";
+        let config = Config::load(&path("config/cluster.yaml"), &Env::new()).unwrap();
+        let metrics = Metrics::new(&config.nodes[0]);
+        // The text of `/metrics` leaves out a metric with labels until it has a value.
+        let registries = format!("{:?} {:?}", metrics.registry, process::measured());
+        let names = registries.split("Descriptor { name: \"").skip(1);
+        let in_code = names.filter_map(|rest| rest.split('"').next()).map(stem);
+
+        let page = read(PAGE);
+        let rows = rows(&page, &["metric"]);
+        let in_table = rows.iter().flat_map(|row| codes(row[0])).map(stem);
+        assert_same(PAGE, &in_code.collect(), &in_table.collect());
+    }
+
+    /// A name without its labels, and without what the encoder adds to it.
+    fn stem(name: &str) -> &str {
+        let name = name.split('{').next().unwrap().trim_start_matches("process_");
+        name.trim_end_matches("_total").trim_end_matches("_info")
+    }
+}
