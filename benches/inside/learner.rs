@@ -94,6 +94,8 @@ impl Subject {
             | Effect::SendEntries { .. }
             | Effect::Unreadable(_)
             | Effect::SendSnapshot { .. }
+            | Effect::KeepPart { .. }
+            | Effect::DropParts
             | Effect::Restore(_)
             | Effect::Diverged { .. }
             | Effect::Foreign

@@ -23,7 +23,7 @@ pub(super) const READ_BYTES: usize = 1 << 20;
 
 /// After so many bytes, a new checkpoint is synced. So no sync takes long, and the log does not
 /// wait long for the disk.
-const SYNC_BYTES: u64 = 8 << 20;
+pub(super) const SYNC_BYTES: u64 = 8 << 20;
 
 /// A checkpoint that is being written.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ pub(super) fn state_offset(file: &File) -> io::Result<u64> {
 }
 
 /// Removes a file, if it exists.
-fn remove(path: &Path) -> io::Result<()> {
+pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

@@ -18,7 +18,7 @@ use super::checkpoint::{Draft, has_checkpoint, replace, sync_directory};
 use super::direct::Route;
 use super::segments::holds_segments;
 use super::{DiskError, Segments, Snapshots, read_checkpoint};
-use crate::paxos::log_file::Checkpoint;
+use crate::paxos::log_file::{Checkpoint, LogFile};
 use crate::types::{NodeId, Role, StorageId};
 
 const LOCK: &str = "lock";
@@ -160,6 +160,14 @@ impl Directory {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::of(&self.path)
+    }
+
+    /// Tells the `log` in this directory which other files it has.
+    ///
+    /// # Errors
+    /// When one that it needs is missing or damaged.
+    pub fn take_over(&self, log: LogFile<Segments>) -> Result<LogFile<Segments>, DiskError> {
+        super::volumes::take_over(&self.path, log)
     }
 
     /// Reads the checkpoint, if there is one.

@@ -1,5 +1,5 @@
 //! Files on disk: a locked directory for each node, with the segment files of its journal, a
-//! checkpoint and snapshots. And backups.
+//! checkpoint, snapshots and volumes. And backups.
 
 mod checkpoint;
 mod direct;
@@ -7,6 +7,7 @@ mod directory;
 mod error;
 #[cfg(test)]
 mod fixture;
+mod incoming;
 mod old;
 mod restore;
 mod scan;
@@ -15,13 +16,16 @@ mod snapshots;
 mod survivors;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 pub use crate::backup::{
     Backup, BackupError, Contents, Continuation, end_part, skip, slots_part, snapshot_part,
+    values_part,
 };
 pub use checkpoint::read_checkpoint;
 pub use directory::{Directory, Identity};
 pub use error::DiskError;
+pub(crate) use incoming::Incoming;
 pub use restore::{RestoreError, check_target, restore_directory};
 #[expect(deprecated, reason = "the former names stay")]
 pub use restore::{fill, restore};

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::directory::{data_in, lock_to_read, newest_checkpoint, stored_identity};
-use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError};
+use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, volumes};
 use crate::paxos::acceptor::AcceptorConfig;
 use crate::paxos::durable::Durable;
 use crate::paxos::journal::{
     Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
 };
-use crate::paxos::log_file::{Cut, LogFile, Mark};
+use crate::paxos::log_file::{Cut, LogFile, Mark, Volume};
 use crate::paxos::state_machine::StateMachine;
-use crate::types::{AcceptorId, Epoch, Slot, StorageId};
+use crate::types::{AcceptorId, Epoch, Index, Slot, StorageId};
 
 /// The directory of a node. No node can use it as long as this lives.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ pub(super) struct OldLearner {
     /// The end of its journal, if that cannot be read.
     pub(super) torn: Option<Torn>,
     /// Keeps the directory locked.
-    _store: LogFile<OldSegments>,
+    store: LogFile<OldSegments>,
 }
 
 impl OldLearner {
@@ -117,7 +117,7 @@ impl OldLearner {
             .map_err(SurvivorsError::unreadable(&path))?;
         let Some((epoch, log)) = kept.state else { return Ok(None) };
         let cuts = snapshots.all()?;
-        let store = store.with_snapshots(&cuts);
+        let store = volumes::take_over(&path, store)?;
         let deleted = store.deleted().slot;
         let mut begin = None;
         if deleted > Slot::ZERO {
@@ -138,8 +138,20 @@ impl OldLearner {
             reader,
             snapshots,
             torn: kept.recovery.torn,
-            _store: store,
+            store,
         }))
+    }
+
+    /// The volumes with the values before its first slot.
+    pub(super) fn volumes(&self) -> &[Volume] {
+        let start = self.store.start();
+        if start.cut.slot == self.begin_slot() { &start.volumes } else { &[] }
+    }
+
+    /// The lowest index that it has not deleted.
+    pub(super) fn oldest(&self) -> Index {
+        let after_cut = self.begin.map_or(Index::FIRST, |cut| cut.index.next());
+        self.volumes().first().map_or(after_cut, |volume| volume.first)
     }
 
     /// The last slot that it does not have any more.

@@ -1,8 +1,10 @@
 //! Reads entries of a learner's log back from disk, from a known position on, also for a backup.
 
-use super::{Reader, Snapshot, slots_part, snapshot_part};
+use std::collections::VecDeque;
+
+use super::{Reader, Snapshot, slots_part, snapshot_part, values_part};
 use crate::paxos::journal::{Frame, JournalError, Position, StorageError};
-use crate::paxos::log_file::{LogReader, Mark, StoredEntry};
+use crate::paxos::log_file::{LogReader, Mark, StoredEntry, Volume};
 use crate::types::Slot;
 
 /// Bytes that are read at once for a backup.
@@ -31,6 +33,8 @@ pub fn scan(
 pub struct PartsLeft {
     /// The state before the slots, and how much of it was read.
     snapshot: Option<(Snapshot, u64)>,
+    /// The volumes with the values before the snapshot.
+    volumes: VecDeque<Volume>,
     next: Slot,
     last: Slot,
     /// A place before them.
@@ -42,13 +46,19 @@ impl PartsLeft {
     /// are none.
     #[must_use]
     pub const fn new(next: Slot, last: Slot, mark: Option<Mark>) -> Self {
-        Self { snapshot: None, next, last, mark }
+        Self { snapshot: None, volumes: VecDeque::new(), next, last, mark }
     }
 
     /// The same with the snapshot after which these slots begin.
     #[must_use]
     pub fn after(self, snapshot: Option<Snapshot>) -> Self {
         Self { snapshot: snapshot.map(|snapshot| (snapshot, 0)), ..self }
+    }
+
+    /// The same with the values before that snapshot.
+    #[must_use]
+    pub fn with_volumes(self, volumes: &[Volume]) -> Self {
+        Self { volumes: volumes.iter().copied().collect(), ..self }
     }
 
     /// Reads the next part. Returns `None` if there is no other. Blocks.
@@ -63,6 +73,14 @@ impl PartsLeft {
                 return Ok(Some(snapshot_part(&bytes)));
             }
             self.snapshot = None;
+        }
+        if let Some(volume) = self.volumes.pop_front() {
+            let mut entries = Vec::new();
+            let read = scan(reader, volume.mark(), |entry| {
+                entries.push(entry);
+                true
+            });
+            return read.map(|_| Some(values_part(&entries))).map_err(StorageError::new);
         }
         if self.next > self.last {
             return Ok(None);

@@ -2,9 +2,9 @@
 //! writes no metadata.
 //!
 //! The file `segments/00000000000000000007.seg` is segment 7. A spare file such as `spare-3` is
-//! ready for the next segment. All its blocks are already written. Each file ends with a mark, so
-//! paxosd notices if it was cut short. A separate thread prepares spare files, and deletes or
-//! reuses old segments, the oldest first.
+//! ready for the next segment. An acceptor's has all its blocks written. Each file ends with a
+//! mark, so paxosd notices if it was cut short. A separate thread prepares spare files, and deletes
+//! or reuses old segments, the oldest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -23,13 +23,14 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::{pread, retry_on_intr};
 
-use super::DiskError;
 use super::checkpoint::sync_directory;
 use super::direct::{Route, Writer};
+use super::{DiskError, volumes};
 use crate::paxos::journal::{
     Extent, Frame, Generation, JournalError, Position, Storage, StorageError, find_batch,
     read_batch,
 };
+use crate::paxos::log_file::Volume;
 
 /// The mark at the end of each file, after the segment.
 const END: [u8; 8] = *b"PXSEGEND";
@@ -52,7 +53,6 @@ pub struct Segments {
     live: BTreeSet<Generation>,
     /// The segment that is being written.
     current: Option<(Generation, Writer)>,
-    route: Route,
     reader: Reader,
     recycler: SegmentRecycler,
     observer: Option<SyncObserver>,
@@ -90,6 +90,7 @@ struct Open {
 struct Shelf {
     dir: PathBuf,
     segment_bytes: u64,
+    route: Route,
     spares: Mutex<Spares>,
     /// The error that ended the recycler.
     failure: Mutex<Option<DiskError>>,
@@ -136,22 +137,14 @@ impl Segments {
         let shelf = Arc::new(Shelf {
             dir: dir.clone(),
             segment_bytes,
+            route,
             spares: Mutex::new(spares),
             failure: Mutex::new(None),
         });
         let recycler = SegmentRecycler::start(&shelf)?;
         recycler.order(&shelf, Order::Prepare)?;
         let reader = Reader { dir: dir.into(), files: Arc::default() };
-        Ok(Self {
-            shelf,
-            live,
-            current: None,
-            route,
-            reader,
-            recycler,
-            observer: None,
-            _lock: lock,
-        })
+        Ok(Self { shelf, live, current: None, reader, recycler, observer: None, _lock: lock })
     }
 
     /// Calls `observer` after each sync, with its duration.
@@ -174,7 +167,7 @@ impl Segments {
                 let open = self.reader.file(generation)?;
                 let (Extent::Whole(end) | Extent::Cut(end)) = open.extent;
                 let path = &open.path;
-                Writer::open(path, end, self.route).map_err(DiskError::io("open", path))?
+                Writer::open(path, end, self.shelf.route).map_err(DiskError::io("open", path))?
             }
         };
         Ok(&mut self.current.insert((generation, file)).1)
@@ -292,6 +285,13 @@ impl Reader {
     }
 
     fn file(&self, generation: Generation) -> Result<Arc<Open>, DiskError> {
+        if let Some(number) = Volume::number_of(generation) {
+            // It is not kept open, because it is deleted without the journal's knowledge.
+            let path = volumes::path_of(self.dir.parent().unwrap_or(&self.dir), number);
+            let file = File::open(&path).map_err(DiskError::io("open", &path))?;
+            let bytes = file.metadata().map_err(DiskError::io("inspect", &path))?.len();
+            return Ok(Arc::new(Open { file, path, extent: Extent::Whole(bytes) }));
+        }
         let mut files = self.lock_files();
         if let Some(open) = files.get(&generation) {
             return Ok(Arc::clone(open));
@@ -324,8 +324,7 @@ impl Shelf {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Creates a spare file. It writes all blocks, because a sync would have to write metadata if
-    /// they were only reserved.
+    /// Creates a spare file.
     fn write_spare(&self) -> Result<PathBuf, DiskError> {
         let number = self.take_number();
         let spare = self.dir.join(format!("{SPARE}{number}"));
@@ -343,12 +342,17 @@ impl Shelf {
     fn write_zeros(&self, path: &Path) -> Result<(), DiskError> {
         let bytes = self.segment_bytes + END_BYTES;
         let file = File::create(path).map_err(DiskError::writing("create", path, bytes))?;
-        match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+        let is_reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+            Ok(()) => true,
             // Some file systems cannot reserve space. Writing the zeros works there too.
-            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
+            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => false,
             Err(error) => return Err(DiskError::writing("reserve", path, bytes)(error)),
+        };
+        // A sync must write metadata for blocks that are only reserved. That would delay votes. But
+        // no answer waits for a learner's log, and the zeros would double what it writes.
+        if !is_reserved || matches!(self.route, Route::Direct) {
+            self.fill(path).map_err(DiskError::writing("write", path, bytes))?;
         }
-        self.fill(path).map_err(DiskError::writing("write", path, bytes))?;
         file.write_all_at(&END, self.segment_bytes)
             .map_err(DiskError::writing("write", path, bytes))?;
         file.sync_all().map_err(DiskError::writing("sync", path, bytes))
@@ -465,7 +469,7 @@ fn path_of(dir: &Path, generation: Generation) -> PathBuf {
     dir.join(format!("{:020}.seg", generation.get()))
 }
 
-fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
+pub(super) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
     let entries = fs::read_dir(dir).map_err(DiskError::io("list", dir))?;
     entries
         .map(|entry| Ok(entry.map_err(DiskError::io("list", dir))?.file_name()))

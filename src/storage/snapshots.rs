@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::checkpoint::{Draft, READ_BYTES, state_offset, sync_directory};
-use super::{Directory, DiskError};
+use super::{Directory, DiskError, Reader, volumes};
 use crate::paxos::journal::StorageError;
-use crate::paxos::log_file::{Checkpoint, Cut, Decoder, Files};
+use crate::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogStart, TransferSource};
 use crate::types::{Index, Slot};
 
 const DIRECTORY: &str = "snapshots";
@@ -86,6 +86,27 @@ impl Snapshots {
         };
         let Some(snapshot) = self.open_if_there(cut)? else { return Ok(None) };
         Ok(Some((snapshot.length, snapshot.part(offset, bytes_max)?)))
+    }
+
+    /// The same for all that another learner gets of a log that begins at `start`: the volumes,
+    /// which `reader` reads, and the snapshot.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    pub fn transfer_part(
+        &self,
+        (start, reader): (&LogStart, &Reader),
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<Option<(u64, Bytes)>, DiskError> {
+        let Some(snapshot) = self.open_if_there(start.cut)? else { return Ok(None) };
+        let (source, before) = start.source_of(offset);
+        let bytes = match source {
+            TransferSource::Start(bytes) => bytes.slice(..bytes.len().min(bytes_max)),
+            TransferSource::Volume(volume, offset) => reader.bytes(volume, offset, bytes_max)?,
+            TransferSource::Snapshot(offset) => snapshot.part(offset, bytes_max)?,
+        };
+        Ok(Some((before + snapshot.length, bytes)))
     }
 
     fn open_if_there(&self, cut: Cut) -> Result<Option<Snapshot>, DiskError> {
@@ -164,6 +185,18 @@ impl Files for Directory {
             }
         }
         Ok(())
+    }
+
+    fn write_volume(&mut self, number: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        Ok(volumes::write_volume(self.path(), number, bytes)?)
+    }
+
+    fn keep_volumes(&mut self, numbers: &[u64]) -> Result<(), StorageError> {
+        Ok(volumes::keep_volumes(self.path(), numbers)?)
+    }
+
+    fn write_start(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        Ok(volumes::write_start(self.path(), bytes)?)
     }
 }
 

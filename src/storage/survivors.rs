@@ -198,8 +198,7 @@ impl Survivors {
     /// The oldest index that is left.
     #[must_use]
     pub fn oldest(&self) -> Index {
-        let begin = self.logs.first().and_then(|(log, _)| log.begin);
-        begin.map_or(Index::FIRST, |cut| cut.index.next())
+        self.logs.first().map_or(Index::FIRST, |(log, _)| log.oldest())
     }
 
     /// Everything that is left, as a backup.
@@ -219,7 +218,10 @@ impl Survivors {
         let mut next = self.logs.first().map_or(Slot::ZERO, |(log, _)| log.begin_slot()).next();
         for (log, last) in self.logs {
             let mark = log.marks.iter().rev().find(|mark| mark.slot <= next).copied();
-            logs.push_back((log, PartsLeft::new(next, last, mark).after(snapshot.take())));
+            let volumes = if logs.is_empty() { log.volumes() } else { &[] };
+            let parts = PartsLeft::new(next, last, mark).after(snapshot.take());
+            let parts = parts.with_volumes(volumes);
+            logs.push_back((log, parts));
             next = last.next();
         }
         let undelivered = self.undelivered.into_iter();
@@ -278,10 +280,15 @@ fn in_order(mut learners: Vec<OldLearner>) -> Vec<(OldLearner, Slot)> {
     let (mut through, mut order) = (last.unwrap_or(Slot::ZERO), Vec::new());
     loop {
         let adds = |it: &OldLearner| {
-            it.log.slot() >= through && (order.is_empty() || it.begin_slot() < through)
+            let is_older = |(last, _): &(OldLearner, Slot)| {
+                it.begin_slot() < through && it.oldest() <= last.oldest()
+            };
+            it.log.slot() >= through && order.last().is_none_or(is_older)
         };
         let found = learners.iter().enumerate().filter(|(_, it)| adds(it));
-        let Some((at, _)) = found.min_by_key(|(_, it)| it.begin_slot()) else { break };
+        let Some((at, _)) = found.min_by_key(|(_, it)| (it.oldest(), it.begin_slot())) else {
+            break;
+        };
         let learner = learners.swap_remove(at);
         let begin = learner.begin_slot();
         order.push((learner, through));

@@ -52,6 +52,7 @@ mod tls;
 mod together;
 mod twins;
 mod upgrade;
+mod volumes;
 mod wiped;
 mod writes;
 

@@ -66,6 +66,20 @@ fn the_history_exceeds_its_reserve_until_the_file_asks_for_less() {
     });
 }
 
+#[test]
+fn a_revision_stays_readable_behind_more_than_the_reserve_of_changes() {
+    let cluster = Cluster::start();
+    wait_for_limit(&cluster, 2 << 30);
+    let first = put(&cluster, "small").json["revision"].as_u64().unwrap();
+    let value = "x".repeat(900_000);
+    for _ in 0..80 {
+        let answer = cluster.client(1).call(Method::PUT, "/keys/large", &[], &value).unwrap();
+        assert_eq!(answer.status, 200);
+    }
+    let path = format!("/keys/small?revision={first}");
+    assert_eq!(cluster.client(2).get(&path).unwrap().status, 200);
+}
+
 /// Writes a value of 100 kB.
 fn put(cluster: &Cluster, key: &str) -> HttpResponse {
     let (path, value) = (format!("/keys/{key}"), "x".repeat(100_000));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use paxosd_core::paxos::journal::{
     Extent, Frame, Generation, JournalError, Position, Storage, StorageError, find_batch,
 };
-use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogReader};
+use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogReader, Volume};
 use paxosd_core::types::StorageId;
 use rand::RngExt;
 
@@ -39,10 +39,15 @@ enum Change {
     Checkpoint(Option<Bytes>),
     /// Snapshots were written or deleted: these were there before.
     Snapshots(BTreeMap<Cut, Bytes>),
+    /// The same for volumes.
+    Volumes(BTreeMap<u64, Bytes>),
+    /// The start was replaced: this is the old one.
+    Start(Option<Bytes>),
 }
 
 /// A disk, as its process sees it, and what a crash would take back.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Disk {
     /// The identity of the directory.
     pub(crate) id: StorageId,
@@ -52,6 +57,12 @@ pub struct Disk {
     draft: Vec<u8>,
     /// The learner's snapshots, in the order of their slots.
     pub(crate) snapshots: BTreeMap<Cut, Bytes>,
+    /// The learner's volumes, by their numbers.
+    volumes: BTreeMap<u64, Bytes>,
+    /// Where the learner's log starts.
+    pub(crate) start: Option<Bytes>,
+    /// Whether a bit was ever flipped.
+    pub(crate) has_rotted: bool,
     /// The learner began with an empty directory, and has not stored all that it missed.
     pub(crate) is_catching_up: bool,
     /// The next sync fails.
@@ -76,6 +87,9 @@ impl Disk {
             checkpoint: None,
             draft: Vec::new(),
             snapshots: BTreeMap::new(),
+            volumes: BTreeMap::new(),
+            start: None,
+            has_rotted: false,
             is_catching_up: false,
             is_failing: false,
             is_full: false,
@@ -147,6 +161,7 @@ impl Disk {
         }
         if let Some(byte) = bytes.get_mut(rng.random_range(0..until)) {
             *byte ^= 1 << rng.random_range(0..8_u32);
+            self.has_rotted = true;
         }
         true
     }
@@ -176,6 +191,16 @@ impl Disk {
             Change::Snapshots(old) => {
                 if tear.is_none_or(|rng| rng.random_bool(0.5)) {
                     self.snapshots = old;
+                }
+            }
+            Change::Volumes(old) => {
+                if tear.is_none_or(|rng| rng.random_bool(0.5)) {
+                    self.volumes = old;
+                }
+            }
+            Change::Start(old) => {
+                if tear.is_none_or(|rng| rng.random_bool(0.5)) {
+                    self.start = old;
                 }
             }
             Change::Written { generation, offset, old, newest } => {
@@ -243,8 +268,33 @@ impl Files for SimStorage {
 
     fn keep_snapshots(&mut self, cuts: &[Cut]) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
-        disk.unsettled.push(Change::Snapshots(disk.snapshots.clone()));
-        disk.snapshots.retain(|cut, _| cuts.contains(cut));
+        if disk.snapshots.keys().any(|cut| !cuts.contains(cut)) {
+            disk.unsettled.push(Change::Snapshots(disk.snapshots.clone()));
+            disk.snapshots.retain(|cut, _| cuts.contains(cut));
+        }
+        Ok(())
+    }
+
+    fn write_volume(&mut self, number: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        let disk = &mut *self.0.borrow_mut();
+        disk.unsettled.push(Change::Volumes(disk.volumes.clone()));
+        disk.volumes.insert(number, Bytes::copy_from_slice(bytes));
+        Ok(())
+    }
+
+    fn keep_volumes(&mut self, numbers: &[u64]) -> Result<(), StorageError> {
+        let disk = &mut *self.0.borrow_mut();
+        if disk.volumes.keys().any(|number| !numbers.contains(number)) {
+            disk.unsettled.push(Change::Volumes(disk.volumes.clone()));
+            disk.volumes.retain(|number, _| numbers.contains(number));
+        }
+        Ok(())
+    }
+
+    fn write_start(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        let disk = &mut *self.0.borrow_mut();
+        let old = disk.start.replace(Bytes::copy_from_slice(bytes));
+        disk.unsettled.push(Change::Start(old));
         Ok(())
     }
 }
@@ -253,6 +303,13 @@ impl LogReader for SimStorage {
     fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
         find_batch(position, |offset, length| self.read(position.generation, offset, length))
     }
+}
+
+/// Up to `length` of the `bytes`, from `offset` on.
+pub(crate) fn part_of(bytes: &[u8], offset: u64, length: usize) -> Bytes {
+    let from = usize::try_from(offset).map_or(bytes.len(), |from| from.min(bytes.len()));
+    let until = from.saturating_add(length).min(bytes.len());
+    Bytes::copy_from_slice(bytes.get(from..until).unwrap_or_default())
 }
 
 fn gone(generation: Generation) -> StorageError {
@@ -283,10 +340,11 @@ impl Storage for SimStorage {
         length: usize,
     ) -> Result<Bytes, StorageError> {
         let disk = self.0.borrow();
-        let bytes = disk.segments.get(&generation).ok_or_else(|| gone(generation))?;
-        let from = usize::try_from(offset).map_or(bytes.len(), |from| from.min(bytes.len()));
-        let until = from.saturating_add(length).min(bytes.len());
-        Ok(Bytes::copy_from_slice(bytes.get(from..until).unwrap_or_default()))
+        let bytes = match Volume::number_of(generation) {
+            Some(number) => disk.volumes.get(&number).map(Bytes::as_ref),
+            None => disk.segments.get(&generation).map(Vec::as_slice),
+        };
+        Ok(part_of(bytes.ok_or_else(|| gone(generation))?, offset, length))
     }
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {

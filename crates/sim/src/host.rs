@@ -135,6 +135,8 @@ pub(crate) enum Output {
     Verdict(CommandId, Verdict),
     /// The learner begins a checkpoint before the previous one is written.
     SecondCheckpoint,
+    /// The learner cannot read its list back as it was delivered.
+    ValuesLost,
     /// The learner answers stale reads from now on. It has the values through this index.
     Serves(Index),
     /// Learners disagree.

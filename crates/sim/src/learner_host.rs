@@ -7,23 +7,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxosd_core::paxos::codec::snapshot::Snapshot;
-use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::journal::{JournalError, Storage as _};
 use paxosd_core::paxos::learner::{
     self, EntriesSource, Inquiry, Learner, LearnerConfig, ReadKind, ReadQueue, Verdict,
 };
 use paxosd_core::paxos::log_file::{
-    CheckpointSchedule, Cut, Entry, LogFile, Mark, Marks, Retention, Search, StoredEntry,
+    CheckpointSchedule, Cut, Entry, LogFile, LogReader as _, LogStart, Mark, Marks, Retention,
+    Search, StoredEntry, Transfer, TransferSource,
 };
 use paxosd_core::paxos::message::{Envelope, Message, Outbound, SnapshotPart};
-use paxosd_core::paxos::state_machine::{Delivered, StateMachine};
+use paxosd_core::paxos::state_machine::{Delivered, ListCheck, StateMachine};
 use paxosd_core::types::{CommandId, Epoch, EpochId, Index, Instant, LearnerId, Revision, Slot};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::disk::{SimStorage, read_checkpoint};
+use crate::disk::{SimStorage, part_of, read_checkpoint};
 use crate::host::{Arrival, Known, Output, SharedDisk};
 
 /// How many entries stay in memory when they are on disk. They are few, so that the disk is read.
 const TAIL_ENTRIES_MAX: usize = 4;
+
+/// After how many segments the writes of keys are deleted. They are few, so that it happens often.
+const KEY_SEGMENTS: u64 = 1;
 
 /// A caller's read.
 #[derive(Debug, Clone, Copy)]
@@ -88,6 +92,10 @@ pub(crate) struct LearnerHost {
     store: Option<LogFile<SimStorage>>,
     disk: SharedDisk,
     backlog: Backlog,
+    /// The parts of another learner's transfer.
+    incoming: Vec<u8>,
+    /// Whether the log has a start from which nobody has read the values yet.
+    is_start_new: bool,
     /// Present while a write is under way: the marks of its entries.
     writing: Option<Vec<Mark>>,
     durable: Slot,
@@ -113,9 +121,10 @@ impl LearnerHost {
         let cuts: Vec<Cut> = disk.borrow().snapshots.keys().copied().collect();
         let storage = SimStorage(Rc::clone(&disk));
         let (store, kept) = LogFile::open(config.storage, storage, checkpoint)?;
-        let store = store.with_snapshots(&cuts);
+        let start = disk.borrow().start.as_deref().and_then(LogStart::decode);
+        let store = store.with_start(start).with_snapshots(&cuts).with_key_segments(KEY_SEGMENTS);
         disk.borrow_mut().settle();
-        let (durable, deleted) = (store.slot(), store.deleted());
+        let (durable, start) = (store.slot(), store.start().clone());
         let clock = SteadyClock::of(config.me);
         let checkpoint_slots = config.settings.checkpoint_indices;
         let mut learner = Learner::new(config, now, kept.state);
@@ -134,6 +143,8 @@ impl LearnerHost {
             store: Some(store),
             disk,
             backlog: Backlog::default(),
+            incoming: Vec::new(),
+            is_start_new: false,
             writing: None,
             durable,
             retention,
@@ -142,7 +153,7 @@ impl LearnerHost {
             checkpoints: (0, 0),
             wants_checkpoint: false,
         };
-        host.on_stored(now, kept.marks, deleted);
+        host.on_stored(now, kept.marks, &start);
         Ok(host)
     }
 
@@ -195,7 +206,7 @@ impl LearnerHost {
         };
         self.durable = store.slot();
         self.wants_checkpoint = store.is_save_due(self.retention, now_ms(now));
-        self.on_stored(now, marks, store.deleted());
+        self.on_stored(now, marks, &store.start().clone());
         let (begun, _) = self.checkpoints;
         let finished = begun - u64::from(self.backlog.checkpoint.is_some());
         self.checkpoints = (begun, finished);
@@ -207,14 +218,14 @@ impl LearnerHost {
         out
     }
 
-    /// Entries are on disk at `marks`, and everything before `deleted` is deleted.
-    fn on_stored(&mut self, now: Instant, marks: Vec<Mark>, deleted: Cut) {
+    /// Entries are on disk at `marks`, and the log begins at `start`.
+    fn on_stored(&mut self, now: Instant, marks: Vec<Mark>, start: &LogStart) {
         for mark in marks {
             self.marks.add(mark);
         }
-        if deleted.slot > Slot::ZERO {
-            self.marks.delete_before(deleted, self.durable);
-            let input = learner::Input::Deleted(deleted.slot, deleted.index);
+        if self.marks.begin_at(start, self.durable) {
+            self.is_start_new = true;
+            let input = learner::Input::Deleted(start.cut.slot, start.deleted_index());
             self.learner.step(now, input, &mut Vec::new());
         }
         let durable = self.tail.partition_point(|entry| entry.slot <= self.durable);
@@ -236,10 +247,17 @@ impl LearnerHost {
         let (mut out, mut ready) = (Vec::new(), Vec::new());
         let mut has_delivered = false;
         for effect in effects {
-            use learner::Effect::{Deliver, Restore};
-            has_delivered |= matches!(effect, Deliver(_) | Restore(_));
+            has_delivered |= matches!(effect, learner::Effect::Deliver(_));
             out.extend(self.carry_out(now, effect, &mut ready));
         }
+        if let Some(mut effects) = self.install(now) {
+            self.learner.flush(now, &mut effects);
+            has_delivered = true;
+            for effect in effects {
+                out.extend(self.carry_out(now, effect, &mut ready));
+            }
+        }
+        out.extend(self.check_values());
         if has_delivered && let Some(log) = self.learner.log() {
             out.push(Output::Hash(log.slot(), hash_of(log)));
         }
@@ -260,6 +278,58 @@ impl LearnerHost {
         out.extend(self.begin_checkpoint());
         out.extend(self.write(now));
         out
+    }
+
+    /// Installs the snapshot that has arrived, if one has. Returns the effects of that.
+    #[expect(clippy::unwrap_in_result, reason = "a panic is a broken rule of the run")]
+    fn install(&mut self, now: Instant) -> Option<Vec<learner::Effect>> {
+        let arrived = self.learner.take_arrived()?;
+        let (incoming, mut files) = (std::mem::take(&mut self.incoming), self.files());
+        let read = |offset, length| Ok(part_of(&incoming, offset, length));
+        let transfer = Transfer::check(arrived.slot, &read).expect("the network damages nothing");
+        let unpacked = self.store.as_mut()?.unpack(&mut files, &transfer, &read);
+        let unpacked = unpacked.expect("simulated files can be written");
+        let (start, mut effects) = (unpacked.start.clone(), Vec::new());
+        self.learner.begin_install();
+        self.learner.finish_install(now, arrived.from, unpacked, &mut effects);
+        self.tail.clear();
+        self.on_stored(now, Vec::new(), &start);
+        Some(effects)
+    }
+
+    /// After the log has got a new start, reads all values as a caller would.
+    fn check_values(&mut self) -> Option<Output> {
+        // While a write is under way, the log may have a later start already.
+        let is_writing = self.writing.is_some() || self.backlog.restored.is_some();
+        if is_writing || !std::mem::take(&mut self.is_start_new) {
+            return None;
+        }
+        let (log, deleted) = (self.learner.log()?, self.marks.start().deleted_index());
+        let may_delete = self.retention != Retention::default();
+        let first = if may_delete { deleted.next() } else { Index::FIRST };
+        let mut check = ListCheck::starting_at(first, log.gaps().clone());
+        let (marks, disk_end) = (self.marks.all(), self.search().disk_end());
+        let ends = marks.iter().skip(1).map(|next| next.slot.min(disk_end)).chain([disk_end]);
+        for (&mark, end) in marks.iter().zip(ends).filter(|(mark, end)| mark.slot < *end) {
+            let read = self.files().scan_before(mark, end, |entry| {
+                check.add(&entry);
+                true
+            });
+            if read.is_err() && self.disk.borrow().has_rotted {
+                return None;
+            }
+        }
+        let kept = self.tail.iter().filter(|entry| entry.first_index > deleted);
+        kept.for_each(|entry| check.add(entry));
+        (!check.leads_to(log)).then_some(Output::ValuesLost)
+    }
+
+    fn search(&self) -> Search {
+        Search {
+            marks: self.marks.all().to_vec(),
+            durable: self.durable,
+            tail: self.tail.iter().cloned().collect(),
+        }
     }
 
     /// Carries out one effect. Adds the reads that may be answered to `ready`.
@@ -287,6 +357,15 @@ impl LearnerHost {
             }
             learner::Effect::SendEntries { to, from_slot } => self.entries(to, from_slot),
             learner::Effect::SendSnapshot { to, part } => self.snapshot(to, part),
+            learner::Effect::KeepPart { offset, bytes } => {
+                self.incoming.truncate(usize::try_from(offset).ok()?);
+                self.incoming.extend_from_slice(&bytes);
+                None
+            }
+            learner::Effect::DropParts => {
+                self.incoming.clear();
+                None
+            }
             learner::Effect::Restore(snapshot) => {
                 self.restore(*snapshot);
                 None
@@ -307,8 +386,6 @@ impl LearnerHost {
 
     /// Continues after a snapshot of another learner. It covers what was delivered before.
     fn restore(&mut self, snapshot: Snapshot) {
-        self.tail.clear();
-        self.marks = Marks::default();
         self.schedule.count_from(snapshot.slot());
         let epoch = self.backlog.epoch.take();
         self.backlog = Backlog { epoch, restored: Some(snapshot), ..Backlog::default() };
@@ -333,12 +410,7 @@ impl LearnerHost {
         };
         let restored = self.backlog.restored.as_ref().map_or(Slot::ZERO, Snapshot::slot);
         let deleted = self.store.as_ref()?.deleted().slot.max(restored);
-        let search = Search {
-            marks: self.marks.all().to_vec(),
-            durable: self.durable,
-            tail: self.tail.iter().cloned().collect(),
-        };
-        let found = search.find(request, &self.files(), |mark| mark.slot <= deleted);
+        let found = self.search().find(request, &self.files(), |mark| mark.slot <= deleted);
         Some(undecided.decide(found.ok()?, deleted))
     }
 
@@ -389,25 +461,44 @@ impl LearnerHost {
             store = store.restore(&mut files, &snapshot, now_ms(now))?;
         }
         let (mut store, marks) = store.append(&std::mem::take(&mut self.backlog.entries))?;
-        self.write_checkpoint(&mut store, now);
+        store.hold(self.learner.held_slot(now));
+        self.do_chores(&mut store, now);
         Ok((store, marks))
     }
 
-    fn write_checkpoint(&mut self, store: &mut LogFile<SimStorage>, now: Instant) {
-        if let Some(snapshot) = self.backlog.checkpoint.take() {
-            let saved = store.save(&mut self.files(), &snapshot, self.retention, now_ms(now));
-            saved.expect("simulated files can be written");
+    fn do_chores(&mut self, store: &mut LogFile<SimStorage>, now: Instant) {
+        let (retention, now_ms) = (self.retention, now_ms(now));
+        let mut checkpoint = self.backlog.checkpoint.take();
+        while let Some(mut chore) = checkpoint
+            .take()
+            .and_then(|snapshot| store.checkpoint_chore(&snapshot, retention, now_ms))
+            .or_else(|| store.next_chore(retention, now_ms))
+        {
+            loop {
+                match chore.step(&mut self.files(), &self.files()) {
+                    Ok(true) => {}
+                    Ok(false) => break store.finish_chore(chore),
+                    // The real program stops, and its directory is deleted.
+                    Err(_) if self.disk.borrow().has_rotted => return,
+                    Err(error) => panic!("a chore fails on a good disk: {error}"),
+                }
+            }
         }
     }
 
-    /// A part of a snapshot, read from the disk.
+    /// A part of a transfer, read from the disk.
     fn snapshot(&self, to: LearnerId, part: SnapshotPart) -> Option<Output> {
-        let disk = self.disk.borrow();
-        let (_, whole) = disk.snapshots.iter().find(|(cut, _)| cut.slot == part.slot)?;
-        let offset = usize::try_from(part.offset).ok()?;
-        let until = offset.saturating_add(self.entries_bytes).min(whole.len());
-        let bytes = (offset <= until).then(|| whole.slice(offset..until))?;
-        let length = u64::try_from(whole.len()).ok()?;
+        let (disk, start, most) = (self.disk.borrow(), self.marks.start(), self.entries_bytes);
+        let whole = disk.snapshots.get(&start.cut).filter(|_| start.cut.slot == part.slot)?;
+        let (source, before) = start.source_of(part.offset);
+        let bytes = match source {
+            TransferSource::Start(bytes) => part_of(&bytes, 0, most),
+            TransferSource::Volume(volume, offset) => {
+                self.files().read(volume, offset, most).ok()?
+            }
+            TransferSource::Snapshot(offset) => part_of(whole, offset, most),
+        };
+        let length = before + u64::try_from(whole.len()).ok()?;
         let message = self.learner.snapshot_message(part, length, bytes);
         Some(Output::Send(self.sends_in, Outbound::Learner(to, message)))
     }

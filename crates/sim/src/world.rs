@@ -607,6 +607,9 @@ impl World {
                 Output::Verdict(request, verdict) => {
                     self.verdicts.on_verdict(id, request, verdict, &mut self.oracle);
                 }
+                Output::ValuesLost => {
+                    self.oracle.accuse("moved values stay readable", format!("learner {id}"));
+                }
                 Output::SecondCheckpoint => {
                     self.oracle.accuse("one checkpoint at a time", format!("learner {id}"));
                 }

@@ -1,4 +1,7 @@
 //! `GET /backup`: everything that this learner has, as it was at one slot.
+//!
+//! With keys, that is a copy of the state and the values of the list. So it has nothing that was
+//! overwritten before the history begins. Without keys, it is the log as it is on disk.
 
 use std::time::Duration;
 
@@ -16,9 +19,11 @@ use crate::http::body::BodySender;
 use crate::http::{Body, Problem, Query};
 use crate::node::Shared;
 use crate::node::client::LocalLearner;
-use crate::node::learner::{Call, LearnerHandle, Start};
-use crate::storage::{Contents, PartsLeft, end_part};
-use crate::types::Slot;
+use crate::node::learner::{Call, LearnerHandle, Missing, Start};
+use crate::paxos::codec::snapshot::Snapshot;
+use crate::paxos::log_file::snapshot_parts;
+use crate::storage::{Contents, PartsLeft, end_part, snapshot_part, values_part};
+use crate::types::{Index, Slot};
 
 /// While clients write, the learner pauses after each piece for this many times as long as the
 /// piece took.
@@ -29,6 +34,15 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often to check whether they are.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How many parts of a copy are made at once. Each has about 256 KiB.
+const PARTS_AT_ONCE: usize = 8;
+
+/// Where the backup comes from.
+enum Source {
+    Copy(Box<Snapshot>),
+    Log(PartsLeft),
+}
 
 /// Streams a backup of the slots that are delivered now. It has every write that was confirmed
 /// before, unless the caller asks for a stale read.
@@ -42,24 +56,16 @@ pub(in crate::api) async fn backup(
     let learner = local.serving()?;
     let permit = learner.backups.clone().try_acquire_owned();
     let permit = permit.map_err(|_| not_now("it is making another one"))?;
-    let contents = learner.ask(Call::Contents).await.ok_or_else(stopping)?;
-    let contents = contents.ok_or_else(|| not_now("it does not know the cluster yet"))?;
-    let last = contents.slot;
-    wait_until_stored(learner, last).await?;
-    let Start { deleted, mark, snapshots } = learner.ask(Call::Start).await.ok_or_else(stopping)?;
-    if deleted.slot > last || mark.is_none() && deleted.slot < last {
-        return Err(not_now("its log has just changed"));
-    }
-    let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
-    let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
+    let (contents, source) = match learner.ask(Call::Copy).await.ok_or_else(stopping)? {
+        Some((contents, state)) => (contents, Source::Copy(Box::new(state))),
+        None => find_log(learner).await?,
+    };
     let (mut to, gone, body) = Body::channel(1);
     let (local, closing) = (local.clone(), shared.closing.clone());
     shared.tracker.spawn(async move {
         let _permit = permit;
-
-        let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);
-        let sent = closing.run_until_cancelled(send_backup(&local, &contents, parts, &mut to));
-        let is_whole = gone.run_until_cancelled(sent).await.flatten().unwrap_or(false);
+        let sent = closing.run_until_cancelled(send_backup(&local, &contents, source, &mut to));
+        let is_whole = gone.run_until_cancelled(sent).await.flatten().flatten().is_some();
         abort_unless(is_whole, to);
     });
     let mut response = Response::new(body);
@@ -68,42 +74,135 @@ pub(in crate::api) async fn backup(
     Ok(response)
 }
 
-/// Sends a backup. Returns whether all of it was sent.
+/// What is delivered now, and where it is on disk.
+async fn find_log(learner: &LearnerHandle) -> Result<(Contents, Source), Problem> {
+    let contents = learner.ask(Call::Contents).await.ok_or_else(stopping)?;
+    let contents = contents.ok_or_else(|| not_now("it does not have the cluster's state yet"))?;
+    let last = contents.slot;
+    wait_until_stored(learner, last).await?;
+    let Start { deleted, mark, snapshots, volumes } =
+        learner.ask(Call::Start).await.ok_or_else(stopping)?;
+    if deleted.slot > last || mark.is_none() && deleted.slot < last {
+        return Err(not_now("its log has just changed"));
+    }
+    let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
+    let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
+    let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);
+    Ok((contents, Source::Log(parts.with_volumes(&volumes))))
+}
+
+/// Sends a backup. Returns `None` unless all of it was sent.
 async fn send_backup(
     local: &LocalLearner,
     contents: &Contents,
-    mut parts: PartsLeft,
+    source: Source,
     to: &mut BodySender,
-) -> bool {
-    if to.send_data(Bytes::from(contents.to_bytes())).await.is_err() {
-        return false;
+) -> Option<()> {
+    send(to, contents.to_bytes()).await?;
+    match source {
+        Source::Copy(state) => {
+            let gaps = state.gaps();
+            // This comes first and without pauses: the copy keeps overwritten values in memory.
+            let parts = snapshot_parts(&contents.epoch, &state);
+            drop(state);
+            send_state(parts, to).await?;
+            send_values(local, contents.index, |index| gaps.next_value(index), to).await?;
+        }
+        Source::Log(parts) => send_log(local, parts, to).await?,
     }
+    local.serving().ok()?;
+    send(to, end_part()).await
+}
+
+async fn send_state(
+    mut parts: impl Iterator<Item = Vec<u8>> + Send + 'static,
+    to: &mut BodySender,
+) -> Option<()> {
     loop {
-        let Ok(learner) = local.serving() else { return false };
-        let Ok(permit) = learner.reading.clone().acquire_owned().await else { return false };
-        let (begun, delivered) = (Instant::now(), *learner.delivered.borrow());
-        let reader = learner.reader.clone();
+        let made = tokio::task::spawn_blocking(move || {
+            let some = parts.by_ref().take(PARTS_AT_ONCE).map(|part| snapshot_part(&part));
+            (some.collect::<Vec<_>>(), parts)
+        });
+        let some;
+        (some, parts) = made.await.ok()?;
+        if some.is_empty() {
+            return Some(());
+        }
+        for part in some {
+            send(to, part).await?;
+        }
+    }
+}
+
+/// Sends the values through the index `last`. `next_value` steps over the gaps of the list.
+async fn send_values(
+    local: &LocalLearner,
+    last: Index,
+    next_value: impl Fn(Index) -> Index,
+    to: &mut BodySender,
+) -> Option<()> {
+    let (mut next, mut has_begun) = (next_value(Index::FIRST), false);
+    while next <= last {
+        let learner = local.serving().ok()?;
+        let pause = Pause::begin(learner);
+        match learner.list_entries(next, last).await? {
+            Ok((entries, through)) => {
+                let part = tokio::task::spawn_blocking(move || values_part(&entries)).await.ok()?;
+                pause.wait(learner).await;
+                send(to, part).await?;
+                (next, has_begun) = (next_value(through.next()), true);
+            }
+            Err(Missing::Deleted { oldest, .. }) if !has_begun => next = oldest,
+            Err(missing) => {
+                warn!(?missing, "a backup broke off");
+                return None;
+            }
+        }
+    }
+    Some(())
+}
+
+async fn send_log(local: &LocalLearner, mut parts: PartsLeft, to: &mut BodySender) -> Option<()> {
+    loop {
+        let learner = local.serving().ok()?;
+        let permit = learner.reading.clone().acquire_owned().await.ok()?;
+        let (pause, reader) = (Pause::begin(learner), learner.reader.clone());
         let read = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             parts.read(&reader).map(|part| (part, parts))
         });
         let part;
-        (part, parts) = match read.await {
-            Ok(Ok(read)) => read,
-            Ok(Err(error)) => {
+        (part, parts) = read
+            .await
+            .ok()?
+            .inspect_err(|error| {
                 warn!(%error, "a backup broke off; the learner may have deleted these slots");
-                return false;
-            }
-            Err(_) => return false,
-        };
-        let Some(part) = part else {
-            return to.send_data(Bytes::from(end_part())).await.is_ok();
-        };
-        if *learner.delivered.borrow() > delivered {
-            sleep(begun.elapsed() * PAUSE_FACTOR).await;
-        }
-        if to.send_data(Bytes::from(part)).await.is_err() {
-            return false;
+            })
+            .ok()?;
+        let Some(part) = part else { return Some(()) };
+        pause.wait(learner).await;
+        send(to, part).await?;
+    }
+}
+
+async fn send(to: &mut BodySender, part: Vec<u8>) -> Option<()> {
+    to.send_data(Bytes::from(part)).await.ok()
+}
+
+/// The pause after a piece.
+struct Pause {
+    begun: Instant,
+    delivered: Index,
+}
+
+impl Pause {
+    fn begin(learner: &LearnerHandle) -> Self {
+        Self { begun: Instant::now(), delivered: *learner.delivered.borrow() }
+    }
+
+    async fn wait(self, learner: &LearnerHandle) {
+        if *learner.delivered.borrow() > self.delivered {
+            sleep(self.begun.elapsed() * PAUSE_FACTOR).await;
         }
     }
 }

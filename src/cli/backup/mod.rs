@@ -62,13 +62,14 @@ fn check(file: &Path) -> Result<String, Failure> {
     let mut backup = Backup::open(input(file)?).map_err(broken)?;
     let (deleted, before) = (backup.log().index(), backup.log().count());
     while backup.slots().map_err(broken)?.is_some() {}
-    let count = backup.log().count() - before;
+    let (first, old) = backup.old_values().unwrap_or((deleted.next(), 0));
+    let count = old + backup.log().count() - before;
     let Contents { epoch, index, .. } = backup.contents();
     let (values, keys) = (counted(count, "value"), keys_in(backup.log().store()));
     let range = if count == 0 {
         format!("the next one gets an index above {index}")
     } else {
-        format!("from index {} to {index}", deleted.next())
+        format!("from index {first} to {index}")
     };
     Ok(format!("The backup of cluster `{}` is complete: {values}, {range}; {keys}.", epoch.cluster))
 }

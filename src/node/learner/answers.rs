@@ -204,7 +204,7 @@ impl Task {
         }
     }
 
-    fn decline(&mut self, asker: Asker) {
+    pub(super) fn decline(&mut self, asker: Asker) {
         match asker {
             Asker::Handler(reply) => answer(reply, Err(TooManyReads)),
             Asker::Gateway { gateway, number } => {

@@ -10,8 +10,9 @@ use super::log_writer::Progress;
 use super::read::{PieceBudget, Plan};
 use crate::kv::{Lookup, PageCounts, Store};
 use crate::node::inbox::Input;
+use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::learner::{Known, LearnerStatus};
-use crate::paxos::log_file::{Cut, Mark, Search};
+use crate::paxos::log_file::{Cut, Mark, Search, Volume};
 use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use crate::storage::{Contents, Reader, Snapshots};
 use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
@@ -54,6 +55,8 @@ pub enum Call {
     Passed(Vec<Mark>),
     /// What is delivered, for a backup. Absent while the learner does not know the cluster.
     Contents(oneshot::Sender<Option<Contents>>),
+    /// The same with a copy of the state. Absent if the backup should have the slots instead.
+    Copy(oneshot::Sender<Option<(Contents, Snapshot)>>),
     /// Where the log begins on disk, for a backup.
     Start(oneshot::Sender<Start>),
 }
@@ -67,6 +70,8 @@ pub struct Start {
     pub(crate) mark: Option<Mark>,
     /// The snapshots, with the one at the cut.
     pub(crate) snapshots: Snapshots,
+    /// The volumes with the values before the cut.
+    pub(crate) volumes: Arc<[Volume]>,
 }
 
 /// Who waits for values.

@@ -1,20 +1,20 @@
-//! The thread that writes what a learner delivers to disk.
+//! Passes what a learner delivers to the thread of its log, and hears how far that has written.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use anyhow::Context as _;
-use tokio::sync::mpsc::error::TryRecvError;
-use tokio::sync::{Notify, mpsc};
+use bytes::Bytes;
+use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::error;
 
+use super::log_thread::LogThread;
 use crate::budget::{Budgets, MemoryBudget, OwnedPermit};
+use crate::kv::Store;
 use crate::node::Shared;
-use crate::node::clock::Jumps;
 use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::journal::StorageError;
-use crate::paxos::log_file::{Cut, Entry, LogFile, Mark, Retention, Saving};
-use crate::storage::{Directory, Segments};
+use crate::paxos::log_file::{Entry, LogFile, LogStart, Mark, Transfer, Unpacked};
+use crate::storage::{Directory, Reader, Segments};
 use crate::types::{Epoch, Slot};
 
 /// Batches of entries that may wait for the disk.
@@ -34,14 +34,23 @@ const GATHER: Duration = Duration::from_millis(20);
 
 /// What the thread is asked to write.
 #[derive(Debug)]
-enum LogWrite {
+pub(super) enum LogWrite {
     Epoch(Epoch),
     /// With the permit for their memory.
     Entries(Vec<Entry>, OwnedPermit),
     Checkpoint(Snapshot),
-    /// A snapshot of another learner, after which the log continues.
+    /// A part of another learner's transfer, with its offset.
+    Part(u64, Bytes, OwnedPermit),
+    DropParts,
+    /// Check the parts, which should have the snapshot at this slot.
+    Check(Slot, oneshot::Sender<Option<Transfer>>),
+    /// Free these keys, and then load the parts.
+    Unpack(Transfer, Option<Store>, oneshot::Sender<Unpacked>),
+    /// The snapshot that was loaded, after which the log continues.
     Restore(Snapshot),
-    /// Some time has passed, so there may be something to delete.
+    /// Tell when the thread has got so far.
+    Tell(oneshot::Sender<()>),
+    /// Some time has passed or a chore is done, so there may be something to do.
     Look,
 }
 
@@ -51,6 +60,8 @@ pub(super) struct Progress {
     /// Locked only to add or take marks, never across an await.
     kept: Mutex<Kept>,
     changed: Notify,
+    /// The slot after which other learners need the log.
+    held: Mutex<Option<Slot>>,
 }
 
 /// What is on disk.
@@ -60,19 +71,27 @@ pub(super) struct Kept {
     pub(super) slot: Slot,
     /// Where the entries are that were written since the last [`Progress::take`].
     pub(super) marks: Vec<Mark>,
-    /// Everything before this cut is deleted.
-    pub(super) deleted: Cut,
+    pub(super) start: LogStart,
     /// How many checkpoints were handled.
     pub(super) checkpoints: u64,
     /// Whether another checkpoint is needed now, because there is something to delete.
     pub(super) is_save_due: bool,
 }
 
+impl Kept {
+    /// The log begins at `start`, unless a later start is known.
+    pub(super) fn begin_at(&mut self, start: &LogStart) {
+        if !start.is_before(&self.start) {
+            self.start = start.clone();
+        }
+    }
+}
+
 impl Progress {
     /// The progress of a thread that has written nothing yet: what the disk had before.
     fn of(store: &LogFile<Segments>) -> Self {
-        let kept = Kept { slot: store.slot(), deleted: store.deleted(), ..Kept::default() };
-        Self { kept: Mutex::new(kept), changed: Notify::new() }
+        let kept = Kept { slot: store.slot(), start: store.start().clone(), ..Kept::default() };
+        Self { kept: Mutex::new(kept), ..Self::default() }
     }
 
     /// Completes when more was written since the last [`Progress::take`].
@@ -82,31 +101,39 @@ impl Progress {
 
     /// What is on disk, with the new marks.
     pub(super) fn take(&self) -> Kept {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        Kept { marks: std::mem::take(&mut kept.marks), ..*kept }
+        let mut kept = lock(&self.kept);
+        Kept { marks: std::mem::take(&mut kept.marks), start: kept.start.clone(), ..*kept }
     }
 
     /// Whether the log is deleted at `mark`. This is true before the files disappear, so an error
     /// of a reader at another mark is a real one.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
-        mark.slot <= self.deleted()
+        !lock(&self.kept).start.has(mark)
     }
 
     /// The last deleted slot.
     pub(super) fn deleted(&self) -> Slot {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).deleted.slot
+        lock(&self.kept).start.cut.slot
     }
 
     /// Changes what is on disk, and wakes the learner's task.
     pub(super) fn update(&self, change: impl FnOnce(&mut Kept)) {
-        change(&mut self.kept.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut lock(&self.kept));
         self.changed.notify_one();
     }
+
+    pub(super) fn held(&self) -> Option<Slot> {
+        *lock(&self.held)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Writes what the learner delivers. Each call waits while the disk is behind, so the learner takes
 /// no more input meanwhile.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct LogWriter {
     keeps: mpsc::Sender<LogWrite>,
     /// Limits the bytes that wait in `keeps`.
@@ -118,19 +145,18 @@ impl LogWriter {
     /// Starts the thread. It owns the directory and the log in it.
     pub(super) fn start(
         shared: &Arc<Shared>,
-        directory: Directory,
+        files: (Directory, Reader),
         store: LogFile<Segments>,
     ) -> anyhow::Result<Self> {
         let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
         let budget = Budgets::of_process().log_queue.create();
-        let mut backlog = Backlog { keeps, budget: budget.clone() };
+        let backlog = Backlog { keeps, budget: budget.clone() };
         let progress = Arc::new(Progress::of(&store));
-        let (shared, theirs) = (shared.clone(), progress.clone());
-        let mut directory = directory;
+        let thread = LogThread::new(shared.clone(), files, progress.clone(), sender.downgrade());
+        let shared = shared.clone();
         let spawned = std::thread::Builder::new().name("log".to_owned()).spawn(move || {
             let _guard = shared.failed.on_panic("log");
-            let kept = keep_all(&shared, &mut directory, store, &mut backlog, &theirs);
-            if let Err(error) = kept {
+            if let Err(error) = thread.run(store, backlog) {
                 error!(%error, "the learner's disk failed");
                 shared.failed.fail(error.context("keep what was delivered"));
             }
@@ -143,16 +169,24 @@ impl LogWriter {
         self.progress.clone()
     }
 
-    pub(super) async fn epoch(&self, epoch: Epoch) {
-        self.keep(LogWrite::Epoch(epoch)).await;
+    /// Keeps the slots after `slot` for other learners.
+    pub(super) fn hold(&self, slot: Option<Slot>) {
+        *lock(&self.progress.held) = slot;
     }
 
-    pub(super) async fn checkpoint(&self, snapshot: Snapshot) {
-        self.keep(LogWrite::Checkpoint(snapshot)).await;
+    pub(super) async fn part(&self, offset: u64, bytes: Bytes) {
+        let permit = self.budget.take_owned(bytes.len()).await;
+        self.keep(LogWrite::Part(offset, bytes, permit)).await;
     }
 
-    pub(super) async fn restore(&self, snapshot: Snapshot) {
-        self.keep(LogWrite::Restore(snapshot)).await;
+    /// Asks the thread; `None` if it has stopped.
+    pub(super) async fn ask<T>(
+        self,
+        write: impl FnOnce(oneshot::Sender<T>) -> LogWrite,
+    ) -> Option<T> {
+        let (reply, answer) = oneshot::channel();
+        self.keep(write(reply)).await;
+        answer.await.ok()
     }
 
     /// Looks for something to delete, unless the disk is behind.
@@ -167,7 +201,7 @@ impl LogWriter {
         self.keep(LogWrite::Entries(entries, permit)).await;
     }
 
-    async fn keep(&self, keep: LogWrite) {
+    pub(super) async fn keep(&self, keep: LogWrite) {
         if self.keeps.send(keep).await.is_err() {
             tracing::debug!("the log's thread has stopped");
         }
@@ -184,7 +218,7 @@ fn bytes_of(entries: &[Entry]) -> usize {
 
 /// The writes that wait for the disk.
 #[derive(Debug)]
-struct Backlog {
+pub(super) struct Backlog {
     keeps: mpsc::Receiver<LogWrite>,
     budget: Arc<MemoryBudget>,
 }
@@ -192,21 +226,12 @@ struct Backlog {
 impl Backlog {
     /// The first write of a turn. It waits a moment for more: no answer depends on these writes,
     /// but the acceptors' syncs, on which answers do depend, may use the same disk.
-    fn first(&mut self) -> Option<LogWrite> {
+    pub(super) fn first(&mut self) -> Option<LogWrite> {
         let first = self.keeps.blocking_recv()?;
         if !self.has_enough() {
             std::thread::sleep(GATHER);
         }
         Some(first)
-    }
-
-    /// The same without waiting. There may be nothing to write.
-    fn first_now(&mut self) -> Option<LogWrite> {
-        match self.keeps.try_recv() {
-            Ok(first) => Some(first),
-            Err(TryRecvError::Empty) => Some(LogWrite::Look),
-            Err(TryRecvError::Disconnected) => None,
-        }
     }
 
     /// Whether enough for one turn is waiting.
@@ -215,127 +240,9 @@ impl Backlog {
     }
 
     /// The next write of a turn that has `bytes` so far.
-    fn next(&mut self, bytes: usize) -> Option<LogWrite> {
+    pub(super) fn next(&mut self, bytes: usize) -> Option<LogWrite> {
         if bytes < TURN_BYTES { self.keeps.try_recv().ok() } else { None }
     }
-}
-
-/// Writes what arrives, with one sync for each turn.
-fn keep_all(
-    shared: &Shared,
-    directory: &mut Directory,
-    mut store: LogFile<Segments>,
-    backlog: &mut Backlog,
-    progress: &Progress,
-) -> anyhow::Result<()> {
-    let (mut entries, mut permits) = (Vec::new(), Vec::new());
-    let mut jumps = Jumps::default();
-    let (mut saving, mut checkpoints) = (None, 0);
-    loop {
-        let first = if saving.is_some() {
-            let begun = Instant::now();
-            while saving.is_some() && begun.elapsed() < GATHER && !backlog.has_enough() {
-                saving = continue_save(&mut store, directory, saving)?;
-            }
-            // There is always some progress, however much is delivered.
-            saving = continue_save(&mut store, directory, saving)?;
-            // The next write deletes the files, and readers must know why before that.
-            progress.update(|kept| kept.deleted = store.deleted());
-            backlog.first_now()
-        } else {
-            backlog.first()
-        };
-        let Some(first) = first else { return Ok(()) };
-        let (mut next, mut bytes) = (Some(first), 0);
-        while let Some(keep) = next.take() {
-            match keep {
-                LogWrite::Entries(more, permit) => {
-                    entries.extend(more);
-                    bytes += permit.bytes();
-                    permits.push(permit);
-                    next = backlog.next(bytes);
-                }
-                LogWrite::Epoch(epoch) => {
-                    store = store.keep_epoch(epoch)?;
-                    next = backlog.next(bytes);
-                }
-                LogWrite::Checkpoint(snapshot) => {
-                    store = append(shared, store, &mut entries, progress)?;
-                    permits.clear();
-                    let (retention, now_ms) = retention_now(shared, &mut jumps);
-                    assert!(saving.is_none(), "the learner waits until a checkpoint is written");
-                    saving = store.begin_save(directory, &snapshot, retention, now_ms)?;
-                    checkpoints += 1;
-                }
-                LogWrite::Restore(snapshot) => {
-                    // It covers all entries before it.
-                    entries.clear();
-                    permits.clear();
-                    saving = None;
-                    store = store.restore(directory, &snapshot, shared.clock.unix_ms())?;
-                    progress.update(|kept| {
-                        kept.slot = store.slot();
-                        kept.marks.clear();
-                        kept.deleted = store.deleted();
-                    });
-                }
-                LogWrite::Look => next = backlog.next(bytes),
-            }
-        }
-        store = append(shared, store, &mut entries, progress)?;
-        permits.clear();
-        let (retention, now_ms) = retention_now(shared, &mut jumps);
-        let is_save_due = store.is_save_due(retention, now_ms);
-        progress.update(|kept| {
-            kept.deleted = store.deleted();
-            kept.is_save_due = is_save_due;
-            kept.checkpoints = if saving.is_some() { checkpoints - 1 } else { checkpoints };
-        });
-    }
-}
-
-/// Writes the next part of a checkpoint. Returns what is left of it.
-fn continue_save(
-    store: &mut LogFile<Segments>,
-    directory: &mut Directory,
-    saving: Option<Saving>,
-) -> Result<Option<Saving>, StorageError> {
-    saving.map_or(Ok(None), |saving| store.continue_save(directory, saving))
-}
-
-/// How much this learner keeps, and the time of day. Nothing is too old while that time may be
-/// wrong.
-fn retention_now(shared: &Shared, jumps: &mut Jumps) -> (Retention, u64) {
-    let (config, now_ms) = (shared.config(), shared.clock.unix_ms());
-    let is_steady = jumps.is_steady(shared.clock.now(), now_ms);
-    let limit = |setting: u64| (setting > 0).then_some(setting);
-    let hours = limit(config.learner.retain_hours).filter(|_| is_steady);
-    let retention = Retention {
-        values: limit(config.learner.retain_values),
-        bytes: limit(config.learner.retain_bytes),
-        age_ms: hours.map(|hours| hours * 3_600_000),
-    };
-    (retention, now_ms)
-}
-
-fn append(
-    shared: &Shared,
-    store: LogFile<Segments>,
-    entries: &mut Vec<Entry>,
-    progress: &Progress,
-) -> anyhow::Result<LogFile<Segments>> {
-    if entries.is_empty() {
-        return Ok(store);
-    }
-    let started = Instant::now();
-    let (store, marks) = store.append(entries)?;
-    shared.metrics.journal_turn(started.elapsed(), entries.len());
-    entries.clear();
-    progress.update(|kept| {
-        kept.slot = store.slot();
-        kept.marks.extend(marks);
-    });
-    Ok(store)
 }
 
 #[cfg(test)]
@@ -356,15 +263,8 @@ mod tests {
     }
 
     fn permit(keep: LogWrite) -> OwnedPermit {
-        match keep {
-            LogWrite::Entries(_, permit) => permit,
-            LogWrite::Epoch(_)
-            | LogWrite::Checkpoint(_)
-            | LogWrite::Restore(_)
-            | LogWrite::Look => {
-                panic!("entries were sent")
-            }
-        }
+        let LogWrite::Entries(_, permit) = keep else { panic!("entries were sent") };
+        permit
     }
 
     #[test]

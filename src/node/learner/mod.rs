@@ -1,11 +1,14 @@
 //! The task that runs the learner. It delivers values, and passes new entries to the log writer.
 //!
-//! `start` creates the task. `answers` is its part that serves reads, `watches` serves watches, and
-//! `transfer` serves other learners.
+//! `start` creates the task. `answers` is its part that serves reads, `watches` serves watches,
+//! `transfer` serves other learners, and `install` takes their snapshots.
 
 mod answers;
 mod catching_up;
+mod chores;
 mod handle;
+mod install;
+mod log_thread;
 mod log_writer;
 mod notices;
 mod read;
@@ -24,7 +27,7 @@ use self::answers::Waiting;
 use self::catching_up::Marker;
 pub(crate) use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
-use self::log_writer::LogWriter;
+use self::log_writer::{LogWrite, LogWriter};
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
 use self::read::{Pages, Tail};
 use self::start::settings_of;
@@ -41,12 +44,12 @@ use crate::kv::Store;
 use crate::paxos::codec::snapshot::Snapshot;
 pub use crate::paxos::learner::Known;
 use crate::paxos::learner::{self, Effect, Learner, ReadQueue};
-use crate::paxos::log_file::{CheckpointSchedule, Cut, Entry, Mark, Marks};
+use crate::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks};
 pub use crate::paxos::log_file::{FoundCommand, Search};
 use crate::paxos::message::{Outbound, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::storage::{Contents, Reader, Snapshots};
-use crate::types::{EpochId, Index, Instant, LearnerId, Slot};
+use crate::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
 use crate::watch::hub;
 
 /// The most inputs that are handled before their effects are carried out.
@@ -71,8 +74,6 @@ struct Task {
     marks: Marks,
     tail: Tail,
     durable: Slot,
-    /// Everything before this cut is deleted.
-    deleted: Cut,
     reads: ReadQueue<Waiting>,
     pages: Pages,
     watches: Watches,
@@ -125,17 +126,21 @@ impl Task {
                 }
                 Wakeup::Time => self.forget_abandoned(),
             }
-            let now = self.shared.clock.now();
+            let mut now = self.shared.clock.now();
             if self.learner.deadline().is_some_and(|deadline| deadline <= now) {
                 self.learner.tick(now, &mut self.out);
             }
             loop {
                 self.learner.flush(now, &mut self.out);
                 self.perform().await;
-                if !self.serve_watches(now) {
+                if let Some(arrived) = self.learner.take_arrived() {
+                    let Some(()) = self.install(arrived, &mut inbox).await else { return };
+                    now = self.shared.clock.now();
+                } else if !self.serve_watches(now) {
                     break;
                 }
             }
+            self.log_writer.hold(self.learner.held_slot(now));
             self.show_caught_up();
             self.show_keys();
             if now >= self.look_at {
@@ -228,10 +233,12 @@ impl Task {
             }
             Call::Passed(marks) => self.add_marks(marks),
             Call::Contents(reply) => super::answer(reply, self.contents()),
+            Call::Copy(reply) => super::answer(reply, self.copy()),
             Call::Start(reply) => {
-                let (deleted, snapshots) = (self.deleted, self.snapshots.clone());
-                let mark = self.marks.before(deleted.slot.next());
-                super::answer(reply, Start { deleted, mark, snapshots });
+                let (deleted, snapshots) = (self.marks.start().cut, self.snapshots.clone());
+                let (mark, volumes) =
+                    (self.marks.before(deleted.slot.next()), self.marks.start().volumes.clone());
+                super::answer(reply, Start { deleted, mark, snapshots, volumes });
             }
         }
     }
@@ -241,6 +248,14 @@ impl Task {
         let (log, epoch) = (self.learner.log()?, self.learner.formed()?.clone());
         let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
         Some(Contents { epoch, slot, index, format, hash })
+    }
+
+    /// The same with a copy of the state, unless a backup should have the slots instead. Older
+    /// programs need them, and without keys they have nothing that is gone.
+    fn copy(&self) -> Option<(Contents, Snapshot)> {
+        let log = self.learner.log().filter(|log| log.has_requests())?;
+        let contents = self.contents().filter(|it| it.format >= FormatVersion::JUMPS)?;
+        Some((contents, log.snapshot()))
     }
 
     /// Lets stale reads in once the learner has caught up. Call this after [`Task::perform`], when
@@ -275,22 +290,21 @@ impl Task {
         let kept = self.log_writer.progress().take();
         self.durable = kept.slot;
         self.add_marks(kept.marks);
-        self.delete_before(kept.deleted);
+        self.begin_at(&kept.start);
         self.checkpoints.on_written(kept.checkpoints, kept.is_save_due);
         self.tail.trim(self.durable);
         let durable = learner::Input::Durable(kept.slot);
         self.learner.step(self.shared.clock.now(), durable, &mut self.out);
     }
 
-    /// Everything before `cut` is deleted.
-    fn delete_before(&mut self, cut: Cut) {
-        if cut.slot > Slot::ZERO {
-            self.deleted = cut;
-            self.marks.delete_before(cut, self.durable);
-            self.tail.delete_through(cut.index);
+    /// The log begins at `start`.
+    fn begin_at(&mut self, start: &LogStart) {
+        if self.marks.begin_at(start, self.durable) {
+            let (slot, index) = (start.cut.slot, start.deleted_index());
+            self.tail.delete_through(index);
             self.oldest.send_replace(self.tail.oldest());
-            self.deleted_slot.send_replace(cut.slot);
-            let deleted = learner::Input::Deleted(cut.slot, cut.index);
+            self.deleted_slot.send_replace(slot);
+            let deleted = learner::Input::Deleted(slot, index);
             self.learner.step(self.shared.clock.now(), deleted, &mut self.out);
         }
     }
@@ -314,7 +328,7 @@ impl Task {
                     self.shared.send_now(self.epoch, std::mem::take(&mut sends));
                     self.epoch = Some(epoch.id());
                     self.shared.compare_with_file(&epoch);
-                    self.log_writer.epoch(epoch).await;
+                    self.log_writer.keep(LogWrite::Epoch(epoch)).await;
                 }
                 Effect::Deliver(mut delivered) => {
                     for changes in std::mem::take(&mut delivered.changes) {
@@ -327,6 +341,8 @@ impl Task {
                 Effect::Ready { token, index } => self.on_ready(token, index),
                 Effect::SendEntries { to, from_slot } => self.read_entries(to, from_slot),
                 Effect::SendSnapshot { to, part } => self.read_snapshot(to, part),
+                Effect::KeepPart { offset, bytes } => self.log_writer.part(offset, bytes).await,
+                Effect::DropParts => self.log_writer.keep(LogWrite::DropParts).await,
                 Effect::Restore(snapshot) => {
                     // It covers what was delivered before.
                     entries.clear();
@@ -376,24 +392,8 @@ impl Task {
         let bytes = log.store().bytes() + log.store().history_bytes();
         if self.checkpoints.begins(log.slot(), every, bytes) {
             let snapshot = log.snapshot();
-            self.log_writer.checkpoint(snapshot).await;
+            self.log_writer.keep(LogWrite::Checkpoint(snapshot)).await;
         }
-    }
-
-    /// Continues after a snapshot of another learner.
-    async fn restore(&mut self, snapshot: Snapshot) {
-        let (slot, index) = (snapshot.slot(), snapshot.index());
-        info!(%slot, %index, "continues after a snapshot; older values are not here");
-        self.marks = Marks::default();
-        self.tail = Tail::after(index);
-        self.tail.delete_through(index);
-        self.tail.set_gaps(snapshot.gaps());
-        self.checkpoints.count_from(slot);
-        self.log_writer.restore(snapshot).await;
-        self.oldest.send_replace(self.tail.oldest());
-        self.deleted_slot.send_replace(slot);
-        self.delivered.send_replace(index);
-        self.answer_delivered();
     }
 
     /// The most bytes of values in one message.

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::node::Shared;
 use crate::node::inbox::Input;
 use crate::paxos::learner::{Learner, LearnerConfig, LearnerSettings, ReadQueue};
-use crate::paxos::log_file::{CheckpointSchedule, Cut, LogFile, Marks};
+use crate::paxos::log_file::{CheckpointSchedule, LogFile, Marks};
 use crate::paxos::message::ToLearner;
 use crate::storage::{Directory, Identity};
 use crate::types::{LearnerId, Role};
@@ -24,6 +24,10 @@ use crate::types::{LearnerId, Role};
 /// Bytes of another learner's log that are fetched without a pause. A busy cluster writes that much
 /// in seconds, and it takes some tenths of a second to fetch.
 const PROMPT_BYTES: usize = 32 << 20;
+
+/// What to do about a log that cannot be read.
+pub(super) const IF_DAMAGED: &str = "if it is damaged, delete this node's directory: it then \
+                                     fetches everything from the other learners";
 
 /// Opens the directory, and starts the task and the thread that writes the log.
 ///
@@ -40,17 +44,15 @@ pub fn start(
         Identity { cluster: config.cluster.name.clone(), node: shared.me.id, role: Role::Learner };
     let directory = Directory::open(&path, &identity).context("open the learner's directory")?;
     let snapshots = directory.snapshots();
-    let cuts = snapshots.all().context("list the snapshots")?;
     let checkpoint = directory.newest_checkpoint().context("find a checkpoint")?;
     let segments = directory.segments(config.journal.segment_bytes).context("open the log")?;
     let segments = segments.observed_by(shared.metrics.sync_observer());
     let reader = segments.reader();
-    let (store, kept) = LogFile::open(directory.storage_id(), segments, checkpoint).context(
-        "replay the learner's log; if it is damaged, delete this node's directory: it then \
-                  fetches everything from the other learners",
-    )?;
-    let store = store.with_snapshots(&cuts);
-    let deleted = store.deleted();
+    let (store, kept) = LogFile::open(directory.storage_id(), segments, checkpoint)
+        .with_context(|| format!("replay the learner's log; {IF_DAMAGED}"))?;
+    let store = directory.take_over(store);
+    let store = store.with_context(|| format!("find the learner's old values; {IF_DAMAGED}"))?;
+    let start = store.start().clone();
     info!(slot = %store.slot(), records = kept.recovery.records, "log replayed");
     let learner_config = LearnerConfig {
         me: LearnerId(shared.me.id),
@@ -68,7 +70,7 @@ pub fn start(
     }
     let mut learner = Learner::new(learner_config, now, kept.state);
     let marker = Marker::restore(&path, &mut learner).context("mark the directory as new")?;
-    let log_writer = LogWriter::start(shared, directory, store)?;
+    let log_writer = LogWriter::start(shared, (directory, reader.clone()), store)?;
     let tail = Tail::after(learner.status().delivered_index);
     let mut task = Task {
         shared: shared.clone(),
@@ -83,12 +85,11 @@ pub fn start(
         oldest: watch::Sender::new(tail.oldest()),
         tail,
         durable,
-        deleted: Cut::default(),
         reads: ReadQueue::default(),
         pages: Pages::default(),
         watches: Watches::new(),
         notices_bytes_max: config.command_bytes_max(),
-        deleted_slot: watch::Sender::new(deleted.slot),
+        deleted_slot: watch::Sender::new(start.cut.slot),
         fault: watch::Sender::new(None),
         keys: watch::Sender::new(None),
         reader,
@@ -99,7 +100,7 @@ pub fn start(
         reading_for: BTreeSet::new(),
     };
     task.add_marks(kept.marks);
-    task.delete_before(deleted);
+    task.begin_at(&start);
     if let Some(log) = task.learner.log() {
         task.tail.set_gaps(log.gaps().clone());
     }

@@ -46,9 +46,11 @@ impl Task {
             return;
         }
         let (snapshots, inbox) = (self.snapshots.clone(), self.inbox.clone());
+        let (start, reader) = (self.marks.start().clone(), self.reader.clone());
         let bytes_max = self.message_bytes_max();
         self.shared.tracker.spawn_blocking(move || {
-            let found = snapshots.part(part.slot, part.offset, bytes_max);
+            let read = || snapshots.transfer_part((&start, &reader), part.offset, bytes_max);
+            let found = if part.slot == start.cut.slot { read() } else { Ok(None) };
             let found = found.unwrap_or_else(|error| {
                 error!(%error, "cannot read the snapshot");
                 None

@@ -1,8 +1,8 @@
 //! Backups: everything that a learner has, in one file.
 //!
-//! A backup is a series of parts, each compressed and with a checksum: a head, the parts of a
-//! snapshot if old slots were deleted, the slots after it, and an end. The reader delivers the
-//! slots again, so it knows that the state at the end is the one that the learner had.
+//! A backup is a series of parts, each compressed and with a checksum: a head, perhaps a snapshot,
+//! the values from before it that are not deleted, the slots after it, and an end. The reader
+//! delivers the slots again, so it knows that the state at the end is the one that the learner had.
 
 mod restore;
 
@@ -14,7 +14,7 @@ use uuid::Uuid;
 pub use self::restore::{Continuation, LoadError, load, skip};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
-use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
+use crate::paxos::state_machine::{ListCheck, StateMachine, UnreadableSlot};
 use crate::types::{Epoch, FormatVersion, Index, Slot, StorageId};
 
 /// The first bytes of every backup. The last one is the version.
@@ -30,6 +30,8 @@ const HEAD: u8 = 1;
 const SNAPSHOT: u8 = 2;
 const SLOTS: u8 = 3;
 const END: u8 = 4;
+/// From format version 7 on.
+const VALUES: u8 = 5;
 
 /// What a backup contains: the state of a learner at one slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,6 +112,19 @@ pub fn snapshot_part(snapshot: &[u8]) -> Vec<u8> {
 /// When a slot is longer than the limits of the configuration allow.
 #[must_use]
 pub fn slots_part(entries: Vec<StoredEntry>) -> Vec<u8> {
+    entries_part(SLOTS, entries)
+}
+
+/// A part with the values of slots from before the snapshot. It lacks their other commands.
+///
+/// # Panics
+/// When a slot is longer than the limits of the configuration allow.
+#[must_use]
+pub fn values_part(entries: &[StoredEntry]) -> Vec<u8> {
+    entries_part(VALUES, entries.iter().filter_map(|entry| Some(entry.list_only()?.0)))
+}
+
+fn entries_part(kind: u8, entries: impl IntoIterator<Item = StoredEntry>) -> Vec<u8> {
     let (mut payload, mut record) = (BytesMut::new(), BytesMut::new());
     for entry in entries {
         record.clear();
@@ -117,7 +132,7 @@ pub fn slots_part(entries: Vec<StoredEntry>) -> Vec<u8> {
         payload.put_u32_le(u32::try_from(record.len()).expect("a record is far below 4 GiB"));
         payload.put_slice(&record);
     }
-    part(SLOTS, &payload)
+    part(kind, &payload)
 }
 
 /// The last part.
@@ -149,8 +164,10 @@ pub struct Backup<R> {
     at: u64,
     contents: Contents,
     log: StateMachine,
-    /// The first part after the snapshot, until it is used: where it begins, its kind and its
-    /// payload.
+    /// The values before the snapshot, and whether all of them were read.
+    values: ListCheck,
+    has_read_values: bool,
+    /// A part that was read too early: where it begins, its kind and its payload.
     next: Option<(u64, u8, Bytes)>,
 }
 
@@ -183,7 +200,8 @@ impl<R: Read> Backup<R> {
             }
             log = snapshot.finish().ok_or_else(unreadable)?.into_log();
         }
-        Ok(Self { input, at, contents, log, next: Some(next) })
+        let values = ListCheck::before(&log);
+        Ok(Self { input, at, contents, log, values, has_read_values: false, next: Some(next) })
     }
 
     /// What the whole backup contains.
@@ -191,17 +209,48 @@ impl<R: Read> Backup<R> {
         &self.contents
     }
 
-    /// The state after everything that was read so far. Values through its index at the beginning
-    /// were deleted before the backup was made.
+    /// The state after everything that was read so far. At the beginning, it is the snapshot.
     pub const fn log(&self) -> &StateMachine {
         &self.log
     }
 
-    /// The next slots. Returns `None` at the end, if everything was there.
+    /// The next entries with values from before the snapshot. Returns `None` after the last.
+    ///
+    /// # Errors
+    /// When the backup is not as it was written.
+    pub fn values(&mut self) -> Result<Option<Vec<StoredEntry>>, BackupError> {
+        if self.has_read_values {
+            return Ok(None);
+        }
+        let (begin, kind, mut payload) = self.part()?;
+        if kind != VALUES {
+            if !self.values.leads_to(&self.log) {
+                return Err(damaged(begin, "some values are missing, or were changed"));
+            }
+            (self.next, self.has_read_values) = (Some((begin, kind, payload)), true);
+            return Ok(None);
+        }
+        let mut entries = Vec::new();
+        while !payload.is_empty() {
+            let entry = next_entry(begin, &mut payload)?;
+            self.values.add(&entry);
+            entries.push(entry);
+        }
+        Ok(Some(entries))
+    }
+
+    /// The index of the first value from before the snapshot, and how many were read so far.
+    pub fn old_values(&self) -> Option<(Index, u64)> {
+        self.values.found()
+    }
+
+    /// The next slots, after any values that were not read. Returns `None` at the end, if
+    /// everything was there.
     ///
     /// # Errors
     /// When the backup is not as it was written. What was read before is good.
     pub fn slots(&mut self) -> Result<Option<Vec<Entry>>, BackupError> {
+        while self.values()?.is_some() {}
         let (begin, kind, mut payload) = self.part()?;
         match kind {
             SLOTS => {
@@ -227,12 +276,8 @@ impl<R: Read> Backup<R> {
     }
 
     fn deliver(&mut self, begin: u64, payload: &mut Bytes) -> Result<Entry, BackupError> {
-        let broken = || damaged(begin, "a slot cannot be read");
-        let length = payload.try_get_u32_le().map_err(|_| broken())?;
-        let length = usize::try_from(length).ok().filter(|length| *length <= payload.len());
-        let record = Record::decode(payload.split_to(length.ok_or_else(broken)?));
-        let entry = record.ok().and_then(StoredEntry::from_record).ok_or_else(broken)?;
-        let StoredEntry { slot, ballot, first_index, at_ms, batch, .. } = entry;
+        let StoredEntry { slot, ballot, first_index, at_ms, batch, .. } =
+            next_entry(begin, payload)?;
         if slot != self.log.slot().next() || first_index != self.log.index().next() {
             return Err(damaged(begin, &format!("slot {slot} does not follow the one before")));
         }
@@ -245,6 +290,15 @@ impl<R: Read> Backup<R> {
             None => read_part(&mut self.input, &mut self.at),
         }
     }
+}
+
+/// Takes the next entry from the `payload` of the part that begins at byte `begin`.
+fn next_entry(begin: u64, payload: &mut Bytes) -> Result<StoredEntry, BackupError> {
+    let broken = || damaged(begin, "a slot cannot be read");
+    let length = payload.try_get_u32_le().map_err(|_| broken())?;
+    let length = usize::try_from(length).ok().filter(|length| *length <= payload.len());
+    let record = Record::decode(payload.split_to(length.ok_or_else(broken)?));
+    record.ok().and_then(StoredEntry::from_record).ok_or_else(broken)
 }
 
 /// Reads the part that begins at byte `at`, and returns its beginning, its kind and its payload.

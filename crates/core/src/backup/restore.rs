@@ -98,6 +98,11 @@ pub fn load<S: Storage, R: Read>(
     let mut epoch = beginning(cluster, backup.contents(), continuation);
     let mut store = store.keep_epoch(epoch.clone())?;
     if backup.log().slot() > Slot::ZERO {
+        let mut packer = store.packer();
+        while let Some(entries) = backup.values()? {
+            entries.iter().try_for_each(|entry| packer.add(files, entry))?;
+        }
+        store.expect_restore(packer.finish(files)?);
         store = store.restore(files, &backup.log().snapshot(), now_ms)?;
     }
     while let Some(entries) = backup.slots()? {

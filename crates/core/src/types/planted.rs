@@ -168,6 +168,14 @@ bugs! {
 
     /// A learner deletes slots that it needs to start again.
     DeleteNeeded,
+    /// A learner sends the entries of its volumes, which lack the writes of keys, as slots.
+    SendVolumeAsSlots,
+    /// A volume also gets the values of writes that were not applied.
+    MoveRefusedValues,
+    /// A checkpoint does not name the volumes.
+    ForgetVolumes,
+    /// A learner deletes a snapshot that another one is fetching.
+    DeleteFetched,
     /// A learner begins a checkpoint before the previous one is written.
     OverlapCheckpoints,
     /// A learner writes no checkpoint when it needs one to delete old slots.

@@ -13,7 +13,7 @@ use paxosd_core::paxos::acceptor::{Reply, Request};
 use paxosd_core::paxos::durable::Durable;
 use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::learner::{self, Learner, LearnerConfig, LearnerSettings, ReadToken};
-use paxosd_core::paxos::log_file::{Entry, LogFile, Retention};
+use paxosd_core::paxos::log_file::{Entry, LogFile, Retention, Transfer};
 use paxosd_core::paxos::message::{
     Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer, Vote,
 };
@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
-use crate::disk::{Disk, SimStorage};
+use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
 
@@ -47,6 +47,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::RestoreOldVotes, play: void_votes_do_not_come_back_from_the_journal },
     Case { bug: Bug::VoteOnOldCopy, play: an_old_copy_of_a_directory_does_not_vote },
     Case { bug: Bug::ReleaseWithFirstPart, play: a_commit_in_parts_releases_nothing_too_early },
+    Case { bug: Bug::DeleteFetched, play: a_snapshot_stays_while_it_is_fetched },
     Case { bug: Bug::FillAboveSeal, play: nothing_is_proposed_above_a_seal },
     Case { bug: Bug::ProposeVoidSeal, play: a_seal_below_a_later_leaders_value_is_void },
     Case { bug: Bug::ProposeTrimmedSeal, play: a_seal_in_a_trimmed_slot_is_over },
@@ -419,34 +420,74 @@ impl Candidate {
 /// Acceptors delete what learners report, so a learner must not report a snapshot too early.
 fn a_snapshot_counts_when_it_is_on_disk() {
     let mut reader = Reader::new();
-    let (slot, bytes) = snapshot();
+    let mut sender = Keeper::new();
+    let slot = sender.save_next();
+    let bytes = sender.files.0.borrow().snapshots.values().next().cloned();
+    let bytes = bytes.expect("there is a snapshot before something is deleted");
     let learner = LearnerId(ground::gateway());
     let part = SnapshotPart { slot, offset: 0 };
     let length = u64::try_from(bytes.len()).expect("a snapshot is short");
-    reader.receive(learner.node(), ToLearner::Snapshot { learner, part, length, bytes });
-    assert!(reader.out.iter().any(|it| matches!(it, learner::Effect::Restore(_))), "it is taken");
+    let read = |offset, length| Ok(part_of(&bytes, offset, length));
+    let whole = ToLearner::Snapshot { learner, part, length, bytes: bytes.clone() };
+    reader.receive(learner.node(), whole);
+    let arrived = reader.learner.take_arrived().expect("it is taken");
+    let transfer = Transfer::check(arrived.slot, &read).expect("it is whole");
+    let Keeper { mut store, mut files, .. } = Keeper::new();
+    let unpacked = store.as_mut().expect("it is open").unpack(&mut files, &transfer, &read);
+    let unpacked = unpacked.expect("the simulated disk works");
+    reader.learner.finish_install(NOW, learner, unpacked, &mut reader.out);
     let durable = reader.learner.status().durable_slot;
     assert_eq!(durable, Slot::ZERO, "a learner reports a snapshot that is not on its disk");
 }
 
-/// A snapshot of a learner that has deleted the first slot.
-fn snapshot() -> (Slot, Bytes) {
-    let disk = Rc::new(RefCell::new(Disk::new(ground::learner_directory(), SEGMENT_BYTES)));
-    let mut files = SimStorage(Rc::clone(&disk));
-    let opened = LogFile::open(ground::learner_directory(), files.clone(), None);
-    let store = opened.and_then(|(store, _)| store.keep_epoch(ground::epoch()));
-    let id = CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(1) };
-    let operation = Operation::RaiseFormat { version: FormatVersion::NEWEST };
-    let raise = Command { id, lowest_open: Sequence(1), origin: ground::gateway(), operation };
-    let mut log = StateMachine::new(ground::epoch().limits);
-    let delivered = log.deliver(Slot::FIRST, ballot(1), Batch::of(&[raise]));
-    let entry = Entry { delivered: delivered.expect("this program can read it"), at_ms: 0 };
-    let stored = store.and_then(|store| store.append(&[entry]));
-    let (mut store, _) = stored.expect("the simulated disk works");
-    let retention = Retention { age_ms: Some(1), ..Retention::default() };
-    store.save(&mut files, &log.snapshot(), retention, 1).expect("the simulated disk works");
-    let bytes = disk.borrow().snapshots.values().next().cloned();
-    (log.slot(), bytes.expect("there is a snapshot before something is deleted"))
+/// Under load, a transfer would otherwise begin again and again.
+fn a_snapshot_stays_while_it_is_fetched() {
+    let mut keeper = Keeper::new();
+    let first = keeper.save_next();
+    keeper.save_next();
+    let kept = Some((ground::epoch(), keeper.log.clone()));
+    let mut reader = Reader { learner: Learner::new(learner_config(), NOW, kept), ..Reader::new() };
+    reader.step(learner::Input::Deleted(first, keeper.log.index()));
+    let learner = LearnerId(ground::gateway());
+    let fetch = ToLearner::FetchEntries { learner, from_slot: Slot::FIRST, part: None };
+    reader.receive(learner.node(), fetch);
+    keeper.store.as_mut().expect("it is open").hold(reader.learner.held_slot(NOW));
+    keeper.save_next();
+    let is_kept = keeper.files.0.borrow().snapshots.keys().any(|cut| cut.slot == first);
+    assert!(is_kept, "a learner deletes the snapshot that another one is fetching");
+}
+
+/// The log of a learner that keeps slots for one millisecond.
+struct Keeper {
+    store: Option<LogFile<SimStorage>>,
+    files: SimStorage,
+    log: StateMachine,
+}
+
+impl Keeper {
+    fn new() -> Self {
+        let disk = Disk::new(ground::learner_directory(), SEGMENT_BYTES);
+        let files = SimStorage(Rc::new(RefCell::new(disk)));
+        let opened = LogFile::open(ground::learner_directory(), files.clone(), None);
+        let store = opened.and_then(|(store, _)| store.keep_epoch(ground::epoch())).ok();
+        Self { store, files, log: StateMachine::new(ground::epoch().limits) }
+    }
+
+    /// Delivers a slot a millisecond after the last one, and makes a snapshot there.
+    fn save_next(&mut self) -> Slot {
+        let id = CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(1) };
+        let operation = Operation::RaiseFormat { version: FormatVersion::NEWEST };
+        let raise = Command { id, lowest_open: Sequence(1), origin: ground::gateway(), operation };
+        let slot = self.log.slot().next();
+        let delivered = self.log.deliver(slot, ballot(1), Batch::of(&[raise]));
+        let entry = Entry { delivered: delivered.expect("this program can read it"), at_ms: 0 };
+        let stored = self.store.take().expect("it is open").append(&[entry]);
+        let store = self.store.insert(stored.expect("the simulated disk works").0);
+        let retention = Retention { age_ms: Some(1), ..Retention::default() };
+        let saved = store.save(&mut self.files, &self.log.snapshot(), retention, slot.get());
+        saved.expect("the simulated disk works");
+        slot
+    }
 }
 
 /// The learner, with everything that it does.

@@ -4,6 +4,7 @@
 //! writes them, and [`pieces`] bounds the memory of answers that their callers read slowly. Short
 //! answers to gateways leave over links ([`pages`]), all others over HTTP.
 
+mod entries;
 mod newest;
 mod pages;
 mod pieces;
@@ -26,7 +27,7 @@ pub use self::text::{Origin, Text};
 use super::{Call, LearnerHandle};
 use crate::node::inbox::Input;
 use crate::paxos::journal::JournalError;
-use crate::paxos::log_file::{Mark, Search, StoredEntry, ValueAt};
+use crate::paxos::log_file::{LogReader as _, Mark, Search, StoredEntry, ValueAt};
 use crate::storage::scan;
 use crate::types::Index;
 
@@ -99,6 +100,20 @@ impl LearnerHandle {
     /// # Errors
     /// When the next value was deleted, or the log cannot be read.
     pub async fn piece(&self, caller: &Caller, text: &mut Text) -> Option<Result<Bytes, Missing>> {
+        loop {
+            // The values may have moved into a volume after they were found.
+            if let Some(piece) = self.try_piece(caller, text).await? {
+                return Some(piece);
+            }
+        }
+    }
+
+    /// The same, but it gives no result if the log was deleted where it began to read.
+    async fn try_piece(
+        &self,
+        caller: &Caller,
+        text: &mut Text,
+    ) -> Option<Option<Result<Bytes, Missing>>> {
         let (from, until) = text.rest();
         let find = |reply| Call::Find(from, until, reply);
         let share = caller.turn().await;
@@ -106,7 +121,7 @@ impl LearnerHandle {
         if let Some(values) = plan.short(text) {
             let mut piece = Vec::new();
             text.write(values, &mut piece, usize::MAX);
-            return Some(Ok(share.hold(piece)));
+            return Some(Some(Ok(share.hold(piece))));
         }
         // The plan holds values, so it must not live through the wait for memory.
         drop(plan);
@@ -120,57 +135,62 @@ impl LearnerHandle {
                     }
                 }
                 // Without progress nobody may ask for ever.
-                (!piece.is_empty()).then(|| Ok(share.hold(piece)))
+                (!piece.is_empty()).then(|| Some(Ok(share.hold(piece))))
             }
-            ValueSource::Deleted(oldest) => Some(Err(Missing::Deleted { from, oldest })),
+            ValueSource::Deleted(oldest) => Some(Some(Err(Missing::Deleted { from, oldest }))),
             ValueSource::Disk(mark, until) => {
-                let turn = self.reading.clone().acquire_owned().await.ok()?;
-                let (learner, mut rest) = (self.clone(), text.clone());
-                let read = tokio::task::spawn_blocking(move || {
-                    // Both are held to the end, even if the caller has gone.
-                    let _turn = turn;
-                    let piece = learner.read(mark, until, &mut rest, share.bytes())?;
+                let mut rest = text.clone();
+                let read = self.on_disk(mark, move |learner| {
+                    let mut piece = Vec::new();
+                    learner.scan_values(mark, |entry| {
+                        rest.write_entry(&entry, &mut piece, share.bytes()) && rest.rest().0 < until
+                    })?;
                     Ok((share.hold(piece), rest))
                 });
-                match read.await.ok()? {
+                Some(read.await?.transpose().map(|read| match read {
+                    Ok((piece, _)) if piece.is_empty() => Err(Missing::Unreadable(lacking(mark))),
                     Ok((piece, rest)) => {
                         *text = rest;
-                        Some(Ok(piece))
+                        Ok(piece)
                     }
-                    Err(error) => Some(Err(self.why_missing(from, until, error).await?)),
-                }
+                    Err(error) => Err(Missing::Unreadable(error)),
+                }))
             }
         }
     }
 
-    /// Why the values from `from` on could not be read: they may have been deleted meanwhile.
-    async fn why_missing(&self, from: Index, until: Index, error: JournalError) -> Option<Missing> {
-        let plan = self.ask(|reply| Call::Find(from, until, reply)).await?;
-        Some(match plan.place {
-            ValueSource::Deleted(oldest) => Missing::Deleted { from, oldest },
-            ValueSource::Memory(_) | ValueSource::Disk(..) => Missing::Unreadable(error),
+    /// Runs `read` on a thread that may block. It has no result if the log was deleted at `mark`.
+    /// `None` while the node stops.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        mark: Mark,
+        read: impl FnOnce(&Self) -> Result<T, JournalError> + Send + 'static,
+    ) -> Option<Result<Option<T>, JournalError>> {
+        let (turn, learner) = (self.reading.clone().acquire_owned().await.ok()?, self.clone());
+        let read = tokio::task::spawn_blocking(move || {
+            // Held to the end, even if the caller has gone.
+            let _turn = turn;
+            read(&learner)
+        });
+        Some(match read.await.ok()? {
+            Err(_) if self.is_deleted(mark) => Ok(None),
+            read => read.map(Some),
         })
     }
 
     /// Whether the log was deleted at `mark`, so that it cannot be read there.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
-        mark.slot <= *self.deleted.borrow() || self.progress.is_deleted(mark)
+        self.progress.is_deleted(mark)
     }
 
-    /// Goes on with `text` from the disk, which has its values before `until`. Blocks.
-    fn read(
+    /// Scans the log from `mark` on, and lets the learner know the marks on the way. Blocks.
+    fn scan_values(
         &self,
         mark: Mark,
-        until: Index,
-        text: &mut Text,
-        bytes_max: usize,
-    ) -> Result<Vec<u8>, JournalError> {
-        let mut piece = Vec::new();
-        let passed = scan(&self.reader, mark, |entry| {
-            text.write_entry(&entry, &mut piece, bytes_max) && text.rest().0 < until
-        })?;
-        self.tell_passed(passed);
-        Ok(piece)
+        visit: impl FnMut(StoredEntry) -> bool,
+    ) -> Result<(), JournalError> {
+        self.tell_passed(scan(&self.reader, mark, visit)?);
+        Ok(())
     }
 
     /// Without this the next scan begins where this one did.
@@ -185,10 +205,24 @@ impl LearnerHandle {
     /// # Errors
     /// When the log cannot be read back as it was written.
     pub async fn newest(&self, wanted: Wanted) -> Option<Result<Vec<ValueAt>, JournalError>> {
+        loop {
+            // Some values may have moved into a volume meanwhile, or may have been deleted.
+            if let Some(values) = self.try_newest(wanted).await?.transpose() {
+                return Some(values);
+            }
+        }
+    }
+
+    /// The same, but it has no result if the log was deleted where it had to read.
+    async fn try_newest(
+        &self,
+        wanted: Wanted,
+    ) -> Option<Result<Option<Vec<ValueAt>>, JournalError>> {
         let wanted = Wanted { from: wanted.from.max(*self.oldest.borrow()), ..wanted };
         let search = self.ask(|reply| Call::Search(wanted.from, reply)).await?;
         let mut newest = Newest::new(wanted);
-        let mut end = search.disk_end();
+        let disk_end = search.disk_end();
+        let mut end = disk_end;
         for entry in search.tail.iter().rev() {
             if newest.is_full {
                 break;
@@ -199,35 +233,33 @@ impl LearnerHandle {
         newest.is_full |= search.tail.first().is_some_and(|it| it.first_index <= wanted.from);
         let Search { marks, tail, .. } = search;
         drop(tail);
-        if newest.is_full || marks.first().is_none_or(|first| first.slot >= end) {
-            return Some(Ok(newest.values.into()));
-        }
-        let turn = self.reading.clone().acquire_owned().await.ok()?;
-        let learner = self.clone();
-        let read = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            for mark in marks.into_iter().rev() {
-                if newest.is_full {
-                    break;
-                }
-                if mark.slot < end {
-                    let read = newest.add(|section| {
-                        scan(&learner.reader, mark, |entry| {
-                            section.visit(&entry);
-                            entry.slot.next() < end
-                        })
-                    });
-                    match read {
-                        Err(_) if learner.is_deleted(mark) => break,
-                        read => drop(read?),
-                    }
-                    end = mark.slot;
-                }
+        for mark in marks.into_iter().rev().filter(|mark| mark.slot < disk_end) {
+            if newest.is_full {
+                break;
             }
-            Ok(newest.values.into())
-        });
-        read.await.ok()
+            let read = self.on_disk(mark, move |learner| {
+                newest.add(|section| {
+                    learner.reader.scan_before(mark, end, |entry| {
+                        section.visit(&entry);
+                        true
+                    })
+                })?;
+                Ok(newest)
+            });
+            newest = match read.await? {
+                Ok(Some(newest)) => newest,
+                other => return Some(other.map(|_| None)),
+            };
+            end = mark.slot;
+        }
+        Some(Ok(Some(newest.values.into())))
     }
+}
+
+/// The error for a log that lacks the values that should follow `mark`.
+fn lacking(Mark { position, index, .. }: Mark) -> JournalError {
+    let reason = format!("values after index {index} are missing");
+    JournalError::Damaged { segment: position.generation, offset: position.offset, reason }
 }
 
 #[cfg(test)]
@@ -365,7 +397,7 @@ mod tests {
         assert_eq!(outcome(2).await, Outcome::Applied { first: index, last: index });
         assert_eq!(outcome(9).await, Outcome::NotApplied);
 
-        learner.progress.update(|kept| kept.deleted.slot = Slot::FIRST);
+        learner.progress.update(|kept| kept.start.cut.slot = Slot::FIRST);
 
         assert_eq!(outcome(9).await, Outcome::Unknown);
     }

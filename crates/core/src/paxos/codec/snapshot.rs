@@ -28,6 +28,37 @@ pub(in crate::paxos) struct CheckpointBytes {
     pub(in crate::paxos) deleted_slot: u64,
     #[prost(uint64, tag = "5")]
     pub(in crate::paxos) deleted_index: u64,
+    /// The volumes with the values of deleted slots. From format version 7 on.
+    #[prost(message, repeated, tag = "8")]
+    pub(in crate::paxos) volumes: Vec<VolumeBytes>,
+}
+
+/// A [`LogStart`](crate::paxos::log_file::LogStart).
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(in crate::paxos) struct StartBytes {
+    #[prost(uint64, tag = "1")]
+    pub(in crate::paxos) slot: u64,
+    #[prost(uint64, tag = "2")]
+    pub(in crate::paxos) index: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub(in crate::paxos) volumes: Vec<VolumeBytes>,
+}
+
+/// A [`Volume`](crate::paxos::log_file::Volume).
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(in crate::paxos) struct VolumeBytes {
+    #[prost(uint64, tag = "1")]
+    pub(in crate::paxos) number: u64,
+    #[prost(uint64, tag = "2")]
+    pub(in crate::paxos) slot: u64,
+    #[prost(uint64, tag = "3")]
+    pub(in crate::paxos) first: u64,
+    #[prost(uint64, tag = "4")]
+    pub(in crate::paxos) last: u64,
+    #[prost(uint64, tag = "5")]
+    pub(in crate::paxos) bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub(in crate::paxos) at_ms: u64,
 }
 
 /// The complete state of a log.

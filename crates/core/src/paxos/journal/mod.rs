@@ -678,6 +678,17 @@ impl<F: FnOnce() -> Summary> Opening<F> {
     }
 }
 
+/// The bytes of a batch for a file that is written as a whole, and read like a segment.
+pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
+    let mut batch = BytesMut::new();
+    frame::begin(&mut batch);
+    for record in records {
+        frame::push(&mut batch, record);
+    }
+    frame::seal(&mut batch, Stamp { generation, sequence: 0, floor: generation });
+    batch
+}
+
 /// How many bytes to read first. Most batches are shorter.
 const FIRST_READ: usize = 16 << 10;
 

@@ -376,7 +376,7 @@ impl Learner {
             tell(self.config.me, notices, out);
         }
         // This learner still has the slots, so no snapshot is needed.
-        self.arriving = None;
+        out.extend(self.arriving.take().map(|_| Effect::DropParts));
         self.votes.forget_through(after);
         self.catch_up.on_progress(now);
         self.reads.release(after, index, out);

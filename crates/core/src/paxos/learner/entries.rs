@@ -7,7 +7,7 @@ use super::{Effect, Learner};
 use crate::paxos::journal::JournalError;
 use crate::paxos::log_file::{LogReader, Mark, Marks, StoredEntry};
 use crate::paxos::message::{Accepted, Outbound, SnapshotPart, ToLearner};
-use crate::types::{Bug, LearnerId, Slot, planted};
+use crate::types::{Bug, Index, Instant, LearnerId, Slot, planted};
 
 /// Bytes that an entry needs in a message besides its batch.
 const ENTRY_BYTES: usize = 64;
@@ -64,17 +64,23 @@ impl Learner {
     /// Another learner asks for the slots from `from_slot` on. If a snapshot is on its way there,
     /// `part` is the next part of it.
     pub(super) fn on_fetch_entries(
-        &self,
+        &mut self,
+        now: Instant,
         to: LearnerId,
         from_slot: Slot,
         part: Option<SnapshotPart>,
     ) -> Effect {
-        let (deleted, _) = self.deleted;
-        if from_slot <= deleted {
+        let (deleted, deleted_index) = self.deleted;
+        // Volumes lack the writes of keys. Their entries would build another store.
+        let sends_volumes = deleted_index == Index::ZERO && planted(Bug::SendVolumeAsSlots);
+        if from_slot <= deleted && !sends_volumes {
             let part = part.filter(|part| part.slot == deleted);
             let part = part.unwrap_or(SnapshotPart { slot: deleted, offset: 0 });
-            Effect::SendSnapshot { to, part }
-        } else if self.durable >= from_slot {
+            self.hold_part(now, to, part);
+            return Effect::SendSnapshot { to, part };
+        }
+        self.hold_slots(now, to, from_slot);
+        if self.durable >= from_slot {
             Effect::SendEntries { to, from_slot }
         } else {
             // Answer at once, so that the other learner can ask somebody else.

@@ -2,7 +2,8 @@
 //! read can be answered.
 //!
 //! `tally` counts votes. `catch_up` fetches missing slots, and `snapshots` takes the place of those
-//! that were deleted. `reads` asks a quorum for each linearizable read. `ticks` lets the time of
+//! that were deleted; `holds` keeps them for other learners meanwhile.
+//! `reads` asks a quorum for each linearizable read. `ticks` lets the time of
 //! the log pass, which ends leases. `hashes` compares the state with that of other learners.
 //! `history` compacts old history of the keys.
 //!
@@ -14,6 +15,7 @@ mod catch_up;
 mod entries;
 mod hashes;
 mod history;
+mod holds;
 mod read_queue;
 mod reads;
 mod snapshots;
@@ -37,6 +39,7 @@ use crate::types::{
 use self::catch_up::CatchUp;
 use self::hashes::note_checkpoint;
 use self::history::History;
+use self::holds::Holds;
 use self::reads::Reads;
 use self::snapshots::Arriving;
 use self::tally::Votes;
@@ -55,6 +58,7 @@ pub use self::admission::{ReadKind, ReadRefusal, Readiness};
 pub use self::entries::{DiskEntries, EntriesSource};
 pub use self::read_queue::ReadQueue;
 pub use self::reads::ReadToken;
+pub use self::snapshots::Arrived;
 pub use self::ticks::DueTick;
 pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
 
@@ -140,8 +144,8 @@ pub enum Input {
     Settings(LearnerSettings),
     /// Every slot through this one is on disk.
     Durable(Slot),
-    /// Everything through this slot and index is deleted, and there is a snapshot of the state
-    /// after it.
+    /// The slots through this one are deleted, and there is a snapshot of the state after it. The
+    /// values are deleted through this index.
     Deleted(Slot, Index),
     /// A linearizable read has arrived.
     Read(ReadToken),
@@ -185,6 +189,15 @@ pub enum Effect {
         /// Where the part begins.
         part: SnapshotPart,
     },
+    /// Keep these bytes of a transfer from another learner. At offset 0, a new one begins.
+    KeepPart {
+        /// Where they begin: after the previous part, or at 0.
+        offset: u64,
+        /// The bytes.
+        bytes: Bytes,
+    },
+    /// The parts that were kept are not needed any more.
+    DropParts,
     /// The learner continues after this snapshot of another learner. Store it before all slots that
     /// are delivered from now on, and delete everything before it.
     Restore(Box<Snapshot>),
@@ -232,6 +245,7 @@ pub struct Learner {
     deleted: (Slot, Index),
     /// The snapshot that another learner is sending.
     arriving: Option<Arriving>,
+    holds: Holds,
     reported: Slot,
     reports_until_repeat: u32,
     report_at: Instant,
@@ -314,6 +328,7 @@ impl Learner {
             durable: Slot::ZERO,
             deleted: (Slot::ZERO, Index::ZERO),
             arriving: None,
+            holds: Holds::default(),
             reported: Slot::ZERO,
             reports_until_repeat: REPORTS_A_REPEAT,
             report_at: now,
@@ -373,6 +388,7 @@ impl Learner {
     /// reads that have arrived share one question to the acceptors.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.deliver(now, out);
+        self.drop_overtaken(out);
         self.start_round(now, out);
         if let Some(log) = &self.log {
             self.ticks.follow(now, log.store());
@@ -565,13 +581,13 @@ impl Learner {
                 self.on_highest_vote(now, acceptor, nonce, slot, out);
             }
             ToLearner::FetchEntries { learner, from_slot, part } => {
-                out.push(self.on_fetch_entries(learner, from_slot, part));
+                out.push(self.on_fetch_entries(now, learner, from_slot, part));
             }
             ToLearner::Entries { learner, entries, delivered_slot } => {
                 self.on_entries(now, learner, entries, delivered_slot, out);
             }
             ToLearner::Snapshot { learner, part, length, bytes } => {
-                self.on_snapshot(now, (learner, part, length), &bytes, out);
+                self.on_snapshot(now, (learner, part, length), bytes, out);
             }
             ToLearner::Checkpoint { learner, index, requests, hash } => {
                 self.catch_up.aim_index(index);

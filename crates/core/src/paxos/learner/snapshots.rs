@@ -1,18 +1,27 @@
 //! Takes a snapshot from another learner, if that one has deleted the slots that are missing here.
 //!
-//! The learner then loses the older values that it has itself. So it takes a snapshot only if no
-//! other learner sends the missing slots.
+//! The learner then loses the older values that it has itself, unless the other one sends them
+//! along. So it takes a snapshot only if no other learner sends the missing slots.
 //!
-//! A snapshot comes in parts. The learner asks for each part when it has the one before it, so it
-//! continues where it was after a break.
+//! A snapshot comes in parts, which the host keeps on disk. The learner asks for each part when it
+//! has the one before it, so it continues where it was after a break. After the last part:
+//!
+//! 1. [`Learner::take_arrived`] says so, and the host checks the parts. If they are damaged, it
+//!    does nothing more, and the learner begins again.
+//! 2. [`Learner::begin_install`] drops the old keys, and the host loads the new state.
+//! 3. [`Learner::finish_install`] continues with it.
+//!
+//! Between these calls, the host must not use the learner.
 
 use bytes::Bytes;
 
+use crate::kv::Store;
 use crate::types::{Bug, Instant, LearnerId, Membership, Slot, planted};
 
 use super::{Effect, Event, Learner};
-use crate::paxos::log_file::{Checkpoint, Decoder};
+use crate::paxos::log_file::Unpacked;
 use crate::paxos::message::{SnapshotPart, ToLearner};
+use crate::paxos::state_machine::StateMachine;
 
 /// How many times a part is requested before another learner is asked.
 const REQUESTS_MAX: u32 = 5;
@@ -25,9 +34,17 @@ pub(super) struct Arriving {
     length: u64,
     /// How many bytes have arrived.
     offset: u64,
-    state: Decoder,
     /// How many times the next part was requested.
     requests: u32,
+}
+
+/// A snapshot of which all parts have arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Arrived {
+    /// The learner that has sent it.
+    pub from: LearnerId,
+    /// The slot that it was announced with.
+    pub slot: Slot,
 }
 
 impl Learner {
@@ -37,17 +54,37 @@ impl Learner {
         ToLearner::Snapshot { learner: self.config.me, part, length, bytes }
     }
 
-    /// The learner whose snapshot is arriving, if it still answers.
-    pub(super) fn snapshot_source(&mut self) -> Option<LearnerId> {
+    /// The snapshot to install, if one is complete. Call this after the effects of
+    /// [`Learner::flush`].
+    pub fn take_arrived(&mut self) -> Option<Arrived> {
+        let Arriving { from, slot, .. } = self.arriving.take_if(|it| it.offset >= it.length)?;
+        Some(Arrived { from, slot })
+    }
+
+    /// Gives up the keys, so that they are never in memory beside the new ones.
+    pub fn begin_install(&mut self) -> Option<Store> {
+        self.log.as_mut().map(StateMachine::take_store)
+    }
+
+    /// The learner whose snapshot is arriving, if it still answers. If it does not, its parts stay
+    /// until another snapshot begins.
+    pub(super) fn snapshot_source(&self) -> Option<LearnerId> {
+        let arriving = self.arriving.as_ref().filter(|it| it.slot > self.delivered_slot())?;
+        (arriving.requests < REQUESTS_MAX).then_some(arriving.from)
+    }
+
+    /// Drops the snapshot that is arriving, if its slots have come in another way.
+    pub(super) fn drop_overtaken(&mut self, out: &mut Vec<Effect>) {
         let delivered = self.delivered_slot();
-        self.arriving.take_if(|it| it.requests >= REQUESTS_MAX || it.slot <= delivered);
-        Some(self.arriving.as_ref()?.from)
+        let is_overtaken =
+            |it: &mut Arriving| it.slot <= delivered && !planted(Bug::RestoreOldSnapshot);
+        out.extend(self.arriving.take_if(is_overtaken).map(|_| Effect::DropParts));
     }
 
     /// The part that `learner` should send next.
     pub(super) fn next_part(&mut self, learner: LearnerId) -> Option<SnapshotPart> {
         let arriving = self.arriving.as_mut().filter(|it| it.from == learner)?;
-        arriving.requests += 1;
+        arriving.requests = arriving.requests.saturating_add(1);
         Some(SnapshotPart { slot: arriving.slot, offset: arriving.offset })
     }
 
@@ -55,7 +92,7 @@ impl Learner {
         &mut self,
         now: Instant,
         (from, part, length): (LearnerId, SnapshotPart, u64),
-        bytes: &[u8],
+        bytes: Bytes,
         out: &mut Vec<Effect>,
     ) {
         let SnapshotPart { slot, offset } = part;
@@ -66,46 +103,35 @@ impl Learner {
         if !self.arriving.as_ref().is_some_and(is_same) {
             // The learner has deleted the snapshot that was arriving, or this is the first one.
             let source = self.snapshot_source();
+            // If only the length is new, some volumes were deleted, and the offset means nothing.
+            let is_changed = |it: &mut Arriving| it.from == from && it.slot == slot;
+            out.extend(self.arriving.take_if(is_changed).map(|_| Effect::DropParts));
             let is_other = source.is_some_and(|source| source != from);
             if is_other || offset != 0 || source.is_none() && self.asks_others_first(now, from) {
                 return;
             }
             self.arriving = None;
         }
-        let arriving = self.arriving.get_or_insert_with(|| Arriving {
-            from,
-            slot,
-            length,
-            offset: 0,
-            state: Decoder::default(),
-            requests: 0,
-        });
+        let first = Arriving { from, slot, length, offset: 0, requests: 0 };
+        let arriving = self.arriving.get_or_insert(first);
         if arriving.offset != offset || bytes.is_empty() {
             return;
         }
         arriving.offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         arriving.requests = 0;
-        // If a part was damaged on its way, the learner begins again.
-        if arriving.state.add(bytes).is_err() {
-            self.arriving = None;
-        } else if arriving.offset < arriving.length {
+        out.push(Effect::KeepPart { offset, bytes });
+        if arriving.offset < arriving.length {
             self.catch_up.on_progress(now);
             self.fetch_entries(now, from, out);
-        } else if let Some(Arriving { state, .. }) = self.arriving.take()
-            && let Some(checkpoint) = state.finish()
-            // A snapshot of another slot than announced could take the learner back.
-            && checkpoint.log.slot() == slot
-        {
-            self.restore(now, from, checkpoint, out);
         }
     }
 
-    /// Continues after the snapshot of another learner.
-    fn restore(
+    /// Continues after the snapshot of another learner. Call [`Learner::flush`] afterwards.
+    pub fn finish_install(
         &mut self,
         now: Instant,
         from: LearnerId,
-        Checkpoint { epoch, log, .. }: Checkpoint,
+        Unpacked { epoch, log, start }: Unpacked,
         out: &mut Vec<Effect>,
     ) {
         if self.membership.as_ref().is_some_and(|membership| membership.precedes(&epoch))
@@ -117,8 +143,8 @@ impl Learner {
         out.push(Effect::Event(Event::Restores { slot, learner: from }));
         out.push(Effect::Restore(Box::new(log.snapshot())));
         self.log = Some(log);
-        // The values before it are nowhere here, even if the old slots are still on disk.
-        self.deleted = self.deleted.max((slot, index));
+        // The old slots are of no use, even if they are still on disk.
+        self.deleted = self.deleted.max((slot, start.deleted_index()));
         if planted(Bug::ReportReceived) {
             self.durable = slot;
         }

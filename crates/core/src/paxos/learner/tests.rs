@@ -12,7 +12,8 @@ use super::{
 use crate::kv::{Grant, LeaseId, Request, Tick};
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
-use crate::paxos::log_file::{Marks, StoredEntry, snapshot_of};
+use crate::paxos::log_file::tests::{Shelf, part_at};
+use crate::paxos::log_file::{LogFile, Marks, StoredEntry, Transfer, snapshot_parts};
 use crate::paxos::message::{
     Accepted, Envelope, Identity, Message, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway,
     ToLearner, ToProposer, Vote,
@@ -1047,6 +1048,42 @@ fn a_learner_continues_after_a_snapshot_that_came_in_parts() {
 }
 
 #[test]
+fn a_snapshot_continues_after_a_long_break() {
+    let (snapshot, log) = snapshot_after(30);
+    let mut lab = Lab::formed();
+    lab.tell(trimmed_votes(4, 35));
+    lab.tell(part_of(8, 30, &snapshot, 0, &snapshot[..9]));
+    lab.pass(20 * RESEND);
+    let asked = parts_asked(&lab.pass(4 * RESEND));
+    assert!(asked.contains(&(8, Some(SnapshotPart { slot: slot(30), offset: 9 }))), "{asked:?}");
+    lab.tell(part_of(8, 30, &snapshot, 9, &snapshot[9..]));
+    assert_eq!(lab.learner.log(), Some(&log));
+}
+
+#[test]
+fn the_log_is_held_while_another_learner_gets_further() {
+    let mut lab = Lab::formed();
+    for number in 1..=6 {
+        lab.choose(number);
+    }
+    lab.step(Input::Durable(slot(6)));
+    lab.step(Input::Deleted(slot(4), index(3)));
+    let ask = |lab: &mut Lab, from, offset| {
+        let part = Some(SnapshotPart { slot: slot(4), offset });
+        lab.tell(ToLearner::FetchEntries { learner: learner(8), from_slot: slot(from), part });
+        lab.now += 40 * RESEND;
+        lab.learner.held_slot(at(lab.now))
+    };
+    assert_eq!(ask(&mut lab, 5, 0), None, "it has needed no snapshot");
+    assert_eq!(ask(&mut lab, 1, 0), Some(slot(4)));
+    assert_eq!(ask(&mut lab, 1, 70), Some(slot(4)));
+    assert_eq!(ask(&mut lab, 1, 0), None, "it has begun again");
+    assert_eq!(ask(&mut lab, 1, 80), Some(slot(4)));
+    assert_eq!(ask(&mut lab, 6, 0), Some(slot(5)));
+    assert_eq!(ask(&mut lab, 6, 0), None);
+}
+
+#[test]
 fn a_damaged_or_older_snapshot_changes_nothing() {
     let (snapshot, _) = snapshot_after(30);
     let mut lab = Lab::formed();
@@ -1201,7 +1238,7 @@ fn snapshot_after(slots: u64) -> (Vec<u8>, StateMachine) {
     for number in 1..=slots {
         log.deliver(slot(number), ballot(5, 1), value(number)).unwrap();
     }
-    (snapshot_of(&epoch(), &log.snapshot()), log)
+    (snapshot_parts(&epoch(), &log.snapshot()).flatten().collect(), log)
 }
 
 fn part_of(id: u64, number: u64, whole: &[u8], offset: usize, part: &[u8]) -> ToLearner {
@@ -1230,12 +1267,14 @@ struct Lab {
     learner: Learner,
     now: u64,
     seen: Vec<Effect>,
+    /// The parts of a snapshot.
+    incoming: Vec<u8>,
 }
 
 impl Lab {
     fn new(kept: Option<(Epoch, StateMachine)>) -> Self {
         let learner = Learner::new(config(), at(0), kept);
-        let mut lab = Self { learner, now: 0, seen: Vec::new() };
+        let mut lab = Self { learner, now: 0, seen: Vec::new(), incoming: Vec::new() };
         lab.step(Input::Peers {
             learners: learners(),
             proposers: proposers(),
@@ -1262,8 +1301,26 @@ impl Lab {
         let mut out = Vec::new();
         self.learner.step(at(self.now), input, &mut out);
         self.learner.flush(at(self.now), &mut out);
+        self.install(&mut out);
         self.seen.extend(out.clone());
         out
+    }
+
+    /// Takes the parts of a snapshot out of `out`, and installs it after the last one.
+    fn install(&mut self, out: &mut Vec<Effect>) {
+        out.retain(|effect| {
+            let Effect::KeepPart { offset, bytes } = effect else { return true };
+            self.incoming.truncate(usize::try_from(*offset).unwrap());
+            self.incoming.extend_from_slice(bytes);
+            false
+        });
+        let Some(arrived) = self.learner.take_arrived() else { return };
+        let read = |offset, length| Ok(part_at(&self.incoming, offset, length));
+        let Some(transfer) = Transfer::check(arrived.slot, &read) else { return };
+        self.learner.begin_install();
+        let (mut store, _) = LogFile::open(directory(7), Disk::new(1024), None).unwrap();
+        let unpacked = store.unpack(&mut Shelf::default(), &transfer, &read).unwrap();
+        self.learner.finish_install(at(self.now), arrived.from, unpacked, out);
     }
 
     fn tell(&mut self, message: ToLearner) -> Vec<Effect> {

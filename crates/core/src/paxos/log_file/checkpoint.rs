@@ -10,12 +10,13 @@ use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::{Cut, LogStart, Volume};
 use crate::kv::{self, Piece, Restoring};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::Generation;
 use crate::paxos::state_machine::StateMachine;
-use crate::types::{Epoch, Index, Slot};
+use crate::types::{Epoch, Index, Slot, StorageId};
 
 /// The field with a piece of the keys.
 const PIECE: u32 = 6;
@@ -68,6 +69,22 @@ impl Iterator for Encoder {
     }
 }
 
+/// The parts of a snapshot of `log`, which belongs to no directory.
+pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec<u8>> + use<> {
+    let mut summary = BytesMut::new();
+    Record::Summary(Summary::Learner {
+        storage: StorageId(uuid::Uuid::nil()),
+        epoch: Some(epoch.clone()),
+        slot: log.slot(),
+        index: log.index(),
+        format: log.format(),
+    })
+    .encode(&mut summary);
+    let (summary, state) = (summary.freeze(), Some(log.log.clone()));
+    let head = CheckpointBytes { generation: 1, summary, log: state, ..CheckpointBytes::default() };
+    Encoder::new(&head, log)
+}
+
 /// The digest of what was written or read so far.
 #[derive(Default)]
 struct Digest(Box<Xxh3>);
@@ -97,10 +114,16 @@ pub struct Decoder {
     /// The first fields.
     head: Vec<u8>,
     keys: Option<Restoring>,
+    skips_keys: bool,
     digest: Digest,
 }
 
 impl Decoder {
+    /// A decoder that checks the digest, and returns a state without keys.
+    pub(super) fn without_keys() -> Self {
+        Self { skips_keys: true, ..Self::default() }
+    }
+
     /// Takes the next bytes.
     ///
     /// # Errors
@@ -127,6 +150,7 @@ impl Decoder {
         self.read_fields(0).ok().filter(|()| self.rest.is_empty())?;
         let head = CheckpointBytes::decode(&self.head[..]).ok()?;
         let store = match (self.keys, &head.log.as_ref()?.store) {
+            _ if self.skips_keys => kv::Store::default(),
             (Some(pieces), _) => pieces.finish()?,
             (None, Some(store)) => kv::Store::decode_whole(store.whole.clone()).ok()?,
             (None, None) => kv::Store::default(),
@@ -138,18 +162,20 @@ impl Decoder {
         };
         let log = StateMachine::from_snapshot(epoch.limits, Snapshot { log: head.log?, store })?;
         let generation = Generation::new(head.generation);
-        let deleted = (Slot::new(head.deleted_slot), Index::new(head.deleted_index));
-        Some(Checkpoint { generation, epoch, log, deleted })
+        let (slot, index) = (Slot::new(head.deleted_slot), Index::new(head.deleted_index));
+        let volumes = head.volumes.iter().map(Volume::decoded).collect();
+        let start = LogStart { cut: Cut { slot, index, ..Cut::default() }, volumes };
+        Some(Checkpoint { generation, epoch, log, start })
     }
 
     /// Reads the fields that end before the last `spared` bytes.
     fn read_fields(&mut self, spared: usize) -> Result<(), Unreadable> {
         while let Some((number, head, field)) = self.next_field(spared)? {
             self.digest.0.update(&field);
-            if number == PIECE {
-                self.add_keys(field.slice(head..)).ok_or(Unreadable)?;
-            } else {
+            if number != PIECE {
                 self.head.extend_from_slice(&field);
+            } else if !self.skips_keys {
+                self.add_keys(field.slice(head..)).ok_or(Unreadable)?;
             }
         }
         Ok(())
@@ -197,8 +223,8 @@ pub struct Checkpoint {
     pub(super) generation: Generation,
     pub(in crate::paxos) epoch: Epoch,
     pub(in crate::paxos) log: StateMachine,
-    /// The last slot and index that were deleted.
-    pub(super) deleted: (Slot, Index),
+    /// Where the log began. Of the cut, only the slot and the index are known.
+    pub(super) start: LogStart,
 }
 
 impl Checkpoint {

@@ -1,6 +1,6 @@
 //! Remembers where slots are in the log files, so that a read need not begin at the start.
 
-use super::{Cut, Mark};
+use super::{Cut, LogStart, Mark, Volume};
 use crate::types::{Index, Slot};
 
 /// The least distance between two marks in a segment, in bytes. After a restart there is only one
@@ -9,52 +9,82 @@ const EVERY_BYTES: u64 = 64 << 10;
 
 /// Marks, in the order of their slots.
 #[derive(Debug, Default)]
-pub struct Marks(Vec<Mark>);
+pub struct Marks {
+    marks: Vec<Mark>,
+    start: LogStart,
+}
 
 impl Marks {
-    /// Adds a mark, unless it is close to the previous one.
+    /// Adds a mark, unless it is close to the previous one, or leads to what is deleted.
     pub fn add(&mut self, mark: Mark) {
-        let at = self.0.partition_point(|known| known.slot < mark.slot);
-        let is_known = self.0.get(at).is_some_and(|known| known.slot == mark.slot);
-        let before = at.checked_sub(1).and_then(|at| self.0.get(at));
+        let at = self.marks.partition_point(|known| known.slot < mark.slot);
+        let is_known = self.marks.get(at).is_some_and(|known| known.slot == mark.slot);
+        let before = at.checked_sub(1).and_then(|at| self.marks.get(at));
         let is_far = before.is_none_or(|before| {
             before.position.generation != mark.position.generation
                 || mark.position.offset >= before.position.offset + EVERY_BYTES
         });
-        if is_far && !is_known {
-            self.0.insert(at, mark);
+        if is_far && !is_known && self.start.has(mark) {
+            self.marks.insert(at, mark);
         }
     }
 
     /// The mark at which a scan for `slot` begins. `None` if all marks are after that slot.
     #[must_use]
     pub fn before(&self, slot: Slot) -> Option<Mark> {
-        let after = self.0.partition_point(|mark| mark.slot <= slot);
-        after.checked_sub(1).and_then(|at| self.0.get(at)).copied()
+        let after = self.marks.partition_point(|mark| mark.slot <= slot);
+        after.checked_sub(1).and_then(|at| self.marks.get(at)).copied()
     }
 
     /// The marks that lead to the values from `index` on. For `ZERO`, all marks.
     #[must_use]
     pub fn from(&self, index: Index) -> &[Mark] {
-        let after = self.0.partition_point(|mark| mark.index <= index);
-        self.0.get(after.saturating_sub(1)..).unwrap_or_default()
+        let after = self.marks.partition_point(|mark| mark.index <= index);
+        self.marks.get(after.saturating_sub(1)..).unwrap_or_default()
     }
 
-    /// Forgets the marks that lead only to the slots before `cut`, which are deleted. `durable` is
-    /// the last slot on disk.
-    pub fn delete_before(&mut self, cut: Cut, durable: Slot) {
-        if durable <= cut.slot {
-            return self.0.clear();
+    /// The log begins at `start` now, unless a later start is known. `durable` is the last slot on
+    /// disk. Returns whether anything has changed.
+    pub fn begin_at(&mut self, start: &LogStart, durable: Slot) -> bool {
+        if *start == self.start || start.is_before(&self.start) {
+            return false;
         }
-        let first = self.0.partition_point(|mark| mark.slot <= cut.slot.next()).saturating_sub(1);
-        self.0.drain(..first);
-        self.0.retain(|mark| mark.position.generation.get() >= cut.segment);
+        let is_moved = |mark: &Mark| Volume::number_of(mark.position.generation).is_some();
+        let mut moved: Vec<Mark> = self.marks.extract_if(.., |mark| is_moved(mark)).collect();
+        moved.retain(|mark| start.has(*mark) && mark.position.offset > 0);
+        moved.extend(start.volumes.iter().map(Volume::mark));
+        moved.sort_unstable_by_key(|mark| mark.slot);
+        self.delete_before(start.cut, durable);
+        self.marks.splice(..0, moved);
+        self.start = start.clone();
+        true
+    }
+
+    /// Where the log begins.
+    #[must_use]
+    pub const fn start(&self) -> &LogStart {
+        &self.start
+    }
+
+    /// Forgets the marks of segments that lead only to the slots before `cut`.
+    fn delete_before(&mut self, cut: Cut, durable: Slot) {
+        if durable <= cut.slot {
+            return self.marks.clear();
+        }
+        let next = cut.slot.next();
+        let first = self.marks.partition_point(|mark| mark.slot <= next).saturating_sub(1);
+        self.marks.drain(..first);
+        self.marks.retain(|mark| mark.position.generation.get() >= cut.segment);
+        // Its batch may begin before the cut, but those values are in the volumes, or deleted.
+        if let Some(first) = self.marks.first_mut().filter(|first| first.slot < next) {
+            (first.slot, first.index) = (next, cut.index.next());
+        }
     }
 
     /// All marks.
     #[must_use]
     pub fn all(&self) -> &[Mark] {
-        &self.0
+        &self.marks
     }
 }
 

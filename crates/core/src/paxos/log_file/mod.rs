@@ -1,16 +1,24 @@
 //! A learner's log on disk. It has one record for each delivered slot, in the same kind of journal
 //! as an acceptor's votes. After a restart, the learner loads its checkpoint and replays only the
 //! newer slots.
+//!
+//! Old slots are deleted before a [`Cut`], at which there is a snapshot. Their values move into
+//! volumes, unless the learner's retention lets them go too.
 
+mod advance;
 mod checkpoint;
+mod chore;
 mod marks;
 mod retention;
 mod save;
 mod scan;
 mod schedule;
 mod search;
+mod start;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
+mod transfer;
+mod volume;
 
 use std::cmp::Reverse;
 
@@ -25,14 +33,18 @@ use super::codec::record::{Record, Summary};
 use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Storage};
 use super::state_machine::{Delivered, Gaps, StateMachine};
 
-pub use self::checkpoint::{Checkpoint, Decoder, Unreadable};
+pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
+pub use self::chore::Chore;
 pub use self::marks::Marks;
-use self::retention::Cuts;
 pub use self::retention::{Cut, Files, Retention};
+use self::retention::{Cuts, EMPTY_SEGMENTS};
 pub use self::save::Saving;
 pub use self::scan::LogReader;
 pub use self::schedule::CheckpointSchedule;
 pub use self::search::{FoundCommand, Search};
+pub use self::start::LogStart;
+pub use self::transfer::{ReadAt, Transfer, TransferSource, Unpacked};
+pub use self::volume::{Packer, Volume};
 
 /// What a learner finds on disk when it starts.
 #[derive(Debug)]
@@ -76,11 +88,25 @@ pub struct LogFile<S> {
     format: FormatVersion,
     gaps: Gaps,
     cuts: Cuts,
+    /// The slot of the checkpoint.
+    checkpointed: Slot,
+    /// No later slot has a request to the keys.
+    last_request: Slot,
+    /// How many segments old the writes of keys get before they are deleted.
+    key_segments: u64,
+    /// Another learner needs the slots after this one.
+    held: Option<Slot>,
+    /// The number of the next volume. No number is used twice while readers may know it.
+    next_volume: u64,
+    /// The volumes for the next restore, while that is expected.
+    arrived: Option<Vec<Volume>>,
+    /// Whether there may be snapshots or volumes that are not needed.
+    is_untidy: bool,
 }
 
 impl<S: Storage> LogFile<S> {
     /// Loads the checkpoint, if there is one, and replays the newer entries. Call
-    /// [`LogFile::with_snapshots`] next, if there may be snapshots.
+    /// [`LogFile::with_start`] and [`LogFile::with_snapshots`] next, if there may be such files.
     ///
     /// # Errors
     /// When the journal is damaged or contradicts the checkpoint.
@@ -90,7 +116,8 @@ impl<S: Storage> LogFile<S> {
         checkpoint: Option<Checkpoint>,
     ) -> Result<(Self, Kept), JournalError> {
         let from = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
-        let deleted = checkpoint.as_ref().map_or((Slot::ZERO, Index::ZERO), |it| it.deleted);
+        let start = checkpoint.as_ref().map(|it| it.start.clone()).unwrap_or_default();
+        let checkpointed = checkpoint.as_ref().map_or(Slot::ZERO, |it| it.log.slot());
         let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.log));
         let mut marks: Vec<Mark> = Vec::new();
         let (journal, recovery) = Journal::open(storage, from, |position, record| {
@@ -108,6 +135,7 @@ impl<S: Storage> LogFile<S> {
         // If two marks have the same slot, the later one is exact.
         marks.sort_by_key(|mark| (mark.slot, Reverse(mark.position)));
         marks.dedup_by_key(|mark| mark.slot);
+        let has_requests = state.as_ref().is_some_and(|(_, log)| log.has_requests());
         let store = Self {
             journal,
             storage: storage_id,
@@ -116,25 +144,53 @@ impl<S: Storage> LogFile<S> {
             index: state.as_ref().map_or(Index::ZERO, |(_, log)| log.index()),
             format: state.as_ref().map_or(FormatVersion::FIRST, |(_, log)| log.format()),
             gaps: state.as_ref().map_or_else(Gaps::default, |(_, log)| log.gaps().clone()),
-            cuts: Cuts::restore(&[], deleted, slot),
+            cuts: Cuts::default(),
+            checkpointed,
+            last_request: if has_requests { slot } else { Slot::ZERO },
+            key_segments: EMPTY_SEGMENTS,
+            held: None,
+            next_volume: 1,
+            arrived: None,
+            is_untidy: true,
         };
-        Ok((store, Kept { state, marks, recovery }))
+        Ok((store.with_start(Some(start)), Kept { state, marks, recovery }))
+    }
+
+    /// Takes over what [`Files::write_start`] has stored, unless the checkpoint is newer.
+    #[must_use]
+    pub fn with_start(mut self, stored: Option<LogStart>) -> Self {
+        if let Some(start) = stored.filter(|start| self.cuts.start().is_before(start)) {
+            self.count_volumes(&start.volumes);
+            self.cuts = Cuts::restore(&[], start, self.slot);
+        }
+        self
     }
 
     /// Takes over the snapshots that are on disk.
     #[must_use]
     pub fn with_snapshots(mut self, found: &[Cut]) -> Self {
-        let Cut { slot, index, .. } = self.cuts.deleted();
-        let mut deleted = (slot, index);
+        let mut start = self.start().clone();
         let first = self.journal.segments().first().and_then(|(_, info)| first_entry(info));
-        if let Some((first, _)) = first.filter(|(first, _)| *first > slot.next()) {
+        if let Some((first, _)) = first.filter(|(first, _)| *first > start.cut.slot.next()) {
             // The checkpoint was lost, and an older snapshot has taken its place. More was deleted
             // since then.
             let begins = found.iter().filter(|cut| cut.slot.next() >= first).min();
-            deleted = begins.map_or(deleted, |cut| (cut.slot, cut.index));
+            start = begins.map_or(start, |&cut| LogStart { cut, ..LogStart::default() });
         }
-        self.cuts = Cuts::restore(found, deleted, self.slot);
+        self.cuts = Cuts::restore(found, start, self.slot);
         self
+    }
+
+    /// Deletes the writes of keys when they are so many segments old. The simulator needs few.
+    #[must_use]
+    pub fn with_key_segments(self, key_segments: u64) -> Self {
+        Self { key_segments, ..self }
+    }
+
+    /// Keeps the slots after `slot` for another learner. If the log begins there, it also keeps the
+    /// snapshot and the volumes.
+    pub const fn hold(&mut self, slot: Option<Slot>) {
+        self.held = slot;
     }
 
     /// Makes the epoch durable. Call this before the first delivery, and before the seal of an
@@ -165,6 +221,9 @@ impl<S: Storage> LogFile<S> {
             self.slot = delivered.slot;
             self.index = delivered.last_index;
             self.gaps.extend(delivered.gap());
+            if delivered.deliveries.iter().any(|delivery| delivery.outcome.is_of_keys()) {
+                self.last_request = delivered.slot;
+            }
             records.push(Record::Entry {
                 slot: delivered.slot,
                 ballot: delivered.ballot,
@@ -200,10 +259,38 @@ impl<S: Storage> LogFile<S> {
         self.journal.bytes_in_use()
     }
 
-    /// The cut before which everything is deleted. Its slot is 0 if nothing is.
+    /// The cut before which all slots are deleted. Its slot is 0 if none is.
     #[must_use]
     pub const fn deleted(&self) -> Cut {
         self.cuts.deleted()
+    }
+
+    /// Where the log begins.
+    #[must_use]
+    pub const fn start(&self) -> &LogStart {
+        self.cuts.start()
+    }
+
+    /// A packer for the next volumes.
+    #[must_use]
+    pub fn packer(&self) -> Packer {
+        Packer::new(self.next_volume, self.journal.segment_bytes())
+    }
+
+    /// The next [`LogFile::restore`] keeps these volumes. There are no chores until then.
+    pub fn expect_restore(&mut self, volumes: Vec<Volume>) {
+        self.count_volumes(&volumes);
+        self.arrived = Some(volumes);
+    }
+
+    fn count_volumes(&mut self, volumes: &[Volume]) {
+        self.next_volume = self.next_volume.max(volumes.last().map_or(0, |last| last.number + 1));
+    }
+
+    /// The end of the log, as a cut. `None` if nothing was written yet.
+    fn here(&self, now_ms: u64) -> Option<Cut> {
+        let (newest, _) = self.journal.segments().last()?;
+        Some(Cut { slot: self.slot, index: self.index, segment: newest.get(), at_ms: now_ms })
     }
 
     /// Before entries that an older program could misread, writes a record that it refuses.
@@ -227,9 +314,8 @@ impl<S: Storage> LogFile<S> {
 
     fn write(self, records: &[Record]) -> Result<(Self, Vec<Position>), JournalError> {
         let summary = self.summary();
-        let Self { journal, storage, epoch, slot, index, format, gaps, cuts } = self;
-        let (journal, positions) = journal.append(records, || summary)?;
-        Ok((Self { journal, storage, epoch, slot, index, format, gaps, cuts }, positions))
+        let (journal, positions) = self.journal.append(records, || summary)?;
+        Ok((Self { journal, ..self }, positions))
     }
 }
 
@@ -299,26 +385,6 @@ fn enter(state: &mut Option<(Epoch, StateMachine)>, epoch: Epoch) {
         }
         Some(_) => {}
     }
-}
-
-/// A snapshot of `log`, as another learner would send it.
-#[cfg(test)]
-pub(super) fn snapshot_of(epoch: &Epoch, log: &super::codec::snapshot::Snapshot) -> Vec<u8> {
-    use super::codec::snapshot::CheckpointBytes;
-
-    let mut summary = bytes::BytesMut::new();
-    Record::Summary(Summary::Learner {
-        storage: StorageId(uuid::Uuid::nil()),
-        epoch: Some(epoch.clone()),
-        slot: log.slot(),
-        index: log.index(),
-        format: log.format(),
-    })
-    .encode(&mut summary);
-    let (summary, state) = (summary.freeze(), Some(log.log.clone()));
-    let head =
-        CheckpointBytes { generation: 1, summary, log: state, deleted_slot: 0, deleted_index: 0 };
-    checkpoint::Encoder::new(&head, log).flatten().collect()
 }
 
 /// A delivered value and its details.

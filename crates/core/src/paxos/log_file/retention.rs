@@ -3,6 +3,7 @@
 //! A learner can only delete what comes before a [`Cut`]: there it has a snapshot of its state. So
 //! a learner that lacks deleted slots takes that snapshot instead, and then the slots after it.
 
+use super::{LogStart, Volume};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, StorageError};
 use crate::paxos::state_machine::Gaps;
@@ -14,9 +15,10 @@ const CUTS_MAX: usize = 12;
 /// A learner makes a new cut after this part of what it keeps, so it keeps at most that much more.
 const CUTS_PER_LIMIT: u64 = 8;
 
-/// Slots without any value are deleted when they are so many segments old: 1 GiB, unless segments
-/// have another size. They only have what the snapshots also have: the keys, for example.
-const EMPTY_SEGMENTS: u64 = 64;
+/// Commands that add no value are deleted when they are so many segments old: 1 GiB, unless
+/// segments have another size. They only have what the snapshots also have: the keys, for example.
+/// A learner that is away for less needs no snapshot.
+pub(super) const EMPTY_SEGMENTS: u64 = 64;
 
 /// How much a learner keeps. It deletes what exceeds any of these limits. Without a limit, it keeps
 /// all values.
@@ -69,45 +71,78 @@ pub trait Files {
     /// # Errors
     /// When the disk returns an error.
     fn keep_snapshots(&mut self, cuts: &[Cut]) -> Result<(), StorageError>;
+
+    /// Writes the volume with this number, in place of any other. It is durable when this returns.
+    ///
+    /// # Errors
+    /// When the disk returns an error, or these files cannot have volumes.
+    fn write_volume(&mut self, _number: u64, _bytes: &[u8]) -> Result<(), StorageError> {
+        Err(StorageError::new("these files cannot have volumes"))
+    }
+
+    /// Deletes all volumes except those with these ascending numbers.
+    ///
+    /// # Errors
+    /// When the disk returns an error.
+    fn keep_volumes(&mut self, _numbers: &[u64]) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// Replaces the encoded [`LogStart`]. It is durable when this returns.
+    ///
+    /// # Errors
+    /// When the disk returns an error, or these files cannot have a start.
+    fn write_start(&mut self, _bytes: &[u8]) -> Result<(), StorageError> {
+        Err(StorageError::new("these files cannot have a start"))
+    }
 }
 
 /// The cuts of a log, and what was deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Cuts {
-    /// Everything before this one is deleted. All fields are 0 if nothing is.
-    deleted: Cut,
-    /// In ascending order. The first one is `deleted`, unless its snapshot is lost.
+    start: LogStart,
+    /// In ascending order. The first one is that of `start`, unless its snapshot is lost.
     all: Vec<Cut>,
 }
 
 impl Cuts {
     /// The cuts that are left after a restart. A crash may have left some that do not count.
-    pub(super) fn restore(found: &[Cut], deleted: (Slot, Index), last: Slot) -> Self {
+    pub(super) fn restore(found: &[Cut], mut start: LogStart, last: Slot) -> Self {
         let mut all: Vec<Cut> = found.to_vec();
-        all.retain(|cut| (deleted.0..=last).contains(&cut.slot) && cut.slot > Slot::ZERO);
+        all.retain(|cut| (start.cut.slot..=last).contains(&cut.slot) && cut.slot > Slot::ZERO);
         all.sort_unstable();
-        let deleted = Cut { slot: deleted.0, index: deleted.1, ..Cut::default() };
-        let first = all.first().filter(|first| first.slot == deleted.slot);
-        Self { deleted: first.copied().unwrap_or(deleted), all }
+        if let Some(first) = all.first().filter(|first| first.slot == start.cut.slot) {
+            start.cut = *first;
+        }
+        Self { start, all }
     }
 
-    /// The cut before which everything is deleted.
+    pub(super) const fn start(&self) -> &LogStart {
+        &self.start
+    }
+
+    /// The cut before which all slots are deleted.
     pub(super) const fn deleted(&self) -> Cut {
-        self.deleted
+        self.start.cut
+    }
+
+    /// How many segments were begun between the last cut and `here`.
+    pub(super) fn segments_since_last(&self, here: Cut) -> u64 {
+        here.segment.saturating_sub(self.all.last().unwrap_or(&self.start.cut).segment)
     }
 
     pub(super) fn all(&self) -> &[Cut] {
         &self.all
     }
 
-    /// Whether there should be a new cut `here`.
+    /// Whether `retention` needs a new cut `here`.
     pub(super) fn is_due(
         &self,
         here: Cut,
         (segment_bytes, gaps): (u64, &Gaps),
         retention: Retention,
     ) -> bool {
-        let last = self.all.last().copied().unwrap_or(self.deleted);
+        let last = self.all.last().copied().unwrap_or(self.deleted());
         if here.slot <= last.slot {
             return false;
         }
@@ -119,7 +154,6 @@ impl Cuts {
         let bytes = segments.saturating_mul(segment_bytes);
         // If the clock was ahead when the last cut was made, it would seem new for too long.
         has_grown(retention.age_ms, here.at_ms.abs_diff(last.at_ms))
-            || segments >= EMPTY_SEGMENTS && self.is_empty_before(here, gaps)
             || segments > 0
                 && (has_grown(retention.values, gaps.values_between(last.index, here.index))
                     || has_grown(retention.bytes, bytes))
@@ -146,33 +180,76 @@ impl Cuts {
         (segment_bytes, gaps): (u64, &Gaps),
         retention: Retention,
     ) -> Option<Cut> {
-        let exceeds = |cut: &&Cut| {
-            let segments = here.segment.saturating_sub(cut.segment);
-            let bytes = segments.saturating_mul(segment_bytes);
+        self.newest(|cut| {
+            let bytes = here.segment.saturating_sub(cut.segment).saturating_mul(segment_bytes);
             let values = gaps.values_between(cut.index, here.index);
-            segments >= EMPTY_SEGMENTS && self.is_empty_before(**cut, gaps)
-                || retention.values.is_some_and(|most| values >= most)
-                || retention.bytes.is_some_and(|most| bytes >= most)
-                || retention.age_ms.is_some_and(|most| here.at_ms.saturating_sub(cut.at_ms) >= most)
-        };
-        self.all.iter().rev().find(exceeds).filter(|cut| cut.slot > self.deleted.slot).copied()
+            retention.is_exceeded(values, bytes, here.at_ms.saturating_sub(cut.at_ms))
+        })
     }
 
-    /// Whether no value would be lost if everything before `cut` were deleted.
-    fn is_empty_before(&self, cut: Cut, gaps: &Gaps) -> bool {
-        gaps.values_between(self.deleted.index, cut.index) == 0
+    /// The newest old cut that has no value before it, if it lies after what is deleted.
+    pub(super) fn empty(&self, here: Cut, gaps: &Gaps) -> Option<Cut> {
+        self.newest(|cut| {
+            here.segment.saturating_sub(cut.segment) >= EMPTY_SEGMENTS
+                && self.is_empty_before(cut, gaps)
+        })
+    }
+
+    fn newest(&self, is_wanted: impl Fn(Cut) -> bool) -> Option<Cut> {
+        let newest = self.all.iter().copied().rev().find(|cut| is_wanted(*cut));
+        newest.filter(|cut| cut.slot > self.deleted().slot)
+    }
+
+    /// The volumes that exceed no limit.
+    pub(super) fn volumes_to_keep(
+        &self,
+        here: Cut,
+        (segment_bytes, gaps): (u64, &Gaps),
+        retention: Retention,
+    ) -> Vec<Volume> {
+        let segments = here.segment.saturating_sub(self.deleted().segment);
+        let mut later_bytes = segments.saturating_mul(segment_bytes);
+        let is_kept = |volume: &Volume| {
+            let values = gaps.values_between(volume.last, here.index);
+            let age_ms = here.at_ms.saturating_sub(volume.at_ms);
+            let is_exceeded = retention.is_exceeded(values, later_bytes, age_ms);
+            later_bytes = later_bytes.saturating_add(volume.bytes);
+            !is_exceeded
+        };
+        let mut kept: Vec<_> =
+            self.start.volumes.iter().copied().rev().take_while(is_kept).collect();
+        kept.reverse();
+        kept
+    }
+
+    /// Whether the slots before `cut` that are not deleted have no value.
+    pub(super) fn is_empty_before(&self, cut: Cut, gaps: &Gaps) -> bool {
+        gaps.values_between(self.deleted().index, cut.index) == 0
     }
 
     /// Everything before `cut` is deleted from now on.
     pub(super) fn delete_before(&mut self, cut: Cut) {
-        assert!(cut.slot > self.deleted.slot, "deleted slots do not come back");
-        self.all.retain(|other| other.slot >= cut.slot);
-        self.deleted = cut;
+        self.advance(LogStart { cut, ..LogStart::default() });
     }
 
-    /// The log begins after `cut`, whatever there was before.
-    pub(super) fn begin_at(&mut self, cut: Cut) {
-        *self = Self { deleted: cut, all: vec![cut] };
+    /// The log begins at `start` from now on.
+    pub(super) fn advance(&mut self, start: LogStart) {
+        assert!(self.start.is_before(&start), "what is deleted does not come back");
+        self.all.retain(|other| other.slot >= start.cut.slot);
+        self.start = start;
+    }
+
+    /// The log begins at `start`, whatever there was before.
+    pub(super) fn begin_at(&mut self, start: LogStart) {
+        *self = Self { all: vec![start.cut], start };
+    }
+}
+
+impl Retention {
+    /// Whether something can be deleted that has this age, and so many values and bytes after it.
+    fn is_exceeded(self, values: u64, bytes: u64, age_ms: u64) -> bool {
+        let limits = [(self.values, values), (self.bytes, bytes), (self.age_ms, age_ms)];
+        limits.iter().any(|(limit, found)| limit.is_some_and(|most| *found >= most))
     }
 }
 
@@ -282,7 +359,7 @@ mod tests {
 
     #[test]
     fn slots_without_values_are_deleted_without_a_limit() {
-        let (segment, gaps) = whole();
+        let gaps = Gaps::default();
         let mut cuts = Cuts::default();
         // From slot 5,000 on, each one has a value.
         let here = |number: u64| {
@@ -290,10 +367,10 @@ mod tests {
             Cut { index, ..cut(number) }
         };
         for here in (1..=20_000).map(here) {
-            if cuts.is_due(here, (segment, &gaps), Retention::default()) {
+            if cuts.segments_since_last(here) >= EMPTY_SEGMENTS {
                 cuts.add(here);
             }
-            if let Some(empty) = cuts.exceeded(here, (segment, &gaps), Retention::default()) {
+            if let Some(empty) = cuts.empty(here, &gaps) {
                 cuts.delete_before(empty);
             }
             let kept = here.segment - cuts.deleted().segment;
@@ -323,9 +400,10 @@ mod tests {
     #[test]
     fn cuts_that_a_crash_has_left_do_not_count() {
         let found = [cut(50), cut(20), cut(30), cut(10)];
-        let cuts = Cuts::restore(&found, (Slot::new(20), Index::new(20)), Slot::new(40));
+        let start = LogStart { cut: Cut { segment: 0, at_ms: 0, ..cut(20) }, volumes: [].into() };
+        let cuts = Cuts::restore(&found, start.clone(), Slot::new(40));
         assert_eq!((cuts.deleted(), cuts.all()), (cut(20), &[cut(20), cut(30)][..]));
-        let lost = Cuts::restore(&found[..1], (Slot::new(20), Index::new(20)), Slot::new(40));
+        let lost = Cuts::restore(&found[..1], start.clone(), Slot::new(40));
         assert_eq!((lost.deleted().index, lost.all()), (Index::new(20), &[][..]));
     }
 }

@@ -1,17 +1,19 @@
 //! Saves a learner's state to disk (a checkpoint), deletes old slots, and installs snapshots.
 
 use super::checkpoint::Encoder;
-use super::retention::Cuts;
-use super::{Cut, Files, LogFile, Retention, first_entry};
+use super::retention::{Cuts, EMPTY_SEGMENTS};
+use super::{Cut, Files, LogFile, LogStart, Retention, Volume, first_entry};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::{Generation, JournalError, Position, Storage, StorageError};
-use crate::types::{Bug, FormatVersion, planted};
+use crate::types::{Bug, FormatVersion, Slot, planted};
 
 /// A checkpoint that is being written. With many keys this takes a while, and the log grows
 /// meanwhile.
 #[derive(Debug)]
 pub struct Saving {
+    slot: Slot,
+    has_begun: bool,
     bytes: Encoder,
     /// The cuts that there will be.
     cuts: Cuts,
@@ -21,16 +23,26 @@ pub struct Saving {
     needed: Option<Generation>,
 }
 
+impl Saving {
+    /// Writes the next part. Returns whether more is left.
+    pub(super) fn step(&mut self, files: &mut impl Files) -> Result<bool, StorageError> {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            return files.begin_checkpoint().map(|()| true);
+        }
+        match self.bytes.next() {
+            Some(bytes) => files.add_to_checkpoint(&bytes).map(|()| true),
+            None => files.finish_checkpoint(self.cut).map(|()| false),
+        }
+    }
+}
+
 impl<S: Storage> LogFile<S> {
-    /// Whether [`LogFile::save`] would delete something, or make a new cut for that.
+    /// Whether a checkpoint is needed now, to delete something or to make a new cut for that.
     #[must_use]
     pub fn is_save_due(&self, retention: Retention, now_ms: u64) -> bool {
-        let Some((newest, _)) = self.journal.segments().last() else { return false };
-        let here = Cut { slot: self.slot, index: self.index, segment: newest.get(), at_ms: now_ms };
-        let extent = (self.journal.segment_bytes(), &self.gaps);
-        self.deletes()
-            && (self.cuts.is_due(here, extent, retention)
-                || self.cuts.exceeded(here, extent, retention).is_some())
+        self.here(now_ms).is_some_and(|here| {
+            self.needs_cut(here, retention) || self.exceeded(&self.cuts, here, retention).is_some()
+        })
     }
 
     /// Writes a checkpoint of `log`, and deletes what `retention` does not keep. Does nothing if
@@ -63,23 +75,9 @@ impl<S: Storage> LogFile<S> {
         retention: Retention,
         now_ms: u64,
     ) -> Result<Option<Saving>, StorageError> {
-        let Some(generation) = self.replay_from(log) else { return Ok(None) };
-        let here = Cut::of(log, generation, now_ms);
-        let extent = (self.journal.segment_bytes(), &self.gaps);
-        let mut cuts = self.cuts.clone();
-        let is_cut = self.deletes() && cuts.is_due(here, extent, retention);
-        if is_cut {
-            cuts.add(here);
-        }
-        let exceeded = cuts.exceeded(here, extent, retention).filter(|_| self.deletes());
-        if let Some(cut) = exceeded {
-            cuts.delete_before(cut);
-        }
-        let needed = exceeded
-            .map(|cut| if planted(Bug::DeleteNeeded) { generation.next() } else { cut.segment() });
-        files.begin_checkpoint()?;
-        let bytes = self.encoder(generation, log, &cuts);
-        Ok(Some(Saving { bytes, cuts, cut: is_cut.then_some(here), needed }))
+        let Some(mut saving) = self.plan_save(log, retention, now_ms) else { return Ok(None) };
+        saving.step(files)?;
+        Ok(Some(saving))
     }
 
     /// Writes the next part of a checkpoint. Returns what is left to do. Only this and
@@ -92,25 +90,67 @@ impl<S: Storage> LogFile<S> {
         files: &mut impl Files,
         mut saving: Saving,
     ) -> Result<Option<Saving>, StorageError> {
-        if let Some(bytes) = saving.bytes.next() {
-            files.add_to_checkpoint(&bytes)?;
+        if saving.step(files)? {
             return Ok(Some(saving));
         }
-        let Saving { cuts, cut, needed, .. } = saving;
-        files.finish_checkpoint(cut)?;
-        self.cuts = cuts;
+        self.finish_save(saving);
+        self.take_untidy().map_or(Ok(()), |needed| needed.delete_others(files))?;
+        Ok(None)
+    }
+
+    pub(super) fn plan_save(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Saving> {
+        let generation = self.replay_from(log)?;
+        let here = Cut::of(log, generation, now_ms);
+        let mut cuts = self.cuts.clone();
+        // Old writes of keys force no checkpoint: it could be far larger than they are.
+        let is_for_keys = self.advances()
+            && cuts.segments_since_last(here) >= self.key_segments
+            && here.slot > cuts.all().last().unwrap_or(&cuts.deleted()).slot
+            && self.is_worth_moving(here);
+        let cut = Some(here).filter(|_| is_for_keys || self.needs_cut(here, keep));
+        if let Some(cut) = cut {
+            cuts.add(cut);
+        }
+        let exceeded = self.exceeded(&cuts, here, keep);
+        if let Some(cut) = exceeded {
+            cuts.delete_before(cut);
+        }
+        let needed = exceeded
+            .map(|cut| if planted(Bug::DeleteNeeded) { generation.next() } else { cut.segment() });
+        let bytes = self.encoder(generation, log, &cuts);
+        Some(Saving { slot: here.slot, has_begun: false, bytes, cuts, cut, needed })
+    }
+
+    /// The checkpoint is on disk.
+    pub(super) fn finish_save(&mut self, Saving { slot, cuts, cut, needed, .. }: Saving) {
+        (self.checkpointed, self.cuts) = (slot, cuts);
         // Only now, because a restart from the old checkpoint needs what is deleted here.
         if let Some(needed) = needed {
             self.journal.release_before(needed);
         }
-        if cut.is_some() || needed.is_some() {
-            files.keep_snapshots(self.cuts.all())?;
-        }
-        Ok(None)
+        self.is_untidy |= cut.is_some() || needed.is_some();
+    }
+
+    /// Whether there must be a new cut `here`.
+    fn needs_cut(&self, here: Cut, retention: Retention) -> bool {
+        let is_empty = !self.advances()
+            && self.cuts.segments_since_last(here) >= EMPTY_SEGMENTS
+            && here.slot > self.cuts.all().last().map_or(Slot::ZERO, |last| last.slot)
+            && self.cuts.is_empty_before(here, &self.gaps);
+        let extent = (self.journal.segment_bytes(), &self.gaps);
+        self.deletes() && (is_empty || self.cuts.is_due(here, extent, retention))
+    }
+
+    /// The cut before which a checkpoint `here` deletes everything.
+    fn exceeded(&self, cuts: &Cuts, here: Cut, retention: Retention) -> Option<Cut> {
+        let exceeded = cuts.exceeded(here, (self.journal.segment_bytes(), &self.gaps), retention);
+        let empty = cuts.empty(here, &self.gaps).filter(|_| !self.advances());
+        let is_free = |cut: &Cut| self.held.is_none_or(|held| cut.slot <= held);
+        exceeded.max(empty).filter(|cut| self.deletes() && is_free(cut))
     }
 
     /// Continues after the snapshot `log`, which came from another learner. Everything before it is
-    /// deleted.
+    /// deleted, except for the volumes of [`LogFile::expect_restore`].
     ///
     /// # Errors
     /// When the disk fails. The store is consumed.
@@ -134,7 +174,9 @@ impl<S: Storage> LogFile<S> {
         let (newest, _) = self.journal.segments().last().expect("the epoch is on disk");
         let newest = *newest;
         let cut = Cut::of(log, newest, now_ms);
-        self.cuts.begin_at(cut);
+        self.cuts
+            .begin_at(LogStart { cut, volumes: self.arrived.take().unwrap_or_default().into() });
+        (self.checkpointed, self.held, self.is_untidy) = (cut.slot, None, true);
         let position = Position { generation: newest, offset: 0 };
         let failed = |source| JournalError::Storage { act: "keep a snapshot", position, source };
         // With the checkpoint, the snapshot counts. A crash before that leaves the old state.
@@ -144,7 +186,7 @@ impl<S: Storage> LogFile<S> {
         }
         files.finish_checkpoint(Some(cut)).map_err(failed)?;
         self.journal.release_before(newest);
-        files.keep_snapshots(self.cuts.all()).map_err(failed)?;
+        self.take_untidy().map_or(Ok(()), |needed| needed.delete_others(files)).map_err(failed)?;
         Ok(self)
     }
 
@@ -168,13 +210,15 @@ impl<S: Storage> LogFile<S> {
     fn encoder(&self, generation: Generation, log: &Snapshot, cuts: &Cuts) -> Encoder {
         let mut summary = bytes::BytesMut::new();
         Record::Summary(self.summary()).encode(&mut summary);
-        let Cut { slot, index, .. } = cuts.deleted();
+        let LogStart { cut: Cut { slot, index, .. }, volumes } = cuts.start();
+        let volumes = volumes.iter().filter(|_| !planted(Bug::ForgetVolumes));
         let head = CheckpointBytes {
             generation: generation.get(),
             summary: summary.freeze(),
             log: Some(log.log.clone()),
             deleted_slot: slot.get(),
             deleted_index: index.get(),
+            volumes: volumes.map(Volume::encoded).collect(),
         };
         Encoder::new(&head, log)
     }

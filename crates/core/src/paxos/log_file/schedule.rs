@@ -1,28 +1,18 @@
-//! Decides when a learner writes a checkpoint. A checkpoint contains all keys, so it can be
-//! expensive; but a restart must apply everything after it again.
+//! Decides when a learner writes a checkpoint. A checkpoint contains all keys and their history, so
+//! it can be expensive; but a restart must apply everything after it again.
+//!
+//! So a checkpoint waits until the new slots are as large as it is. Then it at most doubles what is
+//! written, and a restart replays no more than it loads.
 
 use crate::paxos::state_machine::Delivered;
 use crate::types::{Bug, Slot, planted};
 
-/// A restart replays values of the list quickly. So a checkpoint is due only when the new slots
-/// have the size of all keys divided by this number.
-const VALUES_PART: u64 = 2;
-
-/// A restart replays requests to the keys slowly. So a checkpoint can be due when they have the
-/// size of all keys divided by this number, however few slots they take.
-const REQUESTS_PART: u64 = 16;
-
-/// Bytes of such requests that a restart may have to replay if there are few keys.
+/// A restart replays requests to the keys slowly. So after this many bytes of them a checkpoint can
+/// be due, however few slots they take.
 const RESTART_BYTES: u64 = 48 << 20;
 
-/// An estimate: a restart loads keys so many times as fast as it replays requests.
-const LOADING_SPEEDUP: u64 = 8;
-
-/// After how many bytes of requests a checkpoint is due. Few keys load quickly, which leaves more
-/// time to replay.
-fn request_bytes_max(keys_bytes: u64) -> u64 {
-    RESTART_BYTES.saturating_sub(keys_bytes / LOADING_SPEEDUP).max(keys_bytes / REQUESTS_PART)
-}
+/// To replay a request takes as long as to load so many bytes, however short it is.
+const REQUEST_BYTES: u64 = 512;
 
 /// Counts what was delivered since the last checkpoint, and says when the next one begins.
 #[derive(Debug, Default)]
@@ -47,9 +37,11 @@ impl CheckpointSchedule {
 
     /// Counts a delivered slot.
     pub fn on_delivered(&mut self, delivered: &Delivered) {
-        let bytes = u64::try_from(delivered.batch.len()).unwrap_or(u64::MAX);
+        let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+        let requests = delivered.deliveries.iter().filter(|it| it.outcome.is_of_keys()).count();
+        let bytes = count(delivered.batch.len()) + count(requests) * REQUEST_BYTES;
         self.bytes += bytes;
-        if delivered.deliveries.iter().any(|delivery| delivery.outcome.is_of_keys()) {
+        if requests > 0 {
             self.request_bytes += bytes;
         }
     }
@@ -66,10 +58,10 @@ impl CheckpointSchedule {
     /// Whether a checkpoint begins now, at `slot`. Usually there is one `every` so many slots.
     /// The host must then write one, after the slots that are delivered so far.
     pub fn begins(&mut self, slot: Slot, every: u64, keys_bytes: u64) -> bool {
+        let is_long = slot.beyond(self.slot) >= every || self.request_bytes >= RESTART_BYTES;
         let is_due = self.is_wanted && !planted(Bug::SkipWantedCheckpoint)
-            || slot.beyond(self.slot) >= every && self.bytes >= keys_bytes / VALUES_PART
-            || self.request_bytes >= request_bytes_max(keys_bytes);
-        // A second one would stop the log until the first one is written.
+            || is_long && self.bytes >= keys_bytes;
+        // A second one would wait for the first one, and keep old values in memory meanwhile.
         if !is_due || self.written < self.begun && !planted(Bug::OverlapCheckpoints) {
             return false;
         }
@@ -101,11 +93,11 @@ mod tests {
 
     #[test]
     fn with_many_keys_the_bytes_decide_and_not_the_slots() {
-        let (bytes, keys) = (16 << 20, 256 << 20);
+        let bytes = 256 << 20;
         let mut checkpoints = CheckpointSchedule { bytes, ..CheckpointSchedule::default() };
-        assert!(!checkpoints.begins(Slot::new(99), 10, keys));
+        assert!(!checkpoints.begins(Slot::FIRST, 10, bytes), "values are replayed quickly");
         checkpoints.request_bytes = bytes;
-        assert!(!checkpoints.begins(Slot::FIRST, 10, keys / 2), "fewer keys leave time to replay");
-        assert!(checkpoints.begins(Slot::FIRST, 10, keys));
+        assert!(!checkpoints.begins(Slot::new(99), 10, bytes + 1));
+        assert!(checkpoints.begins(Slot::FIRST, 10, bytes));
     }
 }

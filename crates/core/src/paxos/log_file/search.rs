@@ -65,9 +65,9 @@ impl Search {
                 break;
             }
             if mark.slot < end {
-                let read = reader.scan(mark, |entry| {
+                let read = reader.scan_before(mark, end, |entry| {
                     found = find_in(&entry, request).or(found);
-                    !is_applied(found) && entry.slot.next() < end
+                    !is_applied(found)
                 });
                 match read {
                     Err(_) if is_deleted(mark) => break,

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Gap, Gaps};
+use super::{Gap, Gaps, StateMachine};
+use crate::paxos::log_file::StoredEntry;
 use crate::types::{Bug, CommandId, Index, planted};
 
 /// How long the list is, and a hash over all of it.
@@ -32,6 +33,64 @@ impl List {
             self.gaps.extend(Some(Gap { from, until: to }));
             self.index = to.previous();
         }
+    }
+}
+
+/// Checks that some entries have the end of a list, each value once and in order. If they have all
+/// of the list, it also checks the hash.
+#[derive(Debug, Clone)]
+pub struct ListCheck {
+    gaps: Gaps,
+    /// The index of the first value and that after the last one, once they are known.
+    range: Option<(Index, Index)>,
+    hash: u128,
+    is_in_order: bool,
+}
+
+impl ListCheck {
+    /// A check of the last values in the list of `log`, however many they are.
+    #[must_use]
+    pub fn before(log: &StateMachine) -> Self {
+        Self { gaps: log.gaps().clone(), range: None, hash: 0, is_in_order: true }
+    }
+
+    /// A check of all values from the index `first` on.
+    #[must_use]
+    pub const fn starting_at(first: Index, gaps: Gaps) -> Self {
+        Self { gaps, range: Some((first, first)), hash: 0, is_in_order: true }
+    }
+
+    /// Takes the values of the next entry.
+    pub fn add(&mut self, entry: &StoredEntry) {
+        for value in entry.values() {
+            let (_, next) = self.range.get_or_insert((value.index, value.index));
+            self.is_in_order &= value.index == self.gaps.next_value(*next);
+            *next = value.index.next();
+            self.hash = chain(self.hash, value.index, value.id, &value.value);
+        }
+    }
+
+    /// The index of the first value, and how many there were. `None` if there was none.
+    #[must_use]
+    pub fn found(&self) -> Option<(Index, u64)> {
+        let (first, next) = self.range?;
+        Some((first, self.gaps.values_between(first.previous(), next.previous())))
+    }
+
+    /// Whether the values were in order, and none through the index `last` is missing after them.
+    #[must_use]
+    pub fn ends_at(&self, last: Index) -> bool {
+        let ends = |(_, next): (Index, Index)| {
+            next <= last.next() && self.gaps.values_between(next.previous(), last) == 0
+        };
+        self.is_in_order && self.range.is_none_or(ends)
+    }
+
+    /// Whether the values were the last ones in the list of `log`.
+    #[must_use]
+    pub fn leads_to(&self, log: &StateMachine) -> bool {
+        let is_whole = self.found().is_some_and(|(_, count)| count == log.count());
+        self.ends_at(log.index()) && (!is_whole || self.hash == log.list_hash())
     }
 }
 

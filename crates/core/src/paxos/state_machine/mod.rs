@@ -29,6 +29,7 @@ use self::idempotency::IdempotencyKeys;
 pub(super) use self::idempotency::KeyUse;
 pub use self::jump::Jump;
 use self::list::List;
+pub use self::list::ListCheck;
 pub use self::outcome::Outcome;
 use self::sessions::Sessions;
 pub(super) use self::sessions::{Session, Touch};
@@ -178,6 +179,17 @@ impl StateMachine {
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// Whether any request to the keys was delivered.
+    #[must_use]
+    pub const fn has_requests(&self) -> bool {
+        self.requests > 0
+    }
+
+    /// Takes the keys out. The state is of no use afterwards.
+    pub(super) fn take_store(&mut self) -> Store {
+        std::mem::take(&mut self.store)
     }
 
     /// Frees the memory of compacted versions of the keys. The state stays the same.

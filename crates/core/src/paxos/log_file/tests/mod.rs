@@ -1,9 +1,15 @@
 //! Tests of a learner's log on disk: a restart restores the same state, with or without a
 //! checkpoint.
 
+mod volumes;
+
 use std::collections::BTreeMap;
 
-use super::{Checkpoint, Cut, Decoder, Entry, Files, Kept, LogFile, Mark, Retention, StoredEntry};
+use bytes::Bytes;
+
+use super::{
+    Checkpoint, Cut, Decoder, Entry, Files, Kept, LogFile, LogStart, Mark, Retention, StoredEntry,
+};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::fixture::*;
@@ -329,10 +335,12 @@ fn keep(values: u64) -> Retention {
 
 /// The files beside the log.
 #[derive(Debug, Default)]
-struct Shelf {
+pub(in crate::paxos) struct Shelf {
     draft: Vec<u8>,
     checkpoint: Option<Vec<u8>>,
     snapshots: BTreeMap<Cut, Vec<u8>>,
+    volumes: BTreeMap<u64, Vec<u8>>,
+    start: Option<Vec<u8>>,
     /// How many more changes succeed; all of them if absent.
     writes_left: Option<usize>,
 }
@@ -374,6 +382,28 @@ impl Files for Shelf {
         self.snapshots.retain(|cut, _| cuts.contains(cut));
         Ok(())
     }
+
+    fn write_volume(&mut self, number: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        self.change()?;
+        self.volumes.insert(number, bytes.to_vec());
+        Ok(())
+    }
+
+    fn keep_volumes(&mut self, numbers: &[u64]) -> Result<(), StorageError> {
+        self.volumes.retain(|number, _| numbers.contains(number));
+        Ok(())
+    }
+
+    fn write_start(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        self.change()?;
+        self.start = Some(bytes.to_vec());
+        Ok(())
+    }
+}
+
+/// Up to `length` of the `bytes`, from `offset` on.
+pub(in crate::paxos) fn part_at(bytes: &[u8], offset: u64, length: usize) -> Bytes {
+    bytes.iter().copied().skip(usize::try_from(offset).unwrap()).take(length).collect()
 }
 
 /// Learner 7 with its disk.
@@ -425,7 +455,8 @@ impl Lab {
         let checkpoint = self.files.checkpoint.clone();
         let kept = self.restart(checkpoint.as_deref());
         let cuts: Vec<Cut> = self.files.snapshots.keys().copied().collect();
-        self.store = self.store.take().map(|store| store.with_snapshots(&cuts));
+        let start = self.files.start.as_deref().map(|bytes| LogStart::decode(bytes).unwrap());
+        self.store = self.store.take().map(|store| store.with_start(start).with_snapshots(&cuts));
         kept
     }
 

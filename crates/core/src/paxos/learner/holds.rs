@@ -1,0 +1,61 @@
+//! Keeps a snapshot and the slots after it for the learners that are taking them.
+//!
+//! Under load, the log could otherwise get a later start each time before a transfer ends. Only
+//! progress renews a hold, so a learner that fails again and again cannot fill the disk.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Learner;
+use crate::paxos::message::SnapshotPart;
+use crate::types::{Bug, Instant, LearnerId, Slot, planted};
+
+/// A hold lasts for so many times the wait before a question is repeated.
+const RESENDS: u32 = 60;
+
+/// It also lasts while the other learner loads and stores the keys, if it manages so many bytes in
+/// a second. It asks for nothing meanwhile.
+const INSTALL_BYTES_PER_SECOND: u64 = 16 << 20;
+
+/// For each learner that has taken a snapshot: the furthest place that it has asked for, and when
+/// the hold expires.
+#[derive(Debug, Default)]
+pub(super) struct Holds(BTreeMap<LearnerId, (Place, Instant)>);
+
+/// The slot after which a learner needs the log, and how much it has of the snapshot at that slot.
+type Place = (Slot, u64);
+
+impl Learner {
+    /// The slot after which the host must keep the log for other learners, if they need any.
+    #[must_use]
+    pub fn held_slot(&self, now: Instant) -> Option<Slot> {
+        let holds = self.holds.0.values().filter(|(_, until)| now < *until);
+        holds.map(|((slot, _), _)| *slot).min().filter(|_| !planted(Bug::DeleteFetched))
+    }
+
+    /// A part of a snapshot is sent to `learner`.
+    pub(super) fn hold_part(&mut self, now: Instant, learner: LearnerId, part: SnapshotPart) {
+        self.renew(now, learner, (part.slot, part.offset));
+    }
+
+    /// `learner` asks for the slots from `from_slot` on, which are not deleted.
+    pub(super) fn hold_slots(&mut self, now: Instant, learner: LearnerId, from_slot: Slot) {
+        if self.holds.0.get(&learner).is_some_and(|(_, until)| now < *until) {
+            self.renew(now, learner, (from_slot.previous(), u64::MAX));
+        }
+    }
+
+    fn renew(&mut self, now: Instant, learner: LearnerId, place: Place) {
+        // A learner that needs a snapshot again has lost its directory.
+        let is_progress = |(reached, _): &(Place, _)| {
+            place > *reached || place.1 < u64::MAX && reached.1 == u64::MAX
+        };
+        if self.holds.0.get(&learner).is_none_or(is_progress) {
+            let keys = self.log.as_ref().map(|log| log.store().usage());
+            let bytes = keys.map_or(0, |usage| usage.bytes + usage.history_bytes);
+            let install = Duration::from_secs(bytes / INSTALL_BYTES_PER_SECOND);
+            let until = now + self.config.settings.resend * RESENDS + install;
+            self.holds.0.insert(learner, (place, until));
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Tests of a log with keys and values: the writes of keys leave, and the values stay.
+
+use std::collections::BTreeMap;
+
+use super::{Lab, keep, part_at};
+use crate::paxos::fixture::*;
+use crate::paxos::journal::{Frame, JournalError, Position, Storage, StorageError, find_batch};
+use crate::paxos::log_file::{
+    Entry, LogReader, LogStart, Marks, Retention, Transfer, TransferSource, Volume,
+};
+use crate::paxos::state_machine::ListCheck;
+use crate::types::{Batch, Index, Slot};
+
+/// The text of all values of keys.
+const SECRET: &str = "a secret";
+
+#[test]
+fn old_writes_of_keys_leave_the_disk_and_the_values_stay() {
+    let mut lab = formed();
+    for _ in 0..60 {
+        lab.round(Retention::default()).unwrap();
+        assert!(lab.store().journal.segments().len() < 12 && lab.files.snapshots.len() <= 2);
+    }
+    let start = lab.store().start().clone();
+    assert!(start.cut.slot > slot(250) && start.deleted_index() == Index::ZERO, "{start:?}");
+    assert_eq!(lab.files.volumes.len(), start.volumes.len());
+    let has_secret = |it: &Vec<u8>| it.windows(SECRET.len()).any(|it| it == SECRET.as_bytes());
+    assert!(!lab.files.volumes.values().any(has_secret));
+    assert_eq!(lab.restart_and_read(), (Index::FIRST, 300));
+    assert_eq!(lab.store().start(), &start);
+}
+
+#[test]
+fn a_few_values_among_many_keys_share_a_volume() {
+    let mut lab = formed();
+    for round in 0..30 {
+        lab.mixed(1, round % 15 == 0);
+        lab.mixed(8, false);
+        lab.save(Retention::default()).unwrap();
+        lab.chores(Retention::default()).unwrap();
+    }
+    assert_eq!(lab.files.volumes.keys().collect::<Vec<_>>(), [&2]);
+    assert_eq!(lab.restart_and_read(), (Index::FIRST, 2));
+}
+
+#[test]
+fn a_list_without_keys_stays_in_its_segments() {
+    let mut lab = formed();
+    for _ in 0..30 {
+        lab.deliver(10);
+        lab.save(Retention::default()).unwrap();
+        lab.chores(Retention::default()).unwrap();
+    }
+    assert_eq!((lab.store().start(), lab.files.snapshots.len()), (&LogStart::default(), 0));
+}
+
+#[test]
+fn a_limit_also_deletes_volumes() {
+    let mut lab = formed();
+    for _ in 0..40 {
+        lab.round(Retention::default()).unwrap();
+    }
+    lab.chores(keep(100)).unwrap();
+    let (first, count) = lab.restart_and_read();
+    assert!((100..120).contains(&count) && first.get() + count == 201, "{first}, {count}");
+}
+
+#[test]
+fn a_crash_at_any_file_loses_no_value() {
+    for writes in 0..30 {
+        let mut lab = formed();
+        lab.files.writes_left = Some(writes);
+        while lab.round(Retention::default()).is_ok() {}
+        lab.files.writes_left = None;
+        for _ in 0..2 {
+            // A cut may have been left without its checkpoint.
+            assert_eq!(lab.restart_and_read().1, lab.log.count(), "after {writes} writes");
+            lab.mixed(20, true);
+            lab.chores(Retention::default()).unwrap();
+            lab.mixed(1, true);
+        }
+    }
+}
+
+#[test]
+fn nothing_is_deleted_that_another_learner_needs() {
+    let mut lab = formed();
+    for _ in 0..10 {
+        lab.round(Retention::default()).unwrap();
+    }
+    let start = lab.store().start().clone();
+    lab.store.as_mut().unwrap().hold(Some(start.cut.slot));
+    for _ in 0..10 {
+        lab.round(keep(5)).unwrap();
+    }
+    assert_eq!(lab.store().start(), &start);
+    lab.store.as_mut().unwrap().hold(None);
+    lab.round(Retention::default()).unwrap();
+    assert!(start.is_before(lab.store().start()));
+}
+
+#[test]
+fn a_transfer_brings_the_values_and_any_changed_byte_is_noticed() {
+    let mut sender = formed();
+    for _ in 0..6 {
+        sender.round(Retention::default()).unwrap();
+    }
+    let (slot, bytes) = (sender.store().deleted().slot, sender.transfer());
+    let check = |bytes: &[u8]| Transfer::check(slot, &|at, length| Ok(part_at(bytes, at, length)));
+    let mut lab = formed();
+    let (transfer, mut store) = (check(&bytes).unwrap(), lab.store.take().unwrap());
+    let read = |offset, length| Ok(part_at(&bytes, offset, length));
+    lab.log = store.unpack(&mut lab.files, &transfer, &read).unwrap().log;
+    assert!(store.next_chore(Retention::default(), 0).is_none(), "it would delete the volumes");
+    lab.store = store.restore(&mut lab.files, &lab.log.snapshot(), 5).ok();
+    assert_eq!(lab.restart_and_read(), (Index::FIRST, sender.store().deleted().index.get()));
+
+    let noticed = (0..bytes.len()).step_by(3).filter(|at| {
+        let mut changed = bytes.clone();
+        changed[*at] ^= 1;
+        assert!(check(&bytes[..*at]).is_none(), "{at} bytes");
+        // Only the zeros between two batches mean nothing.
+        check(&changed).is_none() || bytes[*at] == 0
+    });
+    assert_eq!(noticed.count(), bytes.len().div_ceil(3));
+}
+
+#[test]
+fn a_transfer_with_the_values_of_another_list_is_refused() {
+    let transfer = |text| {
+        let mut lab = formed();
+        lab.deliver_batch(&[write(1, 1000, &[text])]);
+        for _ in 0..6 {
+            lab.round(Retention::default()).unwrap();
+        }
+        let (_, before) = lab.store().start().source_of(0);
+        (lab.store().deleted().slot, lab.transfer(), usize::try_from(before).unwrap())
+    };
+    let ((slot, one, before), (_, other, _)) = (transfer("a"), transfer("b"));
+    let check = |bytes: &[u8]| Transfer::check(slot, &|at, length| Ok(part_at(bytes, at, length)));
+    assert!(check(&one).is_some() && check(&other).is_some());
+    assert!(check(&[&one[..before], &other[before..]].concat()).is_none());
+}
+
+// Helpers.
+
+fn formed() -> Lab {
+    let mut lab = Lab::formed();
+    lab.raise_format();
+    lab.store = lab.store.take().map(|store| store.with_key_segments(2));
+    lab
+}
+
+/// The segments and volumes of a lab at one moment.
+struct Readable(Disk, BTreeMap<u64, Vec<u8>>);
+
+impl LogReader for Readable {
+    fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
+        find_batch(position, |offset, length| match Volume::number_of(position.generation) {
+            Some(number) => Ok(part_at(&self.1[&number], offset, length)),
+            None => self.0.read(position.generation, offset, length),
+        })
+    }
+}
+
+impl Lab {
+    /// Five slots with keys and values, a checkpoint, and the chores.
+    fn round(&mut self, retention: Retention) -> Result<(), StorageError> {
+        self.mixed(5, true);
+        self.save(retention)?;
+        self.chores(retention)
+    }
+
+    /// Delivers slots that write a key. A value comes twice, and counts once.
+    fn mixed(&mut self, slots: usize, has_values: bool) {
+        for _ in 0..slots {
+            let number = 2 * self.log.slot().get();
+            let mut commands = vec![put(1, number, "key", SECRET)];
+            commands.extend(vec![write(1, number + 1, &["value"]); 2 * usize::from(has_values)]);
+            self.deliver_batch(&commands);
+        }
+    }
+
+    fn deliver_batch(&mut self, commands: &[crate::types::Command]) {
+        let slot = self.log.slot().next();
+        let delivered = self.log.deliver(slot, ballot(5, 1), Batch::of(commands)).unwrap();
+        let stored = self.store.take().unwrap().append(&[Entry { delivered, at_ms: slot.get() }]);
+        self.store = Some(stored.unwrap().0);
+    }
+
+    fn chores(&mut self, retention: Retention) -> Result<(), StorageError> {
+        let store = self.store.as_mut().unwrap();
+        while let Some(mut chore) = store.next_chore(retention, self.log.slot().get()) {
+            let reader = Readable(self.disk.clone(), self.files.volumes.clone());
+            while chore.step(&mut self.files, &reader)? {}
+            store.finish_chore(chore);
+        }
+        Ok(())
+    }
+
+    /// All that another learner gets.
+    fn transfer(&self) -> Vec<u8> {
+        let (start, mut bytes) = (self.store().start(), Vec::new());
+        loop {
+            let part = match start.source_of(u64::try_from(bytes.len()).unwrap()).0 {
+                TransferSource::Start(head) => part_at(&head, 0, 20),
+                TransferSource::Volume(volume, at) => {
+                    part_at(&self.files.volumes[&Volume::number_of(volume).unwrap()], at, 100)
+                }
+                TransferSource::Snapshot(at) => part_at(&self.files.snapshots[&start.cut], at, 100),
+            };
+            if part.is_empty() {
+                return bytes;
+            }
+            bytes.extend_from_slice(&part);
+        }
+    }
+
+    /// Restarts, and checks the values that the marks lead to. Returns the index of the first one,
+    /// and how many there are.
+    fn restart_and_read(&mut self) -> (Index, u64) {
+        let kept = self.restart_with_files();
+        self.store = self.store.take().map(|store| store.with_key_segments(2));
+        assert_eq!(kept.state.unwrap().1, self.log);
+        let mut marks = Marks::default();
+        for mark in kept.marks {
+            marks.add(mark);
+        }
+        marks.begin_at(self.store().start(), self.log.slot());
+        let reader = Readable(self.disk.clone(), self.files.volumes.clone());
+        let ends = marks.all().iter().skip(1).map(|mark| mark.slot);
+        let mut check = ListCheck::before(&self.log);
+        for (mark, end) in marks.all().iter().zip(ends.chain([Slot::next(self.log.slot())])) {
+            let read = reader.scan_before(*mark, end, |entry| {
+                check.add(&entry);
+                true
+            });
+            read.unwrap();
+        }
+        assert!(check.leads_to(&self.log));
+        check.found().unwrap()
+    }
+}

@@ -1,0 +1,149 @@
+//! What a learner sends in place of deleted slots: its start, its volumes and its snapshot, as one
+//! series of bytes. Without volumes it is the snapshot alone, as in earlier format versions.
+//!
+//! The receiver keeps the bytes on disk. It checks them before it drops its own state.
+
+use bytes::Bytes;
+
+use super::start::HEADER_BYTES;
+use super::{Checkpoint, Cut, Decoder, Files, LogFile, LogStart, StoredEntry, Volume};
+use crate::paxos::journal::{Generation, Storage, StorageError, find_batch};
+use crate::paxos::state_machine::{ListCheck, StateMachine};
+use crate::types::{Epoch, Slot};
+
+/// Bytes of a snapshot that are read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// Where the sender finds a part of a transfer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TransferSource {
+    /// These are the bytes, through the end of the encoded start.
+    Start(Bytes),
+    /// In this volume, from this offset on.
+    Volume(Generation, u64),
+    /// In the snapshot at the cut, from this offset on.
+    Snapshot(u64),
+}
+
+impl LogStart {
+    /// Where the transfer has the byte `offset`, and how many bytes come before the snapshot.
+    #[must_use]
+    pub fn source_of(&self, offset: u64) -> (TransferSource, u64) {
+        let head = Bytes::from(if self.volumes.is_empty() { Vec::new() } else { self.to_bytes() });
+        let inside = usize::try_from(offset).ok().filter(|offset| *offset < head.len());
+        let mut source = inside.map(|offset| TransferSource::Start(head.slice(offset..)));
+        let mut begin = u64::try_from(head.len()).unwrap_or(u64::MAX);
+        for volume in self.volumes.iter() {
+            if (begin..begin + volume.bytes).contains(&offset) {
+                let generation = volume.mark().position.generation;
+                source = Some(TransferSource::Volume(generation, offset - begin));
+            }
+            begin += volume.bytes;
+        }
+        (source.unwrap_or_else(|| TransferSource::Snapshot(offset - begin)), begin)
+    }
+}
+
+/// Reads up to so many bytes from an offset of a transfer that has arrived. It returns fewer only
+/// at the end.
+pub trait ReadAt: Fn(u64, usize) -> Result<Bytes, StorageError> {}
+
+impl<F: Fn(u64, usize) -> Result<Bytes, StorageError>> ReadAt for F {}
+
+/// A transfer that has arrived, and was checked.
+#[derive(Debug)]
+pub struct Transfer {
+    /// The sender's volumes, each with the offset at which it begins.
+    volumes: Vec<(u64, Volume)>,
+    /// The offset at which the snapshot begins.
+    snapshot_at: u64,
+}
+
+/// What a learner continues with after a transfer.
+#[derive(Debug)]
+pub struct Unpacked {
+    pub(in crate::paxos) epoch: Epoch,
+    pub(in crate::paxos) log: StateMachine,
+    /// Where the log begins from now on. Its volumes can be read, but its snapshot is not written.
+    pub start: LogStart,
+}
+
+impl Transfer {
+    /// Reads all of a transfer with the snapshot at `slot`, and keeps little of it in memory.
+    /// Returns `None` if it is damaged, or if its values are not those of the snapshot's list.
+    #[must_use]
+    pub fn check(slot: Slot, read: &impl ReadAt) -> Option<Self> {
+        let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0 };
+        if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
+            transfer.snapshot_at = u64::try_from(length).ok()?;
+            for volume in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {
+                transfer.volumes.push((transfer.snapshot_at, *volume));
+                transfer.snapshot_at = transfer.snapshot_at.checked_add(volume.bytes)?;
+            }
+        }
+        let log = transfer.snapshot(Decoder::without_keys(), read).ok()?.log;
+        let mut values = ListCheck::before(&log);
+        let checked = transfer.visit(read, |entry| {
+            values.add(entry);
+            Ok(())
+        });
+        // A snapshot of another slot than announced could take the learner back.
+        (log.slot() == slot && checked.is_ok() && values.leads_to(&log)).then_some(transfer)
+    }
+
+    fn snapshot(&self, mut state: Decoder, read: &impl ReadAt) -> Result<Checkpoint, StorageError> {
+        let mut offset = self.snapshot_at;
+        loop {
+            let bytes = read(offset, READ_BYTES)?;
+            if bytes.is_empty() {
+                return state.finish().ok_or_else(|| StorageError::new(super::Unreadable));
+            }
+            offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+            state.add(&bytes).map_err(StorageError::new)?;
+        }
+    }
+
+    /// Passes the entries of all volumes to `visit`.
+    fn visit(
+        &self,
+        read: &impl ReadAt,
+        mut visit: impl FnMut(&StoredEntry) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        for (begin, volume) in &self.volumes {
+            let inside = |offset: u64, length: usize| {
+                let left = usize::try_from(volume.bytes.saturating_sub(offset));
+                read(begin + offset, left.map_or(length, |left| left.min(length)))
+            };
+            let mut position = volume.mark().position;
+            while let Some(frame) = find_batch(position, inside).map_err(StorageError::new)? {
+                position = frame.next;
+                let mut entries = frame.records.into_iter().filter_map(StoredEntry::from_record);
+                entries.try_for_each(|entry| visit(&entry))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<S: Storage> LogFile<S> {
+    /// Loads the state in `transfer`, and writes its values into volumes. Nothing of this counts
+    /// until [`LogFile::restore`], which must follow. No chore may be running.
+    ///
+    /// # Errors
+    /// When the disk returns an error, or the keys cannot be read.
+    pub fn unpack(
+        &mut self,
+        files: &mut impl Files,
+        transfer: &Transfer,
+        read: &impl ReadAt,
+    ) -> Result<Unpacked, StorageError> {
+        let mut packer = self.packer();
+        transfer.visit(read, |entry| packer.add(files, entry))?;
+        let volumes = packer.finish(files)?;
+        let Checkpoint { epoch, log, .. } = transfer.snapshot(Decoder::default(), read)?;
+        let cut = Cut { slot: log.slot(), index: log.index(), ..Cut::default() };
+        let start = LogStart { cut, volumes: volumes.as_slice().into() };
+        self.expect_restore(volumes);
+        Ok(Unpacked { epoch, log, start })
+    }
+}

@@ -1,0 +1,161 @@
+//! Volumes: files with old values of the list, without the other commands of their slots.
+//!
+//! A volume has batches of entries, as a segment has, so readers treat both alike. But it lacks the
+//! writes of keys. So its entries are no slots, and must never be delivered.
+
+use super::{Files, Mark, StoredEntry};
+use crate::paxos::codec::command::BatchBuilder;
+use crate::paxos::codec::record::Record;
+use crate::paxos::codec::snapshot::VolumeBytes;
+use crate::paxos::journal::{Generation, Position, StorageError, batch_of};
+use crate::types::{Bug, Index, Slot, planted};
+
+/// In a position, this bit tells a volume from a segment.
+const VOLUME: u64 = 1 << 63;
+
+/// A batch ends when its entries have so many bytes. A reader of one value reads its whole batch.
+const BATCH_BYTES: usize = 64 << 10;
+
+/// Bytes of an entry besides its commands, roughly.
+const ENTRY_BYTES: usize = 64;
+
+/// A file with old values. It has at least one, and never changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Volume {
+    /// The number of its file. Later volumes have higher numbers.
+    pub number: u64,
+    /// The slot of its first value.
+    pub slot: Slot,
+    /// The index of its first value.
+    pub first: Index,
+    /// The index of its last value.
+    pub last: Index,
+    /// The length of its file.
+    pub bytes: u64,
+    /// When its last value was delivered, in milliseconds since 1970.
+    pub at_ms: u64,
+}
+
+impl Volume {
+    /// The number of the volume for which `generation` stands. `None` if it is a segment.
+    #[must_use]
+    pub const fn number_of(generation: Generation) -> Option<u64> {
+        generation.get().checked_sub(VOLUME)
+    }
+
+    /// The mark of its first value.
+    #[must_use]
+    pub const fn mark(&self) -> Mark {
+        let position = Position { generation: Generation::new(VOLUME | self.number), offset: 0 };
+        Mark { slot: self.slot, index: self.first, position }
+    }
+
+    pub(super) fn encoded(&self) -> VolumeBytes {
+        let Self { number, slot, first, last, bytes, at_ms } = *self;
+        VolumeBytes { number, slot: slot.get(), first: first.get(), last: last.get(), bytes, at_ms }
+    }
+
+    pub(super) fn decoded(stored: &VolumeBytes) -> Self {
+        let VolumeBytes { number, slot, first, last, bytes, at_ms } = *stored;
+        let (slot, first, last) = (Slot::new(slot), Index::new(first), Index::new(last));
+        Self { number, slot, first, last, bytes, at_ms }
+    }
+}
+
+impl StoredEntry {
+    /// The entry with only the commands that have added values, and the index of the last value.
+    /// `None` if there is none.
+    #[must_use]
+    pub fn list_only(&self) -> Option<(Self, Index)> {
+        let (mut batch, mut count) = (BatchBuilder::default(), 0);
+        for (position, command) in (0_u32..).zip(self.batch.encoded()) {
+            let is_applied =
+                || !self.skipped.contains(&position) || planted(Bug::MoveRefusedValues);
+            if command.value_count() > 0 && is_applied() {
+                let values = command.value_count();
+                // Delivery has stopped at a command that cannot be decoded.
+                let Ok(command) = command.decode() else { break };
+                count += values;
+                batch.push(&command.to_bytes());
+            }
+        }
+        let last = self.first_index.plus(count).previous();
+        (!batch.is_empty())
+            .then(|| (Self { skipped: Vec::new(), batch: batch.finish(), ..*self }, last))
+    }
+}
+
+/// Writes the values of entries into new volumes. They count only when a start names them.
+#[derive(Debug)]
+pub struct Packer {
+    volume_bytes: usize,
+    next_number: u64,
+    written: Vec<Volume>,
+    /// The volume that is being filled, and its complete batches.
+    open: Option<Volume>,
+    bytes: Vec<u8>,
+    /// Its next batch, and roughly how long that is.
+    batch: Vec<Record>,
+    batch_bytes: usize,
+}
+
+impl Packer {
+    pub(super) fn new(next_number: u64, volume_bytes: u64) -> Self {
+        Self {
+            volume_bytes: usize::try_from(volume_bytes).unwrap_or(usize::MAX),
+            next_number,
+            written: Vec::new(),
+            open: None,
+            bytes: Vec::new(),
+            batch: Vec::new(),
+            batch_bytes: 0,
+        }
+    }
+
+    /// Adds the values of `entry`, if it has any.
+    ///
+    /// # Errors
+    /// When the disk returns an error.
+    pub fn add(&mut self, files: &mut impl Files, entry: &StoredEntry) -> Result<(), StorageError> {
+        let Some((entry, last)) = entry.list_only() else { return Ok(()) };
+        let StoredEntry { slot, first_index: first, at_ms, .. } = entry;
+        let new = Volume { number: self.next_number, slot, first, last, bytes: 0, at_ms };
+        self.open = Some(Volume { last, at_ms, ..self.open.unwrap_or(new) });
+        self.batch_bytes += entry.batch.len() + ENTRY_BYTES;
+        self.batch.push(entry.into_record());
+        if self.bytes.len() + self.batch_bytes >= self.volume_bytes {
+            self.end_volume(files)?;
+        } else if self.batch_bytes >= BATCH_BYTES {
+            self.end_batch();
+        }
+        Ok(())
+    }
+
+    /// Writes the last volume, and returns all of them.
+    ///
+    /// # Errors
+    /// When the disk returns an error.
+    pub fn finish(&mut self, files: &mut impl Files) -> Result<Vec<Volume>, StorageError> {
+        self.end_volume(files)?;
+        Ok(std::mem::take(&mut self.written))
+    }
+
+    fn end_batch(&mut self) {
+        if let Some(volume) = self.open.filter(|_| !self.batch.is_empty()) {
+            self.bytes.extend_from_slice(&batch_of(volume.mark().position.generation, &self.batch));
+            self.batch.clear();
+            self.batch_bytes = 0;
+        }
+    }
+
+    fn end_volume(&mut self, files: &mut impl Files) -> Result<(), StorageError> {
+        self.end_batch();
+        let Some(volume) = self.open.take() else { return Ok(()) };
+        files.write_volume(volume.number, &self.bytes)?;
+        let bytes = u64::try_from(self.bytes.len()).unwrap_or(u64::MAX);
+        self.written.push(Volume { bytes, ..volume });
+        self.bytes.clear();
+        self.next_number += 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! The part of the learner's task that continues after the snapshot of another learner.
+//!
+//! With many keys this takes a while, and the learner must not be used meanwhile. So the task
+//! refuses reads, which then go to other learners, and still answers health checks.
+
+use std::pin::pin;
+
+use tokio::sync::mpsc;
+use tracing::{info, warn};
+
+use super::log_writer::LogWrite;
+use super::read::Tail;
+use super::{Call, Task, TooManyReads};
+use crate::node::answer;
+use crate::node::inbox::Input;
+use crate::paxos::codec::snapshot::Snapshot;
+use crate::paxos::learner::{Arrived, LearnerStatus};
+use crate::paxos::message::ToLearner;
+
+type Inbox = mpsc::Receiver<Input<ToLearner, Call>>;
+
+impl Task {
+    /// Checks the snapshot that has arrived, drops the old state, and loads the new one. Returns
+    /// `None` if the node must stop.
+    pub(super) async fn install(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
+        let (Arrived { from, slot }, status) = (arrived, self.learner.status());
+        let learner = self.shared.name_of(from.node());
+        let check = self.log_writer.clone().ask(|reply| LogWrite::Check(slot, reply));
+        let Some(transfer) = self.meanwhile(check, status, inbox).await? else {
+            warn!(%slot, %learner, "the snapshot is damaged; fetching it again");
+            return Some(());
+        };
+        info!(%slot, %learner, "loading a snapshot; reads go to other learners meanwhile");
+        self.keys.send_replace(None);
+        let old_keys = self.learner.begin_install();
+        let unpack =
+            self.log_writer.clone().ask(|reply| LogWrite::Unpack(transfer, old_keys, reply));
+        let unpacked = self.meanwhile(unpack, status, inbox).await?;
+        self.learner.finish_install(self.shared.clock.now(), from, unpacked, &mut self.out);
+        self.perform().await;
+        // No entry can be written before the snapshot is.
+        let written = self.log_writer.clone().ask(LogWrite::Tell);
+        self.meanwhile(written, self.learner.status(), inbox).await?;
+        self.on_kept();
+        Some(())
+    }
+
+    /// The learner continues after `snapshot`.
+    pub(super) async fn restore(&mut self, snapshot: Snapshot) {
+        let (slot, index) = (snapshot.slot(), snapshot.index());
+        self.tail = Tail::after(index);
+        self.tail.set_gaps(snapshot.gaps());
+        self.on_kept();
+        info!(%slot, %index, oldest_index = %self.tail.oldest(), "continues after a snapshot");
+        self.checkpoints.count_from(slot);
+        self.log_writer.keep(LogWrite::Restore(snapshot)).await;
+        self.delivered.send_replace(index);
+        self.answer_delivered();
+    }
+
+    /// Waits for `work`, and empties the inbox meanwhile.
+    async fn meanwhile<T>(
+        &mut self,
+        work: impl Future<Output = Option<T>>,
+        status: LearnerStatus,
+        inbox: &mut Inbox,
+    ) -> Option<T> {
+        let (mut work, stopping) = (pin!(work), self.shared.stop.clone());
+        loop {
+            tokio::select! {
+                done = &mut work => return done,
+                () = stopping.cancelled() => return None,
+                // The learner asks again for what it misses.
+                input = inbox.recv() => if let Input::Call(call) = input? {
+                    self.on_call_meanwhile(call, status);
+                    self.send_pages();
+                },
+            }
+        }
+    }
+
+    fn on_call_meanwhile(&mut self, call: Call, status: LearnerStatus) {
+        match call {
+            Call::Status(reply) => answer(reply, LearnerStatus { is_far_behind: true, ..status }),
+            Call::Read(_, asker) => self.decline(asker),
+            Call::Ask(_, _, gateway, number) => {
+                self.decline(super::Asker::Gateway { gateway, number });
+            }
+            Call::LookUp(_, reply) => answer(reply, Err(TooManyReads)),
+            Call::Keys(_, reply) => answer(reply, Err(TooManyReads)),
+            Call::OpenChannel(reply) => answer(reply, None),
+            Call::Contents(reply) => answer(reply, None),
+            Call::Copy(reply) => answer(reply, None),
+            Call::Hint(_) => {}
+            Call::ToHub(..)
+            | Call::Find(..)
+            | Call::Search(..)
+            | Call::Entries(..)
+            | Call::Part(..)
+            | Call::Passed(_)
+            | Call::Start(_) => self.on_call(self.shared.clock.now(), call),
+        }
+    }
+}

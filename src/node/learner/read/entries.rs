@@ -1,0 +1,65 @@
+//! Reads the entries with some values of the list, for a backup.
+
+use super::{Missing, ValueSource, lacking};
+use crate::node::learner::{Call, LearnerHandle};
+use crate::paxos::log_file::StoredEntry;
+use crate::types::Index;
+
+/// Bytes of the log after which no more entries are read at once, if some have values.
+const READ_BYTES: usize = 4 << 20;
+
+impl LearnerHandle {
+    /// The next entries with values from `from` through `last`, without their other commands, and
+    /// the index of their last value. An entry must begin at `from`, and one must end at `last`.
+    /// `None` while the node stops.
+    pub(crate) async fn list_entries(
+        &self,
+        from: Index,
+        last: Index,
+    ) -> Option<Result<(Vec<StoredEntry>, Index), Missing>> {
+        loop {
+            let mut found = Found { entries: Vec::new(), last: from.previous() };
+            match self.ask(|reply| Call::Find(from, last.next(), reply)).await?.place {
+                ValueSource::Deleted(oldest) => {
+                    return Some(Err(Missing::Deleted { from, oldest }));
+                }
+                ValueSource::Memory(entries) => entries.iter().for_each(|entry| found.add(entry)),
+                ValueSource::Disk(mark, until) => {
+                    let read = self.on_disk(mark, move |learner| {
+                        let mut bytes = 0;
+                        learner.scan_values(mark, |entry| {
+                            found.add(&entry);
+                            bytes += if found.entries.is_empty() { 0 } else { entry.batch.len() };
+                            found.last.next() < until && bytes < READ_BYTES
+                        })?;
+                        if found.entries.is_empty() { Err(lacking(mark)) } else { Ok(found) }
+                    });
+                    found = match read.await? {
+                        Ok(Some(found)) => found,
+                        Ok(None) => continue,
+                        Err(error) => return Some(Err(Missing::Unreadable(error))),
+                    };
+                }
+            }
+            // Without progress nobody may ask for ever.
+            return (!found.entries.is_empty()).then_some(Ok((found.entries, found.last)));
+        }
+    }
+}
+
+/// Entries with values, and the index of the last value.
+struct Found {
+    entries: Vec<StoredEntry>,
+    last: Index,
+}
+
+impl Found {
+    fn add(&mut self, entry: &StoredEntry) {
+        if entry.first_index > self.last
+            && let Some((entry, last)) = entry.list_only()
+        {
+            self.entries.push(entry);
+            self.last = last;
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The file in which a learner keeps the snapshot of another one, until all of it has arrived.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::DiskError;
+use super::checkpoint::{SYNC_BYTES, remove};
+
+const NAME: &str = "incoming";
+
+/// The parts that have arrived. The file has no name, so it disappears with this value or with
+/// the process.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    file: File,
+    path: PathBuf,
+    bytes: u64,
+    unsynced: u64,
+}
+
+impl Incoming {
+    /// An empty file in the node's directory `dir`.
+    pub(crate) fn begin(dir: &Path) -> Result<Self, DiskError> {
+        let path = dir.join(NAME);
+        let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
+        let file = file.map_err(DiskError::writing("create", &path, 0))?;
+        remove(&path).map_err(DiskError::io("remove", &path))?;
+        Ok(Self { file, path, bytes: 0, unsynced: 0 })
+    }
+
+    /// Appends the next part.
+    pub(crate) fn add(&mut self, part: &[u8]) -> Result<(), DiskError> {
+        let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
+        let writing = |act| DiskError::writing(act, &self.path, length);
+        self.file.write_all_at(part, self.bytes).map_err(writing("write"))?;
+        self.bytes += length;
+        self.unsynced += length;
+        // The file need not be durable. But votes would wait if the kernel wrote it all at once.
+        if self.unsynced >= SYNC_BYTES {
+            self.unsynced = 0;
+            self.file.sync_data().map_err(writing("sync"))?;
+        }
+        Ok(())
+    }
+
+    /// Reads up to `length` bytes from `offset`, and fewer only at the end.
+    pub(crate) fn read(&self, offset: u64, length: usize) -> Result<Bytes, DiskError> {
+        let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; left.min(length)];
+        self.file.read_exact_at(&mut bytes, offset).map_err(DiskError::io("read", &self.path))?;
+        Ok(bytes.into())
+    }
+}

@@ -1,0 +1,103 @@
+//! The files of a learner with old values of the list, and the file that says where its log starts.
+//!
+//! `values/00000000000000000007.vol` is volume 7. `start` names the volumes that count.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::DiskError;
+use super::checkpoint::{replace, sync_directory};
+use super::segments::names;
+use crate::paxos::journal::Storage;
+use crate::paxos::log_file::{LogFile, LogStart};
+
+const DIRECTORY: &str = "values";
+const START: &str = "start";
+
+/// The file of a volume in the node's directory `dir`.
+pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
+    dir.join(DIRECTORY).join(name_of(number))
+}
+
+fn name_of(number: u64) -> String {
+    format!("{number:020}.vol")
+}
+
+pub(super) fn write_volume(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    let values = dir.join(DIRECTORY);
+    if !values.exists() {
+        fs::create_dir(&values).map_err(DiskError::io("create the directory", &values))?;
+        sync_directory(dir)?;
+    }
+    replace(&values, &name_of(number), &[bytes])
+}
+
+/// Deletes the other volumes, and those that were not written to their end.
+pub(super) fn keep_volumes(dir: &Path, numbers: &[u64]) -> Result<(), DiskError> {
+    let values = dir.join(DIRECTORY);
+    if !values.exists() {
+        return Ok(());
+    }
+    for name in names(&values)? {
+        let Some((digits, ending)) = name.split_once('.') else { continue };
+        let is_needless = |number| ending != "vol" || numbers.binary_search(&number).is_err();
+        if ending.starts_with("vol") && digits.parse().is_ok_and(is_needless) {
+            let path = values.join(name);
+            fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn write_start(dir: &Path, bytes: &[u8]) -> Result<(), DiskError> {
+    replace(dir, START, &[bytes])
+}
+
+/// Tells `log` which start, snapshots and volumes its directory `dir` has.
+pub(super) fn take_over<S: Storage>(dir: &Path, log: LogFile<S>) -> Result<LogFile<S>, DiskError> {
+    let cuts = super::Snapshots::of(dir).all()?;
+    let log = log.with_start(read_start(dir)?).with_snapshots(&cuts);
+    for volume in log.start().volumes.iter() {
+        let path = path_of(dir, volume.number);
+        let bytes = fs::metadata(&path).map_err(DiskError::io("inspect", &path))?.len();
+        if bytes != volume.bytes {
+            let reason = format!("it has {bytes} bytes instead of {}", volume.bytes);
+            return Err(DiskError::Damaged { path, reason });
+        }
+    }
+    Ok(log)
+}
+
+fn read_start(dir: &Path) -> Result<Option<LogStart>, DiskError> {
+    let path = dir.join(START);
+    let bytes = match fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(DiskError::io("read", &path)(error)),
+    };
+    let reason = "it is not as it was written".to_owned();
+    LogStart::decode(&bytes).map(Some).ok_or(DiskError::Damaged { path, reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_needless_volumes_are_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        keep_volumes(dir.path(), &[]).unwrap();
+        for number in 1..=3 {
+            write_volume(dir.path(), number, b"values").unwrap();
+        }
+        let values = dir.path().join(DIRECTORY);
+        for name in [format!("{}.tmp", name_of(2)), "notes.txt".to_owned()] {
+            fs::write(values.join(name), "").unwrap();
+        }
+        keep_volumes(dir.path(), &[2]).unwrap();
+        let mut left = names(&values).unwrap();
+        left.sort();
+        assert_eq!(left, [name_of(2), "notes.txt".to_owned()]);
+    }
+}

@@ -1,0 +1,143 @@
+//! Old writes of keys leave the disk and the backups, although the list has values.
+
+use std::fs;
+use std::path::Path;
+
+use hyper::Method;
+use paxosd::config::Config;
+use serde_json::{Value, json};
+use testkit::http::Caller;
+
+use super::backup::{done, paxosd};
+use super::segment::with_segments_of;
+use crate::Cluster;
+
+const LEARNERS: [&str; 2] = ["learner1", "learner2"];
+
+/// The first value of the key. It is overwritten at once.
+const SECRET: &str = "the first secret";
+
+fn small(config: &mut Config) {
+    with_segments_of(config, 128 << 10);
+    config.limits.value_bytes = 32 << 10;
+    config.limits.request_bytes = 48 << 10;
+    config.acceptor.promise_page_bytes = 48 << 10;
+    config.proposer.batch_bytes_max = 32 << 10;
+    config.learner.checkpoint_slots = 50;
+    config.keys.max_bytes = Some(1 << 20);
+}
+
+#[test]
+fn old_writes_of_keys_leave_the_disk_and_a_wiped_learner_still_gets_all_values() {
+    let mut cluster = Cluster::start_with(small);
+    cluster.wait_for_format();
+    let request = cluster.client(1).send("first").unwrap().json["request_id"].clone();
+    put(&cluster.client(1), SECRET);
+    let mut values = vec![json!("first")];
+    let has_secret = |cluster: &Cluster| contains(cluster.data_dir(), SECRET.as_bytes());
+    cluster.poll("the secret is on disk", || has_secret(&cluster).then_some(()));
+    // The learners delete what is 8 MiB old, at a cut that is made every 8 MiB.
+    for round in 0.. {
+        assert!(round < 30, "the learners keep the first secret");
+        values.extend(overwrite(&cluster, 5));
+        if !has_secret(&cluster) {
+            break;
+        }
+    }
+    assert_eq!(cluster.agreed_values(&LEARNERS), values);
+    assert_eq!(cluster.number("learner1", "oldest_index"), Some(1));
+    let outcome = cluster.client(1).get(&format!("/requests/{}", request.as_str().unwrap()));
+    assert_eq!(outcome.unwrap().json["index"], 1);
+
+    cluster.kill9("learner1");
+    cluster.start_node("learner1");
+    cluster.kill9("learner2");
+    cluster.wipe("learner2");
+    cluster.start_node("learner2");
+    cluster.wait_logged("learner2", "from a snapshot of learner1");
+    values.extend(overwrite(&cluster, 2));
+    assert_eq!(caught_up_values(&cluster), values);
+    cluster.kill9("learner2");
+    cluster.start_node("learner2");
+    assert_eq!(caught_up_values(&cluster), values);
+
+    // The backup has the values from the volumes and from the log.
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup");
+    let said = done(&paxosd(&cluster, "backup", &file, &["--name", "learner2"]));
+    assert!(said.contains(&format!("{0} values, from index 1 to {0}", values.len())), "{said}");
+
+    // A learner that lacks a volume does not begin to serve without those values.
+    cluster.kill9("learner2");
+    let volume = fs::read_dir(cluster.data_dir().join("learner2/values")).unwrap().next();
+    fs::write(volume.unwrap().unwrap().path(), "").unwrap();
+    cluster.start_node("learner2");
+    assert!(!cluster.wait_ended("learner2").success());
+    assert!(cluster.log("learner2").contains("it has 0 bytes instead of"));
+    drop(cluster);
+
+    let mut cluster = Cluster::prepare(small);
+    done(&paxosd(&cluster, "restore", &file, &["--name", "learner1"]));
+    cluster.start_all();
+    assert_eq!(caught_up_values(&cluster), values);
+}
+
+#[test]
+fn a_backup_has_nothing_that_was_overwritten_before_the_history() {
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    let values = overwrite(&cluster, 3);
+    let revision = put(&cluster.client(1), "short");
+    let compacted = cluster.client(1).post("/v3/kv/compaction", &json!({ "revision": revision }));
+    assert_eq!(compacted.unwrap().status, 200);
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup");
+    let said = done(&paxosd(&cluster, "backup", &file, &[]));
+    assert!(said.contains(&format!("{} values, from index 1", values.len())), "{said}");
+    // The history has at most the value that the last write has replaced.
+    let bytes = fs::metadata(&file).unwrap().len();
+    assert!(bytes < 35_000, "the backup has {bytes} bytes");
+}
+
+/// The values of both learners, once they have got equally far.
+fn caught_up_values(cluster: &Cluster) -> Vec<Value> {
+    cluster.poll("both learners have delivered the same values", || {
+        let [one, other] = LEARNERS.map(|learner| cluster.number(learner, "delivered_index"));
+        (one? == other?).then_some(())
+    });
+    cluster.agreed_values(&LEARNERS)
+}
+
+/// Writes a key ten times in each round, with 30 kB that cannot be compressed. Returns the values
+/// that it has sent after each round.
+fn overwrite(cluster: &Cluster, rounds: u64) -> Vec<Value> {
+    let text: String = (0..938).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
+    let client = cluster.client(1);
+    let round = |_| {
+        let revision = std::thread::scope(|scope| {
+            let puts = [(); 10].map(|()| scope.spawn(|| put(&client, &text)));
+            puts.map(|put| put.join().unwrap())[0]
+        });
+        let value = format!("after revision {revision}");
+        assert_eq!(client.send(&value).unwrap().status, 200);
+        json!(value)
+    };
+    (0..rounds).map(round).collect()
+}
+
+/// Returns the revision.
+fn put(client: &Caller, value: &str) -> u64 {
+    let answer = client.call(Method::PUT, "/keys/secret", &[], value).unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.json);
+    answer.json["revision"].as_u64().unwrap()
+}
+
+/// Whether a file of a learner in `data` has `text` near its beginning.
+fn contains(data: &Path, text: &[u8]) -> bool {
+    let folders = LEARNERS.iter().flat_map(|learner| {
+        ["", "segments", "snapshots", "values"].map(|folder| data.join(learner).join(folder))
+    });
+    let files = folders.filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();
+    let mut contents = files.filter_map(|file| fs::read(file.path()).ok());
+    contents.any(|bytes| bytes.windows(text.len()).take(8192).any(|window| window == text))
+}
