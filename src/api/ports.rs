@@ -18,7 +18,7 @@ use super::services::Services;
 use super::{App, elsewhere, etcd, files, revocation};
 use crate::etcd::route_of;
 use crate::http;
-use crate::http::access::Admission;
+use crate::http::access::{Admission, Denial};
 use crate::http::body::{pretty, within_budget};
 use crate::http::{
     Address, BindError, Body, Caller, Guard, Needs, OfCluster, Problem, Query, Router,
@@ -165,8 +165,8 @@ impl Service for PortService {
                             }
                         }
                     }
-                    Err(problem) if is_etcd => Ok(etcd::refused(request.headers(), &problem)),
-                    Err(problem) => Err(problem),
+                    Err(denial) if is_etcd => Ok(etcd::refused(request.headers(), &denial)),
+                    Err(denial) => Err(denial.into()),
                 };
                 (endpoint.label(), answer)
             }
@@ -195,12 +195,12 @@ impl PortService {
         guard: &Guard,
         needs: Needs,
         request: &Request<Incoming>,
-    ) -> Result<Admission, Problem> {
+    ) -> Result<Admission, Denial> {
         let admitted = guard.authorize(needs, request);
-        if let Err(problem) = &admitted
+        if let Err(denial) = &admitted
             && needs == Needs::Node
         {
-            self.tell_refused(request, problem);
+            self.tell_refused(request, &denial.clone().into());
         }
         let admission = admitted?;
         if needs == ADMINISTER {

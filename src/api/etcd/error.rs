@@ -6,6 +6,7 @@ use hyper::{Response, StatusCode};
 use super::format::Format;
 use crate::api::revocation::REVOKED;
 use crate::etcd::{Code, Error};
+use crate::http::access::Denial;
 use crate::http::{Body, Problem};
 use crate::node::client::{CallError, Rejection};
 
@@ -50,21 +51,23 @@ pub(super) fn too_many_requests() -> Error {
 }
 
 /// The answer to a call that was refused before anybody looked at its message.
-pub(in crate::api) fn refused(headers: &HeaderMap, problem: &Problem) -> Response<Body> {
-    let error = match error_of(problem) {
+pub(in crate::api) fn refused(headers: &HeaderMap, denial: &Denial) -> Response<Body> {
+    let error = match denial {
         // As in etcd, for a common name that is no user.
-        _ if problem.error() == "Unknown certificate" => Error::permission_denied(),
-        // Clients log in then.
-        Error { code: Code::Unauthenticated, .. } if !headers.contains_key(AUTHORIZATION) => {
-            Error::invalid("etcdserver: user name is empty")
-        }
+        Denial::UnknownCertificate(_) => Error::permission_denied(),
         // No token would help, so etcd's text would mislead.
-        Error { code, .. } if problem.error() == "TLS required" => Error::new(
-            code,
+        Denial::NoTls => Error::new(
+            Code::PermissionDenied,
             "TLS required: this node takes encrypted calls only; give your client the certificate \
              of the CA",
         ),
-        error => error,
+        Denial::Other(problem) => match error_of(problem) {
+            // Clients log in then.
+            Error { code: Code::Unauthenticated, .. } if !headers.contains_key(AUTHORIZATION) => {
+                Error::invalid("etcdserver: user name is empty")
+            }
+            error => error,
+        },
     };
     Format::of(headers).refuse(&error)
 }

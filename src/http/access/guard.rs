@@ -8,7 +8,7 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Method, Request};
 
 use super::tokens::Account;
-use super::{Caller, Hash, Needs, NodeKeys, Right, Tokens, hash};
+use super::{Caller, Denial, Hash, Needs, NodeKeys, Right, Tokens, hash};
 use crate::http::problem::Problem;
 use crate::http::tls::{Certificate, Issuers, ListedNode, OpenedPlain, Secured};
 use crate::kv::{OutOfScope, Scope};
@@ -85,7 +85,7 @@ impl Guard {
     /// # Errors
     /// As [`Self::authorize`].
     pub fn admit<B>(&self, needs: Needs, request: &Request<B>) -> Result<Caller, Problem> {
-        self.authorize(needs, request).map(|admission| admission.caller)
+        Ok(self.authorize(needs, request)?.caller)
     }
 
     /// Lets `request` in, if its caller may do what `needs` stands for.
@@ -93,14 +93,12 @@ impl Guard {
     /// # Errors
     /// 401 if the caller shows no valid token or certificate, 403 if the caller may not do this, or
     /// if the call must be encrypted.
-    pub fn authorize<B>(&self, needs: Needs, request: &Request<B>) -> Result<Admission, Problem> {
+    pub fn authorize<B>(&self, needs: Needs, request: &Request<B>) -> Result<Admission, Denial> {
         let secured = request.extensions().get::<Secured>();
         let is_late =
             || needs != Needs::Node && request.extensions().get::<OpenedPlain>().is_some();
         if self.needs_tls && needs != Needs::Nothing && secured.is_none() && !is_late() {
-            return Err(Problem::forbidden("TLS required")
-                .detail("this node takes encrypted calls only")
-                .hint("write https:// in front of its address"));
+            return Err(Denial::NoTls);
         }
         if needs.is_open() {
             return Ok(Identity::Anybody.admission(needs, Proof::default()));
@@ -113,7 +111,7 @@ impl Guard {
                     "only nodes make this call, and they show their certificate; this caller has \
                      {shown}"
                 ))
-                .hint("a node's certificate has its name, its host, localhost and 127.0.0.1"));
+                .hint("a node's certificate has its name, its host, localhost and 127.0.0.1").into());
         }
         let identity = self.identify(&proof)?;
         let is_sent_unasked = match identity {
@@ -123,7 +121,7 @@ impl Guard {
         };
         if is_sent_unasked && is_from_elsewhere(request.method(), request.headers()) {
             return Err(Problem::forbidden("Another website")
-                .detail("a page of another website sent this request"));
+                .detail("a page of another website sent this request").into());
         }
         identity.check(needs)?;
         let admission = identity.admission(needs, Proof::default());
@@ -148,7 +146,7 @@ impl Guard {
     }
 
     /// A token wins over a caller's certificate, as in etcd.
-    fn identify<'a>(&'a self, proof: &'a Proof) -> Result<Identity<'a>, Problem> {
+    fn identify<'a>(&'a self, proof: &'a Proof) -> Result<Identity<'a>, Denial> {
         if self.is_node(proof) {
             return Ok(Identity::Node);
         }
@@ -162,22 +160,17 @@ impl Guard {
             // Before there is a file, callers may send their future tokens.
             if self.tokens.is_some() {
                 return Err(Problem::unauthorized("Unknown token")
-                    .detail("no token of this cluster is like this one"));
+                    .detail("no token of this cluster is like this one").into());
             }
         }
         let is_vouched = |it: &&Certificate| self.issuers.as_ref().is_some_and(|ca| ca.issued(it));
         let Some(certificate) = proof.certificate.as_deref().filter(is_vouched) else {
-            return Err(self.unidentified(proof));
+            return Err(self.unidentified(proof).into());
         };
         let name = certificate.common_name();
         let Some(tokens) = &self.tokens else { return Ok(Identity::Vouched(name)) };
-        tokens.of_certificate(name).map(Identity::Certificate).ok_or_else(|| {
-            Problem::unauthorized("Unknown certificate")
-                .detail(format!("the file of tokens has no entry with the common name `{name}`"))
-                .hint(
-                    "send a token, or add an entry with the option --common-name of `paxosd token`",
-                )
-        })
+        let account = tokens.of_certificate(name);
+        account.map(Identity::Certificate).ok_or_else(|| Denial::UnknownCertificate(name.clone()))
     }
 
     fn is_node(&self, proof: &Proof) -> bool {

@@ -4,6 +4,7 @@
 //! of them have, or a node's certificate. `tokens` reads the file with the rights of the callers,
 //! and `guard` decides about each call.
 
+mod denial;
 mod guard;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
 
+pub use self::denial::Denial;
 pub use self::guard::{Admission, Guard, out_of_scope};
 pub use self::tokens::{Entry, Tokens, is_name};
 
