@@ -148,9 +148,10 @@ async fn call(
 
 /// Finds out within `left` whether a node answers and reaches a quorum. It changes nothing.
 ///
-/// A refusal counts as a yes: the token may lack the right to read, and a proposer has no keys.
+/// It asks for a lease, because a caller with prefixes may do that too. A refusal counts as a yes:
+/// the lease need not exist, the token may lack the right to read, and a proposer has no leases.
 async fn probe(client: &HttpClient, endpoint: &Endpoint, left: Duration) -> Attempt<()> {
-    let path = with_timeout("/keys?values=false&limit=1", left);
+    let path = with_timeout("/leases/1", left);
     Ok(match call(client, endpoint, &path, Request::default(), left + MARGIN).await? {
         Err(reply) if reply.status.is_server_error() => Err(reply),
         Ok(_) | Err(_) => Ok(()),

@@ -86,6 +86,18 @@ fn a_prefix_holds_on_every_way_to_a_key() {
     }
 }
 
+/// A refused probe would not show whether the node reaches a quorum.
+#[test]
+fn the_probe_before_a_write_is_allowed_to_a_caller_with_prefixes() {
+    let cluster = cluster_of(&[TEAM_A]);
+    let port = cluster.node("client1").api_port;
+    let line = format!("keys put a/1 x --url 127.0.0.1:{port} --url localhost:{port}");
+    let done = paxosd(&cluster, &line, &[("PAXOSD_TOKEN", "a")]);
+    assert!(done.status.success(), "{done:?}");
+    let metrics = ask(port, TOKEN, "GET /metrics", &Value::Null).body;
+    assert!(metrics.contains(r#"="404""#) && !metrics.contains(r#"="403""#), "{metrics}");
+}
+
 #[test]
 fn a_lease_with_keys_of_another_team_cannot_be_used_or_seen() {
     let cluster = cluster_of(&[TEAM_A, TEAM_B]);
