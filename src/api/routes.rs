@@ -2,6 +2,7 @@
 
 use hyper::Method;
 
+use super::kv::Overview;
 use crate::etcd::Rpc;
 use crate::http::routes::RouteError;
 use crate::http::{Needs, Right, Router, duplex, link};
@@ -53,6 +54,10 @@ pub(super) enum Endpoint {
     DeleteKey,
     Txn,
     RaiseRevision,
+    Compact,
+    Overview(Overview),
+    ReadOverview(Overview),
+    Caller,
     KeyEvents,
     Leases,
     Lease,
@@ -128,6 +133,9 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/backup", READ, Endpoint::Backup),
             (Method::GET, "/keys", READ_KEYS, Endpoint::Keys),
             (Method::GET, "/keys/{*key}", READ_KEYS, Endpoint::Key),
+            (Method::GET, "/store", READ_KEYS, Endpoint::Overview(Overview::Size)),
+            (Method::GET, "/store/leases", READ_KEYS, Endpoint::Overview(Overview::Leases)),
+            (Method::GET, "/store/locks", READ_KEYS, Endpoint::Overview(Overview::Locks)),
             (Method::POST, "/keys", Needs::Node, Endpoint::LookUpKeys),
             (Method::POST, "/ranges", Needs::Node, Endpoint::ScanRange),
             (Method::POST, "/answers", Needs::Node, Endpoint::RecallAnswer),
@@ -147,6 +155,11 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::DELETE, "/keys/{*key}", WRITE_KEYS, Endpoint::DeleteKey),
             (Method::POST, "/txn", READ_AND_WRITE, Endpoint::Txn),
             (Method::POST, "/revision", WRITE, Endpoint::RaiseRevision),
+            (Method::POST, "/compact", WRITE, Endpoint::Compact),
+            (Method::GET, "/store", READ_KEYS, Endpoint::ReadOverview(Overview::Size)),
+            (Method::GET, "/store/leases", READ_KEYS, Endpoint::ReadOverview(Overview::Leases)),
+            (Method::GET, "/store/locks", READ_KEYS, Endpoint::ReadOverview(Overview::Locks)),
+            (Method::GET, "/caller", READ_OR_WRITE, Endpoint::Caller),
             (Method::GET, "/watch/keys", READ_KEYS, Endpoint::KeyEvents),
             (Method::GET, "/leases", READ, Endpoint::Leases),
             (Method::POST, "/leases", WRITE_KEYS, Endpoint::GrantLease),
@@ -213,6 +226,9 @@ impl Endpoint {
             | Self::DeleteKey => "/keys",
             Self::Txn => "/txn",
             Self::RaiseRevision => "/revision",
+            Self::Compact => "/compact",
+            Self::Overview(_) | Self::ReadOverview(_) => "/store",
+            Self::Caller => "/caller",
             Self::WatchKeys | Self::KeyEvents => "/watch/keys",
             Self::Leases
             | Self::Lease
@@ -340,6 +356,11 @@ mod tests {
         ("POST /saved-keys", "node"),
         ("POST /txn", "read+write prefix"),
         ("POST /revision", "write"),
+        ("POST /compact", "write"),
+        ("GET /store", "read prefix"),
+        ("GET /store/leases", "read prefix"),
+        ("GET /store/locks", "read prefix"),
+        ("GET /caller", "read write prefix"),
         ("GET /watch/keys", "read prefix"),
         ("GET /leases", "read"),
         ("POST /leases", "write prefix"),

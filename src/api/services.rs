@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 
 use super::admin::{AdminService, LiveCluster, MembersService};
 use super::etcd::EtcdService;
-use super::kv::{KvService, StoreService};
+use super::kv::{KvService, StoreService, caller};
 use super::list::{ListService, ValuesService};
 use super::manual::BallotService;
 use super::response::HttpResult;
@@ -163,6 +163,14 @@ impl Services {
             }
             Endpoint::Txn => Box::pin(of(self.kv.as_ref()).txn(scope, request)),
             Endpoint::RaiseRevision => Box::pin(of(self.kv.as_ref()).raise_revision(request)),
+            Endpoint::Compact => Box::pin(of(self.kv.as_ref()).compact(request)),
+            Endpoint::Overview(it) => {
+                Box::pin(of(self.store.as_ref()).overview(it, scope, request))
+            }
+            Endpoint::ReadOverview(it) => {
+                Box::pin(of(self.kv.as_ref()).overview(it, scope, request))
+            }
+            Endpoint::Caller => Box::pin(ready(Ok(caller(admission)))),
             Endpoint::KeyEvents => {
                 Box::pin(async move { of(self.kv.as_ref()).key_events(scope, &request).await })
             }

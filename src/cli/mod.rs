@@ -4,8 +4,8 @@
 //! - `exit`: the exit codes, and errors with their hints. `output`: everything that is printed.
 //! - `endpoint`: finds the nodes to ask. `ask`: asks one after another. `survey`: finds out how all
 //!   nodes are.
-//! - `daemon`, `dev`, `send`, `read`, `keys`, `lock`, `logs`, `get`, `status`, `why`, `members`,
-//!   `health`, `backup`, `restore`, `recover`, `bench`, `check`: one verb each.
+//! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
+//!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `bench`, `check`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates.
 //! - `manual`: completions and manual pages, for packages.
@@ -23,7 +23,9 @@ mod exit;
 mod get;
 mod health;
 mod keys;
+mod leases;
 mod lock;
+mod locks;
 mod logs;
 pub mod manual;
 mod members;
@@ -94,6 +96,8 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Read(args) => wait_for(read::read(args, env)),
         Verb::Keys(args) => wait_for(keys::keys(args, env)),
         Verb::Lock(args) => wait_for(lock::lock(args, env)),
+        Verb::Leases(args) => wait_for(leases::leases(args, env)),
+        Verb::Locks(args) => wait_for(locks::locks(&args, env)),
         Verb::Under(args) => lock::under(&args),
         Verb::Logs(args) => wait_for(logs::logs(args, env)),
         Verb::Get(args) => wait_for(get::get(args, env)),

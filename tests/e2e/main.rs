@@ -22,6 +22,7 @@ mod etcd;
 mod failover;
 mod from_etcd;
 mod kv;
+mod kv_commands;
 mod leases;
 mod lines;
 mod locks;

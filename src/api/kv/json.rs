@@ -72,6 +72,14 @@ pub(in crate::api) fn name(key: &[u8]) -> Value {
     body.into()
 }
 
+/// `object` with one more field: `name` if `bytes` are text, else `name` with `_base64`.
+pub(super) fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
+    if let Value::Object(fields) = &mut object {
+        put_bytes(fields, name, bytes);
+    }
+    object
+}
+
 fn put_bytes(body: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => body.insert(name.to_owned(), text.into()),

@@ -1,11 +1,14 @@
 //! Keys, transactions, leases and watches over HTTP. Client nodes take the calls, and learners
 //! serve the reads.
 
+mod caller;
+mod compaction;
 mod event_text;
 mod events;
 mod json;
 mod leases;
 mod lookups;
+mod overview;
 mod reads;
 mod released_watch;
 mod revision;
@@ -16,6 +19,8 @@ mod writes;
 
 use std::sync::Arc;
 
+pub(super) use self::caller::caller;
+pub(super) use self::overview::Overview;
 use crate::http::Problem;
 use crate::http::access::out_of_scope;
 use crate::kv::{OutOfScope, Scope};

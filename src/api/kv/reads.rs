@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::{Request, Response, Uri};
 
 use super::KvService;
 use super::json::{check_read, key_in, one, range_of};
@@ -24,11 +24,17 @@ impl KvService {
         check_read(scope, request.uri())?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
-        let use_http = match self.read_over_link(key_in(request.uri()), query, timeout).await {
-            Ok(response) => return Ok(response),
-            Err(use_http) => use_http,
-        };
-        let path = request.uri().path_and_query().map_or("/keys", |path| path.as_str());
+        match self.read_over_link(key_in(request.uri()), query, timeout).await {
+            Ok(response) => Ok(response),
+            Err(use_http) => self.forward(use_http, request.uri()).await,
+        }
+    }
+
+    /// Lets a learner answer a `GET` of `uri`. It does so with the rights of this node.
+    pub(super) async fn forward(&self, use_http: UseHttp, uri: &Uri) -> HttpResult {
+        let query = Query::of(uri);
+        let timeout = timeout_of(&self.shared, query)?;
+        let path = uri.path_and_query().map_or("/keys", |path| path.as_str());
         let is_linearizable = is_linearizable(query).unwrap_or(false);
         let forwarded = self.learners.forward(use_http, path, is_linearizable, timeout);
         let (learner, response) = Box::pin(forwarded).await?;

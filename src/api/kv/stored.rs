@@ -4,15 +4,16 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use serde_json::{Value, json};
 
-use super::json::{check_read, decoded, key_in, list, one, range_of};
+use super::json::{check_read, decoded, describe, key_in, list, one, range_of, with_bytes};
 use super::{StoreService, allowed};
 use crate::api::problem::refused;
 use crate::api::request::{is_linearizable, timeout_of};
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
-use crate::kv::{Entry, KeyRange, Refusal, Scope, Store};
+use crate::kv::{Child, Entry, KeyRange, Refusal, Scope, Store};
 use crate::types::Revision;
 
 /// Keys of one answer, unless asked for fewer or more.
@@ -45,20 +46,24 @@ impl StoreService {
     ) -> HttpResult {
         let query = Query::of(request.uri());
         let with_values = query.flag("values", true)?;
-        let limit = query.parse("limit")?.unwrap_or(KEYS_DEFAULT);
-        if !(1..=KEYS_MAX).contains(&limit) {
-            return Err(Problem::bad_request("Bad query")
-                .detail(format!("limit={limit} is not in 1 to {KEYS_MAX}")));
-        }
+        let with_folders = query.flag("folders", false)?;
+        let limit = limit_of(query)?;
         let option = |name| decoded(query.get(name).unwrap_or_default());
-        let keys = following(&option("after"), option("prefix"));
-        allowed(scope, |it| it.check_read(&KeyRange::prefix(option("prefix"))))?;
+        let (prefix, after) = (option("prefix"), option("after"));
+        allowed(scope, |it| it.check_read(&KeyRange::prefix(prefix.clone())))?;
         let at = query.parse("revision")?.map(Revision::new);
         let store = self.store(query).await?;
         let read = move || {
-            let (entries, has_more) = page(store.entries(&keys, at)?, limit, with_values);
-            let facts = (has_more, at.unwrap_or(store.revision()));
-            Ok::<_, Refusal>(json_answer(StatusCode::OK, &list(&entries, with_values, facts)))
+            let revision = at.unwrap_or(store.revision());
+            let body = if with_folders {
+                folder(store.children(prefix, &after, at)?, limit, with_values, revision)
+            } else {
+                let keys = following(&after, prefix);
+                let bytes = |entry: &&Entry| bytes_of(entry, with_values);
+                let (entries, has_more) = page(store.entries(&keys, at)?, limit, bytes);
+                list(&entries, with_values, (has_more, revision))
+            };
+            Ok::<_, Refusal>(json_answer(StatusCode::OK, &body))
         };
         self.read_blocking(query, read).await?.map_err(refused)
     }
@@ -78,30 +83,59 @@ impl StoreService {
     }
 }
 
-/// The keys with `prefix` that come after the key `after`. If that is empty, all of them.
-fn following(after: &[u8], prefix: Bytes) -> KeyRange {
-    let next = Bytes::from([after, &[0]].concat());
-    match KeyRange::prefix(prefix) {
-        KeyRange::Between(first, end) => KeyRange::Between(first.max(next), end),
-        KeyRange::One(first) | KeyRange::From(first) => KeyRange::From(first.max(next)),
+/// The most items that the caller wants in one answer.
+pub(super) fn limit_of(query: Query<'_>) -> Result<usize, Problem> {
+    let limit = query.parse("limit")?.unwrap_or(KEYS_DEFAULT);
+    if !(1..=KEYS_MAX).contains(&limit) {
+        return Err(Problem::bad_request("Bad query")
+            .detail(format!("limit={limit} is not in 1 to {KEYS_MAX}")));
     }
+    Ok(limit)
 }
 
-/// The first of `entries` that fit into one answer, and whether there are more.
-fn page<'a>(
-    entries: impl Iterator<Item = &'a Entry>,
+/// The keys with `prefix` that come after the key `after`. If that is empty, all of them.
+fn following(after: &[u8], prefix: Bytes) -> KeyRange {
+    KeyRange::prefix(prefix).not_before([after, &[0]].concat().into())
+}
+
+/// An answer with the first `children`. A folder looks like a key with `"folder": true`.
+fn folder(
+    children: impl Iterator<Item = Child>,
     limit: usize,
     with_values: bool,
-) -> (Vec<&'a Entry>, bool) {
+    revision: Revision,
+) -> Value {
+    let (children, has_more) = page(children, limit, |child| match child {
+        Child::Key(entry) => bytes_of(entry, with_values),
+        Child::Folder(folder) => folder.len(),
+    });
+    let keys = children.iter().map(|child| match child {
+        Child::Key(entry) => describe(entry, with_values),
+        Child::Folder(folder) => with_bytes(json!({ "folder": true }), "key", folder),
+    });
+    json!({ "revision": revision.get(), "has_more": has_more, "keys": keys.collect::<Value>() })
+}
+
+/// The first of `items` that fit into one answer, and whether there are more.
+pub(super) fn page<T>(
+    items: impl Iterator<Item = T>,
+    limit: usize,
+    bytes_of: impl Fn(&T) -> usize,
+) -> (Vec<T>, bool) {
     let (mut page, mut bytes) = (Vec::new(), 0);
-    for entry in entries {
-        bytes += entry.bytes() - if with_values { 0 } else { entry.value().len() };
+    for item in items {
+        bytes += bytes_of(&item);
         if page.len() == limit || bytes > PAGE_BYTES && !page.is_empty() {
             return (page, true);
         }
-        page.push(entry);
+        page.push(item);
     }
     (page, false)
+}
+
+/// About how many bytes a key takes in an answer.
+pub(super) fn bytes_of(entry: &Entry, with_value: bool) -> usize {
+    entry.bytes() - if with_value { 0 } else { entry.value().len() }
 }
 
 #[cfg(test)]
@@ -123,7 +157,7 @@ mod tests {
     fn read(store: &Store, keys: &KeyRange, limit: usize, values: bool) -> (String, bool, usize) {
         let mut seen = 0;
         let entries = store.entries(keys, None).unwrap().inspect(|_| seen += 1);
-        let (entries, has_more) = page(entries, limit, values);
+        let (entries, has_more) = page(entries, limit, |entry| bytes_of(entry, values));
         let names = entries.iter().map(|entry| entry.key().as_bytes()).collect::<Vec<_>>();
         (String::from_utf8(names.concat()).unwrap(), has_more, seen)
     }

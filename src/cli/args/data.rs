@@ -1,10 +1,9 @@
-//! The options of the verbs that write and read: `send`, `read` and `keys`.
+//! The options of the verbs that write and read: `send` and `read`.
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
 
-use super::ImportArgs;
 use crate::cli::endpoint::Endpoint;
 
 /// The nodes to ask: options that `send`, `read`, `keys` and `bench` share.
@@ -45,79 +44,6 @@ pub enum Format {
     Text,
     /// The JSON that the node sent, errors too.
     Json,
-}
-
-/// What to do with keys.
-#[derive(Debug, Args)]
-pub struct KeysArgs {
-    /// What to do.
-    #[command(subcommand)]
-    pub order: KeysOrder,
-}
-
-/// What to do with keys.
-#[derive(Debug, Subcommand)]
-pub enum KeysOrder {
-    /// Write a key.
-    Put {
-        /// The key. It may contain slashes.
-        key: String,
-        /// The value, stored as it is. `-` reads it from standard input.
-        #[arg(allow_negative_numbers = true)]
-        value: String,
-        /// The nodes to ask.
-        #[command(flatten)]
-        gateways: GatewayArgs,
-    },
-    /// Print the value of a key.
-    Get {
-        /// The key.
-        key: String,
-        /// Print what one learner has; new changes may be missing.
-        ///
-        /// The learner does not ask the acceptors, so this works without a quorum.
-        #[arg(long)]
-        stale: bool,
-        /// The nodes to ask.
-        #[command(flatten)]
-        gateways: GatewayArgs,
-    },
-    /// Print the keys, in order.
-    List {
-        /// Only keys that begin like this.
-        #[arg(default_value = "")]
-        prefix: String,
-        /// How many keys to print at most.
-        #[arg(long, value_name = "N", default_value_t = 1000)]
-        limit: u64,
-        /// Print what one learner has; new changes may be missing.
-        ///
-        /// The learner does not ask the acceptors, so this works without a quorum.
-        #[arg(long)]
-        stale: bool,
-        /// The nodes to ask.
-        #[command(flatten)]
-        gateways: GatewayArgs,
-    },
-    /// Print changes of keys as they happen, until Ctrl-C.
-    Watch {
-        /// Only keys that begin like this.
-        #[arg(default_value = "")]
-        prefix: String,
-        /// The nodes to ask.
-        #[command(flatten)]
-        gateways: GatewayArgs,
-    },
-    /// Delete a key.
-    Delete {
-        /// The key.
-        key: String,
-        /// The nodes to ask.
-        #[command(flatten)]
-        gateways: GatewayArgs,
-    },
-    /// Copy the keys of an etcd, out of a file of `etcdctl snapshot save`.
-    Import(ImportArgs),
 }
 
 /// What to write.

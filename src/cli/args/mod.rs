@@ -1,10 +1,19 @@
 //! Defines the command line: every verb with its examples, and the exit codes.
 
+/// The section with examples in the help of a verb. It is a macro because `concat!` takes only
+/// literals.
+macro_rules! example {
+    ($($line:literal)+) => {
+        concat!("Example:", $("\n  ", $line,)+)
+    };
+}
+
 mod backup;
 mod cluster;
 mod credentials;
 mod daemon;
 mod data;
+mod keys;
 
 use std::ffi::OsString;
 
@@ -15,6 +24,7 @@ pub use self::cluster::*;
 pub use self::credentials::*;
 pub use self::daemon::*;
 pub use self::data::*;
+pub use self::keys::*;
 pub use super::bench::args::{Api, BenchArgs, Work};
 pub use super::lock::{LockArgs, UnderArgs};
 use super::manual::{CompletionsArgs, ManArgs};
@@ -30,14 +40,6 @@ Exit codes:
   4  refused by a node (any other 4xx), or a port or a directory is in use
   5  unknown: the value may have been written (504, or the connection broke).
      It is safe to send it again with the same --key.";
-
-/// The section with examples in the help of a verb. It is a macro because `concat!` takes only
-/// literals.
-macro_rules! example {
-    ($($line:literal)+) => {
-        concat!("Example:", $("\n  ", $line,)+)
-    };
-}
 
 /// What `--version` prints. It says so if `scripts/optimize.sh` has built the program.
 const VERSION: &str = if cfg!(profiled) {
@@ -137,6 +139,14 @@ pub enum Verb {
         "paxosd keys delete config/greeting"
     ))]
     Keys(KeysArgs),
+    /// Grant, list, renew and revoke leases, which let keys expire.
+    #[command(after_help = example!(
+        "paxosd leases grant 30                       # prints an id, such as 4711"
+        "paxosd keys put workers/a up --lease 4711"
+        "paxosd leases list"
+        "paxosd leases revoke 4711                    # deletes workers/a"
+    ))]
+    Leases(LeasesArgs),
     /// Run a command while holding a lock of the cluster.
     ///
     /// At any time, only one command runs under a lock, on all machines together. If the cluster
@@ -147,6 +157,12 @@ pub enum Verb {
         "paxosd lock deploy --wait 0 -- ./deploy.sh   # not if another one runs"
     ))]
     Lock(LockArgs),
+    /// List the locks and elections, with their holders and waiters.
+    #[command(after_help = example!(
+        "paxosd locks"
+        "paxosd locks team-a/ --output json"
+    ))]
+    Locks(OverviewArgs),
     /// Show what the nodes did: elections, votes, values.
     #[command(after_help = example!(
         "paxosd logs                              # the newest events of all nodes"

@@ -43,9 +43,10 @@ pub(super) fn for_any_command(hint: &str, endpoint: &Endpoint) -> Option<String>
     if options_in(hint).next().is_some() {
         return None;
     }
+    let hint = hint.replace("POST /leases", "`paxosd leases grant 30`");
     Some(match &endpoint.name {
         Some(name) => hint.replace("GET /", &format!("paxosd get {name} /")),
-        None => hint.to_owned(),
+        None => hint,
     })
 }
 

@@ -1,8 +1,10 @@
-//! `paxosd keys`: writes, prints, lists, deletes, watches and imports keys.
+//! `paxosd keys`: writes, prints, lists, deletes, watches, compacts and imports keys.
 
+pub(super) mod change;
 mod import;
 pub(super) mod watch;
 
+use std::fmt::Display;
 use std::io::{self, Read};
 
 use base64::Engine as _;
@@ -12,8 +14,9 @@ use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde::Deserialize;
 
-use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysOrder};
-use crate::cli::ask::{Effect, Failover, hints};
+use self::change::Change;
+use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysOrder, OverviewArgs};
+use crate::cli::ask::{Failover, hints};
 use crate::cli::endpoint::Call;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
@@ -62,23 +65,35 @@ struct KeysPage {
     has_more: bool,
 }
 
-#[derive(Deserialize)]
-struct Changed {
-    revision: u64,
+/// Which keys `keys list` prints, and how.
+struct Listing {
+    prefix: String,
+    with_values: bool,
+    revision: Option<u64>,
 }
 
 /// Does what `args` say.
 pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
-        KeysOrder::Put { key, value, gateways } => {
+        KeysOrder::Put { key, value, if_absent, if_revision, lease, gateways } => {
             let value = if value == "-" { standard_input()? } else { value.into_bytes().into() };
-            change(&gateways, Method::PUT, &key, value, env).await
+            let path = with_option(path(&key), "lease", lease);
+            let change = Change::new(Method::PUT, path, value).only_if(if_absent, if_revision);
+            change.apply_to_key(&gateways, env).await
         }
-        KeysOrder::Delete { key, gateways } => {
-            change(&gateways, Method::DELETE, &key, Bytes::new(), env).await
+        KeysOrder::Delete { key, prefix: true, gateways, .. } => {
+            change::delete_prefix(&key, &gateways, env).await
         }
-        KeysOrder::Get { key, stale, gateways } => {
-            let reply = look_up(&mut nodes(&gateways, env).await?, &path(&key), stale).await;
+        KeysOrder::Delete { key, prefix: false, if_revision, gateways } => {
+            let change = Change::new(Method::DELETE, path(&key), Bytes::new());
+            change.only_if(false, if_revision).apply_to_key(&gateways, env).await
+        }
+        KeysOrder::Compact { revision, gateways } => {
+            change::compact(revision, &gateways, env).await
+        }
+        KeysOrder::Get { key, revision, stale, gateways } => {
+            let path = with_option(path(&key), "revision", revision);
+            let reply = look_up(&mut nodes(&gateways, env).await?, &path, stale).await;
             if gateways.output == Format::Json {
                 return output::raw(reply);
             }
@@ -89,14 +104,17 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             }
             output::data(&value)
         }
-        KeysOrder::List { prefix, limit, stale, gateways } => {
+        KeysOrder::List { prefix, limit, values, revision, stale, gateways } => {
             let mut nodes = nodes(&gateways, env).await?;
+            let listing = Listing { prefix, with_values: values, revision };
             if gateways.output == Format::Json {
-                return output::raw(look_up(&mut nodes, &page(&prefix, b"", limit), stale).await);
+                return output::raw(look_up(&mut nodes, &listing.page(b"", limit), stale).await);
             }
-            list(&mut nodes, &prefix, limit, stale).await
+            list(&mut nodes, &listing, limit, stale).await
         }
-        KeysOrder::Watch { prefix, gateways } => watch::watch(&prefix, &gateways, env).await,
+        KeysOrder::Watch { prefix, from, gateways } => {
+            watch::watch(&prefix, from, &gateways, env).await
+        }
         KeysOrder::Import(args) => import::import(&args, env).await,
     }
 }
@@ -104,18 +122,22 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
 /// Prints at most `limit` keys, page by page.
 async fn list(
     nodes: &mut Failover,
-    prefix: &str,
+    listing: &Listing,
     limit: u64,
     is_stale: bool,
 ) -> Result<(), Failure> {
     let (mut left, mut after) = (limit, Vec::new());
     loop {
-        let path = page(prefix, &after, left.min(PAGE_KEYS_MAX));
+        let path = listing.page(&after, left.min(PAGE_KEYS_MAX));
         let found: KeysPage = read(&look_up(nodes, &path, is_stale).await?)?;
         let mut lines = String::new();
         for found in &found.keys {
             after = found.bytes_of_key()?;
-            lines.push_str(&output::printable(&String::from_utf8_lossy(&after)));
+            lines.push_str(&shown(&after));
+            if listing.with_values {
+                lines.push('\t');
+                lines.push_str(&shown(&found.bytes_of_value()?));
+            }
             lines.push('\n');
             left = left.saturating_sub(1);
         }
@@ -130,61 +152,57 @@ async fn list(
     }
 }
 
-/// The path for the next keys after `after`.
-fn page(prefix: &str, after: &[u8], limit: u64) -> String {
-    let (prefix, after) = (utf8_percent_encode(prefix, SPECIAL), percent_encode(after, SPECIAL));
-    format!("/keys?values=false&limit={limit}&prefix={prefix}&after={after}")
+impl Listing {
+    /// The path for the next keys after `after`.
+    fn page(&self, after: &[u8], limit: u64) -> String {
+        let prefix = utf8_percent_encode(&self.prefix, SPECIAL);
+        let (after, values) = (percent_encode(after, SPECIAL), self.with_values);
+        let path = format!("/keys?values={values}&limit={limit}&prefix={prefix}&after={after}");
+        with_option(path, "revision", self.revision)
+    }
+}
+
+/// `path` with one more option, if that has a value.
+fn with_option(path: String, name: &str, value: Option<impl Display>) -> String {
+    let Some(value) = value else { return path };
+    let mark = if path.contains('?') { '&' } else { '?' };
+    format!("{path}{mark}{name}={value}")
+}
+
+/// A key or a value as a part of one line.
+pub(super) fn shown(bytes: &[u8]) -> String {
+    output::printable(&String::from_utf8_lossy(bytes)).into_owned()
+}
+
+/// Reads the leases or the locks that `args` ask for from `path`.
+pub(super) async fn overview(path: &str, args: &OverviewArgs, env: &Env) -> Result<Reply, Failure> {
+    let prefix = utf8_percent_encode(&args.prefix, SPECIAL);
+    let path = format!("{path}?limit={}&prefix={prefix}", args.limit);
+    look_up(&mut nodes(&args.gateways, env).await?, &path, args.stale).await
 }
 
 fn path(key: &str) -> String {
     format!("/keys/{}", utf8_percent_encode(key, SPECIAL))
 }
 
-async fn nodes(args: &GatewayArgs, env: &Env) -> Result<Failover, Failure> {
+pub(super) async fn nodes(args: &GatewayArgs, env: &Env) -> Result<Failover, Failure> {
     Ok(Failover::named(args, &CALLS, env).await?.0)
 }
 
 /// Reads keys for a command that has `--stale`.
 async fn look_up(nodes: &mut Failover, path: &str, is_stale: bool) -> Result<Reply, Failure> {
-    let mark = if path.contains('?') { '&' } else { '?' };
-    let path = if is_stale { format!("{path}{mark}consistency=stale") } else { path.to_owned() };
+    let path = with_option(path.to_owned(), "consistency", is_stale.then_some("stale"));
     nodes.get(&path).await.map_err(|failure| failure.offering(&[hints::STALE, hints::TIMEOUT]))
 }
 
-/// Writes or deletes a key, at most once, and prints the revision.
-async fn change(
-    args: &GatewayArgs,
-    method: Method,
-    key: &str,
-    value: Bytes,
-    env: &Env,
-) -> Result<(), Failure> {
-    let reply = nodes(args, env).await?.call(Effect::Write, method, &path(key), value).await;
-    let reply = reply.map_err(|failure| {
-        if failure.exit != Exit::Unknown {
-            return failure;
-        }
-        failure
-            .about("it is not known whether the key was changed")
-            .first_hint("read the key before you try again".to_owned())
-    });
-    match args.output {
-        Format::Json => output::raw(reply),
-        Format::Text => {
-            let Changed { revision } = read(&reply?)?;
-            output::line(&format!("ok: revision {revision}"))
-        }
-    }
-}
-
-fn read<'r, T: Deserialize<'r>>(reply: &'r Reply) -> Result<T, Failure> {
+pub(super) fn read<'r, T: Deserialize<'r>>(reply: &'r Reply) -> Result<T, Failure> {
     serde_json::from_slice(&reply.body).map_err(|error| {
         Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
     })
 }
 
 /// The bytes that an answer has as text or in base64.
-fn bytes_of(text: Option<&str>, base64: Option<&str>) -> Result<Vec<u8>, Failure> {
+pub(super) fn bytes_of(text: Option<&str>, base64: Option<&str>) -> Result<Vec<u8>, Failure> {
     match (text, base64) {
         (Some(text), _) => Ok(text.as_bytes().to_vec()),
         (None, coded) => STANDARD.decode(coded.unwrap_or_default()).map_err(|error| {

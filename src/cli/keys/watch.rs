@@ -7,7 +7,7 @@ use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::{KeyFields, SPECIAL, nodes, page, read};
+use super::{KeyFields, Listing, SPECIAL, nodes, read, shown};
 use crate::cli::args::{Format, GatewayArgs};
 use crate::cli::ask::Events;
 use crate::cli::exit::{Exit, Failure};
@@ -51,10 +51,17 @@ struct Now {
 }
 
 /// Prints changes of the keys that begin with `prefix`, until nobody reads them any more.
-pub(super) async fn watch(prefix: &str, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+pub(super) async fn watch(
+    prefix: &str,
+    from: Option<u64>,
+    args: &GatewayArgs,
+    env: &Env,
+) -> Result<(), Failure> {
     let mut nodes = nodes(args, env).await?;
-    let now: Now = read(&nodes.get(&page(prefix, b"", 1)).await?)?;
-    let mut next = now.revision + 1;
+    // Also with `from`, so that a cluster that does not run is an error.
+    let listing = Listing { prefix: prefix.to_owned(), with_values: false, revision: None };
+    let now: Now = read(&nodes.get(&listing.page(b"", 1)).await?)?;
+    let mut next = from.unwrap_or(now.revision + 1);
     let prefix = utf8_percent_encode(prefix, SPECIAL);
     let mut is_away = false;
     loop {
@@ -108,14 +115,12 @@ async fn print(mut stream: Events, next: &mut u64, format: Format) -> Result<boo
 fn lines(changes: &[Change]) -> Result<String, Failure> {
     let mut lines = String::new();
     for Change { r#type, found } in changes {
-        let shown =
-            |bytes: Vec<u8>| output::printable(&String::from_utf8_lossy(&bytes)).into_owned();
         lines.push_str(r#type);
         lines.push('\t');
-        lines.push_str(&shown(found.bytes_of_key()?));
+        lines.push_str(&shown(&found.bytes_of_key()?));
         if r#type == "put" {
             lines.push('\t');
-            lines.push_str(&shown(found.bytes_of_value()?));
+            lines.push_str(&shown(&found.bytes_of_value()?));
         }
         lines.push('\n');
     }

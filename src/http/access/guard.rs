@@ -111,7 +111,8 @@ impl Guard {
                     "only nodes make this call, and they show their certificate; this caller has \
                      {shown}"
                 ))
-                .hint("a node's certificate has its name, its host, localhost and 127.0.0.1").into());
+                .hint("a node's certificate has its name, its host, localhost and 127.0.0.1")
+                .into());
         }
         let identity = self.identify(&proof)?;
         let is_sent_unasked = match identity {
@@ -121,7 +122,8 @@ impl Guard {
         };
         if is_sent_unasked && is_from_elsewhere(request.method(), request.headers()) {
             return Err(Problem::forbidden("Another website")
-                .detail("a page of another website sent this request").into());
+                .detail("a page of another website sent this request")
+                .into());
         }
         identity.check(needs)?;
         let admission = identity.admission(needs, Proof::default());
@@ -160,7 +162,8 @@ impl Guard {
             // Before there is a file, callers may send their future tokens.
             if self.tokens.is_some() {
                 return Err(Problem::unauthorized("Unknown token")
-                    .detail("no token of this cluster is like this one").into());
+                    .detail("no token of this cluster is like this one")
+                    .into());
             }
         }
         let is_vouched = |it: &&Certificate| self.issuers.as_ref().is_some_and(|ca| ca.issued(it));

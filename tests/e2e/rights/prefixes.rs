@@ -29,7 +29,10 @@ fn a_prefix_holds_on_every_way_to_a_key() {
         let nested = |op: Value| json!({ "failure": [{ "request_txn": { "success": [op] } }] });
         let leader = json!({ "leader": { "key": key, "rev": 1 } });
         for port in [client, learner] {
-            for path in [format!("/keys/{text}"), format!("/keys?prefix={prefix}&after=0")] {
+            let lists =
+                ["/keys?after=0&", "/keys?folders=true&", "/store/leases?", "/store/locks?"];
+            let lists = lists.map(|list| format!("{list}prefix={prefix}"));
+            for path in lists.into_iter().chain([format!("/keys/{text}")]) {
                 assert_eq!(ask(port, "a", &format!("GET {path}"), none).status, read, "{path}");
             }
         }
@@ -83,6 +86,27 @@ fn a_prefix_holds_on_every_way_to_a_key() {
     for line in ["keys list a/", "lock a/job -- true"] {
         let done = paxosd(&cluster, line, &[("PAXOSD_TOKEN", "a")]);
         assert!(done.status.success(), "{done:?}");
+    }
+}
+
+#[test]
+fn a_caller_with_prefixes_sees_its_rights_and_the_size_but_no_overview_of_all_keys() {
+    let cluster = cluster_of(&[TEAM_A]);
+    let [client, learner] = ["client1", "learner1"].map(|name| cluster.node(name).api_port);
+    let get = |port, token, path: &str| ask(port, token, &format!("GET {path}"), &Value::Null);
+    let rights = json!({
+        "ok": true, "name": "a", "may_read": true, "may_write": true,
+        "prefixes": ["a/"], "read_prefixes": ["shared/"],
+    });
+    assert_eq!(get(client, "a", "/caller").json(), rights);
+    assert_eq!(ask(client, TOKEN, "PUT /keys/b/1", &json!(1)).status, 200);
+    for port in [client, learner] {
+        let size = get(port, "a", "/store").json();
+        assert!(size["bytes"].as_u64() > Some(0) && size["count"].is_null(), "{size}");
+        assert_eq!(get(port, TOKEN, "/store?counts=true").json()["count"], 1);
+        for path in ["/store?counts=true", "/store/leases", "/store/locks", "/keys?folders=true"] {
+            assert_eq!(get(port, "a", path).status, 403, "{path}");
+        }
     }
 }
 

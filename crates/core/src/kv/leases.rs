@@ -137,6 +137,18 @@ impl Leases {
         all.take_while(move |(lease, _)| *lease == id).map(|(_, key)| key)
     }
 
+    /// The keys of a lease that begin with `prefix`, in order.
+    pub(super) fn keys_with(&self, id: LeaseId, prefix: &[u8]) -> impl Iterator<Item = &Key> {
+        let all = self.attached.range((id, Key::new(prefix))..);
+        all.take_while(move |(lease, key)| *lease == id && key.as_bytes().starts_with(prefix))
+            .map(|(_, key)| key)
+    }
+
+    /// All keys that have a lease, each with its lease.
+    pub(super) fn attached(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
+        self.attached.iter().map(|(lease, key)| (*lease, key))
+    }
+
     /// Whether a lease has a key that none of `ranges` contains. It skips to the end of each
     /// range, because a lease may have thousands of keys.
     pub(super) fn has_keys_outside(&self, id: LeaseId, ranges: &[KeyRange]) -> bool {

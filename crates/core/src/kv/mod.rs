@@ -7,6 +7,7 @@
 //! `short` finds the lookups that are cheap, and `scan` reads ranges of any size. `quota` limits
 //! the size of the store, and `history` counts the bytes of its revisions. `scope` limits a
 //! caller to prefixes. `adoption` builds a store from the keys of an etcd.
+//! `overview` lists folders, leases and locks for people.
 
 mod adoption;
 mod answer;
@@ -16,6 +17,7 @@ mod evaluation;
 mod history;
 mod leases;
 mod lookup;
+mod overview;
 mod quota;
 mod request;
 mod scan;
@@ -36,6 +38,7 @@ use self::evaluation::Evaluation;
 use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
 pub use self::lookup::{Lookup, LookupContent, LookupResult};
+pub use self::overview::{Child, LeaseSummary, LockSummary};
 pub use self::quota::{NamedQuota, Quota, Usage};
 pub use self::request::{
     Attach, Compare, Content, Delete, Grant, KeyRange, Op, Put, Range, Relation, Request, Sort,

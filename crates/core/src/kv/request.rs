@@ -266,6 +266,17 @@ impl KeyRange {
         Self::Between(prefix, end.into())
     }
 
+    /// The part of the range that begins at `key`.
+    #[must_use]
+    pub fn not_before(self, key: Bytes) -> Self {
+        match self {
+            Self::Between(first, end) => Self::Between(first.max(key), end),
+            Self::From(first) => Self::From(first.max(key)),
+            Self::One(one) if one >= key => Self::One(one),
+            Self::One(one) => Self::Between(one.clone(), one),
+        }
+    }
+
     /// The first key that the range could contain.
     #[must_use]
     pub const fn first(&self) -> &Bytes {

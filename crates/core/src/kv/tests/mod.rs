@@ -4,6 +4,7 @@
 mod history;
 mod leases;
 mod model;
+mod overview;
 mod quota;
 mod reads;
 mod scopes;

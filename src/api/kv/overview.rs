@@ -1,0 +1,137 @@
+//! `GET /store` and the paths below it: how full the store is, its leases and its locks.
+//! Learners answer, and client nodes forward the calls to them.
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode, Uri};
+use serde_json::{Value, json};
+
+use super::json::{check_read, decoded, describe, name, with_bytes};
+use super::stored::{bytes_of, limit_of, page};
+use super::{KvService, StoreService, allowed};
+use crate::api::response::HttpResult;
+use crate::http::body::json as json_answer;
+use crate::http::{Problem, Query};
+use crate::kv::{Entry, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope};
+use crate::node::client::UseHttp;
+
+/// The longest value of a holder or a waiter that is shown, in bytes.
+const VALUE_BYTES_MAX: usize = 256;
+
+/// What a caller asks about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::api) enum Overview {
+    Size,
+    Leases,
+    Locks,
+}
+
+impl Overview {
+    /// Checks that the caller may see what `uri` asks for.
+    fn check(self, scope: &Scope, uri: &Uri) -> Result<(), Problem> {
+        match self {
+            Self::Size if scope.is_limited() && wants_counts(Query::of(uri))? => {
+                allowed(scope, |_| Err(OutOfScope::Everybody))
+            }
+            Self::Size => Ok(()),
+            Self::Leases | Self::Locks => check_read(scope, uri),
+        }
+    }
+}
+
+impl KvService {
+    /// Asks a learner.
+    pub(in crate::api) async fn overview(
+        &self,
+        overview: Overview,
+        scope: &Scope,
+        request: Request<Incoming>,
+    ) -> HttpResult {
+        overview.check(scope, request.uri())?;
+        self.forward(UseHttp::default(), request.uri()).await
+    }
+}
+
+impl StoreService {
+    /// Answers from a copy of the store.
+    pub(in crate::api) async fn overview(
+        &self,
+        overview: Overview,
+        scope: &Scope,
+        request: Request<Incoming>,
+    ) -> HttpResult {
+        overview.check(scope, request.uri())?;
+        let query = Query::of(request.uri());
+        let body = match overview {
+            Overview::Size => self.size(query).await?,
+            Overview::Leases => self.lease_page(query).await?,
+            Overview::Locks => self.lock_page(query).await?,
+        };
+        Ok(json_answer(StatusCode::OK, &body))
+    }
+
+    async fn size(&self, query: Query<'_>) -> Result<Value, Problem> {
+        let with_counts = wants_counts(query)?;
+        let store = self.store(query).await?;
+        let usage = store.usage();
+        Ok(json!({
+            "revision": store.revision().get(),
+            "compacted_revision": usage.compacted.get(),
+            "bytes": usage.bytes,
+            "bytes_max": usage.bytes_max,
+            "history_bytes": usage.history_bytes,
+            "is_full": usage.is_full(),
+            "count": with_counts.then_some(usage.keys),
+            "leases": with_counts.then_some(usage.leases),
+        }))
+    }
+
+    async fn lease_page(&self, query: Query<'_>) -> Result<Value, Problem> {
+        let (limit, prefix) = (limit_of(query)?, decoded(query.get("prefix").unwrap_or_default()));
+        let after = query.parse("after")?.and_then(LeaseId::new);
+        let store = self.store(query).await?;
+        let read = move || {
+            let bytes = |it: &LeaseSummary| it.keys.iter().map(|key| key.as_bytes().len()).sum();
+            let (leases, has_more) = page(store.lease_summaries(&prefix, after), limit, bytes);
+            let leases: Value = leases.iter().map(lease).collect();
+            json!({ "revision": store.revision().get(), "has_more": has_more, "leases": leases })
+        };
+        self.read_blocking(query, read).await
+    }
+
+    async fn lock_page(&self, query: Query<'_>) -> Result<Value, Problem> {
+        let option = |name| decoded(query.get(name).unwrap_or_default());
+        let (limit, prefix, after) = (limit_of(query)?, option("prefix"), option("after"));
+        let store = self.store(query).await?;
+        let read = move || {
+            let bytes =
+                |it: &LockSummary<'_>| it.queue.iter().map(|it| bytes_of(it, is_short(it))).sum();
+            let locks = store.locks(&prefix, &after, limit + 1);
+            let (locks, has_more) = page(locks.into_iter(), limit, bytes);
+            let locks: Value = locks.iter().map(lock).collect();
+            json!({ "revision": store.revision().get(), "has_more": has_more, "locks": locks })
+        };
+        self.read_blocking(query, read).await
+    }
+}
+
+/// The numbers of keys and leases tell more about other callers than the size does.
+fn wants_counts(query: Query<'_>) -> Result<bool, Problem> {
+    query.flag("counts", false)
+}
+
+fn is_short(entry: &Entry) -> bool {
+    entry.value().len() <= VALUE_BYTES_MAX
+}
+
+fn lease(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary) -> Value {
+    let keys: Value = keys.iter().map(|key| name(key.as_bytes())).collect();
+    json!({ "id": id.get(), "ttl": ttl, "left": left, "key_count": key_count, "keys": keys })
+}
+
+fn lock(LockSummary { name, queue, queue_length }: &LockSummary<'_>) -> Value {
+    let mut queue = queue.iter().map(|entry| describe(entry, is_short(entry)));
+    let (holder, waiters) = (queue.next(), queue.collect::<Value>());
+    let waiter_count = queue_length.saturating_sub(1);
+    let lock = json!({ "holder": holder, "waiters": waiters, "waiter_count": waiter_count });
+    with_bytes(lock, "name", name)
+}

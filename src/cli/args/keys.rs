@@ -1,0 +1,219 @@
+//! The options of the verbs for the key-value store: `keys`, `leases` and `locks`.
+
+use clap::{Args, Subcommand};
+
+use super::{GatewayArgs, ImportArgs};
+
+/// What to do with keys.
+#[derive(Debug, Args)]
+pub struct KeysArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub order: KeysOrder,
+}
+
+/// What to do with keys.
+#[derive(Debug, Subcommand)]
+pub enum KeysOrder {
+    /// Write a key.
+    ///
+    /// If a condition does not hold, nothing is written, and the exit code is 4.
+    #[command(after_help = example!(
+        "paxosd keys put config/port 80"
+        "paxosd keys put config/port 81 --if-revision 7   # if nobody has changed it"
+        "paxosd keys put leader me --if-absent --lease 4711"
+    ))]
+    Put {
+        /// The key. It may contain slashes.
+        key: String,
+        /// The value, stored as it is. `-` reads it from standard input.
+        #[arg(allow_negative_numbers = true)]
+        value: String,
+        /// Only if the key does not exist.
+        #[arg(long, conflicts_with = "if_revision")]
+        if_absent: bool,
+        /// Only if the key was last changed in this revision.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        if_revision: Option<u64>,
+        /// Delete the key when this lease ends.
+        #[arg(long, value_name = "ID", value_parser = lease_id, allow_negative_numbers = true)]
+        lease: Option<i64>,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Print the value of a key.
+    #[command(after_help = example!(
+        "paxosd keys get config/port --revision 7"
+        "paxosd keys get config/port --output json   # with its revision and lease"
+    ))]
+    Get {
+        /// The key.
+        key: String,
+        /// Print the value as it was at this revision.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        revision: Option<u64>,
+        /// Print what one learner has; new changes may be missing.
+        ///
+        /// The learner does not ask the acceptors, so this works without a quorum.
+        #[arg(long)]
+        stale: bool,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Print the keys, in order.
+    #[command(after_help = example!("paxosd keys list config/ --values --revision 7"))]
+    List {
+        /// Only keys that begin like this.
+        #[arg(default_value = "")]
+        prefix: String,
+        /// How many keys to print at most.
+        #[arg(long, value_name = "N", default_value_t = 1000)]
+        limit: u64,
+        /// Print a tab and the value after each key.
+        #[arg(long)]
+        values: bool,
+        /// Print the keys as they were at this revision.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        revision: Option<u64>,
+        /// Print what one learner has; new changes may be missing.
+        ///
+        /// The learner does not ask the acceptors, so this works without a quorum.
+        #[arg(long)]
+        stale: bool,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Print changes of keys as they happen, until Ctrl-C.
+    #[command(after_help = example!("paxosd keys watch config/ --from 7"))]
+    Watch {
+        /// Only keys that begin like this.
+        #[arg(default_value = "")]
+        prefix: String,
+        /// Begin with the changes of this revision. Default: with the next change.
+        #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
+        from: Option<u64>,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Delete a key, or all keys with a prefix.
+    #[command(after_help = example!(
+        "paxosd keys delete config/port --if-revision 7"
+        "paxosd keys delete config/ --prefix"
+    ))]
+    Delete {
+        /// The key. It cannot be empty, so that an unset variable does not delete all keys.
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        key: String,
+        /// Delete all keys that begin with KEY, in one revision.
+        #[arg(long, conflicts_with = "if_revision")]
+        prefix: bool,
+        /// Only if the key was last changed in this revision.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        if_revision: Option<u64>,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Drop the history before a revision.
+    ///
+    /// Earlier revisions cannot be read or watched afterwards. The cluster also drops old history
+    /// by itself.
+    #[command(after_help = example!("paxosd keys compact 1000"))]
+    Compact {
+        /// The first revision that stays.
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        revision: u64,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Copy the keys of an etcd, out of a file of `etcdctl snapshot save`.
+    Import(ImportArgs),
+}
+
+/// What to do with leases.
+#[derive(Debug, Args)]
+pub struct LeasesArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub order: LeasesOrder,
+}
+
+/// What to do with leases.
+#[derive(Debug, Subcommand)]
+pub enum LeasesOrder {
+    /// Create a lease, and print its id.
+    #[command(after_help = example!("paxosd leases grant 30"))]
+    Grant {
+        /// How long it lasts without a renewal, in seconds.
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        ttl: u64,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+    /// Print the leases, each with its time left and its first key.
+    #[command(after_help = example!("paxosd leases list workers/"))]
+    List(OverviewArgs),
+    /// Print the time left and all keys of a lease.
+    #[command(after_help = example!("paxosd leases show 4711"))]
+    Show(LeaseArgs),
+    /// Let the time of a lease begin again.
+    #[command(after_help = example!("paxosd leases renew 4711 --keep"))]
+    Renew {
+        /// The lease.
+        #[command(flatten)]
+        lease: LeaseArgs,
+        /// Renew it again and again, until Ctrl-C.
+        #[arg(long)]
+        keep: bool,
+    },
+    /// End a lease, and delete its keys.
+    #[command(after_help = example!("paxosd leases revoke 4711"))]
+    Revoke(LeaseArgs),
+}
+
+/// One lease.
+#[derive(Debug, Args)]
+pub struct LeaseArgs {
+    /// Its id. Write 0x before an id that etcdctl has printed.
+    #[arg(value_parser = lease_id, allow_negative_numbers = true)]
+    pub id: i64,
+    /// The nodes to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+}
+
+/// Which leases or locks to print.
+#[derive(Debug, Args)]
+pub struct OverviewArgs {
+    /// Only those with keys that begin like this.
+    #[arg(default_value = "")]
+    pub prefix: String,
+    /// How many to print at most.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1000,
+        value_parser = clap::value_parser!(u64).range(1..=10_000)
+    )]
+    pub limit: u64,
+    /// Print what one learner has; new changes may be missing.
+    #[arg(long)]
+    pub stale: bool,
+    /// The nodes to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+}
+
+/// Reads the id of a lease: a decimal number, or a hexadecimal one after `0x`.
+fn lease_id(text: &str) -> Result<i64, String> {
+    let id = text.strip_prefix("0x").map_or_else(|| text.parse(), |it| i64::from_str_radix(it, 16));
+    id.ok().filter(|id| *id != 0).ok_or_else(|| {
+        "write a number other than 0, with 0x before it if it is hexadecimal".to_owned()
+    })
+}

@@ -1,0 +1,58 @@
+//! `paxosd locks`: lists the locks and elections, with their holders and waiters.
+
+use serde::Deserialize;
+
+use super::args::{Format, OverviewArgs};
+use super::exit::Failure;
+use super::keys::{KeyFields, bytes_of, overview, read, shown};
+use super::output::{self, Cell, NOTHING, Table};
+use crate::config::Env;
+
+#[derive(Deserialize)]
+struct LocksPage {
+    locks: Vec<Lock>,
+    has_more: bool,
+}
+
+#[derive(Deserialize)]
+struct Lock {
+    name: Option<String>,
+    name_base64: Option<String>,
+    holder: KeyFields,
+    waiters: Vec<KeyFields>,
+    waiter_count: u64,
+}
+
+/// Prints one row for each lock.
+pub(super) async fn locks(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
+    let reply = overview("/store/locks", args, env).await;
+    if args.gateways.output == Format::Json {
+        return output::raw(reply);
+    }
+    let LocksPage { locks, has_more } = read(&reply?)?;
+    let mut table =
+        Table::new([("NAME", 0), ("HOLDER", 0), ("LEASE", 2), ("WAITING", 1), ("NEXT", 3)]);
+    for Lock { name, name_base64, holder, waiters, waiter_count } in locks {
+        table.row([
+            shown(&bytes_of(name.as_deref(), name_base64.as_deref())?).into(),
+            owner(&holder).into(),
+            holder.lease.unwrap_or_default().to_string().into(),
+            Cell::number(Some(waiter_count)),
+            waiters.first().map_or_else(|| NOTHING.to_owned(), owner).into(),
+        ]);
+    }
+    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    if has_more {
+        output::complain("there are more locks; name a prefix, or see --limit");
+    }
+    Ok(())
+}
+
+/// Who has written a key of the queue. `paxosd lock` and elections say so in its value; locks of
+/// etcd's clients have none.
+fn owner(key: &KeyFields) -> String {
+    match key.value.as_deref() {
+        None | Some("") => format!("lease {}", key.lease.unwrap_or_default()),
+        Some(value) => shown(value.as_bytes()),
+    }
+}

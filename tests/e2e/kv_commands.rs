@@ -1,0 +1,151 @@
+//! The commands for the key-value store: conditions, revisions, leases and locks.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use serde_json::Value;
+use testkit::http::TOKEN;
+
+use crate::Cluster;
+
+#[test]
+fn a_condition_that_does_not_hold_changes_nothing() {
+    let cluster = start();
+    assert_eq!(ok(&cluster, "keys put a 1 --if-absent"), "ok: revision 2\n");
+    for line in ["put a 2 --if-absent", "put a 2 --if-revision 1", "delete a --if-revision 3"] {
+        let told = refused(&cluster, &format!("keys {line}"));
+        assert!(told.contains("does not hold") && told.contains("revision is 2"), "{told}");
+    }
+    assert_eq!(ok(&cluster, "keys put a 3 --if-revision 2"), "ok: revision 3\n");
+    assert_eq!(ok(&cluster, "keys delete a --if-revision 3"), "ok: revision 4\n");
+}
+
+#[test]
+fn deleted_keys_can_be_read_at_a_revision_until_it_is_compacted() {
+    let cluster = start();
+    for pair in ["a/1 x", "a/2 y\tz", "ab x"] {
+        ok(&cluster, &format!("keys put {pair}"));
+    }
+    let empty = command(&cluster, "keys delete  --prefix").output().unwrap();
+    assert_eq!(empty.status.code(), Some(2));
+    assert_eq!(ok(&cluster, "keys delete a/ --prefix"), "ok: revision 5, 2 keys deleted\n");
+    assert_eq!(ok(&cluster, "keys delete a/ --prefix"), "ok: revision 5, 0 keys deleted\n");
+    assert_eq!(ok(&cluster, "keys list"), "ab\n");
+    assert_eq!(ok(&cluster, "keys get a/1 --revision 4 --stale"), "x\n");
+    assert_eq!(ok(&cluster, "keys list --revision 3 --values"), "a/1\tx\na/2\ty\\u0009z\n");
+    let mut watch = Running::start(&cluster, "keys watch a/1 --from 2");
+    assert_eq!(watch.lines(2), ["put\ta/1\tx", "delete\ta/1"]);
+
+    refused(&cluster, "keys compact 6");
+    assert_eq!(ok(&cluster, "keys compact 4"), "ok: the history begins at revision 4\n");
+    assert_eq!(ok(&cluster, "keys get a/1 --revision 4"), "x\n");
+    for line in ["keys get a/1 --revision 3", "keys watch --from 2", "keys compact 3"] {
+        assert!(refused(&cluster, line).contains("compacted"), "{line}");
+    }
+}
+
+#[test]
+fn a_lease_is_granted_listed_renewed_and_revoked_with_its_keys() {
+    let cluster = start();
+    let id: i64 = ok(&cluster, "leases grant 900").trim().parse().unwrap();
+    let unused = ok(&cluster, "leases grant 900");
+    ok(&cluster, &format!("keys put w/1 up --lease {id}"));
+    ok(&cluster, &format!("keys put w/2 up --lease 0x{id:x}"));
+    assert!(ok(&cluster, "leases list").contains(unused.trim()));
+    let listed = rows(&ok(&cluster, "leases list w/"));
+    let [row] = &listed[..] else { panic!("{listed:?}") };
+    assert_eq!([&row[0], &row[2], &row[3], &row[4]], [&id.to_string(), "900s", "2", "w/1"]);
+    let shown = ok(&cluster, &format!("leases show {id}"));
+    assert!(shown.ends_with(" of 900 s left\nw/1\nw/2\n"), "{shown}");
+    assert!(ok(&cluster, &format!("leases renew {id}")).starts_with("ok: it lasts "));
+
+    assert_eq!(ok(&cluster, &format!("leases revoke {id}")), "ok: revision 4\n");
+    assert_eq!(ok(&cluster, "keys list"), "");
+    for order in ["show", "renew", "revoke"] {
+        assert!(refused(&cluster, &format!("leases {order} {id}")).contains("leases grant"));
+    }
+    refused(&cluster, &format!("keys put w/1 up --lease {id}"));
+}
+
+#[test]
+fn a_lease_is_kept_until_somebody_revokes_it() {
+    let cluster = start();
+    let id = ok(&cluster, "leases grant 6").trim().to_owned();
+    let mut keeper = Running::start(&cluster, &format!("leases renew {id} --keep"));
+    assert_eq!(keeper.lines(2).len(), 2);
+    ok(&cluster, &format!("leases revoke {id}"));
+    assert_eq!(keeper.0.wait().unwrap().code(), Some(4));
+}
+
+#[test]
+fn locks_are_listed_with_their_holder_and_their_waiters() {
+    let cluster = start();
+    let mut holder = Running::start(&cluster, "lock jobs/report -- cat");
+    cluster.poll("it holds the lock", || rows(&ok(&cluster, "locks")).pop());
+    let waiter = Running::start(&cluster, "lock jobs/report -- cat");
+    let row = cluster.poll("the other one waits", || {
+        rows(&ok(&cluster, "locks jobs/")).pop().filter(|row| row[3] == "1")
+    });
+    let is_of = |cell: &str, process: &Running| cell.ends_with(&format!(":{}", process.0.id()));
+    assert!(row[0] == "jobs/report" && is_of(&row[1], &holder) && is_of(&row[4], &waiter));
+    assert!(rows(&ok(&cluster, "locks other/")).is_empty());
+
+    drop(holder.0.stdin.take());
+    assert!(holder.0.wait().unwrap().success());
+    let json: Value = serde_json::from_str(&ok(&cluster, "locks -o json")).unwrap();
+    assert!(is_of(json["locks"][0]["holder"]["value"].as_str().unwrap(), &waiter), "{json}");
+}
+
+/// A command that is killed at the end of the test.
+struct Running(Child);
+
+impl Running {
+    fn start(cluster: &Cluster, line: &str) -> Self {
+        Self(command(cluster, line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
+    }
+
+    fn lines(&mut self, count: usize) -> Vec<String> {
+        let lines = BufReader::new(self.0.stdout.as_mut().unwrap()).lines();
+        lines.take(count).map(Result::unwrap).collect()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.0.kill().and_then(|()| self.0.wait()));
+    }
+}
+
+/// One node of each role, in one process.
+fn start() -> Cluster {
+    let mut cluster = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
+    cluster.start_processes(&[cluster.names().join(",")]);
+    cluster.wait_for_format();
+    cluster
+}
+
+fn command(cluster: &Cluster, line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
+    command.args(line.split(' '));
+    command.env("PAXOSD_TOKEN", TOKEN).env("PAXOSD_CONFIG", cluster.config_file());
+    command
+}
+
+/// What a command prints that succeeds.
+fn ok(cluster: &Cluster, line: &str) -> String {
+    let output = command(cluster, line).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The error of a command that a node refuses.
+fn refused(cluster: &Cluster, line: &str) -> String {
+    let output = command(cluster, line).output().unwrap();
+    assert_eq!(output.status.code(), Some(4), "{line}: {output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+/// The cells of a table, without its headings.
+fn rows(table: &str) -> Vec<Vec<String>> {
+    table.lines().skip(1).map(|row| row.split_whitespace().map(str::to_owned).collect()).collect()
+}
