@@ -13,7 +13,7 @@ use crate::paxos::durable::Durable;
 use crate::paxos::journal::{
     Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
 };
-use crate::paxos::log_file::{Cut, LogFile, Mark, Volume};
+use crate::paxos::log_file::{Cut, LogFile, LogStart, Mark};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{AcceptorId, Epoch, Index, Slot, StorageId};
 
@@ -142,16 +142,23 @@ impl OldLearner {
         }))
     }
 
-    /// The volumes with the values before its first slot.
-    pub(super) fn volumes(&self) -> &[Volume] {
-        let start = self.store.start();
-        if start.cut.slot == self.begin_slot() { &start.volumes } else { &[] }
+    /// Where the values before its first slot are: marks, each with the slot before which to stop.
+    pub(super) fn old_values(&self) -> Vec<(Mark, Slot)> {
+        let (LogStart { cut, volumes }, end) = (self.store.start(), self.begin_slot().next());
+        let mut parts: Vec<_> = volumes.iter().map(|volume| (volume.mark(), end)).collect();
+        // If the snapshot at the start is damaged, more values lie between it and the next one.
+        let slot = cut.slot.next();
+        if slot < end && !parts.is_empty() {
+            let before = self.marks.iter().rev().find(|mark| mark.slot <= slot);
+            parts.extend(before.map(|mark| (Mark { slot, ..*mark }, end)));
+        }
+        parts
     }
 
     /// The lowest index that it has not deleted.
     pub(super) fn oldest(&self) -> Index {
         let after_cut = self.begin.map_or(Index::FIRST, |cut| cut.index.next());
-        self.volumes().first().map_or(after_cut, |volume| volume.first)
+        self.store.start().volumes.first().map_or(after_cut, |volume| volume.first)
     }
 
     /// The last slot that it does not have any more.

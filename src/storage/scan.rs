@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::{Reader, Snapshot, slots_part, snapshot_part, values_part};
 use crate::paxos::journal::{Frame, JournalError, Position, StorageError};
-use crate::paxos::log_file::{LogReader, Mark, StoredEntry, Volume};
+use crate::paxos::log_file::{LogReader, Mark, StoredEntry};
 use crate::types::Slot;
 
 /// Bytes that are read at once for a backup.
@@ -33,8 +33,8 @@ pub fn scan(
 pub struct PartsLeft {
     /// The state before the slots, and how much of it was read.
     snapshot: Option<(Snapshot, u64)>,
-    /// The volumes with the values before the snapshot.
-    volumes: VecDeque<Volume>,
+    /// Where the values before the snapshot are.
+    values: VecDeque<(Mark, Slot)>,
     next: Slot,
     last: Slot,
     /// A place before them.
@@ -46,7 +46,7 @@ impl PartsLeft {
     /// are none.
     #[must_use]
     pub const fn new(next: Slot, last: Slot, mark: Option<Mark>) -> Self {
-        Self { snapshot: None, volumes: VecDeque::new(), next, last, mark }
+        Self { snapshot: None, values: VecDeque::new(), next, last, mark }
     }
 
     /// The same with the snapshot after which these slots begin.
@@ -55,10 +55,11 @@ impl PartsLeft {
         Self { snapshot: snapshot.map(|snapshot| (snapshot, 0)), ..self }
     }
 
-    /// The same with the values before that snapshot.
+    /// The same with the values before that snapshot. They are after these marks, and before the
+    /// slot beside each one.
     #[must_use]
-    pub fn with_volumes(self, volumes: &[Volume]) -> Self {
-        Self { volumes: volumes.iter().copied().collect(), ..self }
+    pub fn with_values(self, values: impl IntoIterator<Item = (Mark, Slot)>) -> Self {
+        Self { values: values.into_iter().collect(), ..self }
     }
 
     /// Reads the next part. Returns `None` if there is no other. Blocks.
@@ -74,18 +75,31 @@ impl PartsLeft {
             }
             self.snapshot = None;
         }
-        if let Some(volume) = self.volumes.pop_front() {
-            let mut entries = Vec::new();
-            let read = scan(reader, volume.mark(), |entry| {
-                entries.push(entry);
-                true
-            });
-            return read.map(|_| Some(values_part(&entries))).map_err(StorageError::new);
+        if let Some((mark, end)) = self.values.pop_front() {
+            return self.read_values(reader, mark, end).map(Some).map_err(StorageError::new);
         }
         if self.next > self.last {
             return Ok(None);
         }
         self.read_slots(reader).map(Some).map_err(StorageError::new)
+    }
+
+    fn read_values(
+        &mut self,
+        reader: &Reader,
+        mark: Mark,
+        end: Slot,
+    ) -> Result<Vec<u8>, JournalError> {
+        let (mut entries, mut bytes, mut slot) = (Vec::new(), 0, end);
+        let passed = reader.scan_before(mark, end, |entry| {
+            (slot, bytes) = (entry.slot.next(), bytes + entry.batch.len());
+            entries.push(entry);
+            bytes < PIECE_BYTES
+        })?;
+        if let Some(last) = passed.last().filter(|_| bytes >= PIECE_BYTES && slot < end) {
+            self.values.push_front((Mark { slot, ..*last }, end));
+        }
+        Ok(values_part(&entries))
     }
 
     fn read_slots(&mut self, reader: &Reader) -> Result<Vec<u8>, JournalError> {

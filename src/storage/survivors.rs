@@ -218,9 +218,9 @@ impl Survivors {
         let mut next = self.logs.first().map_or(Slot::ZERO, |(log, _)| log.begin_slot()).next();
         for (log, last) in self.logs {
             let mark = log.marks.iter().rev().find(|mark| mark.slot <= next).copied();
-            let volumes = if logs.is_empty() { log.volumes() } else { &[] };
+            let values = if logs.is_empty() { log.old_values() } else { Vec::new() };
             let parts = PartsLeft::new(next, last, mark).after(snapshot.take());
-            let parts = parts.with_volumes(volumes);
+            let parts = parts.with_values(values);
             logs.push_back((log, parts));
             next = last.next();
         }
@@ -277,21 +277,23 @@ fn common_epoch(
 /// slot that is taken from it.
 fn in_order(mut learners: Vec<OldLearner>) -> Vec<(OldLearner, Slot)> {
     let last = learners.iter().map(|it| it.log.slot()).max();
+    // With volumes, a log can have older values although its slots begin later.
+    let reach = |it: &OldLearner| (it.oldest(), it.begin_slot());
     let (mut through, mut order) = (last.unwrap_or(Slot::ZERO), Vec::new());
     loop {
         let adds = |it: &OldLearner| {
-            let is_older = |(last, _): &(OldLearner, Slot)| {
-                it.begin_slot() < through && it.oldest() <= last.oldest()
+            let is_older = |(next, last): &(OldLearner, Slot)| {
+                reach(it) < reach(next) && it.begin_slot() <= *last
             };
             it.log.slot() >= through && order.last().is_none_or(is_older)
         };
         let found = learners.iter().enumerate().filter(|(_, it)| adds(it));
-        let Some((at, _)) = found.min_by_key(|(_, it)| (it.oldest(), it.begin_slot())) else {
+        let Some((at, _)) = found.min_by_key(|(_, it)| reach(it)) else {
             break;
         };
         let learner = learners.swap_remove(at);
         let begin = learner.begin_slot();
-        order.push((learner, through));
+        order.push((learner, through.max(begin)));
         through = begin;
     }
     order.reverse();
@@ -378,7 +380,7 @@ mod tests {
     use super::super::{Directory, Identity, restore_directory};
     use super::*;
     use crate::paxos::acceptor::Request;
-    use crate::paxos::log_file::LogFile;
+    use crate::paxos::log_file::{Cut, Files as _, LogFile, snapshot_parts};
     use crate::paxos::message::ToAcceptor;
     use crate::types::{Ballot, Batch, StorageId};
     use std::collections::BTreeMap;
@@ -427,11 +429,21 @@ mod tests {
 
         /// Gives a learner the slots after `deleted` through `last`.
         fn learner(&self, id: u64, deleted: usize, last: usize) {
+            self.learner_with(id, 0, deleted, last);
+        }
+
+        /// The same with the values of the first `moved` slots in a volume.
+        fn learner_with(&self, id: u64, moved: usize, deleted: usize, last: usize) {
             let mut directory = open(self.dir.path(), id, Role::Learner);
             let segments = directory.segments(SETTINGS.0).unwrap();
             let (store, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
             let mut store = store.keep_epoch(self.epoch.clone()).unwrap();
             if deleted > 0 {
+                let mut packer = store.packer();
+                for entry in &self.entries[..moved] {
+                    packer.add(&mut directory, &StoredEntry::from(entry)).unwrap();
+                }
+                store.expect_restore(packer.finish(&mut directory).unwrap());
                 store = store.restore(&mut directory, &self.log(deleted).snapshot(), 7).unwrap();
             }
             let (before, newest) = self.entries[deleted..last].split_at(last - deleted - 1);
@@ -531,7 +543,7 @@ mod tests {
         let mut backup = survivors.into_backup().unwrap();
         let first = backup.log().index().next();
         while backup.slots().unwrap().is_some() {}
-        (first, backup.log().clone())
+        (backup.old_values().map_or(first, |(first, _)| first), backup.log().clone())
     }
 
     #[test]
@@ -558,6 +570,45 @@ mod tests {
         let first = old.log(3).index().next();
         assert_eq!(found.oldest(), first);
         assert_eq!(read_all(found), (first, old.log(10)));
+    }
+
+    #[test]
+    fn values_in_volumes_are_recovered_from_any_learner() {
+        let old = Old::with(12);
+        old.learner(7, 3, 12);
+        old.learner_with(8, 6, 6, 8);
+        for lost in ["acceptor4", "acceptor5", "acceptor6"] {
+            old.lose(lost);
+        }
+        let found = old.find().unwrap();
+        assert_eq!(found.oldest(), Index::FIRST);
+        assert_eq!(read_all(found), (Index::FIRST, old.log(12)));
+    }
+
+    #[test]
+    fn a_damaged_snapshot_loses_no_value_in_or_after_the_volumes() {
+        let old = Old::with(12);
+        old.learner_with(7, 4, 4, 12);
+        let path = old.dir.path().join("learner7");
+        let first = fs::read_dir(path.join("snapshots")).unwrap().next().unwrap().unwrap().path();
+        {
+            let mut directory = open(old.dir.path(), 7, Role::Learner);
+            let cut = Cut { slot: Slot::new(9), index: old.log(9).index(), segment: 2, at_ms: 8 };
+            directory.begin_checkpoint().unwrap();
+            for part in snapshot_parts(&old.epoch, &old.log(9).snapshot()) {
+                directory.add_to_checkpoint(&part).unwrap();
+            }
+            // Only the snapshot is wanted, and not this checkpoint.
+            let checkpoint = fs::read(path.join("checkpoint")).unwrap();
+            directory.finish_checkpoint(Some(cut)).unwrap();
+            fs::remove_file(path.join("checkpoint")).unwrap();
+            fs::write(path.join("checkpoint"), checkpoint).unwrap();
+        }
+        fs::write(first, "this is no snapshot").unwrap();
+        for lost in ["acceptor4", "acceptor5", "acceptor6"] {
+            old.lose(lost);
+        }
+        assert_eq!(read_all(old.find().unwrap()), (Index::FIRST, old.log(12)));
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl LearnerHost {
         let store = store.with_start(start).with_snapshots(&cuts).with_key_segments(KEY_SEGMENTS);
         disk.borrow_mut().settle();
         let (durable, start) = (store.slot(), store.start().clone());
-        let clock = SteadyClock::of(config.me);
+        let (clock, schedule) = (SteadyClock::of(config.me), store.schedule());
         let checkpoint_slots = config.settings.checkpoint_indices;
         let mut learner = Learner::new(config, now, kept.state);
         learner.begin_catching_up(disk.borrow().is_catching_up);
@@ -148,7 +148,7 @@ impl LearnerHost {
             writing: None,
             durable,
             retention,
-            schedule: CheckpointSchedule::after(durable),
+            schedule,
             checkpoint_slots,
             checkpoints: (0, 0),
             wants_checkpoint: false,

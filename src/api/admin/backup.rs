@@ -88,7 +88,8 @@ async fn find_log(learner: &LearnerHandle) -> Result<(Contents, Source), Problem
     let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
     let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
     let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);
-    Ok((contents, Source::Log(parts.with_volumes(&volumes))))
+    let values = volumes.iter().map(|volume| (volume.mark(), deleted.slot.next()));
+    Ok((contents, Source::Log(parts.with_values(values))))
 }
 
 /// Sends a backup. Returns `None` unless all of it was sent.

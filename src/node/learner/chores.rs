@@ -23,7 +23,8 @@ pub(super) struct Chores {
 
 #[derive(Debug)]
 struct Running {
-    thread: JoinHandle<(Directory, Result<Chore, StorageError>)>,
+    /// It returns the chore if no step is left.
+    thread: JoinHandle<(Directory, Result<Option<Chore>, StorageError>)>,
     /// The thread sets it when it is done. The owner sets it to cancel the chore.
     is_over: Arc<AtomicBool>,
 }
@@ -53,7 +54,7 @@ impl Chores {
             }
             flag.store(true, Ordering::Release);
             wake();
-            (directory, is_left.map(|_| chore))
+            (directory, is_left.map(|is_left| (!is_left).then_some(chore)))
         };
         let thread = thread::Builder::new().name("chores".to_owned()).spawn(work);
         self.running = Some(Running { thread: thread.context("start a thread")?, is_over });
@@ -64,19 +65,22 @@ impl Chores {
     pub(super) fn take_done(&mut self) -> anyhow::Result<Option<Chore>> {
         let is_over =
             |it: &mut Running| it.is_over.load(Ordering::Acquire) || it.thread.is_finished();
-        self.running.take_if(is_over).map(|running| self.join(running)).transpose()
+        self.running.take_if(is_over).map_or(Ok(None), |running| self.join(running))
     }
 
-    /// Cancels the chore that runs, and lends the directory.
-    pub(super) fn cancel(&mut self) -> anyhow::Result<&mut Directory> {
-        if let Some(running) = self.running.take() {
-            running.is_over.store(true, Ordering::Release);
-            self.join(running)?;
-        }
-        self.directory.as_mut().context("a chore has failed")
+    /// Cancels the chore that runs. Returns it if it was done already: its files count then.
+    pub(super) fn cancel(&mut self) -> anyhow::Result<Option<Chore>> {
+        let Some(running) = self.running.take() else { return Ok(None) };
+        running.is_over.store(true, Ordering::Release);
+        self.join(running)
     }
 
-    fn join(&mut self, running: Running) -> anyhow::Result<Chore> {
+    /// The directory, while no chore runs.
+    pub(super) const fn directory(&mut self) -> &mut Directory {
+        self.directory.as_mut().expect("no chore runs")
+    }
+
+    fn join(&mut self, running: Running) -> anyhow::Result<Option<Chore>> {
         let (directory, chore) = running.thread.join().map_err(|_| anyhow!("a chore panicked"))?;
         self.directory = Some(directory);
         chore.with_context(|| format!("maintain the learner's log; {IF_DAMAGED}"))
@@ -87,5 +91,33 @@ impl Drop for Chores {
     fn drop(&mut self) {
         // The directory must be free when the learner has stopped. An error does not matter now.
         drop(self.cancel());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+    use crate::paxos::log_file::{LogFile, Retention};
+    use crate::storage::Identity;
+    use crate::types::{NodeId, Role};
+
+    #[test]
+    fn a_chore_that_is_cancelled_too_late_is_still_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = NodeId::new(7).unwrap();
+        let identity = Identity { cluster: "demo".to_owned(), node, role: Role::Learner };
+        let directory = Directory::open(dir.path(), &identity).unwrap();
+        let segments = directory.segments(1 << 20).unwrap();
+        let reader = segments.reader();
+        let (mut log, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
+        let (mut chores, (wake, woken)) = (Chores::new(directory, reader), mpsc::sync_channel(1));
+        let tidying = log.next_chore(Retention::default(), 0).unwrap();
+        chores.begin(tidying, move || wake.send(()).unwrap()).unwrap();
+        woken.recv().unwrap();
+
+        assert!(chores.cancel().unwrap().is_some());
+        assert!(chores.is_idle() && chores.directory().path() == dir.path());
     }
 }

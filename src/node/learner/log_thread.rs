@@ -102,17 +102,20 @@ impl LogThread {
             LogWrite::Unpack(transfer, old_keys, reply) => {
                 let incoming = self.incoming.take().expect("the transfer was checked");
                 // A checkpoint would keep the old keys in memory.
-                let directory = self.chores.cancel()?;
+                if let Some(chore) = self.chores.cancel()? {
+                    log.finish_chore(chore);
+                }
                 (self.checkpoint, self.checkpoints.1) = (None, self.checkpoints.0);
                 drop(old_keys);
-                let unpacked = log.unpack(directory, &transfer, &read(&incoming))?;
+                let unpacked = log.unpack(self.chores.directory(), &transfer, &read(&incoming))?;
                 self.progress.update(|kept| kept.begin_at(&unpacked.start));
                 answer(reply, unpacked);
             }
             LogWrite::Restore(snapshot) => {
                 // It covers all entries before it.
                 self.entries.clear();
-                log = log.restore(self.chores.cancel()?, &snapshot, self.shared.clock.unix_ms())?;
+                log =
+                    log.restore(self.chores.directory(), &snapshot, self.shared.clock.unix_ms())?;
                 self.progress.update(|kept| {
                     kept.slot = log.slot();
                     kept.marks.clear();

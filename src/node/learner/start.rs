@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::node::Shared;
 use crate::node::inbox::Input;
 use crate::paxos::learner::{Learner, LearnerConfig, LearnerSettings, ReadQueue};
-use crate::paxos::log_file::{CheckpointSchedule, LogFile, Marks};
+use crate::paxos::log_file::{LogFile, Marks};
 use crate::paxos::message::ToLearner;
 use crate::storage::{Directory, Identity};
 use crate::types::{LearnerId, Role};
@@ -52,7 +52,7 @@ pub fn start(
         .with_context(|| format!("replay the learner's log; {IF_DAMAGED}"))?;
     let store = directory.take_over(store);
     let store = store.with_context(|| format!("find the learner's old values; {IF_DAMAGED}"))?;
-    let start = store.start().clone();
+    let (start, checkpoints) = (store.start().clone(), store.schedule());
     info!(slot = %store.slot(), records = kept.recovery.records, "log replayed");
     let learner_config = LearnerConfig {
         me: LearnerId(shared.me.id),
@@ -95,7 +95,7 @@ pub fn start(
         reader,
         snapshots,
         inbox: sender.downgrade(),
-        checkpoints: CheckpointSchedule::after(durable),
+        checkpoints,
         look_at: now,
         reading_for: BTreeSet::new(),
     };

@@ -13,9 +13,12 @@ use crate::types::{Bug, Instant, LearnerId, Slot, planted};
 /// A hold lasts for so many times the wait before a question is repeated.
 const RESENDS: u32 = 60;
 
-/// It also lasts while the other learner loads and stores the keys, if it manages so many bytes in
-/// a second. It asks for nothing meanwhile.
+/// It also lasts while the other learner installs what it has got, if it manages so many bytes
+/// in a second. It asks for nothing meanwhile.
 const INSTALL_BYTES_PER_SECOND: u64 = 16 << 20;
+
+/// The most time for that, whatever offset a learner names.
+const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 
 /// For each learner that has taken a snapshot: the furthest place that it has asked for, and when
 /// the hold expires.
@@ -51,9 +54,9 @@ impl Learner {
             place > *reached || place.1 < u64::MAX && reached.1 == u64::MAX
         };
         if self.holds.0.get(&learner).is_none_or(is_progress) {
-            let keys = self.log.as_ref().map(|log| log.store().usage());
-            let bytes = keys.map_or(0, |usage| usage.bytes + usage.history_bytes);
-            let install = Duration::from_secs(bytes / INSTALL_BYTES_PER_SECOND);
+            let received = if place.1 == u64::MAX { 0 } else { place.1 };
+            let install =
+                Duration::from_secs((received / INSTALL_BYTES_PER_SECOND).min(INSTALL_SECONDS_MAX));
             let until = now + self.config.settings.resend * RESENDS + install;
             self.holds.0.insert(learner, (place, until));
         }

@@ -1081,6 +1081,10 @@ fn the_log_is_held_while_another_learner_gets_further() {
     assert_eq!(ask(&mut lab, 1, 80), Some(slot(4)));
     assert_eq!(ask(&mut lab, 6, 0), Some(slot(5)));
     assert_eq!(ask(&mut lab, 6, 0), None);
+    // A long transfer takes long to install.
+    ask(&mut lab, 1, 16 << 30);
+    assert_eq!(lab.learner.held_slot(at(lab.now + 1_000_000)), Some(slot(4)));
+    assert_eq!(lab.learner.held_slot(at(lab.now + 1_100_000)), None);
 }
 
 #[test]

@@ -58,7 +58,10 @@ impl<S: Storage> LogFile<S> {
         }
         let (mut parts, mut first) = (VecDeque::new(), old.index.next());
         if !self.cuts.is_empty_before(cut, &self.gaps) {
-            if let Some(small) = volumes.pop_if(|last| last.bytes < segment_bytes / SMALL_PART) {
+            // A limit deletes whole volumes. One that keeps getting new values would never go.
+            let may_join = retention.values.is_none() && retention.age_ms.is_none();
+            let is_small = |last: &mut Volume| last.bytes < segment_bytes / SMALL_PART;
+            if let Some(small) = volumes.pop_if(|last| may_join && is_small(last)) {
                 parts.push_back((small.mark(), old.slot.next()));
                 first = small.first;
             }

@@ -90,6 +90,8 @@ pub struct LogFile<S> {
     cuts: Cuts,
     /// The slot of the checkpoint.
     checkpointed: Slot,
+    /// What was replayed after it when the log was opened.
+    replayed: CheckpointSchedule,
     /// No later slot has a request to the keys.
     last_request: Slot,
     /// How many segments old the writes of keys get before they are deleted.
@@ -120,8 +122,9 @@ impl<S: Storage> LogFile<S> {
         let checkpointed = checkpoint.as_ref().map_or(Slot::ZERO, |it| it.log.slot());
         let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.log));
         let mut marks: Vec<Mark> = Vec::new();
+        let mut replayed = CheckpointSchedule::after(checkpointed);
         let (journal, recovery) = Journal::open(storage, from, |position, record| {
-            replay(storage_id, &mut state, &mut marks, position, record)
+            replay(storage_id, &mut state, (&mut marks, &mut replayed), position, record)
         })?;
         let slot = state.as_ref().map_or(Slot::ZERO, |(_, log)| log.slot());
         for (generation, info) in journal.segments() {
@@ -146,6 +149,7 @@ impl<S: Storage> LogFile<S> {
             gaps: state.as_ref().map_or_else(Gaps::default, |(_, log)| log.gaps().clone()),
             cuts: Cuts::default(),
             checkpointed,
+            replayed,
             last_request: if has_requests { slot } else { Slot::ZERO },
             key_segments: EMPTY_SEGMENTS,
             held: None,
@@ -265,6 +269,13 @@ impl<S: Storage> LogFile<S> {
         self.cuts.deleted()
     }
 
+    /// The schedule with which a learner starts. It counts what was replayed, or a learner that
+    /// restarts often would never write a checkpoint.
+    #[must_use]
+    pub fn schedule(&self) -> CheckpointSchedule {
+        self.replayed.clone()
+    }
+
     /// Where the log begins.
     #[must_use]
     pub const fn start(&self) -> &LogStart {
@@ -322,7 +333,7 @@ impl<S: Storage> LogFile<S> {
 fn replay(
     storage: StorageId,
     state: &mut Option<(Epoch, StateMachine)>,
-    marks: &mut Vec<Mark>,
+    (marks, replayed): (&mut Vec<Mark>, &mut CheckpointSchedule),
     position: Position,
     record: Record,
 ) -> Result<(), String> {
@@ -353,7 +364,8 @@ fn replay(
             if slot != log.slot().next() || first_index != log.index().next() {
                 return Err(format!("slot {slot} does not follow slot {}", log.slot()));
             }
-            log.deliver(slot, ballot, batch).map_err(|error| error.to_string())?;
+            let delivered = log.deliver(slot, ballot, batch).map_err(|error| error.to_string())?;
+            replayed.on_delivered(&delivered);
             Ok(())
         }
         Record::Format { .. } => Ok(()),

@@ -15,7 +15,7 @@ const RESTART_BYTES: u64 = 48 << 20;
 const REQUEST_BYTES: u64 = 512;
 
 /// Counts what was delivered since the last checkpoint, and says when the next one begins.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct CheckpointSchedule {
     slot: Slot,
     /// Bytes of all slots after it, and of those with requests to the keys.

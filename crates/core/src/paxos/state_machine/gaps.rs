@@ -58,8 +58,11 @@ impl Gaps {
     /// The first index from `index` on that is in no gap.
     #[must_use]
     pub fn next_value(&self, index: Index) -> Index {
-        let inside = self.0.iter().find(|gap| (gap.from..gap.until).contains(&index));
-        inside.map_or(index, |gap| gap.until)
+        // One gap can begin where another one ends.
+        let step = |index, gap: &Gap| {
+            if (gap.from..gap.until).contains(&index) { gap.until } else { index }
+        };
+        self.0.iter().fold(index, step)
     }
 
     /// The index after the last one of those from `index` on that have no gap between them.
@@ -94,6 +97,12 @@ mod tests {
         let ends = [1, 4, 5, 13].map(|it| gaps.next_gap(Index::new(it)).map(Index::get));
         assert_eq!(ends, [Some(4), Some(4), Some(12), None]);
         assert_eq!((gaps.end().get(), Gaps::default().end().get()), (13, 1));
+    }
+
+    #[test]
+    fn the_next_value_is_behind_all_gaps_that_follow_each_other() {
+        let gaps = Gaps::restore([gap((2, 100)), gap((100, 200))]).unwrap();
+        assert_eq!(gaps.next_value(Index::new(2)), Index::new(200));
     }
 
     #[test]

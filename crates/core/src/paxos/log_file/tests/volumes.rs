@@ -66,6 +66,31 @@ fn a_limit_also_deletes_volumes() {
 }
 
 #[test]
+fn a_limit_deletes_old_values_although_they_are_few() {
+    let mut lab = formed();
+    for _ in 0..3 {
+        lab.mixed(1, true);
+        for _ in 0..5 {
+            lab.mixed(8, false);
+            lab.save(Retention::default()).unwrap();
+            lab.chores(keep(2)).unwrap();
+        }
+    }
+    assert_eq!(lab.restart_and_read(), (Index::new(2), 2));
+}
+
+#[test]
+fn a_restart_remembers_what_was_written_since_the_checkpoint() {
+    let mut lab = formed();
+    lab.round(Retention::default()).unwrap();
+    lab.mixed(10, true);
+    lab.restart_with_files();
+    let (mut schedule, slot) = (lab.store().schedule(), lab.log.slot());
+    assert!(!schedule.begins(slot, 11, 5_000) && !schedule.begins(slot, 10, 10_000));
+    assert!(schedule.begins(slot, 10, 5_000));
+}
+
+#[test]
 fn a_crash_at_any_file_loses_no_value() {
     for writes in 0..30 {
         let mut lab = formed();
