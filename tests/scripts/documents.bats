@@ -114,9 +114,15 @@ as_here() {
 
 # for_a_while COMMAND...: it must print something, and not end by itself.
 for_a_while() {
-    local code=0
-    timeout 3 "$@" >printed || code=$?
-    [[ $code == 124 && -s printed ]]
+    local pid tries=0
+    timeout 60 "$@" >printed &
+    pid=$!
+    sleep 3
+    # A slow machine needs longer for the first output.
+    until [[ -s printed ]] || ((++tries > 150)); do sleep 0.2; done
+    kill "$pid" || return
+    wait "$pid" || true
+    [[ -s printed ]]
 }
 
 # as_the_cluster COMMAND...: in place of the one that runs, until the end of the test.
