@@ -545,10 +545,12 @@ impl Proposer {
     pub(super) fn on_fill(
         &mut self,
         now: Instant,
+        learner: LearnerId,
         from_slot: Slot,
         through: Slot,
         out: &mut Vec<Effect>,
     ) {
+        let may_be_slow = self.stuck.insert(now, learner, from_slot, self.config.settings.timeout);
         let from_slot = from_slot.max(self.first_slot());
         let Phase::Leading(leading) = &mut self.phase else { return };
         // Votes above the last proposal can be left over from an earlier leader. Decide these slots
@@ -568,7 +570,16 @@ impl Proposer {
         let is_below = from_slot < leading.first_unchosen() && !leading.is_draining();
         let is_settled =
             self.deposed_at.is_some_and(|at| now.since(at) < self.config.settings.timeout);
-        if is_below && !is_settled {
+        // While all acceptors can vote, a quorum still has the slot, and the learner can fetch it.
+        // On a busy machine that takes a while, and a new phase 1 would only add to the load.
+        let timeout = self.config.settings.timeout;
+        let can_vote = |acceptor: &AcceptorId| {
+            self.up.contains(&acceptor.node())
+                && !self.strangers.contains_key(acceptor)
+                && self.heard.get(acceptor).is_some_and(|&at| now.since(at) <= timeout)
+        };
+        let can_fetch = may_be_slow && leading.acceptors.iter().all(can_vote);
+        if is_below && !is_settled && !can_fetch {
             self.settle_from = Some(from_slot);
             self.deposed_at = Some(now);
             self.step_down(now, StepDown::Fill, out);

@@ -533,8 +533,7 @@ impl Proposer {
             ToProposer::Heartbeat { ballot } => self.on_heartbeat(now, ballot, out),
             ToProposer::Resign { ballot } => self.on_resign(now, ballot, out),
             ToProposer::ResolveSlots { from_slot, through } => {
-                self.stuck.insert(now, LearnerId(from), self.config.settings.timeout);
-                self.on_fill(now, from_slot, through, out);
+                self.on_fill(now, LearnerId(from), from_slot, through, out);
             }
             ToProposer::Delivered { slot, format, quota, .. } => {
                 self.quotas.on_report(slot, quota);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::{Bug, Instant, LearnerId, planted};
+use crate::types::{Bug, Instant, LearnerId, Slot, planted};
 
 use super::Effect;
 use super::accept::IN_FLIGHT_BYTES_MAX;
@@ -16,24 +16,45 @@ use crate::paxos::message::{Accepted, Outbound, ToLearner};
 /// get each value twice. If its links are still cut after that, it asks again.
 pub(super) const STUCK_TIMEOUTS: u32 = 100;
 
+/// While all acceptors are up, a learner must ask for the same slot for this many election timeouts
+/// before the leader repeats phase 1. A learner that is only slow has the slot by then.
+pub(super) const SLOW_TIMEOUTS: u32 = 4;
+
 /// How many chosen slots a learner gets after one phase 1, so that they fit into the queue of its
 /// link. It asks again for the rest.
 pub(super) const FOUND_SLOTS_MAX: usize = 256;
 
-/// The learners that have asked to decide a slot, each with the time when its request expires.
+/// The learners that have asked to decide a slot, each with its last request.
 #[derive(Debug, Default)]
-pub(super) struct StuckLearners(BTreeMap<LearnerId, Instant>);
+pub(super) struct StuckLearners(BTreeMap<LearnerId, Asked>);
+
+#[derive(Debug)]
+struct Asked {
+    slot: Slot,
+    /// When the learner first asked for this slot.
+    since: Instant,
+    expires: Instant,
+}
 
 impl StuckLearners {
-    /// `learner` has asked to decide a slot. `timeout` is the election timeout.
-    pub(super) fn insert(&mut self, now: Instant, learner: LearnerId, timeout: Duration) {
-        if !planted(Bug::LeaveLearnerStuck) {
-            self.0.insert(learner, now + timeout * STUCK_TIMEOUTS);
-        }
+    /// `learner` has asked to decide `slot`. `timeout` is the election timeout. Returns whether it
+    /// may be only slow, because it has not asked for this slot for long.
+    pub(super) fn insert(
+        &mut self,
+        now: Instant,
+        learner: LearnerId,
+        slot: Slot,
+        timeout: Duration,
+    ) -> bool {
+        let since = self.0.get(&learner).filter(|it| it.slot == slot).map_or(now, |it| it.since);
+        let expires =
+            if planted(Bug::LeaveLearnerStuck) { now } else { now + timeout * STUCK_TIMEOUTS };
+        self.0.insert(learner, Asked { slot, since, expires });
+        now.since(since) < timeout * SLOW_TIMEOUTS
     }
 
     pub(super) fn contains(&self, now: Instant, learner: LearnerId) -> bool {
-        self.0.get(&learner).is_some_and(|&expires| now < expires)
+        self.0.get(&learner).is_some_and(|asked| now < asked.expires)
     }
 
     /// Sends them the first of the slots that phase 1 has found to be `chosen`.

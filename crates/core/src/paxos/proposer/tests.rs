@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::accept::IN_FLIGHT_BYTES_MAX;
-use super::stuck::{FOUND_SLOTS_MAX, STUCK_TIMEOUTS};
+use super::stuck::{FOUND_SLOTS_MAX, SLOW_TIMEOUTS, STUCK_TIMEOUTS};
 use super::{Effect, Input, Peers, Proposer, ProposerConfig, ProposerSettings};
 use crate::kv::{Request as KeysRequest, Tick};
 use crate::paxos::acceptor::{AcceptorConfig, EpochReply, Request};
@@ -1149,11 +1149,44 @@ fn a_slot_whose_votes_are_lost_is_decided_again() {
     lab.submit(1, &[write(1, 1, &["a"])]);
     lab.choose(1);
     lab.submit(2, &[write(1, 2, &["b"])]);
+    lab.link_down(6);
     // No learner got the votes for slot 1, and an acceptor that voted for it has lost its
     // directory.
     let told = lab.tell(ToProposer::ResolveSlots { from_slot: slot(1), through: slot(2) });
     let ballot = lab.prepared().unwrap();
     assert!(events(&told).contains(&Event::Prepares { ballot, from_slot: slot(1) }));
+}
+
+#[test]
+fn a_learner_that_is_only_slow_does_not_depose_the_leader() {
+    let mut lab = Lab::leading();
+    for number in 1..=3 * u64::from(SLOW_TIMEOUTS) {
+        lab.submit(number, &[write(1, number, &["a"])]);
+        lab.choose(number);
+        lab.pass_with_answers(TIMEOUT);
+        assert!(!lab.is_deposed_for(number), "slot {number}");
+    }
+}
+
+#[test]
+fn a_learner_that_stays_at_one_slot_gets_a_new_phase_1() {
+    let mut lab = Lab::leading();
+    lab.submit(1, &[write(1, 1, &["a"])]);
+    lab.choose(1);
+    for timeouts in 0..=SLOW_TIMEOUTS {
+        lab.pass_with_answers(TIMEOUT);
+        assert_eq!(lab.is_deposed_for(1), timeouts == SLOW_TIMEOUTS, "after {timeouts} timeouts");
+    }
+}
+
+#[test]
+fn without_an_acceptor_a_learner_gets_a_new_phase_1_at_once() {
+    let mut lab = Lab::leading();
+    lab.submit(1, &[write(1, 1, &["a"])]);
+    lab.choose(1);
+    lab.pass_with_answers(TIMEOUT);
+    lab.link_down(5);
+    assert!(lab.is_deposed_for(1));
 }
 
 #[test]
@@ -1169,6 +1202,7 @@ fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
             quota: None,
         });
         lab.promised();
+        lab.link_down(6);
         lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(found) });
         let ballot = lab.prepared().unwrap();
         let mut votes: Vec<_> = (1..=found).map(|it| (it, ballot_of_old(), value)).collect();
@@ -1191,6 +1225,7 @@ fn votes_for_different_values_under_one_ballot_choose_nothing() {
         quota: None,
     });
     lab.promised();
+    lab.link_down(6);
     lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(1) });
     let ballot = lab.prepared().unwrap();
     lab.tell(page(4, ballot, 1, &[(1, ballot_of_old(), "x")], None));
@@ -1227,6 +1262,7 @@ fn a_slot_to_decide_is_remembered_when_a_rival_interferes() {
         quota: None,
     });
     lab.promised();
+    lab.link_down(6);
     lab.tell(ToProposer::ResolveSlots { from_slot: slot(12), through: slot(13) });
     let higher = Ballot { round: lab.ballot().round + 1, ..ballot(5, 2) };
     lab.tell(nack(4, lab.ballot(), Refusal::Promised(higher)));
@@ -1275,6 +1311,7 @@ fn an_earlier_slot_is_decided_by_a_new_phase_1_once_per_timeout() {
         quota: None,
     });
     lab.promised();
+    lab.link_down(6);
     let former = lab.ballot();
     // Learner 8 never got slot 12, and the acceptors' votes do not show what was chosen.
     let fill = ToProposer::ResolveSlots { from_slot: slot(12), through: slot(13) };
@@ -1486,6 +1523,24 @@ impl Lab {
         self.now = until;
         self.seen.extend(out.clone());
         out
+    }
+
+    /// Lets time pass, while all acceptors answer its heartbeats.
+    fn pass_with_answers(&mut self, ms: u64) {
+        for _ in 0..2 {
+            self.pass(ms / 2);
+            for id in ACCEPTORS {
+                self.tell(heartbeat_ack(id, self.ballot(), JournalPressure::default()));
+            }
+        }
+    }
+
+    /// Whether it steps down when a learner asks it to decide the slot `number`.
+    fn is_deposed_for(&mut self, number: u64) -> bool {
+        assert!(self.status().is_leader);
+        let (from_slot, through) = (slot(number), slot(number));
+        self.tell_from(7, ToProposer::ResolveSlots { from_slot, through });
+        !self.status().is_leader
     }
 
     /// Waits until it asks for a leader. Returns the number of the question.
