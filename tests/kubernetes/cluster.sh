@@ -171,7 +171,7 @@ start() {
 }
 
 stop() {
-    local file pid
+    local file pid error deadline=$((SECONDS + 60))
     for file in "$state"/*/pid; do
         [[ -s $file ]] || continue
         pid=$(<"$file")
@@ -182,7 +182,11 @@ stop() {
         done
     done
     ip route del unreachable 198.18.77.0/24 metric 1000 2>/dev/null || true
-    find /sys/fs/cgroup -depth -type d -path "*/$name*" -exec rmdir {} +
+    # On a busy computer, the processes of the pods end a while after their machine.
+    until error=$(find /sys/fs/cgroup -depth -type d -path "*/$name*" -exec rmdir {} + 2>&1); do
+        ((SECONDS < deadline)) || fail "$error"
+        sleep 0.2
+    done
     rm -rf -- "$state"
 }
 

@@ -14,3 +14,5 @@ resolvConf: ""
 evictionHard: {memory.available: 100Mi, nodefs.available: 1%, imagefs.available: 1%}
 # A pod sees a new ConfigMap after seconds. The default is a minute.
 syncFrequency: 5s
+# On a disk that is 85% full, the kubelet would delete images that nobody can pull again.
+imageGCHighThresholdPercent: 100
