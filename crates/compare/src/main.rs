@@ -4,7 +4,7 @@
 //! - `setup`: what a measurement begins with. `rounds`: loads in turn. `failover`: leaders that go.
 //!   `members`: voting members that change. `growth`: a long log. `kv`: the API of etcd.
 //!   `three`: one process for each machine. `targets`: the loads of programs made for etcd.
-//!   `store`: a large store of keys.
+//!   `store`: a large store of keys. `kubernetes`: the loads of its API server.
 //! - `cell`, `value`, `series`: what is asked for. `systems`: who is asked.
 //!   `wire`: how they are talked to.
 //! - `server`: their processes. `procfs`, `machine`: what the kernel says of them and of itself.
@@ -19,6 +19,7 @@ mod disk;
 mod document;
 mod failover;
 mod growth;
+mod kubernetes;
 mod kv;
 mod load;
 mod machine;
@@ -82,6 +83,12 @@ fn run(options: &Options) -> Result<()> {
     }
     if options.keys {
         return keys(options);
+    }
+    if let Some(program) = &options.kubernetes {
+        let target = Target::of(options, "kubernetes", "kubernetes.json")?;
+        let measured = kubernetes::measure(options, program)?;
+        target.show(&kubernetes::report::markdown(&measured), &measured)?;
+        return none_failed(measured.failures());
     }
     if let Some(keys) = options.store {
         let target = Target::of(options, "store", "store.json")?;

@@ -66,6 +66,18 @@ pub(crate) struct Options {
     /// To profile one load: --keys --only paxosd --cells page --rounds 1 --seconds 20
     #[arg(long, conflicts_with_all = ["failover", "members", "grown", "from"])]
     pub(crate) keys: bool,
+    /// Measures instead through this kube-apiserver, beside etcd: creates, updates, gets, events,
+    /// consistent lists and a restart.
+    ///
+    /// tests/kubernetes/tools.sh fetches one to target/kubernetes/bin/kube-apiserver.
+    #[arg(
+        long,
+        value_name = "PATH",
+        conflicts_with_all = [
+            "cells", "failover", "members", "grown", "keys", "large", "three", "from"
+        ]
+    )]
+    pub(crate) kubernetes: Option<PathBuf>,
     /// Measures instead what a store with so many keys costs, beside etcd: filling, reading,
     /// restarts, a wiped machine, a backup, a large deletion, and the memory for each.
     #[arg(

@@ -161,7 +161,7 @@ pub(crate) fn root() -> PathBuf {
 }
 
 /// The first line that `program` says when it is asked for its version, wherever it says so.
-fn first_line(program: &Path, argument: &str) -> Result<String> {
+pub(crate) fn first_line(program: &Path, argument: &str) -> Result<String> {
     let output = Command::new(program)
         .arg(argument)
         .output()

@@ -342,7 +342,7 @@ impl Cluster {
     }
 
     /// All processes that belong to it.
-    fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         let servers = self.servers.iter().map(Server::pid);
         let pids: BTreeSet<u32> = servers.chain(self.nodes.iter().map(|node| node.pid)).collect();
         pids.into_iter().collect()
