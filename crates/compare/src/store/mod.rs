@@ -22,9 +22,6 @@ use crate::setup::{Setup, carry_out};
 use crate::systems::{Cluster, System};
 use crate::targets::SYSTEMS;
 
-/// Both systems take a store of this size with their default settings.
-const DEFAULT_BYTES_MAX: u64 = 512 << 20;
-
 /// What a key counts besides its value: its name, and 128 bytes for paxosd's bookkeeping.
 const KEY_BYTES: u64 = 160;
 
@@ -56,12 +53,11 @@ fn series(options: &Options, keys: u64) -> Series {
     Series { name: "store", keys, value_bytes: options.value_bytes.into() }
 }
 
-/// The limit for `series` and so much history, with an eighth to spare; `None` if the default is
-/// enough.
-fn max_bytes(series: Series, history_bytes: u64) -> Option<u64> {
+/// The limit for `series` and so much history, with an eighth to spare. Under a higher one, the
+/// history of a small store would be all that is measured.
+fn max_bytes(series: Series, history_bytes: u64) -> u64 {
     let bytes = series.keys * (series.bytes_of(1) + KEY_BYTES) + history_bytes;
-    let bytes = bytes + bytes / 8;
-    (bytes > DEFAULT_BYTES_MAX).then_some(bytes)
+    bytes + bytes / 8
 }
 
 /// Runs `measure` on a new cluster of each system that `options` name.
@@ -71,7 +67,7 @@ fn in_turn<T: Serialize>(
     measure: &impl AsyncFn(&mut Cluster, &Setup) -> Result<T>,
 ) -> Result<Measured<T>> {
     let setup = Setup::new(options, &SYSTEMS)?;
-    let max_bytes = max_bytes(series, history_bytes);
+    let max_bytes = Some(max_bytes(series, history_bytes));
     let mut measured = Measured {
         date: setup.date.clone(),
         machine: setup.machine.clone(),
@@ -104,10 +100,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_store_that_needs_it_gets_a_limit() {
+    fn the_limit_has_room_for_the_keys_and_the_history() {
         let series = |keys| Series { name: "s", keys, value_bytes: 4096 };
-        assert_eq!(max_bytes(series(50_000), 64 << 20), None);
-        assert_eq!(max_bytes(series(1_000_000), 0), Some(4_788_000_000));
-        assert!(max_bytes(series(1000), 1 << 30).is_some(), "the history counts");
+        assert_eq!(max_bytes(series(1_000_000), 0), 4_788_000_000);
+        assert_eq!(max_bytes(series(1000), 8_000_000), 13_788_000);
     }
 }

@@ -205,8 +205,7 @@ impl Steps<'_> {
         let writer = |client| Overwriter { client, series, batch_keys: BATCH_KEYS, pace: None };
         let writers = clients(FILLERS, self.cluster.doors()).into_iter().map(writer).collect();
         let next = Rc::new(Cell::new(0));
-        // The history of a small store can grow to the default limit before a checkpoint is due.
-        let bytes_max = 4 * series.bytes_of(series.keys) + (4 << 30);
+        let bytes_max = 4 * series.bytes_of(series.keys) + (1 << 30);
         let done = async {
             while !is_done() {
                 let bytes = series.bytes_of(next.get() * BATCH_KEYS);

@@ -161,7 +161,8 @@ impl Cluster {
             "--logger=zap".to_owned(),
         ];
         // Its file is larger than its contents.
-        let quota = self.max_bytes.map(|bytes| format!("--quota-backend-bytes={}", 4 * bytes));
+        let quota = self.max_bytes.map(|bytes| (4 * bytes).max(2 << 30));
+        let quota = quota.map(|bytes| format!("--quota-backend-bytes={bytes}"));
         let arguments = arguments.into_iter().chain(quota);
         Server::start(name, self.log_file(name), &programs.etcd, arguments)
     }
