@@ -94,8 +94,8 @@ pub(super) const MONITOR: &[Route] = &[
     (Method::GET, "/metrics", READ, Endpoint::Metrics),
     (Method::GET, "/cluster", READ, Endpoint::Cluster),
     (Method::GET, "/cluster/events", READ, Endpoint::ClusterEvents),
-    (Method::GET, "/", READ, Endpoint::Page),
-    (Method::GET, "/page/{file}", READ, Endpoint::PageFile),
+    (Method::GET, "/", READ_KEYS, Endpoint::Page),
+    (Method::GET, "/page/{file}", READ_KEYS, Endpoint::PageFile),
 ];
 
 /// What every api port serves beside that.
@@ -322,8 +322,8 @@ mod tests {
         ("GET /metrics", "read"),
         ("GET /cluster", "read"),
         ("GET /cluster/events", "read"),
-        ("GET /", "read"),
-        ("GET /page/{file}", "read"),
+        ("GET /", "read prefix"),
+        ("GET /page/{file}", "read prefix"),
         ("POST /gossip", "node"),
         ("GET /gossip/nodes", "read"),
         ("GET /peer", "node"),

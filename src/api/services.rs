@@ -101,7 +101,7 @@ impl Services {
             Endpoint::ClusterEvents => {
                 Box::pin(ready(Ok(admin::cluster_events(&self.live, send, &request))))
             }
-            Endpoint::Page => Box::pin(ready(Ok(page::index()))),
+            Endpoint::Page => Box::pin(ready(Ok(page::index_for(scope)))),
             Endpoint::PageFile => Box::pin(ready(page::file(param))),
             Endpoint::Gossip => Box::pin(async move { self.admin.gossip(&mut request).await }),
             Endpoint::GossipNodes => Box::pin(self.admin.gossip_nodes()),

@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Page, sync_playwright
 
 from fake_cluster import Cluster, Server
 
-#: Opens a page at a URL: `visit(url, width=…, dark=…, locale=…, calm=…)`.
+#: Opens a page at a URL: `visit(url, width=…, dark=…, locale=…, calm=…, token=…)`.
 Visit = Callable[..., Page]
 
 #: Makes a stand-in for a cluster and serves it below a path.
@@ -39,13 +39,19 @@ def visit(browser: Browser) -> Iterator[Visit]:
     pages: list[Page] = []
 
     def open_page(
-        url: str, width: int = 1440, dark: bool = False, locale: str = "en-US", calm: bool = False
+        url: str,
+        width: int = 1440,
+        dark: bool = False,
+        locale: str = "en-US",
+        calm: bool = False,
+        token: str = "",
     ) -> Page:
         context = browser.new_context(
             viewport={"width": width, "height": 900},
             color_scheme="dark" if dark else "light",
             locale=locale,
             reduced_motion="reduce" if calm else "no-preference",
+            http_credentials={"username": "any", "password": token} if token else None,
         )
         page = context.new_page()
         page.on("console", lambda message: messages.append(f"{message.type}: {message.text}"))

@@ -1,10 +1,11 @@
-//! The page that shows the cluster in a browser. Its files are part of the program.
+//! The pages that show the cluster and the keys in a browser. Their files are part of the program.
 
 use bytes::Bytes;
-use hyper::Response;
-use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION};
+use hyper::{Response, StatusCode};
 
 use crate::http::{Body, Problem};
+use crate::kv::Scope;
 
 /// Nothing is loaded from anywhere else, and no other page can show this one.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
@@ -17,15 +18,24 @@ const STYLE: &str = "text/css; charset=utf-8";
 
 /// What `GET /page/{file}` serves: its name, its type and its text.
 const FILES: &[(&str, &str, &str)] = &[
+    ("bytes.js", SCRIPT, include_str!("bytes.js")),
     ("dom.js", SCRIPT, include_str!("dom.js")),
     ("figures.js", SCRIPT, include_str!("figures.js")),
     ("flight.js", SCRIPT, include_str!("flight.js")),
+    ("folders.js", SCRIPT, include_str!("folders.js")),
     ("history.js", SCRIPT, include_str!("history.js")),
+    ("key.js", SCRIPT, include_str!("key.js")),
+    ("keys.css", STYLE, include_str!("keys.css")),
+    ("keys.html", HTML, include_str!("keys.html")),
+    ("keys.js", SCRIPT, include_str!("keys.js")),
     ("lanes.js", SCRIPT, include_str!("lanes.js")),
+    ("language.js", SCRIPT, include_str!("language.js")),
     ("leaders.js", SCRIPT, include_str!("leaders.js")),
+    ("leases.js", SCRIPT, include_str!("leases.js")),
     ("news.js", SCRIPT, include_str!("news.js")),
     ("page.css", STYLE, include_str!("page.css")),
     ("page.js", SCRIPT, include_str!("page.js")),
+    ("place.js", SCRIPT, include_str!("place.js")),
     ("portuguese.js", SCRIPT, include_str!("portuguese.js")),
     ("sheet.js", SCRIPT, include_str!("sheet.js")),
     ("slots.js", SCRIPT, include_str!("slots.js")),
@@ -39,6 +49,18 @@ const FILES: &[(&str, &str, &str)] = &[
 #[must_use]
 pub fn index() -> Response<Body> {
     answer(HTML, include_str!("index.html"))
+}
+
+/// The page for a caller with this `scope`. One with prefixes may not see the cluster, and is sent
+/// to the keys.
+pub(super) fn index_for(scope: &Scope) -> Response<Body> {
+    if !scope.is_limited() {
+        return index();
+    }
+    let mut response = answer(HTML, "");
+    *response.status_mut() = StatusCode::SEE_OTHER;
+    response.headers_mut().insert(LOCATION, HeaderValue::from_static("page/keys.html"));
+    response
 }
 
 /// A file that the page needs.

@@ -10,6 +10,7 @@ import * as figures from "./figures.js";
 import * as flight from "./flight.js";
 import { History } from "./history.js";
 import * as lanes from "./lanes.js";
+import { offerLanguages } from "./language.js";
 import * as leaders from "./leaders.js";
 import * as news from "./news.js";
 import * as sheet from "./sheet.js";
@@ -17,7 +18,7 @@ import * as slots from "./slots.js";
 import { listen } from "./source.js";
 import * as values from "./values.js";
 import { Ways } from "./ways.js";
-import { clock, count, say, sayFinding, speak, tag } from "./words.js";
+import { clock, count, say, sayFinding, tag } from "./words.js";
 
 /** Events come many at a time; the strip shows them together. */
 const GATHER_MS = 250;
@@ -85,6 +86,7 @@ function show() {
     if (!cluster) return;
     setText(byId("cluster"), say("cluster", { cluster: cluster.cluster }));
     byId("main").hidden = false;
+    showViews();
     showHeadline();
     showFindings();
     lanes.show(cluster, history);
@@ -168,36 +170,30 @@ function updateFinding(row, finding) {
     replace(row.querySelector(".acts"), buttons);
 }
 
-/** Writes the texts that never change, in the language of the page. */
-function translate() {
-    document.documentElement.lang = tag();
-    for (const node of document.querySelectorAll("[data-say]")) setText(node, say(node.dataset.say));
-    for (const node of document.querySelectorAll("[data-hint]")) {
-        node.placeholder = say(node.dataset.hint);
-    }
-    byId("languages").setAttribute("aria-label", say("language"));
-    for (const choice of document.querySelectorAll("[data-language]")) {
-        choice.setAttribute("aria-pressed", String(tag().startsWith(choice.dataset.language)));
-    }
+function showMotion() {
     setText(byId("motion"), say(isPaused ? "play_motion" : "pause_motion"));
 }
 
-for (const choice of document.querySelectorAll("[data-language]")) {
-    choice.addEventListener("click", () => {
-        speak(choice.dataset.language);
-        translate();
-        show();
-    });
+/** Only the API port of a client node serves the keys. */
+function showViews() {
+    const isHere = cluster.send === "send" && !cluster.controls;
+    const client = cluster.nodes.find((node) => node.role === "client" && node.healthy);
+    const base = isHere ? "." : lanes.link(client?.api) && client.api;
+    byId("view-keys").hidden = !base;
+    if (base) byId("view-keys").href = `${base}/page/keys.html`;
 }
+
 byId("kill-leader").addEventListener("click", () => lanes.order("kill", cluster.leader.name));
 byId("motion").addEventListener("click", () => {
     isPaused = !isPaused;
     flight.pause(isPaused);
-    translate();
+    showMotion();
 });
 
-translate();
-show();
+offerLanguages(() => {
+    showMotion();
+    show();
+});
 slots.start(showEvents);
 values.start((slot) => ways.want(slot));
 listen({ cluster: onCluster, event: onEvent, connected: onConnected });

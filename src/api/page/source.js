@@ -1,4 +1,4 @@
-// The connection to the node: one stream that brings events and the state of the cluster.
+// The connection to the node: one stream that brings events and the state of the cluster, and calls.
 
 /** The longest pause between two tries to connect, and the first one. */
 const PAUSE_MS_MAX = 10_000;
@@ -76,4 +76,23 @@ export async function post(path, body, headers = {}) {
     } catch {
         return { status: 0, body: {} };
     }
+}
+
+/** Parses JSON. The ids of leases become text, because a number cannot have all their digits. */
+export function parse(text) {
+    const isId = (name, value) => (name === "id" || name === "lease") && typeof value === "number";
+    return JSON.parse(text, (name, value, context) =>
+        isId(name, value) ? (context?.source ?? String(value)) : value,
+    );
+}
+
+/** Gets JSON from a path beside this page. Throws an error with the reason that the node gives. */
+export async function get(path) {
+    const answer = await fetch(path, { signal: AbortSignal.timeout(SILENCE_MS_MAX) }).catch(() => null);
+    if (!answer) throw new Error();
+    const text = await answer.text();
+    if (answer.ok) return parse(text);
+    const isProblem = answer.headers.get("Content-Type")?.includes("json");
+    const { detail = String(answer.status), hint } = isProblem ? JSON.parse(text) : {};
+    throw new Error(hint ? `${detail}; ${hint}` : detail);
 }

@@ -221,6 +221,58 @@ const TEXTS = {
     led_from_to: ["led from {from} to {to}", "liderou de {from} a {to}"],
     now: ["now", "agora"],
     ago: ["{time} ago", "há {time}"],
+
+    // The page of the keys.
+    view_cluster: ["Cluster", "Cluster"],
+    view_keys: ["Keys", "Chaves"],
+    keys_limited: [
+        "As {name}, you see the keys that begin with {prefixes}.",
+        "Como {name}, você vê as chaves que começam com {prefixes}.",
+    ],
+    keys_old: ["Not up to date. Trying again…", "Desatualizada. Tentando de novo…"],
+    keys_failed: ["The keys cannot be read: {reason}", "Não foi possível ler as chaves: {reason}"],
+    store_fill: ["Store in use", "Armazenamento em uso"],
+    store_full: ["Full", "Cheio"],
+    store_bytes: ["{used} of {all}", "{used} de {all}"],
+    store_revision: ["Revision", "Revisão"],
+    store_history: ["{size} of history, from {first} on", "{size} de histórico, desde a {first}"],
+    browse: ["Browse", "Navegar"],
+    prefix: ["Prefix", "Prefixo"],
+    prefix_hint: ["A prefix, such as config/", "Um prefixo, como config/"],
+    prefix_show: ["Show", "Mostrar"],
+    all_keys: ["All keys", "Todas as chaves"],
+    folder: ["folder", "pasta"],
+    revision: ["revision {revision}", "revisão {revision}"],
+    keys_none: ["There is no key here.", "Não há chaves aqui."],
+    keys_forbidden: ["You may not read these keys.", "Você não pode ler estas chaves."],
+    page_first: ["First keys", "Primeiras chaves"],
+    page_next: ["Next keys", "Próximas chaves"],
+    key_value: ["Value", "Valor"],
+    key_none: ["Open a key to see its value.", "Abra uma chave para ver o valor."],
+    key_absent: ["This key does not exist.", "Esta chave não existe."],
+    key_facts: [
+        "{size}, version {version}. Written in revision {revision}, created in {created}.",
+        "{size}, versão {version}. Gravada na revisão {revision}, criada na {created}.",
+    ],
+    key_lease: ["It ends with lease {lease}.", "Expira com o lease {lease}."],
+    key_changes: ["Changes", "Alterações"],
+    key_changes_none: ["Changes appear here as they happen.", "As alterações aparecem aqui em tempo real."],
+    key_deleted: ["deleted", "apagada"],
+    leases: ["Leases", "Leases"],
+    leases_none: ["No key with this prefix has a lease.", "Nenhuma chave com este prefixo tem lease."],
+    lease_empty: ["no keys", "sem chaves"],
+    lease_left: ["{left} left of {ttl}", "restam {left} de {ttl}"],
+    lease_id: ["lease {id}", "lease {id}"],
+    lease_keys: ["lease {id}, with {count} keys", "lease {id}, com {count} chaves"],
+    locks: ["Locks and elections", "Locks e eleições"],
+    locks_none: ["No lock with this prefix is held.", "Nenhum lock com este prefixo está em uso."],
+    lock_holder: ["Held by {holder}.", "Em uso por {holder}."],
+    lock_waiters: ["Waiting: {names}", "Na fila: {names}"],
+    lock_waiting: ["{count} waiting", "{count} na fila"],
+    more_rows: [
+        "There are more. Choose a longer prefix to see them.",
+        "Há mais. Escolha um prefixo mais longo para vê-los.",
+    ],
 };
 
 let language = chosen();
@@ -325,7 +377,13 @@ export function span(ms) {
 export function bytes(number) {
     if (number < 1000) return unit(number, "byte", 0);
     if (number < 1_000_000) return unit(number / 1000, "kilobyte", 0);
-    return unit(number / 1_000_000, "megabyte", 1);
+    if (number < 1_000_000_000) return unit(number / 1_000_000, "megabyte", 1);
+    return unit(number / 1_000_000_000, "gigabyte", 1);
+}
+
+/** A part of a whole, in percent. */
+export function percent(part) {
+    return new Intl.NumberFormat(tag(), { style: "percent" }).format(part);
 }
 
 function unit(number, name, digits) {

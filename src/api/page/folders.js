@@ -1,0 +1,61 @@
+// The keys and folders below a prefix, a page at a time, and the links that lead to other prefixes.
+
+import { field, toLine } from "./bytes.js";
+import { byId, element, keep, setText } from "./dom.js";
+import { linkTo } from "./place.js";
+import { count, say } from "./words.js";
+
+/**
+ * Shows `page`, an answer of `GET /keys`, or null if the caller may not read the prefix. `roots` are
+ * the prefixes of the caller.
+ */
+export function show(page, { prefix, after, key }, roots) {
+    showLinks(byId("roots"), roots.map((root) => [root, toLine(root)]));
+    showLinks(byId("trail"), trail(prefix, roots));
+    const folder = prefix.slice(0, prefix.lastIndexOf("/") + 1);
+    const children = (page?.keys ?? []).map((child) => ({ ...child, path: field(child, "key") }));
+    const update = (row, child) => updateChild(row, child, folder, key);
+    keep(byId("children"), children, (child) => child.path, makeChild, update);
+    byId("children-none").hidden = children.length > 0;
+    setText(byId("children-none"), say(page ? "keys_none" : "keys_forbidden"));
+    byId("page-first").hidden = after === "";
+    byId("page-first").href = linkTo({ after: "" });
+    byId("page-next").hidden = !page?.has_more;
+    byId("page-next").href = linkTo({ after: children.at(-1)?.path ?? "" });
+}
+
+/** The folders that lead to `prefix` and that the caller may read, each with its name. */
+function trail(prefix, roots) {
+    const steps = [["", say("all_keys")]];
+    for (const name of prefix.match(/[^/]*\/|[^/]+$/g) ?? []) {
+        steps.push([steps.at(-1)[0] + name, toLine(name, 40)]);
+    }
+    return steps.filter(([path]) => mayRead(path, roots));
+}
+
+/** Whether a caller with the prefixes `roots` may read all keys that begin with `prefix`. */
+export function mayRead(prefix, roots) {
+    return roots.length === 0 || roots.some((root) => prefix.startsWith(root));
+}
+
+function showLinks(list, links) {
+    const update = ({ firstElementChild: link }, [prefix, name]) => {
+        link.href = linkTo({ prefix, after: "" });
+        setText(link, name);
+    };
+    keep(list, links, ([prefix]) => prefix, () => element("li", "", element("a", "")), update);
+}
+
+function makeChild() {
+    return element("li", "", element("a", "", element("code", "")), element("span", "aside"));
+}
+
+function updateChild(row, child, folder, openKey) {
+    const link = row.firstElementChild;
+    link.className = child.folder ? "is-folder" : "";
+    link.href = linkTo(child.folder ? { prefix: child.path, after: "" } : { key: child.path });
+    link.setAttribute("aria-current", String(!child.folder && child.path === openKey));
+    setText(link.firstElementChild, toLine(child.path.slice(folder.length) || child.path));
+    const revision = say("revision", { revision: count(child.revision) });
+    setText(row.lastElementChild, child.folder ? say("folder") : revision);
+}

@@ -1,0 +1,130 @@
+// The page that shows the keys. It makes the same calls as any program, with the rights of its
+// reader. This file reads the store again and again, and hands the answers on:
+//
+//   folders.js  the keys below a prefix     leases.js  leases and locks     key.js  one key, live
+//
+// Each answer is one short page, so the size of the store does not matter.
+
+import { fromText, toLine, toText, toUrl } from "./bytes.js";
+import { byId, setText, visible } from "./dom.js";
+import * as folders from "./folders.js";
+import * as key from "./key.js";
+import { offerLanguages } from "./language.js";
+import { showLeases, showLocks } from "./leases.js";
+import { linkTo, place } from "./place.js";
+import { get } from "./source.js";
+import { bytes, count, names, percent, say } from "./words.js";
+
+/** The pause between two reads of the store. */
+const PAUSE_MS = 2000;
+
+/** The most keys of one page, and the most leases and locks. */
+const KEYS_MAX = 25;
+const ROWS_MAX = 10;
+
+/** Counts the reads, so that a late answer to an earlier one is dropped. */
+let round = 0;
+let timer = 0;
+
+async function refresh() {
+    clearTimeout(timer);
+    const mine = ++round;
+    if (document.hidden) return key.close();
+    try {
+        const state = await read();
+        if (mine !== round) return;
+        show(state);
+        const name = state.where.key;
+        await key.follow(folders.mayRead(name, state.roots) ? name : "");
+        showConnection(null);
+    } catch (error) {
+        if (mine === round) showConnection(error);
+    }
+    if (mine === round) timer = setTimeout(refresh, PAUSE_MS);
+}
+
+/** Reads all that the page shows. The rights come first, because they may have changed. */
+async function read() {
+    const caller = await get("../caller");
+    const roots = [...caller.prefixes, ...caller.read_prefixes].map(fromText);
+    if (roots.length > 0 && place().prefix === "") {
+        history.replaceState(null, "", linkTo({ prefix: roots[0] }));
+        showPrefix();
+    }
+    const where = place();
+    const mayRead = folders.mayRead(where.prefix, roots);
+    const below = (path) => (mayRead ? get(`../${path}&prefix=${toUrl(where.prefix)}`) : null);
+    const [store, keys, leases, locks] = await Promise.all([
+        get(`../store?counts=${roots.length === 0}`),
+        below(`keys?folders=true&values=false&limit=${KEYS_MAX}&after=${toUrl(where.after)}`),
+        below(`store/leases?limit=${ROWS_MAX}`),
+        below(`store/locks?limit=${ROWS_MAX}`),
+    ]);
+    return { caller, roots, where, store, keys, leases, locks };
+}
+
+function show({ caller, roots, where, store, keys, leases, locks }) {
+    byId("main").hidden = false;
+    byId("view-cluster").hidden = roots.length > 0;
+    const prefixes = names(roots.map((root) => toLine(root)));
+    const note = roots.length > 0 ? say("keys_limited", { name: caller.name, prefixes }) : "";
+    setText(byId("headline-note"), note);
+    showStore(store);
+    folders.show(keys, where, roots);
+    showLeases(leases);
+    showLocks(locks);
+    key.show();
+}
+
+function showStore(store) {
+    const part = Math.min(store.bytes / store.bytes_max, 1);
+    setText(byId("fill"), store.is_full ? say("store_full") : percent(part));
+    byId("fill-bar").value = part;
+    byId("fill-bar").classList.toggle("is-full", store.is_full);
+    const sizes = { used: bytes(store.bytes), all: bytes(store.bytes_max) };
+    setText(byId("fill-note"), say("store_bytes", sizes));
+    setText(byId("revision"), count(store.revision));
+    const first = count(Math.max(store.compacted_revision, 1));
+    setText(byId("revision-note"), say("store_history", { first, size: bytes(store.history_bytes) }));
+    for (const [name, number] of [["key-count", store.count], ["lease-count", store.leases]]) {
+        byId(`${name}-figure`).hidden = number === null;
+        setText(byId(name), count(number));
+    }
+}
+
+/** Says whether the page is up to date. `error` is why it is not, or null. */
+function showConnection(error) {
+    byId("connection").className = error ? "" : "is-live";
+    setText(byId("connection"), say(error ? "keys_old" : "live"));
+    byId("lost").hidden = !error;
+    document.body.classList.toggle("is-old", error !== null);
+    if (!error) return;
+    const reason = visible(error.message || say("no_answer"));
+    setText(byId("lost-detail"), say("keys_failed", { reason }));
+}
+
+function showPrefix() {
+    byId("find-prefix").value = toText(place().prefix);
+}
+
+byId("find").addEventListener("submit", (event) => {
+    event.preventDefault();
+    location.hash = linkTo({ prefix: fromText(byId("find-prefix").value), after: "" });
+});
+
+let shownKey = place().key;
+addEventListener("hashchange", async () => {
+    const isOtherKey = place().key !== shownKey;
+    shownKey = place().key;
+    showPrefix();
+    await refresh();
+    // On a phone the value is below the list.
+    if (isOtherKey) byId("key-card").scrollIntoView({ block: "nearest" });
+});
+document.addEventListener("visibilitychange", refresh);
+
+showPrefix();
+offerLanguages(() => {
+    document.title = say("title", { headline: say("view_keys"), cluster: "paxosd" });
+    refresh();
+});

@@ -1,0 +1,29 @@
+// The buttons that choose the language, and the texts of a page that never change.
+
+import { byId, setText } from "./dom.js";
+import { say, speak, tag } from "./words.js";
+
+/** Writes the fixed texts and calls `show`: now, and whenever the reader chooses a language. */
+export function offerLanguages(show) {
+    for (const choice of document.querySelectorAll("[data-language]")) {
+        choice.addEventListener("click", () => {
+            speak(choice.dataset.language);
+            translate();
+            show();
+        });
+    }
+    translate();
+    show();
+}
+
+function translate() {
+    document.documentElement.lang = tag();
+    for (const node of document.querySelectorAll("[data-say]")) setText(node, say(node.dataset.say));
+    for (const node of document.querySelectorAll("[data-hint]")) {
+        node.placeholder = say(node.dataset.hint);
+    }
+    byId("languages").setAttribute("aria-label", say("language"));
+    for (const choice of document.querySelectorAll("[data-language]")) {
+        choice.setAttribute("aria-pressed", String(tag().startsWith(choice.dataset.language)));
+    }
+}
