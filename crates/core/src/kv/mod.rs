@@ -229,7 +229,7 @@ impl Store {
             }
             Request::Within(keys, request) => {
                 let is_shared = |lease| self.leases.has_keys_outside(lease, keys);
-                if request.uses_lease(&is_shared) {
+                if request.uses_lease(&is_shared) && !planted(Bug::UseSharedLease) {
                     return Err(Refusal::SharedLease);
                 }
                 return self.apply_recording(request, record);

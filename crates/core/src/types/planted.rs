@@ -230,6 +230,8 @@ bugs! {
     TellFullTime,
     /// The answer to a watch ends within a revision, and the next one begins after it.
     SplitRevision,
+    /// A caller with prefixes can use a lease that has keys outside of them.
+    UseSharedLease,
 
     /// The quota of the keys applies to slots before format version 7.
     QuotaBeforeFormat,

@@ -268,19 +268,10 @@ impl Judge {
             Request::Raise(_) | Request::Within(..) if self.log.format() < FormatVersion::JUMPS => {
                 Some(Refusal::Malformed)
             }
-            Request::Within(keys, request) => {
-                let (Request::Renew(lease) | Request::Revoke(lease)) = **request else {
-                    unreachable!("no caller asks for this")
-                };
-                let is_shared = self.model.newest().iter().any(|(key, entry)| {
-                    entry.head().lease == Some(lease) && !keys.iter().any(|it| it.contains(key))
-                });
-                if is_shared {
-                    Some(Refusal::SharedLease)
-                } else {
-                    self.apply(name, request, ticks)
-                }
+            Request::Within(keys, request) if self.model.uses_shared_lease(keys, request) => {
+                Some(Refusal::SharedLease)
             }
+            Request::Within(_, request) => self.apply(name, request, ticks),
             Request::Raise(above) => {
                 if before <= *above {
                     self.model.skip_to(above.plus(RAISED_BY));

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use paxosd_core::kv::{
     Answer, Attach, Compare, Delete, Grant, KeyRange, LeaseId, LookupResult, Op, OpAnswer, Put,
-    Range, Relation, Request, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
+    Range, Relation, Request, Scope, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
 };
 use paxosd_core::paxos::gateway;
 use paxosd_core::paxos::state_machine::{Delivered, Outcome};
@@ -87,6 +87,8 @@ pub(crate) struct KvCallers {
     looks: u64,
     watches: Watches,
     quotas: QuotaFiles,
+    /// The keys that every other request may reach.
+    scope: Scope,
 }
 
 impl KvCallers {
@@ -100,6 +102,7 @@ impl KvCallers {
             looks: 0,
             watches: Watches::of(seed),
             quotas: QuotaFiles::of(seed),
+            scope: scope_of(seed),
         })
     }
 
@@ -178,6 +181,9 @@ impl World {
             keys.held.remove(&gateway);
             keys.judge.on_given_up(lease);
         }
+        // Callers with and without prefixes share the lease of their gateway.
+        let confined = keys.scope.confine(request.clone()).ok();
+        let request = confined.filter(|_| number.is_multiple_of(2)).unwrap_or(request);
         let call = Call { gateway, asked, sent: self.now, floor, name: None };
         keys.calls.insert(id, call);
         self.on_begun(number);
@@ -310,6 +316,15 @@ impl World {
         if has_more {
             self.look(gateway);
         }
+    }
+}
+
+/// In one of five runs with keys, some callers are limited to prefixes.
+fn scope_of(seed: u64) -> Scope {
+    match seed % 10 {
+        2 => Scope::of(&["dir/".into(), LOCK.into()], &[]),
+        7 => Scope::of(&["a".into(), "dir/".into()], &[]),
+        _ => Scope::ALL,
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use paxosd_core::kv::{
     Attach, Compare, Delete, DeleteAnswer, Entry, Event, Head, Key, KeyRange, LeaseId, Op,
-    OpAnswer, Put, Quota, Range, RangeAnswer, Refusal, Relation, Target, Txn, TxnAnswer,
+    OpAnswer, Put, Quota, Range, RangeAnswer, Refusal, Relation, Request, Target, Txn, TxnAnswer,
 };
 use paxosd_core::types::Revision;
 
@@ -86,6 +86,23 @@ impl Model {
         self.check_room(LEASE_BYTES)?;
         self.leases.insert(lease);
         Ok(())
+    }
+
+    /// Whether `request` names a lease that has a key outside of `ranges`.
+    pub(super) fn uses_shared_lease(&self, ranges: &[KeyRange], request: &Request) -> bool {
+        let mut named = Vec::new();
+        if let Request::Renew(lease) | Request::Revoke(lease) = request {
+            named.push(*lease);
+        } else if let Request::Txn(txn) = request {
+            for op in txn.then.iter().chain(&txn.or_else) {
+                if let Op::Put(Put { lease: Attach::To(lease), .. }) = op {
+                    named.push(*lease);
+                }
+            }
+        }
+        let mut others =
+            self.newest().iter().filter(|(key, _)| !ranges.iter().any(|it| it.contains(key)));
+        others.any(|(_, entry)| entry.head().lease.is_some_and(|lease| named.contains(&lease)))
     }
 
     /// Keys and leases may grow until only the reserve of the history is left.
