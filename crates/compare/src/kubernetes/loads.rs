@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail};
 use http::Method;
 use serde::Deserialize;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use super::Load;
 use super::client::{Answer, Client};
@@ -22,6 +23,10 @@ pub(super) const OBJECTS: u64 = 2048;
 
 /// The size of the text in an object.
 pub(super) const TEXT_BYTES: usize = 4096;
+
+/// The API server asks the store for progress at most so often. A list that came sooner would wait
+/// for the rest of this time, and so the longer the quicker the write before it was.
+const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -169,6 +174,7 @@ struct Lister(Updater);
 
 impl Asks for Lister {
     async fn prepare(&mut self, number: u64) -> Result<(), Setback> {
+        sleep(PROGRESS_PERIOD).await;
         self.0.ask(number).await
     }
 

@@ -22,7 +22,7 @@ pub(crate) fn markdown(measured: &Measured) -> String {
          The API server runs on three processes of paxosd and on three members of etcd in turn, \
          and reaches them without TLS. It begins with {OBJECTS} config maps of {TEXT_BYTES} bytes. \
          A time is the median latency. The CPU is the processor time of the store for one \
-         operation; that of a list includes the write before it. Figures are medians of the \
+         operation; that of a list includes a pause and a write. Figures are medians of the \
          rounds. A ratio divides the time that paxosd takes by etcd's in the same round, so lower \
          is better.{}\n\n{}\n\n{} requests failed.",
         measured.date,
