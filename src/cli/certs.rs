@@ -31,7 +31,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long the authority is valid.
 const CA_DAYS: u32 = 10 * 365;
 
-const CA_FILE: &str = "ca.crt";
+pub(super) const CA_FILE: &str = "ca.crt";
 const CA_KEY_FILE: &str = "ca.key";
 
 /// Each certificate is valid for these.
@@ -53,12 +53,13 @@ pub(super) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     }
     make(&args.dir, &config, &nodes, args.days, &args.hosts)?;
     let count = nodes.len();
+    let owner = if nodes.iter().all(|it| it.nodes.is_empty()) { "node" } else { "machine" };
     output::line(&format!(
         "{} has new certificates for {count} {}, valid for {} days.\n\
          Copy {CA_FILE}, NAME.crt and NAME.key to the machine of each node. Keep {CA_KEY_FILE} in \
          a safe place: who has it can play any node.",
         args.dir.display(),
-        if count == 1 { "node" } else { "nodes" },
+        if count == 1 { owner.to_owned() } else { format!("{owner}s") },
         args.days
     ))?;
     if !kept.is_empty() {
@@ -83,7 +84,8 @@ fn for_callers(args: &CertsArgs, config: &Config) -> Result<(), Failure> {
                 .hint("write 1 to 63 letters, digits and any of `-_.@`"));
         }
         let old = text_of(dir, &format!("{name}.crt"), Content::Certificates).unwrap_or_default();
-        if name == "ca" || config.named(name).is_some() || !alternative_names(&old).is_empty() {
+        let is_listed = config.named(name).is_some() || config.machine(name).is_some();
+        if name == "ca" || is_listed || !alternative_names(&old).is_empty() {
             let message = format!("{name}.crt and {name}.key are the files of a node or of the CA");
             return Err(Failure::new(Exit::Refused, message).hint("give the caller another name"));
         }
@@ -159,25 +161,40 @@ pub(super) fn for_dev(dir: &Path, config: &Config) -> Result<config::Tls, Failur
     })
 }
 
-/// A node, and the names and addresses at which others call it.
+/// Makes the certificates of `machines`, and a CA if there is none yet.
+pub(super) fn for_machines(
+    dir: &Path,
+    config: &Config,
+    machines: &[String],
+) -> Result<(), Failure> {
+    make(dir, config, &chosen(config, machines), 365, &[])
+}
+
+/// A node or a machine, and the names and addresses at which others call it.
 struct Named<'a> {
     name: &'a str,
+    /// The nodes of a machine. Its certificate is theirs too.
+    nodes: Vec<String>,
     hosts: Vec<&'a str>,
     /// Those that `--host` has added to its last certificate.
     earlier: Vec<String>,
 }
 
-/// Those of `only`, or else all nodes of `config`.
+/// Those of `only`. Or else all machines of `config`, unless each node has files of its own.
 fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a>> {
-    let named = |name, hosts| Named { name, hosts, earlier: Vec::new() };
-    let listed = config.nodes.iter().map(|it| named(it.name.as_str(), vec![it.host.as_str()]));
-    if only.is_empty() {
-        return listed.collect();
-    }
     let find = |name: &'a String| {
-        listed.clone().find(|it| it.name == name).unwrap_or_else(|| named(name, Vec::new()))
+        let machine = config.machine(name);
+        let host = machine.map(|it| &*it.host).or_else(|| Some(&config.named(name)?.host));
+        let nodes = machine.map(|it| it.node_names().into()).unwrap_or_default();
+        Named { name, nodes, hosts: host.into_iter().collect(), earlier: Vec::new() }
     };
-    only.iter().map(find).collect()
+    if !only.is_empty() {
+        only.iter().map(find).collect()
+    } else if config.machines.is_empty() || config.tls.certificate_file.contains("{name}") {
+        config.nodes.iter().map(|node| find(&node.name)).collect()
+    } else {
+        config.machines.iter().map(|machine| find(&machine.name)).collect()
+    }
 }
 
 fn make(
@@ -193,15 +210,17 @@ fn make(
         return Err(Failure::new(Exit::Refused, message).hint("give the node another name"));
     }
     let ca = authority(dir, &config.cluster.name)?;
-    for Named { name, hosts: own, earlier } in nodes {
+    for Named { name, nodes, hosts: own, earlier } in nodes {
         let mut names = vec![*name];
-        let more = own.iter().copied().chain(LOOPBACK);
+        let more = nodes.iter().map(String::as_str).chain(own.iter().copied()).chain(LOOPBACK);
         for more in more.chain(earlier.iter().chain(hosts).map(String::as_str)) {
             if !names.contains(&more) {
                 names.push(more);
             }
         }
-        let is_other = |it: &&str| it != name && config.named(it).is_some();
+        let is_other = |it: &&str| {
+            it != name && !nodes.iter().any(|own| own == it) && config.named(it).is_some()
+        };
         if let Some(other) = names.iter().copied().find(is_other) {
             return Err(Failure::new(
                 Exit::Refused,
@@ -296,7 +315,7 @@ fn failed(error: &rcgen::Error) -> Failure {
 
 /// Writes a file that only its owner may read. A node that reads it at this moment finds the old
 /// text or the new one.
-fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
+pub(super) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
     let file = dir.join(name);
     let write = || {
         let mut new = Replacement::of(&file)?;

@@ -47,7 +47,11 @@ fn chosen(
     config: &Config,
     env: &Env,
 ) -> Result<Vec<(NodeConfig, Origin)>, ConfigErrors> {
-    let nodes = match (&args.host, args.name.as_slice()) {
+    let nodes_of = |name: &String| {
+        config.machine(name).map_or_else(|| vec![name.clone()], |it| it.node_names().into())
+    };
+    let names: Vec<String> = args.name.iter().flat_map(nodes_of).collect();
+    let nodes = match (&args.host, names.as_slice()) {
         (Some(host), _) => config.on_host(host, env)?,
         (None, names @ [_, _, ..]) => config.together(names, env)?,
         (None, names) => {

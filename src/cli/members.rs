@@ -17,6 +17,7 @@ use super::output;
 use crate::config::Env;
 use crate::http::Reply;
 use crate::http::body::JSON;
+use crate::survey::cluster::Machine;
 use crate::survey::id_in;
 use crate::types::Role;
 
@@ -71,7 +72,7 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let proposers: Vec<Endpoint> =
         nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();
-    let client = &nodes.client;
+    let (client, machines) = (&nodes.client, nodes.machines());
     let get = |_| (PATH.to_owned(), Request::new(Full::default()));
     let mut reply = ask(client, &proposers, ANSWER_MAX, Effect::None, get).await?;
     let seen = read(&reply)?;
@@ -88,7 +89,8 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     if let Some(order) = &args.order {
         let known: Vec<_> =
             nodes.all.iter().map(|it| (&*it.name, it.id.get().into(), it.role)).collect();
-        let body = json!(Change::of(order, &read(&reply)?, &known)?).to_string();
+        let orders = by_node(order, &machines)?;
+        let body = json!(Change::of(&orders, &read(&reply)?, &known)?).to_string();
         let post = |left: Duration| {
             let mut request = Request::new(Full::new(Bytes::from(body.clone())));
             *request.method_mut() = Method::POST;
@@ -100,8 +102,42 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     }
     match args.output {
         Format::Json => output::raw(Ok(reply)),
-        Format::Text => output::line(&read(&reply)?.text()),
+        Format::Text => {
+            let seen = read(&reply)?;
+            output::line(&(seen.machines(&machines) + &seen.text()))
+        }
     }
+}
+
+/// The same as `order`, with the acceptor and the learner in place of each machine.
+fn by_node(order: &MembersOrder, machines: &[Machine]) -> Result<Vec<MembersOrder>, Failure> {
+    let members = |name: &String| {
+        let [_, acceptor, learner, _] = &machines.iter().find(|it| it.name == *name)?.nodes;
+        Some([acceptor.clone(), learner.clone()])
+    };
+    let all = |names: &[String]| {
+        names
+            .iter()
+            .flat_map(|it| members(it).map_or_else(|| vec![it.clone()], Vec::from))
+            .collect()
+    };
+    let replace = |old, new| MembersOrder::Replace { old, new };
+    Ok(match order {
+        MembersOrder::Add { names } => vec![MembersOrder::Add { names: all(names) }],
+        MembersOrder::Remove { names } => vec![MembersOrder::Remove { names: all(names) }],
+        MembersOrder::Replace { old, new } => match (members(old), new.as_ref().map(members)) {
+            (None, None | Some(None)) => vec![replace(old.clone(), new.clone())],
+            // A learner with a new directory catches up by itself.
+            (Some([acceptor, _]), None) => vec![replace(acceptor, None)],
+            (Some(old), Some(Some(new))) => {
+                old.into_iter().zip(new).map(|(old, new)| replace(old, Some(new))).collect()
+            }
+            (Some(_), Some(None)) | (None, Some(Some(_))) => {
+                return Err(Failure::new(Exit::Usage, "only a machine can replace a machine")
+                    .hint("name two machines of the configuration, or two nodes"));
+            }
+        },
+    })
 }
 
 fn read(reply: &Reply) -> Result<Seen, Failure> {
@@ -111,6 +147,15 @@ fn read(reply: &Reply) -> Result<Seen, Failure> {
 }
 
 impl Seen {
+    /// A line with the machines whose acceptor votes and whose learner counts, if there are any.
+    fn machines(&self, machines: &[Machine]) -> String {
+        let is_member = |Machine { nodes: [_, acceptor, learner, _], .. }: &&Machine| {
+            self.acceptors.contains(acceptor) && self.learners.contains(learner)
+        };
+        let names: Vec<_> = machines.iter().filter(is_member).map(|it| it.name.clone()).collect();
+        line("machines that are members", &names)
+    }
+
     fn text(&self) -> String {
         let adds = self.file.as_ref().map_or(&[][..], |edit| &edit.adds);
         // Earlier versions also call an acceptor unused while the file adds it.
@@ -152,37 +197,12 @@ fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
 }
 
 impl Change {
-    /// The members after `order`.
-    fn of(order: &MembersOrder, seen: &Seen, known: &Known<'_>) -> Result<Self, Failure> {
+    /// The members after all `orders`, which are carried out in one step.
+    fn of(orders: &[MembersOrder], seen: &Seen, known: &Known<'_>) -> Result<Self, Failure> {
         let (acceptors, learners) = (seen.acceptors.clone(), seen.learners.clone());
         let mut next = Self { acceptors, learners, renewed: Vec::new(), epoch: seen.epoch };
-        match order {
-            MembersOrder::Replace { old, new: None } => {
-                if role_of_member(old, seen, known)? == Role::Learner {
-                    return Err(Failure::new(Exit::Usage, format!("{old} is a learner"))
-                        .hint("start it with an empty directory; it catches up by itself"));
-                }
-                next.renewed
-                    .extend(next.acceptors.iter().find(|it| is_same(it, old, known)).cloned());
-            }
-            MembersOrder::Replace { old, new: Some(new) } => {
-                let names = next.with_role(role_of_member(old, seen, known)?);
-                names.retain(|it| !is_same(it, old, known) && !is_same(it, new, known));
-                names.push(new.clone());
-            }
-            MembersOrder::Add { names } => {
-                for name in names {
-                    let names = next.with_role(role_of_new(name, seen, known));
-                    names.retain(|it| !is_same(it, name, known));
-                    names.push(name.clone());
-                }
-            }
-            MembersOrder::Remove { names } => {
-                for name in names {
-                    let names = next.with_role(role_of_member(name, seen, known)?);
-                    names.retain(|it| !is_same(it, name, known));
-                }
-            }
+        for order in orders {
+            next.apply(order, seen, known)?;
         }
         // Another proposer may get the request, and have other names for nodes that it does not
         // list.
@@ -192,6 +212,43 @@ impl Change {
             }
         }
         Ok(next)
+    }
+
+    fn apply(
+        &mut self,
+        order: &MembersOrder,
+        seen: &Seen,
+        known: &Known<'_>,
+    ) -> Result<(), Failure> {
+        match order {
+            MembersOrder::Replace { old, new: None } => {
+                if role_of_member(old, seen, known)? == Role::Learner {
+                    return Err(Failure::new(Exit::Usage, format!("{old} is a learner"))
+                        .hint("start it with an empty directory; it catches up by itself"));
+                }
+                self.renewed
+                    .extend(self.acceptors.iter().find(|it| is_same(it, old, known)).cloned());
+            }
+            MembersOrder::Replace { old, new: Some(new) } => {
+                let names = self.with_role(role_of_member(old, seen, known)?);
+                names.retain(|it| !is_same(it, old, known) && !is_same(it, new, known));
+                names.push(new.clone());
+            }
+            MembersOrder::Add { names } => {
+                for name in names {
+                    let names = self.with_role(role_of_new(name, seen, known));
+                    names.retain(|it| !is_same(it, name, known));
+                    names.push(name.clone());
+                }
+            }
+            MembersOrder::Remove { names } => {
+                for name in names {
+                    let names = self.with_role(role_of_member(name, seen, known)?);
+                    names.retain(|it| !is_same(it, name, known));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn with_role(&mut self, role: Role) -> &mut Vec<String> {
@@ -238,7 +295,13 @@ mod tests {
         };
         let known =
             [("a1", 4, Role::Acceptor), ("l2", 12, Role::Learner), ("l4", 14, Role::Learner)];
-        match Change::of(order, &seen, &known) {
+        let machine = |name: &str, nodes: [&str; 4]| Machine {
+            name: name.to_owned(),
+            nodes: nodes.map(str::to_owned),
+        };
+        let machines =
+            [machine("m1", ["p1", "a1", "l1", "c1"]), machine("m4", ["p4", "a4", "l4", "c4"])];
+        match by_node(order, &machines).and_then(|orders| Change::of(&orders, &seen, &known)) {
             Ok(next) => {
                 [next.acceptors, next.learners, next.renewed].map(|it| it.join(",")).join(" ")
             }
@@ -262,6 +325,11 @@ mod tests {
             (replace("l1", ""), "l1 is a learner"),
             (replace("a9", ""), &format!("a9 is not a member; {members}")),
             (add("a4,l4,13"), "a1,a2,11,a4 l1,12,l4,13 "),
+            (add("m4"), "a1,a2,11,a4 l1,12,l4 "),
+            (remove("m1"), "a2,11 12 "),
+            (replace("m1", "m4"), "a2,11,a4 12,l4 "),
+            (replace("m1", ""), "a1,a2,11 l1,12 a1"),
+            (replace("m1", "a4"), "only a machine can replace a machine"),
             (remove("11,l2"), "a1,a2 l1 "),
             (remove("a1,1"), &format!("1 is not a member; {members}")),
         ] {

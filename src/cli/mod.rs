@@ -3,11 +3,11 @@
 //! - `args`: the verbs and their options. `tips`: help for a wrong command line.
 //! - `exit`: the exit codes, and errors with their hints. `output`: everything that is printed.
 //! - `endpoint`: finds the nodes to ask. `ask`: asks one after another. `survey`: finds out how all
-//!   nodes are.
+//!   nodes are, and `machines` shows that by machine.
 //! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
 //!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `bench`, `check`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
-//!   certificates.
+//!   certificates. `init`: uses both to prepare the machines of a cluster.
 //! - `manual`: completions and manual pages, for packages.
 
 pub mod args;
@@ -22,11 +22,13 @@ pub mod endpoint;
 mod exit;
 mod get;
 mod health;
+mod init;
 mod keys;
 mod leases;
 mod lock;
 mod locks;
 mod logs;
+mod machines;
 pub mod manual;
 mod members;
 mod output;
@@ -110,6 +112,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Recover(args) => recover::recover(&args, env),
         Verb::Bench(args) => wait_for(bench::bench(args, env)),
         Verb::Check(args) => check::check(&args, env),
+        Verb::Init(args) => init::init(&args),
         Verb::Token(args) => token::token(&args),
         Verb::Certs(args) => certs::certs(&args, env),
         Verb::Completions(args) => manual::completions(&args),

@@ -3,8 +3,8 @@
 use super::args::{StatusArgs, StatusFormat};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
-use super::output;
 use super::survey::{check_writes, headline, records, remarks, state_of, strangers, table};
+use super::{machines, output};
 use crate::config::Env;
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
@@ -15,6 +15,8 @@ pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
         StatusFormat::Table => {
             let (colour, width) = (output::takes_colour(env), output::width());
             let headline = output::wrapped(&headline(&cluster, colour), width);
+            let is_by_node = args.nodes || cluster.machines.is_empty();
+            let table = if is_by_node { table } else { machines::table };
             output::line(&format!("{headline}\n\n{}", table(&cluster, colour, width)))?;
             for remark in strangers(&cluster).into_iter().chain(remarks(&cluster)) {
                 output::line(&output::wrapped(&remark, width))?;

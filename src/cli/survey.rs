@@ -2,6 +2,7 @@
 
 use super::endpoint::{Answers, Endpoint, Nodes, Source, host_of};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
+use super::machines;
 use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
 use crate::config::{Config, Env, NodeConfig, variable};
 use crate::http::{Address, HttpClient};
@@ -12,7 +13,7 @@ use crate::survey::{Cluster, Kind, Plan, Surveyor, Target};
 use crate::types::{NodeId, Role};
 
 /// The states of a node that does not answer.
-const SILENT: [&str; 2] = ["down", "no answer"];
+pub(super) const SILENT: [&str; 2] = ["down", "no answer"];
 
 /// The state of the cluster. One node answers for all. If it misses other nodes, or says that
 /// nothing can be written, the network between them may be cut; then this process asks all nodes
@@ -33,6 +34,9 @@ pub(super) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failur
         return Ok(told);
     }
     add_joined(&mut plan, &told);
+    if plan.machines.is_empty() {
+        plan.machines.clone_from(&told.machines);
+    }
     let mut seen = Surveyor::new(nodes.client.clone()).look(&plan).await;
     if !is_better(&seen, &told, is_old) {
         return Ok(told);
@@ -174,7 +178,11 @@ fn as_hint(advice: &str) -> String {
 /// One line: the leader, how many acceptors vote, and how many nodes are healthy.
 pub(super) fn headline(cluster: &Cluster, colour: bool) -> String {
     let leader = match &cluster.leader {
-        Some(leader) => Tone::Good.paint(&format!("leader: {}", leader.name), colour),
+        Some(leader) => {
+            let machine = cluster.machines.iter().find(|it| it.nodes.contains(&leader.name));
+            let name = machine.map_or(&leader.name, |machine| &machine.name);
+            Tone::Good.paint(&format!("leader: {name}"), colour)
+        }
         None => Tone::Bad.paint("no leader elected", colour),
     };
     let votes = &cluster.quorum;
@@ -182,7 +190,10 @@ pub(super) fn headline(cluster: &Cluster, colour: bool) -> String {
     let (have, of) = (votes.have, votes.have + votes.missing.len());
     let votes =
         tone.paint(&format!("{have} of {of} acceptors vote, {} needed", votes.need), colour);
-    format!("{leader}; {votes}; {} of {} nodes healthy", cluster.healthy(), cluster.nodes.len())
+    let health = machines::health(cluster).unwrap_or_else(|| {
+        format!("{} of {} nodes healthy", cluster.healthy(), cluster.nodes.len())
+    });
+    format!("{leader}; {votes}; {health}")
 }
 
 /// The nodes that belong to other clusters, one per line, and what to do about them. `None` if
@@ -239,7 +250,6 @@ pub(super) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
         ("SLOT", 1),
         ("INDEX", 2),
     ]);
-    let mut reasons = String::new();
     for node in &cluster.nodes {
         let monitor = node.monitor.as_deref().and_then(|url| url.rsplit_once(':'));
         let leader = node.current_leader.map(|id| cluster.name_of(id));
@@ -254,6 +264,14 @@ pub(super) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
             Cell::number(node.slot),
             Cell::number(node.delivered_index),
         ]);
+    }
+    table.render(colour, width) + &below_table(cluster, width)
+}
+
+/// What follows a table of nodes or machines, after an empty line. It may be nothing.
+pub(super) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
+    let mut reasons = String::new();
+    for node in &cluster.nodes {
         if let Some(reason) = node.reason.as_deref().filter(|_| node.state == "unhealthy") {
             let reason = format!("{} is unhealthy: {}", node.name, printable(reason));
             reasons.push('\n');
@@ -272,7 +290,7 @@ pub(super) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
         reasons.push_str(&wrapped(&store, width));
     }
     let gap = if reasons.is_empty() { "" } else { "\n" };
-    format!("{}{gap}{reasons}", table.render(colour, width))
+    format!("{gap}{reasons}")
 }
 
 /// The size of the key-value store and the free disk, if the store is used.
@@ -327,7 +345,7 @@ fn record(fields: &[&str]) -> String {
     fields.collect::<Vec<_>>().join("\t") + "\n"
 }
 
-fn tone(node: &Node) -> Tone {
+pub(super) fn tone(node: &Node) -> Tone {
     match node.state.as_str() {
         _ if !node.healthy => Tone::Bad,
         "leader" => Tone::Good,

@@ -33,8 +33,7 @@ const HEAD: &str = "\
 /// Prints a new token, and adds it to the file if it gets a name. A caller with a certificate gets
 /// only its entry.
 pub(super) fn token(args: &TokenArgs) -> Result<(), Failure> {
-    // Each has 122 random bits from the operating system.
-    let secret = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
+    let secret = secret();
     if let (Some(name), Some(file)) = (&args.name, &args.file) {
         let given = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());
         let entry = Entry {
@@ -50,8 +49,14 @@ pub(super) fn token(args: &TokenArgs) -> Result<(), Failure> {
     if args.common_name.is_some() { Ok(()) } else { output::line(&secret) }
 }
 
+/// A new token or key.
+pub(super) fn secret() -> String {
+    // Each has 122 random bits from the operating system.
+    format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())
+}
+
 /// Adds `line` to the tokens in `file`, which may not exist yet.
-fn add(file: &Path, line: &str) -> Result<(), Failure> {
+pub(super) fn add(file: &Path, line: &str) -> Result<(), Failure> {
     let failure = |act: &str, error| Failure::io(format_args!("{act} {}", file.display()), &error);
     let old = match fs::read_to_string(file) {
         Ok(text) => text.replace('\u{feff}', ""),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::error::{ConfigError, Location, did_you_mean};
 use super::locate::KeyPath;
 use super::schema::{Config, Kind, SECTIONS, TOP, kind_of, section};
-use super::shape::{check_text, unknown, words};
+use super::shape::{LISTS, check_text, unknown, words};
 
 /// Environment variables by name. They are passed as a value, so that tests need not change the
 /// process's own.
@@ -54,7 +54,10 @@ pub(super) fn lay_over(mut config: Config, env: &Env, errors: &mut Vec<ConfigErr
     }
     match layered(&config, settings) {
         // Keep the fields that the file does not contain.
-        Ok(layered) => Config { seeds: config.seeds, source: config.source, ..layered },
+        Ok(layered) => {
+            let Config { machines, seeds, source, .. } = config;
+            Config { machines, seeds, source, ..layered }
+        }
         Err(error) => {
             errors.push(refusal(&format!("{PREFIX}{SEPARATOR}*"), error.to_string()));
             config
@@ -90,8 +93,8 @@ fn setting(key: &str, value: &str) -> Result<KeyPath, String> {
         check_text(key, value, kind)?;
         return Ok(KeyPath::top(key));
     };
-    if name == "nodes" {
-        return Err("nodes can only be set in the file; list them there".to_owned());
+    if LISTS.contains(&name) {
+        return Err(format!("{name} can only be set in the file; list them there"));
     }
     let Some(known) = section(name) else {
         let sections = SECTIONS.iter().map(|(known, _)| *known);
@@ -110,7 +113,9 @@ fn not_at_the_top(key: &str) -> String {
             key.to_uppercase(),
             words(known).join(", ").to_uppercase()
         ),
-        None if key == "nodes" => "nodes can only be set in the file; list them there".to_owned(),
+        None if LISTS.contains(&key) => {
+            format!("{key} can only be set in the file; list them there")
+        }
         None => unknown(key, &words(TOP)),
     }
 }

@@ -291,7 +291,8 @@ impl Config {
 
     /// Says that no node is called `name`, and what they are called.
     pub(super) fn lists_no(&self, name: &str) -> String {
-        let listed = self.nodes.iter().map(|node| node.name.as_str());
+        let machines = self.machines.iter().map(|machine| machine.name.as_str());
+        let listed = self.nodes.iter().map(|node| node.name.as_str()).chain(machines);
         format!("{} lists no node `{name}`{}", self.source.file, did_you_mean(name, listed))
     }
 

@@ -3,6 +3,7 @@
 //!
 //! - `schema`: every setting with its default, range and meaning.
 //! - `shape` checks each setting alone, and `rules` checks them together. Both report all mistakes.
+//! - `machines`: the short way to list the nodes.
 //! - `change`: what a running node does with a changed file.
 //! - `formed`: how the file differs from what the cluster was formed with.
 //! - `environment`: variables such as `PAXOSD__SECTION__KEY`. `identity`: which node this is, and
@@ -16,6 +17,7 @@ mod error;
 mod formed;
 mod identity;
 mod locate;
+mod machines;
 mod origin;
 mod rules;
 mod schema;
@@ -35,6 +37,7 @@ pub use change::Followed;
 pub use environment::{Env, environment, variable};
 pub use error::{ConfigError, ConfigErrors, Location};
 pub use identity::Seed;
+pub use machines::MachineConfig;
 pub use origin::Origin;
 pub use schema::{
     Acceptor, Api, Client, Cluster, Config, Election, Events, Gossip, Journal, Keys, Learner,
@@ -73,6 +76,7 @@ impl Config {
         let mut config: Self =
             serde_yaml::from_str(&source.text).map_err(|error| unreadable(&source, &error))?;
         config.source = source;
+        ConfigErrors::none_of(config.expand_machines())?;
         let mut errors = Vec::new();
         let mut config = environment::lay_over(config, env, &mut errors);
         config.seeds = identity::seeds(env, &mut errors);
@@ -92,6 +96,13 @@ impl Config {
         dev.api.admin_calls = true;
         dev.acceptor.replace_on_root_disk = true;
         dev.listen_address = None;
+        // Machines usually have the same ports, and here they share a host.
+        let mut taken = BTreeSet::new();
+        for node in dev.nodes.iter_mut().filter(|_| !self.machines.is_empty()) {
+            let free = (node.api_port..=u16::MAX).find(|port| taken.insert(*port));
+            node.api_port = free.unwrap_or(node.api_port);
+        }
+        dev.machines.clear();
         let mut nodes: Vec<&mut NodeConfig> = dev.nodes.iter_mut().collect();
         nodes.sort_by_key(|node| node.id);
         for (node, monitor_port) in nodes.into_iter().zip(DEV_MONITOR_BASE + 1..) {
@@ -181,6 +192,10 @@ pub fn check(path: &Path, env: &Env) -> Result<String, ConfigErrors> {
     // The rules have checked that there is an acceptor, so there is a majority.
     let need = Quorum::majority(acceptors).map_or(0, |quorum| quorum.phase2());
     let nodes = counted(config.nodes.len(), "node");
+    let nodes = match config.machines.len() {
+        0 => nodes,
+        count => format!("{} with {nodes}", counted(count, "machine")),
+    };
     Ok(format!("ok: {nodes} ({}), quorum {need} of {of}", counts.join(", ")))
 }
 

@@ -123,7 +123,7 @@ impl Rules<'_> {
         let (mut names, mut ids) = (BTreeSet::new(), BTreeMap::new());
         let config = self.config;
         for (at, node) in config.nodes.iter().enumerate() {
-            let path = KeyPath::top("nodes").item(at);
+            let path = config.node_path(at);
             if let Some(wrong) = not_a_label(&node.name) {
                 self.refuse(&path.key("name"), wrong);
             }
@@ -161,7 +161,8 @@ impl Rules<'_> {
                         "{} is already the {first}; write another port or host",
                         socket(&node.host, port)
                     );
-                    self.refuse(&KeyPath::top("nodes").item(at).key(key), message);
+                    let plural = if config.machines.is_empty() { "" } else { "s" };
+                    self.refuse(&config.node_path(at).key(&format!("{key}{plural}")), message);
                 } else {
                     taken.insert(address, user);
                 }

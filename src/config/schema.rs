@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::change::Changes;
 use super::identity::Seed;
 use super::locate::KeyPath;
+use super::machines::MachineConfig;
 use super::source::Source;
 use super::written;
 use crate::types::{NodeId, Role};
@@ -475,8 +476,13 @@ pub struct Config {
     /// The cluster as a whole.
     #[serde(default)]
     pub cluster: Cluster,
-    /// The nodes of the cluster.
+    /// The nodes of the cluster, also if the file lists them as machines.
+    #[serde(default)]
     pub nodes: Vec<NodeConfig>,
+    /// The machines, if the file has them in place of nodes. A configuration that is written out
+    /// has only their nodes.
+    #[serde(default, skip_serializing)]
+    pub machines: Vec<MachineConfig>,
     /// How the nodes notice that the leader has failed, and elect a new one.
     #[serde(default)]
     pub election: Election,

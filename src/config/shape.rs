@@ -5,9 +5,13 @@ use serde_yaml::{Mapping, Value};
 
 use super::error::{ConfigError, did_you_mean};
 use super::locate::KeyPath;
+use super::machines::{MachineConfig, ROLES};
 use super::schema::{Kind, NodeConfig, SECTIONS, Settings, TOP, kind_of, section};
 use super::source::Source;
 use super::written;
+
+/// The two ways to list the nodes.
+pub(super) const LISTS: [&str; 2] = ["nodes", "machines"];
 
 /// Returns an error for each unknown setting in `document`, and for each value that is not allowed.
 pub(super) fn check(document: &Value, source: &Source) -> Vec<ConfigError> {
@@ -47,6 +51,8 @@ impl Shape<'_> {
             let path = root.key(key);
             if key == "nodes" {
                 self.nodes(&path, value);
+            } else if key == "machines" {
+                self.machines(&path, value);
             } else if let Some(known) = section(key) {
                 self.settings(&path, value, known);
             } else if let Some(kind) = kind_of(TOP, key) {
@@ -55,9 +61,63 @@ impl Shape<'_> {
                 self.refuse(&path, unknown(key, &top_words()));
             }
         }
-        if !top.contains_key("nodes") {
-            let message = "`nodes` is missing; list the nodes of the cluster".to_owned();
-            self.refuse(&root, message);
+        match LISTS.map(|list| top.contains_key(list)) {
+            [false, false] => {
+                let message = "`nodes` is missing; list the nodes of the cluster".to_owned();
+                self.refuse(&root, message);
+            }
+            [true, true] => {
+                let message = "write `machines:` or `nodes:`, not both".to_owned();
+                self.refuse(&root.key("machines"), message);
+            }
+            [true, false] | [false, true] => {}
+        }
+    }
+
+    fn machines(&mut self, path: &KeyPath, value: &Value) {
+        let Some(machines) = value.as_sequence().filter(|it| !it.is_empty()) else {
+            return self.refuse(path, format!("list at least one machine, like {MACHINE_EXAMPLE}"));
+        };
+        for (at, machine) in machines.iter().enumerate() {
+            if let Value::Mapping(fields) = machine {
+                self.machine(&path.item(at), fields);
+            } else {
+                let wrong = format!("{} is not a machine", shown(machine));
+                self.refuse(&path.item(at), format!("{wrong}; write it like {MACHINE_EXAMPLE}"));
+            }
+        }
+    }
+
+    fn machine(&mut self, path: &KeyPath, fields: &Mapping) {
+        for (key, value) in fields {
+            let Some(key) = self.word(path, key) else { continue };
+            let path = path.key(key);
+            if let Some(kind) = kind_of(MachineConfig::SETTINGS, key) {
+                self.value(&path, value, kind);
+            } else if let Some(kind) = kind_of(MachineConfig::LISTS, key) {
+                self.for_each_role(&path, value, kind);
+            } else {
+                let known = [words(MachineConfig::SETTINGS), words(MachineConfig::LISTS)].concat();
+                self.refuse(&path, unknown(key, &known));
+            }
+        }
+        for (key, kind) in MachineConfig::SETTINGS {
+            let is_there =
+                fields.contains_key(*key) || *key == "number" && fields.contains_key("ids");
+            if !is_there {
+                self.refuse(path, format!("`{key}` is missing; write {}", wanted(key, *kind)));
+            }
+        }
+    }
+
+    /// Checks that `value` is a list with a valid item for each node of a machine.
+    fn for_each_role(&mut self, path: &KeyPath, value: &Value, kind: Kind) {
+        let Some(items) = value.as_sequence().filter(|it| it.len() == ROLES.len()) else {
+            let message = "write a list of four: for the proposer, acceptor, learner and client";
+            return self.refuse(path, message.to_owned());
+        };
+        for (at, item) in items.iter().enumerate() {
+            self.value(&path.item(at), item, kind);
         }
     }
 
@@ -149,6 +209,8 @@ impl Shape<'_> {
     }
 }
 
+const MACHINE_EXAMPLE: &str = "`- {name: machine1, host: 10.0.0.1, number: 1}`";
+
 const NODE_EXAMPLE: &str = "`- {name: proposer1, id: 1, role: proposer, host: proposer1, \
                             api_port: 3001, monitor_port: 8000}`";
 
@@ -223,7 +285,7 @@ pub(super) fn unknown(key: &str, known: &[&str]) -> String {
 /// The names that are allowed at the top of the file.
 pub(super) fn top_words() -> Vec<&'static str> {
     let sections = SECTIONS.iter().map(|(name, _)| *name);
-    TOP.iter().map(|(key, _)| *key).chain(["nodes"]).chain(sections).collect()
+    TOP.iter().map(|(key, _)| *key).chain(LISTS).chain(sections).collect()
 }
 
 /// The names of the settings in `known`.

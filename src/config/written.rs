@@ -77,6 +77,21 @@ impl<T: Written> Written for Option<T> {
     }
 }
 
+impl<T: Written> Written for [T; 4] {
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Ok(<[Item<T>; 4]>::deserialize(from)?.map(|Item(it)| it))
+    }
+}
+
+/// An item of a list, in any accepted spelling.
+struct Item<T>(T);
+
+impl<'de, T: Written> Deserialize<'de> for Item<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        T::read(from).map(Self)
+    }
+}
+
 macro_rules! written_words {
     ($($type:ty)+) => {$(
         impl Written for $type {

@@ -18,6 +18,9 @@ pub struct Cluster {
     pub quorum: Votes,
     /// All nodes, sorted by id.
     pub nodes: Vec<Node>,
+    /// The machines, if the configuration has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<Machine>,
     /// How many of the learners that count are healthy. Acceptors delete only what a majority of
     /// them has. Older versions do not send it.
     pub learners: Option<Votes>,
@@ -43,6 +46,15 @@ pub struct Cluster {
     pub controls: bool,
     /// The path that writes a value on the same port: `send` or `propose`.
     pub send: Option<String>,
+}
+
+/// A machine that runs one node of each role.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Machine {
+    /// Its name.
+    pub name: String,
+    /// The names of its nodes: the proposer, the acceptor, the learner and the client.
+    pub nodes: [String; 4],
 }
 
 /// The leader.

@@ -32,7 +32,8 @@ mod surveyor;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{Config, NodeConfig};
+use self::cluster::Machine;
+use crate::config::{Config, MachineConfig, NodeConfig};
 use crate::http::Address;
 use crate::types::{NodeId, Role};
 
@@ -57,6 +58,8 @@ pub struct Plan {
     pub asked: Option<String>,
     /// All nodes.
     pub nodes: Vec<Target>,
+    /// The machines, if the configuration has them.
+    pub machines: Vec<Machine>,
     /// The size at which an acceptor's journal is full, in bytes.
     pub journal_bytes_max: u64,
     /// How often nodes have restarted in the last ten minutes.
@@ -99,9 +102,16 @@ impl Plan {
             cluster: config.cluster.name.clone(),
             at,
             nodes: config.nodes.iter().map(|node| Target::of(node, config.scheme())).collect(),
+            machines: config.machines.iter().map(Machine::from).collect(),
             journal_bytes_max: config.journal.max_bytes,
             ..Self::default()
         }
+    }
+}
+
+impl From<&MachineConfig> for Machine {
+    fn from(machine: &MachineConfig) -> Self {
+        Self { name: machine.name.clone(), nodes: machine.node_names() }
     }
 }
 

@@ -96,6 +96,7 @@ impl Surveyor {
             rates: rates(&nodes, &progress),
             values: newest_values(&nodes),
             nodes: nodes.iter().map(|seen| shown(seen, &progress)).collect(),
+            machines: plan.machines.clone(),
             learners: Some(count(&nodes, Role::Learner)),
             keys: picture.key_store(),
             findings: certain,

@@ -48,6 +48,7 @@ class Cluster:
         self.listeners: list[queue.Queue[Json]] = []
         self.findings: list[Json] = []
         self.values: list[Json] = []
+        self.machines: list[Json] = []
         self.rates: Json = {"writes_per_s": None, "reads_per_s": None}
         self.controls = True
         self.send: str | None = "send"
@@ -184,6 +185,7 @@ class Cluster:
                 "proposal_number": self.ballot,
             }
             return {
+                **({"machines": self.machines} if self.machines else {}),
                 "ok": True,
                 "cluster": "paxos",
                 "epoch": "180e81d563c5bc3a",

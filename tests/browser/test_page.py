@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -64,6 +65,31 @@ def test_it_has_room_for_99_nodes(visit: Visit, serve: Serve, width: int) -> Non
     expect(page.locator(".node")).to_have_count(99)
     expect(page.locator("#steps .is-current")).to_have_count(1)
     assert is_as_wide_as_the_window(page)
+
+
+@pytest.mark.parametrize(("width", "dark"), [(1440, False), (390, True)])
+def test_it_speaks_of_machines_where_there_are_some(
+    visit: Visit, serve: Serve, pictures: Path, width: int, dark: bool
+) -> None:
+    server = serve(dict.fromkeys(MANY, 3))
+    cluster = server.cluster
+    cluster.machines = [
+        {"name": f"machine{it}", "nodes": [f"{role}{it}" for role in MANY]} for it in (1, 2, 3)
+    ]
+    down = cluster.machines[1]["nodes"]
+    for name in [*down, "client3"]:
+        cluster.act(name, "kill")
+    cluster.findings = [{**NO_QUORUM, "kind": "machine_down", "severity": "warning", "nodes": down}]
+    cluster.controls = False
+    page = visit(server.url, width, dark, locale="pt-BR", calm=True)
+    expect(page.locator("#headline-text")).to_have_text("machine1 lidera o cluster")
+    expect(page.locator("#headline-note")).to_contain_text("Máquinas saudáveis: 1 de 3.")
+    states = ["lidera", "fora do ar", "problema em client3"]
+    expect(page.locator("#machines .state")).to_have_text(states)
+    expect(page.locator("#findings .text")).to_have_text("machine2 está fora do ar.")
+    page.screenshot(path=pictures / f"machines-{width}.png")
+    assert is_as_wide_as_the_window(page)
+    assert violations(page) == ""
 
 
 def test_what_only_one_node_says_of_others_is_no_news(visit: Visit, serve: Serve) -> None:

@@ -26,6 +26,7 @@ mod kv_commands;
 mod leases;
 mod lines;
 mod locks;
+mod machines;
 mod members;
 mod memory;
 mod monitoring;

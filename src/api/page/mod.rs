@@ -32,6 +32,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("language.js", SCRIPT, include_str!("language.js")),
     ("leaders.js", SCRIPT, include_str!("leaders.js")),
     ("leases.js", SCRIPT, include_str!("leases.js")),
+    ("machines.js", SCRIPT, include_str!("machines.js")),
     ("news.js", SCRIPT, include_str!("news.js")),
     ("page.css", STYLE, include_str!("page.css")),
     ("page.js", SCRIPT, include_str!("page.js")),

@@ -12,6 +12,7 @@ import { History } from "./history.js";
 import * as lanes from "./lanes.js";
 import { offerLanguages } from "./language.js";
 import * as leaders from "./leaders.js";
+import * as machines from "./machines.js";
 import * as news from "./news.js";
 import * as sheet from "./sheet.js";
 import * as slots from "./slots.js";
@@ -56,7 +57,7 @@ function onCluster(next) {
             history.leads(leader.proposal_number, leader.name, Math.min(elected, now()));
         }
         const isNew = cluster?.leader?.id !== leader.id && cluster !== null;
-        if (isNew) notify(say("new_leader", { node: leader.name }));
+        if (isNew) notify(say("new_leader", { node: leaderName(next) }));
     }
     cluster = next;
     ways.see(next);
@@ -123,18 +124,26 @@ function showConnection() {
     byId("lost-others").replaceChildren(...links.filter(Boolean).map((it) => element("li", "", it)));
 }
 
+/** The machine of the leader, or else the leader itself. */
+function leaderName(state) {
+    return machines.machineOf(state, state.leader.name) ?? state.leader.name;
+}
+
 /** One sentence that says how the cluster is. */
 function showHeadline() {
     const { leader, nodes, quorum, findings } = cluster;
     const worst = ["error", "warning"].find((it) => findings.some((found) => found.severity === it));
     byId("headline").className = `is-${worst ?? "good"}`;
-    const headline = leader ? say("leads", { node: leader.name }) : say("no_leader");
+    const headline = leader ? say("leads", { node: leaderName(cluster) }) : say("no_leader");
     setText(byId("headline-text"), headline);
     document.title = say("title", { headline, cluster: cluster.cluster });
     const acceptors = nodes.filter((node) => node.role === "acceptor").length;
     const well = nodes.filter((node) => node.healthy).length;
     const facts = { have: quorum.have, all: acceptors, need: quorum.need, well, count: nodes.length };
-    const health = say(well === nodes.length ? "all_well" : "some_well", facts);
+    const wellMachines = machines.show(cluster);
+    const health = cluster.machines
+        ? say("machines_well", { well: wellMachines, count: cluster.machines.length })
+        : say(well === nodes.length ? "all_well" : "some_well", facts);
     setText(byId("headline-note"), `${say("votes", facts)} ${health}`);
     byId("kill-leader").hidden = !cluster.controls;
     byId("kill-leader").disabled = !leader;
@@ -153,7 +162,8 @@ function makeFinding() {
 }
 
 function updateFinding(row, finding) {
-    const byName = new Map(cluster.nodes.map((node) => [node.name, node]));
+    const withMachine = (node) => ({ ...node, machine: machines.machineOf(cluster, node.name) });
+    const byName = new Map(cluster.nodes.map((node) => [node.name, withMachine(node)]));
     const named = (finding.nodes ?? []).map((name) => byName.get(name)).filter(Boolean);
     const { text, advice, isForeign } = sayFinding(finding, named);
     row.lang = isForeign ? "en" : tag();

@@ -128,6 +128,13 @@ export const FINDINGS = {
         "Ponha cada um de volta na configuração e inicie-o. Ou remova de vez: " +
             `\`paxosd members remove ${nodes.map((node) => node.id).join(" ")}\`.`,
     ],
+    machine_down: (nodes) => {
+        const machines = [...new Set(nodes.map((node) => node.machine ?? node.name))];
+        return [
+            `${list(machines)} ${fits(machines, "está", "estão")} fora do ar.`,
+            `Inicie o paxosd em ${list(machines)} ou verifique a rede. \`paxosd why\` dá os detalhes.`,
+        ];
+    },
     node_down: (nodes) => [`${because(nodes, "não responde", "não respondem")}.`, start(nodes)],
     node_unhealthy: (nodes) => [
         `${all(nodes)} está com problema. Abra o nó para ver o motivo.`,

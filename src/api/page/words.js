@@ -34,6 +34,10 @@ const TEXTS = {
     ],
     all_well: ["All {count} nodes are healthy.", "Todos os {count} nós estão saudáveis."],
     some_well: ["{well} of {count} nodes are healthy.", "{well} de {count} nós estão saudáveis."],
+    machines: ["Machines", "Máquinas"],
+    machines_well: ["Healthy machines: {well} of {count}.", "Máquinas saudáveis: {well} de {count}."],
+    machine_healthy: ["healthy", "saudável"],
+    machine_ill: ["a problem with {nodes}", "problema em {nodes}"],
     kill_leader: ["Kill the leader", "Derrubar o líder"],
     new_leader: ["{node} is the new leader.", "{node} é o novo líder."],
 

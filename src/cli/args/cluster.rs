@@ -50,20 +50,20 @@ pub struct MembersArgs {
 pub enum MembersOrder {
     /// Replace an acceptor or a learner, or take the new directory of an acceptor.
     Replace {
-        /// The member, by name or id.
+        /// The member, by name or id, or its machine.
         old: String,
         /// The node that takes its place. Default: the same acceptor, with its new directory.
         new: Option<String>,
     },
     /// Add acceptors and learners.
     Add {
-        /// Their names or ids.
+        /// Their names or ids, or their machines.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
     /// Remove acceptors and learners.
     Remove {
-        /// Their names or ids.
+        /// Their names or ids, or their machines.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
@@ -137,6 +137,9 @@ pub struct StatusArgs {
     /// How to print it.
     #[arg(short, long, value_enum, default_value_t = StatusFormat::Table)]
     pub output: StatusFormat,
+    /// Show a row for each node, also if the configuration lists machines.
+    #[arg(long)]
+    pub nodes: bool,
 }
 
 /// How the state of a cluster is printed.

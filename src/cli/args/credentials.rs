@@ -40,7 +40,8 @@ pub struct CertsArgs {
     /// cluster.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Make only the certificates of these nodes. They need not be in the configuration.
+    /// Make only the certificates of these nodes or machines. A node need not be in the
+    /// configuration.
     #[arg(long = "node", value_name = "NAME,NAME", value_delimiter = ',')]
     pub nodes: Vec<String>,
     /// Make certificates for callers with these common names, and none for nodes.

@@ -13,8 +13,8 @@ pub struct RunArgs {
     /// `PAXOSD_CONFIG`, or else config/cluster.yaml.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The name of this node in the configuration, or several names of one host. Default:
-    /// `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.
+    /// The name of this node or machine in the configuration, or several nodes of one host.
+    /// Default: `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub name: Vec<String>,
     /// Run all nodes that have this `host` in the configuration.

@@ -26,6 +26,7 @@ pub use self::daemon::*;
 pub use self::data::*;
 pub use self::keys::*;
 pub use super::bench::args::{Api, BenchArgs, Work};
+pub use super::init::InitArgs;
 pub use super::lock::{LockArgs, UnderArgs};
 use super::manual::{CompletionsArgs, ManArgs};
 
@@ -202,6 +203,7 @@ pub enum Verb {
         "paxosd members replace acceptor1 acceptor4   # another node takes its place"
         "paxosd members add acceptor4 acceptor5       # from three to five, at once"
         "paxosd members remove acceptor5 learner5     # its machine goes away"
+        "paxosd members remove machine5               # the same, with `machines:`"
     ))]
     Members(MembersArgs),
     /// Check whether one node, or all nodes of a host, are healthy: exit code 0 or 1.
@@ -250,6 +252,15 @@ pub enum Verb {
         "paxosd bench write --values 1000 --clients 8    # 1000 values a request"
     ))]
     Bench(BenchArgs),
+    /// Write the files of a cluster with TLS and tokens, for each machine.
+    ///
+    /// It prints the commands that start the machines. It changes nothing outside of its directory.
+    #[command(after_help = example!(
+        "paxosd init 10.0.0.1 10.0.0.2 10.0.0.3"
+        "paxosd init 10.0.0.4 10.0.0.5 --add       # grow to five machines"
+        "paxosd init 10.0.0.6 --replace machine2   # machine2 is lost"
+    ))]
+    Init(InitArgs),
     /// Check a configuration file and print every mistake with its line.
     #[command(after_help = example!("paxosd check config/cluster.yaml"))]
     Check(CheckArgs),

@@ -8,6 +8,7 @@ use crate::cli::exit::{Exit, Failure};
 use crate::config::{Config, Env, NodeConfig};
 use crate::http::{Address, HttpClient};
 use crate::survey::Cluster;
+use crate::survey::cluster::Machine;
 use crate::types::{NodeId, Role};
 
 /// The nodes of one cluster.
@@ -85,6 +86,15 @@ impl Nodes {
     /// The nodes of `role`.
     pub(in crate::cli) fn with_role(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.all.iter().filter(move |node| node.role == role)
+    }
+
+    /// The machines, if the configuration has them.
+    pub(in crate::cli) fn machines(&self) -> Vec<Machine> {
+        match &self.source {
+            Source::File(config) => config.machines.iter().map(Machine::from).collect(),
+            Source::Report(report) => report.machines.clone(),
+            Source::Gossip(_) => Vec::new(),
+        }
     }
 
     /// The node with this name or id.

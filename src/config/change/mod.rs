@@ -126,6 +126,7 @@ impl Config {
             listen_address,
             cluster,
             nodes: _,
+            machines: _,
             election,
             proposer,
             acceptor,
@@ -153,6 +154,7 @@ impl Config {
             ),
             cluster: cluster.follow(&new.cluster, &at("cluster"), changes),
             nodes: self.merged_nodes(new, me, its, changes),
+            machines: new.machines.clone(),
             election: election.follow(&new.election, &at("election"), changes),
             proposer: proposer.follow(&new.proposer, &at("proposer"), changes),
             acceptor: acceptor.follow(&new.acceptor, &at("acceptor"), changes),
@@ -177,7 +179,7 @@ impl Config {
         its: &NodeConfig,
         changes: &mut Changes<'_>,
     ) -> Vec<NodeConfig> {
-        let list = KeyPath::top("nodes");
+        let list = new.list_path();
         if (its.id, &its.name, its.role) != (me.id, &me.name, me.role) {
             let message = format!(
                 "this node is {}, and cannot become {}; restore its name, id and role",
@@ -190,7 +192,7 @@ impl Config {
             changes.taken.push(format!("nodes: {} removed", describe(was)));
         }
         let nodes = (0..).zip(&new.nodes).map(|(position, node)| {
-            let at = list.item(position);
+            let at = new.node_path(position);
             if let Some(other) = self.named(&node.name).filter(|other| other.id != node.id) {
                 let message =
                     format!("{} cannot get another id; write {1}", describe(other), other.id);

@@ -32,7 +32,7 @@ impl Config {
     }
 
     fn unlike_nodes(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
-        let list = KeyPath::top("nodes");
+        let list = self.list_path();
         let mut unlike = Vec::new();
         for (position, node) in (0..).zip(&self.nodes) {
             let formed = if epoch.acceptors.contains_key(&AcceptorId(node.id)) {
@@ -55,7 +55,7 @@ impl Config {
                 }
                 Some(_) | None => continue,
             };
-            let mut error = self.source.error(&list.item(position), message);
+            let mut error = self.source.error(&self.node_path(position), message);
             error.key = describe(node);
             unlike.push(error);
         }

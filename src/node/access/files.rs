@@ -114,8 +114,10 @@ impl TlsFiles {
     /// The files of the node `name`, if `config` has TLS.
     pub(super) fn of(config: &Config, name: &str) -> Option<Self> {
         let tls = &config.tls;
+        let machine = config.machine_of(name).map_or(name, |machine| &machine.name);
         let file = |setting, path: &str, content| {
-            NamedFile::new(setting, &path.replace("{name}", name), Some(content))
+            let path = path.replace("{name}", name).replace("{machine}", machine);
+            NamedFile::new(setting, &path, Some(content))
         };
         (!tls.ca_file.is_empty()).then(|| Self {
             authorities: file("tls.ca_file", &tls.ca_file, Content::Certificates),

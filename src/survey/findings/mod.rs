@@ -2,13 +2,14 @@
 //!
 //! - `writes`: problems that stop writes or reads, or soon will.
 //! - `directories`: lost data, and data of two clusters.
-//! - `nodes`: problems of single nodes.
+//! - `nodes`: problems of single nodes. `machines`: all nodes of a machine are down.
 //! - `setup`: configuration files, versions, restarts. `space`: the store and the disks.
 //! - `credentials`: tokens, keys and certificates. `twins`: two processes with one id.
 //! - `words`: names and reasons as parts of sentences.
 
 mod credentials;
 mod directories;
+mod machines;
 mod nodes;
 mod setup;
 mod space;
@@ -81,6 +82,8 @@ kinds! {
     LearnerDiverged = "learner_diverged", Error;
     /// The key-value store refuses writes that let it grow.
     StoreFull = "store_full", Error;
+    /// No node of a machine answers.
+    MachineDown = "machine_down", Warning;
     /// Just enough acceptors vote. One more failure stops writes.
     NoSpareAcceptor = "no_spare_acceptor", Warning;
     /// A member does not answer, and the configuration does not list it.
@@ -165,6 +168,7 @@ impl Picture<'_> {
         self.setup(&mut found);
         self.credentials(&mut found);
         self.twins(&mut found);
+        self.machines_down(&mut found);
         found
     }
 

@@ -8,6 +8,7 @@ use serde_json::json;
 use super::*;
 use crate::http::OtherCluster;
 use crate::survey::ask::Silence;
+use crate::survey::cluster::Machine;
 use crate::survey::fixture::{healthy, ill, plan, report, seen, with};
 use crate::survey::measured::Measured;
 use crate::survey::surveyor::{leader, votes};
@@ -431,6 +432,23 @@ fn the_store_and_the_disks_are_named_from_80_percent_on() {
     assert_says(&only(&machine(1599, 5000)), Kind::MemoryTooSmall, text, "Give it more");
     let text = "When the store is full, learner2 may need 5000 MiB of disk, but it has 4999 MiB.";
     assert_says(&only(&machine(1600, 4999)), Kind::DiskTooSmall, text, "Give it more");
+}
+
+#[test]
+fn a_machine_that_is_down_is_named_once_and_other_nodes_still_count() {
+    let nodes = ["proposer2", "acceptor2", "learner2", "client2"];
+    let machine = Machine { name: "machine2".to_owned(), nodes: nodes.map(str::to_owned) };
+    let plan = Plan { machines: vec![machine], ..plan() };
+    let found = |down: &[&str]| found_with(&plan, &without(down), &BTreeMap::new());
+    let kinds = |down: &[&str]| found(down).into_iter().map(|it| it.kind).collect::<Vec<_>>();
+    let text = "machine2 is down. If one more machine fails, nothing can be written.";
+    assert_says(&found(&nodes)[0], Kind::MachineDown, text, "Start paxosd on machine2");
+    assert_eq!(kinds(&nodes), ["machine_down"]);
+    assert_eq!(kinds(&[&nodes[..], &["proposer3"]].concat()), ["machine_down", "node_down"]);
+    assert_eq!(kinds(&nodes[2..]), ["node_down", "node_down"]);
+    let two = [&["acceptor1"], &nodes[..]].concat();
+    assert_eq!(kinds(&two), ["machine_down", "no_quorum"]);
+    assert!(!found(&two)[0].advice.contains("--replace"));
 }
 
 #[test]

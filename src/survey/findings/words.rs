@@ -6,7 +6,7 @@ use super::super::ask::{Seen, Silence};
 const NAMES_MAX: usize = 6;
 
 /// Lists `names`, with the word `last` before the last one.
-fn list(names: &[String], last: &str) -> String {
+pub(super) fn list(names: &[String], last: &str) -> String {
     match names {
         [] => String::new(),
         [only] => only.clone(),

@@ -1,0 +1,116 @@
+//! The text of the configuration that `paxosd init` writes, and its later edits.
+
+use crate::cli::exit::{Exit, Failure};
+use crate::config::{Config, Env, MachineConfig};
+
+/// Where the machines have their files.
+pub(super) const ETC: &str = "/etc/paxosd";
+
+/// The configuration of a new cluster, with TLS and tokens.
+pub(super) fn create(file: &str, cluster: &str, hosts: &[String]) -> Result<Config, Failure> {
+    let text = format!(
+        "# A paxosd cluster. Every machine has the same copy of this file.
+
+data_dir: /var/lib/paxosd
+
+cluster:
+  name: {}
+
+api:
+  tokens_file: {ETC}/tokens.yaml
+
+tls:
+  mode: required
+  ca_file: {ETC}/ca.crt
+  certificate_file: {ETC}/{{machine}}.crt
+  key_file: {ETC}/{{machine}}.key
+
+# All machines must run when the cluster starts for the first time. Later, a majority is enough.
+machines:
+{}",
+        quoted(cluster),
+        lines("  ", 1, hosts)?
+    );
+    Ok(Config::parse(file.to_owned(), text, &Env::new())?)
+}
+
+/// `old` with new machines from the number `first` on, and without the machine `removed`. The rest
+/// of its text stays as it is.
+pub(super) fn edit(
+    file: &str,
+    old: &Config,
+    (first, hosts): (u64, &[String]),
+    removed: Option<&str>,
+) -> Result<Config, Failure> {
+    let unusual = || {
+        Failure::new(Exit::Refused, format!("{file} does not list each machine in one line"))
+            .hint("write each like `- {name: machine1, host: 10.0.0.1, number: 1}`")
+    };
+    let mut text: Vec<String> = old.text().lines().map(|line| format!("{line}\n")).collect();
+    let line_of = |name: &str| {
+        let is_its = |line: &String| machine_in(line).is_some_and(|it| it.name == name);
+        text.iter().position(is_its).ok_or_else(unusual)
+    };
+    let last = line_of(&old.machines.last().ok_or_else(unusual)?.name)?;
+    let removed = removed.map(line_of).transpose()?;
+    let indent = text.get(last).and_then(|line| line.split_once('-')).unwrap_or_default().0;
+    let added = lines(indent, first, hosts)?;
+    text.insert(last + 1, added);
+    if let Some(removed) = removed {
+        text.remove(removed);
+    }
+    Ok(Config::parse(file.to_owned(), text.concat(), &Env::new())?)
+}
+
+/// The machine that `line` lists, if it lists one.
+fn machine_in(line: &str) -> Option<MachineConfig> {
+    serde_yaml::from_str::<Vec<MachineConfig>>(line).ok()?.pop()
+}
+
+fn lines(indent: &str, first: u64, hosts: &[String]) -> Result<String, Failure> {
+    let mut lines = Vec::new();
+    for (number, host) in (first..).zip(hosts) {
+        if hosts.iter().filter(|it| it.eq_ignore_ascii_case(host)).count() > 1 {
+            return Err(Failure::new(Exit::Usage, format!("the host {host} comes twice"))
+                .hint("each machine needs a host of its own; `paxosd dev` runs a local cluster"));
+        }
+        let host = quoted(host);
+        lines
+            .push(format!("{indent}- {{name: machine{number}, host: {host}, number: {number}}}\n"));
+    }
+    Ok(lines.concat())
+}
+
+/// `text` as a string of YAML, whatever it contains.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hosts(line: &str) -> Vec<String> {
+        line.split(' ').map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn an_edit_changes_only_the_lines_of_machines() {
+        let text = create("c", "paxos", &hosts("a ::1 c")).unwrap().text().to_owned();
+        let text = text.replace("1}\n", "1}  # rack 7\n") + "log:\n  level: warn";
+        let old = Config::parse("c".to_owned(), text.clone(), &Env::new()).unwrap();
+        let new = edit("c", &old, (4, &hosts("d")), Some("machine3")).unwrap();
+        let expected = text.replace("3, host: \"c\", number: 3", "4, host: \"d\", number: 4");
+        assert_eq!(new.text(), expected + "\n");
+    }
+
+    #[test]
+    fn wrong_hosts_and_unusual_files_are_refused() {
+        for (line, error) in [("a b A", "comes twice"), ("a:1 b}", "not a valid host")] {
+            assert!(create("c", "paxos", &hosts(line)).unwrap_err().message.contains(error));
+        }
+        let text = "machines:\n- name: m\n  host: a\n  number: 1\n".to_owned();
+        let old = Config::parse("c".to_owned(), text, &Env::new()).unwrap();
+        assert!(edit("c", &old, (2, &hosts("b")), None).unwrap_err().message.contains("one line"));
+    }
+}

@@ -1,0 +1,155 @@
+//! `paxosd init`: writes the files of a secured cluster, with a directory for each machine.
+//!
+//! ```text
+//!  admin/      cluster.yaml, tokens.yaml, token, env, and tls/ with the CA and all certificates
+//!  machine1/   cluster.yaml, tokens.yaml, ca.crt, machine1.crt, machine1.key
+//! ```
+//!
+//! `admin` has the originals. `file` writes the text of the configuration.
+
+mod args;
+mod file;
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{self, Path};
+
+pub use self::args::InitArgs;
+use self::file::ETC;
+use super::certs::{self, CA_FILE};
+use super::exit::{Exit, Failure};
+use super::{output, token};
+use crate::config::{Config, Env, MachineConfig};
+use crate::http::Right;
+use crate::http::access::Tokens;
+
+const CONFIG: &str = "cluster.yaml";
+const TOKENS: &str = "tokens.yaml";
+
+/// Writes the files, and prints the next commands.
+pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
+    let admin = args.dir.join("admin");
+    let file = admin.join(CONFIG).display().to_string();
+    let is_new = !args.add && args.replace.is_none();
+    let config = if is_new {
+        let config = file::create(&file, &args.cluster, &args.hosts)?;
+        create_admin(&args.dir, &admin)?;
+        config
+    } else {
+        edited(args, &file)?
+    };
+    let (kept, added) = config.machines.split_at(config.machines.len() - args.hosts.len());
+    let names: Vec<String> = added.iter().map(|machine| machine.name.clone()).collect();
+    certs::for_machines(&admin.join("tls"), &config, &names)?;
+    for machine in added {
+        create_machine(&admin, &args.dir.join(&machine.name), machine, &config)?;
+    }
+    for dir in kept.iter().map(|it| args.dir.join(&it.name)).filter(|dir| dir.is_dir()) {
+        certs::write(&dir, CONFIG, config.text())?;
+    }
+    // Last, so that the machines are listed only when they have their files.
+    certs::write(&admin, CONFIG, config.text())?;
+    output::line(&next_steps(&args.dir, kept, added, is_new))
+}
+
+/// The configuration in `file`, with the machines that `args` add and without the one they replace.
+fn edited(args: &InitArgs, file: &str) -> Result<Config, Failure> {
+    let old = Config::load(Path::new(file), &Env::new()).map_err(|errors| {
+        Failure::from(errors).hint("--dir names the directory with the files of the cluster")
+    })?;
+    if let Some(name) = args.replace.as_deref().filter(|name| old.machine(name).is_none()) {
+        return Err(Failure::new(Exit::Usage, format!("{file} lists no machine `{name}`")));
+    }
+    // Otherwise a new CA would be made, which the running machines do not trust.
+    let ca = args.dir.join("admin/tls").join(CA_FILE);
+    if !ca.exists() {
+        return Err(Failure::new(Exit::Refused, format!("{} is missing", ca.display()))
+            .hint("put the certificate and the key of the cluster's CA there"));
+    }
+    // A machine that has left keeps its number: it may still run, and has a valid certificate.
+    let had_files = |number: &u64| args.dir.join(format!("admin/tls/machine{number}.crt")).exists();
+    let used = (1..=MachineConfig::NUMBER_MAX).filter(had_files);
+    let last = used.chain(old.machines.iter().map(MachineConfig::number)).max().unwrap_or(0);
+    file::edit(file, &old, (last + 1, &args.hosts), args.replace.as_deref())
+}
+
+/// Writes the token of the administrator, and the variables with which commands find the cluster.
+fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
+    if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(Failure::new(Exit::Refused, format!("{} is not empty", dir.display()))
+            .hint("name another directory with --dir, or add machines to its cluster with --add"));
+    }
+    create_dir(admin)?;
+    let secret = token::secret();
+    let rights = [Right::Read, Right::Write, Right::Administer];
+    token::add(&admin.join(TOKENS), &Tokens::line("admin", &secret, &rights))?;
+    certs::write(admin, "token", &format!("{secret}\n"))?;
+    let full = path::absolute(admin).map_err(|it| Failure::io("find the directory", &it))?;
+    let files = [("CONFIG", CONFIG), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
+    let export = |(name, file)| format!("export PAXOSD_{name}={}\n", for_shell(&full.join(file)));
+    certs::write(admin, "env", &files.map(export).concat())
+}
+
+/// Writes what one machine needs into `dir`. It gets no key but its own.
+fn create_machine(
+    admin: &Path,
+    dir: &Path,
+    MachineConfig { name, .. }: &MachineConfig,
+    config: &Config,
+) -> Result<(), Failure> {
+    create_dir(dir)?;
+    let (tls, own) = (admin.join("tls"), |ending| format!("{name}.{ending}"));
+    for (from, file) in [(admin, TOKENS), (&tls, CA_FILE), (&tls, &own("crt")), (&tls, &own("key"))]
+    {
+        let from = from.join(file);
+        let text = fs::read_to_string(&from);
+        let text = text.map_err(|it| Failure::io(format_args!("read {}", from.display()), &it))?;
+        certs::write(dir, file, &text)?;
+    }
+    certs::write(dir, CONFIG, config.text())
+}
+
+fn create_dir(dir: &Path) -> Result<(), Failure> {
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    made.map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))
+}
+
+/// The commands that start the `added` machines, and tell the `kept` ones about them.
+fn next_steps(dir: &Path, kept: &[MachineConfig], added: &[MachineConfig], is_new: bool) -> String {
+    let inside = |name: &str| for_shell(&dir.join(name));
+    let install = format!("sudo install -o paxosd -m 400 -t {ETC}");
+    let enable = ["sudo", "systemctl", "enable", "--now"].join(" ");
+    let mut lines = vec![format!(
+        "{} has the files. Keep {} secret: it has the CA's key and your token.",
+        dir.display(),
+        inside("admin")
+    )];
+    for MachineConfig { name, host, .. } in added {
+        lines.push(format!("\nCopy {} to {host}, and run there:", inside(name)));
+        lines.push(format!("  {install} {name}/*\n  {enable} paxosd@{name}"));
+    }
+    if !kept.is_empty() {
+        let hosts: Vec<&str> = kept.iter().map(|machine| &*machine.host).collect();
+        let file = inside(&format!("admin/{CONFIG}"));
+        lines.push(format!("\nThen copy {file} to {}, and run there:", hosts.join(", ")));
+        lines.push(format!("  {install} {CONFIG}"));
+    }
+    if let Some(first) = added.first().filter(|_| is_new) {
+        let ports = first.api_ports.iter().chain(&first.monitor_ports).map(u16::to_string);
+        let (ports, [.., client]) = (ports.collect::<Vec<_>>().join(", "), first.api_ports);
+        lines.push(format!("\nThe machines call each other at the ports {ports}."));
+        lines.push(format!("Programs call them at {client}."));
+    }
+    let check = if is_new { "status" } else { "members" };
+    lines.push(format!("\nThen, on this machine:\n  . {}\n  paxosd {check}", inside("admin/env")));
+    lines.join("\n")
+}
+
+/// `path` as one word of a shell.
+fn for_shell(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it)) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

@@ -1,0 +1,256 @@
+//! `machines:`, the short way to list nodes: each machine stands for one node of each role.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+
+use super::error::ConfigError;
+use super::locate::KeyPath;
+use super::rules::{not_a_host, not_a_label};
+use super::schema::{Config, Kind, NodeConfig, Settings};
+use super::source::Source;
+use super::written;
+use crate::types::{NodeId, Role};
+
+/// The roles of a machine's nodes, in the order of its lists.
+pub(super) const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
+
+const PORT: Kind = Kind::Number { least: 1, most: 65_535 };
+
+/// A machine that runs a proposer, an acceptor, a learner and a client. Its lists have one item for
+/// each of them, in this order.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MachineConfig {
+    /// Its unique name, a DNS label.
+    pub name: String,
+    /// The DNS name or IP address at which other machines reach it.
+    pub host: String,
+    /// The names of its nodes end with this number, and their ids follow from it. Default: the
+    /// first of `ids`.
+    #[serde(default, deserialize_with = "written::read")]
+    pub number: Option<u64>,
+    /// The ids of its nodes, if they were listed under `nodes:` before.
+    #[serde(default, deserialize_with = "written::read")]
+    pub ids: Option<[u64; 4]>,
+    /// The API ports of its nodes. Default: 3001, 4001, 5001 and 6001.
+    #[serde(default = "api_ports", deserialize_with = "written::read")]
+    pub api_ports: [u16; 4],
+    /// Their monitor ports. Default: 8001 to 8004.
+    #[serde(default = "monitor_ports", deserialize_with = "written::read")]
+    pub monitor_ports: [u16; 4],
+}
+
+const fn api_ports() -> [u16; 4] {
+    [3001, 4001, 5001, 6001]
+}
+
+const fn monitor_ports() -> [u16; 4] {
+    [8001, 8002, 8003, 8004]
+}
+
+impl MachineConfig {
+    /// The highest number whose ids are all valid.
+    pub const NUMBER_MAX: u64 = 24;
+
+    /// The fields with one value.
+    pub(super) const SETTINGS: Settings = &[
+        ("name", Kind::Text),
+        ("host", Kind::Text),
+        ("number", Kind::Number { least: 1, most: Self::NUMBER_MAX }),
+    ];
+
+    /// The fields with a value for each role.
+    pub(super) const LISTS: Settings = &[
+        ("ids", Kind::Number { least: 1, most: 99 }),
+        ("api_ports", PORT),
+        ("monitor_ports", PORT),
+    ];
+
+    /// The number with which the names of its nodes end.
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        self.number.or(self.ids.map(|[first, ..]| first)).unwrap_or(1)
+    }
+
+    /// The name of its node with this role, such as `acceptor2`.
+    #[must_use]
+    pub fn node_name(&self, role: Role) -> String {
+        format!("{role}{}", self.number())
+    }
+
+    /// The names of its four nodes.
+    #[must_use]
+    pub fn node_names(&self) -> [String; 4] {
+        ROLES.map(|role| self.node_name(role))
+    }
+
+    /// The ids depend on nothing but this entry, so they stay when other machines come or go.
+    fn nodes(&self) -> impl Iterator<Item = NodeConfig> {
+        let ids = self.ids.unwrap_or_else(|| [3, 2, 1, 0].map(|it| 4 * self.number() - it));
+        let ports = self.api_ports.into_iter().zip(self.monitor_ports);
+        ROLES.into_iter().zip(ids).zip(ports).map(|((role, id), (api_port, monitor_port))| {
+            let id = NodeId::new(id).expect("`shape` has checked the number and the ids");
+            let (name, host) = (self.node_name(role), self.host.clone());
+            NodeConfig { name, id, role, host, api_port, monitor_port }
+        })
+    }
+}
+
+impl Config {
+    /// The machine with this name, if the file lists it.
+    #[must_use]
+    pub fn machine(&self, name: &str) -> Option<&MachineConfig> {
+        self.machines.iter().find(|machine| machine.name == name)
+    }
+
+    /// The machine that runs the node with this name, if the file has machines.
+    #[must_use]
+    pub fn machine_of(&self, node: &str) -> Option<&MachineConfig> {
+        self.machines.iter().find(|machine| machine.node_names().iter().any(|it| it == node))
+    }
+
+    /// Where the file lists its nodes.
+    pub(super) fn list_path(&self) -> KeyPath {
+        KeyPath::top(if self.machines.is_empty() { "nodes" } else { "machines" })
+    }
+
+    /// Where the file describes the node at this position of `nodes`.
+    pub(super) fn node_path(&self, position: usize) -> KeyPath {
+        let per_item = if self.machines.is_empty() { 1 } else { ROLES.len() };
+        self.list_path().item(position / per_item)
+    }
+
+    /// Adds the nodes of the machines. Returns the mistakes in the machines, each only once and in
+    /// the words of the file.
+    pub(super) fn expand_machines(&mut self) -> Vec<ConfigError> {
+        self.nodes.extend(self.machines.iter().flat_map(MachineConfig::nodes));
+        let mut seen = Seen::of(&self.source);
+        for (at, machine) in self.machines.iter().enumerate() {
+            let path = KeyPath::top("machines").item(at);
+            seen.check_name(&path, machine, self.named(&machine.name).is_some());
+            seen.check_nodes(&path, machine);
+        }
+        seen.errors
+    }
+}
+
+/// What the earlier machines of a file have taken.
+struct Seen<'a> {
+    source: &'a Source,
+    names: BTreeSet<&'a str>,
+    /// Each with the name of its machine.
+    numbers: BTreeMap<u64, &'a str>,
+    ids: BTreeMap<NodeId, &'a str>,
+    errors: Vec<ConfigError>,
+}
+
+impl<'a> Seen<'a> {
+    const fn of(source: &'a Source) -> Self {
+        let (numbers, ids) = (BTreeMap::new(), BTreeMap::new());
+        Self { source, names: BTreeSet::new(), numbers, ids, errors: Vec::new() }
+    }
+
+    fn refuse(&mut self, path: &KeyPath, message: Option<String>) {
+        self.errors.extend(message.map(|message| self.source.error(path, message)));
+    }
+
+    fn check_name(&mut self, path: &KeyPath, machine: &'a MachineConfig, is_a_node: bool) {
+        let name = &machine.name;
+        let is_taken = !self.names.insert(name) || is_a_node;
+        let taken = is_taken
+            .then(|| format!("a machine or a node is already called `{name}`; write another name"));
+        self.refuse(&path.key("name"), not_a_label(name).or(taken));
+        self.refuse(&path.key("host"), not_a_host(&machine.host));
+    }
+
+    fn check_nodes(&mut self, path: &KeyPath, machine: &'a MachineConfig) {
+        let number = machine.number();
+        if let Some(first) = self.numbers.insert(number, &machine.name) {
+            let message = format!("{first} already has the number {number}; write another number");
+            return self.refuse(&path.key("number"), Some(message));
+        }
+        let key = if machine.ids.is_some() { "ids" } else { "number" };
+        let taken = machine.nodes().find_map(|NodeConfig { id, .. }| {
+            let first = self.ids.insert(id, &machine.name)?;
+            Some(format!("a node of {first} already has the id {id}; change `{key}`"))
+        });
+        self.refuse(&path.key(key), taken);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Env;
+
+    fn parse(machines: &[&str]) -> Result<Config, String> {
+        let lines = machines.iter().map(|machine| format!("  - {{{machine}}}\n"));
+        let text = format!("machines:\n{}", lines.collect::<Vec<_>>().concat());
+        let env = Env::from([("PAXOSD__LOG__LEVEL".to_owned(), "warn".to_owned())]);
+        Config::parse("c.yaml".to_owned(), text, &env).map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn the_nodes_of_a_machine_do_not_depend_on_the_other_machines() {
+        let alone = parse(&["name: c, host: h3, number: '3'"]).unwrap();
+        let shown = |it: &NodeConfig| format!("{} {} {}", it.name, it.id, it.api_port);
+        assert_eq!(
+            alone.nodes.iter().map(shown).collect::<Vec<_>>(),
+            ["proposer3 9 3001", "acceptor3 10 4001", "learner3 11 5001", "client3 12 6001"]
+        );
+        let two = parse(&["name: x, host: h, number: 24", "name: c, host: h3, number: 3"]).unwrap();
+        assert_eq!(two.nodes[4..], alone.nodes);
+        assert_eq!(two.machine_of("learner24"), Some(&two.machines[0]));
+    }
+
+    #[test]
+    fn a_running_node_takes_the_same_nodes_as_machines_without_a_change() {
+        let text = include_str!("../../packaging/cluster.yaml");
+        let (head, _) = text.split_once("\nnodes:").unwrap();
+        let machine = |n| {
+            format!("- {{name: m{n}, host: machine{n}, ids: {:?}}}\n", [n, n + 3, n + 6, n + 9])
+        };
+        let short = format!("{head}\nmachines:\n{}", [1, 2, 3].map(machine).concat());
+        let [old, new] = [text.to_owned(), short]
+            .map(|text| Config::parse(String::new(), text, &Env::new()).unwrap());
+        let me = old.named("acceptor2").unwrap();
+        let followed = old.follow(&new, me, new.named("acceptor2").unwrap()).unwrap();
+        assert_eq!((followed.taken, followed.waiting), (vec![], vec![]));
+        assert_eq!((followed.config.nodes.len(), followed.config.machines.len()), (12, 3));
+    }
+
+    #[test]
+    fn machines_with_the_same_ports_can_run_as_a_local_cluster() {
+        let config = parse(&["name: a, host: h1, number: 1", "name: b, host: h2, number: 2"]);
+        assert_eq!(config.unwrap().for_dev().unwrap().named("client2").unwrap().api_port, 6002);
+    }
+
+    #[test]
+    fn each_mistake_in_a_machine_is_named_once_with_its_line() {
+        for (second, error) in [
+            ("name: b, host: h2", "machines[1]: `number` is missing"),
+            ("name: b, number: 2", "machines[1]: `host` is missing"),
+            ("name: b, host: h2, number: 25", "machines[1].number: 25 is over 24"),
+            ("name: b, host: h2, number: 1", "number: a already has the number 1"),
+            ("name: b, host: h2, ids: [5, 6, 7, 4]", "ids: a node of a already has the id 4"),
+            ("name: b, host: h2, ids: [5, 6, 7]", "ids: write a list of four"),
+            ("name: b, host: h2, ids: [5, 6, 7, 100]", "ids[3]: 100 is over 99"),
+            ("name: a, host: h2, number: 2", "name: a machine or a node is already called `a`"),
+            ("name: client1, host: h2, number: 2", "already called `client1`"),
+            ("name: b, host: 'h2:1', number: 2", "host: `h2:1` is not a valid host"),
+            ("name: b, host: h2, number: 2, idss: 1", "unknown key `idss`"),
+            ("name: b, host: h2, number: 2, api_ports: [1, 1, 2, 3]", "api_ports: h2:1 is already"),
+        ] {
+            let errors = parse(&["name: a, host: h1, number: 1", second]).unwrap_err();
+            let is_one = errors.starts_with("c.yaml:3:") && errors.lines().count() == 1;
+            assert!(is_one && errors.contains(error), "{second}: {errors}");
+        }
+        for (text, error) in
+            [("machines: []", "at least one"), ("machines:\nnodes: []", "not both")]
+        {
+            let errors = Config::parse(String::new(), text.to_owned(), &Env::new()).unwrap_err();
+            assert!(errors.to_string().contains(error), "{errors}");
+        }
+    }
+}
