@@ -10,7 +10,7 @@ use tokio::sync::{Barrier, mpsc};
 use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span, error_span, info};
 
-use crate::api::{self, App};
+use crate::api::{self, App, OtherRoles};
 use crate::config::{Config, NodeConfig, Origin};
 use crate::node::Failure;
 use crate::node::client::Feed;
@@ -43,7 +43,7 @@ pub async fn run(
     let neighbours = Arc::new(Neighbours::new(nodes.iter().map(|(me, _)| me.id).collect()));
     // One for all its nodes, so that each can tell its neighbours from their twins.
     let incarnation = Incarnation(rng().next_u64() | 1);
-    let mut starting = Vec::new();
+    let (mut starting, other_roles) = (Vec::new(), OtherRoles::default());
     for (me, origin) in nodes {
         let reloads = Reloads { origin, log: log.clone(), hangup: hangup()? };
         let is_alone = neighbours.count() == 1;
@@ -51,13 +51,15 @@ pub async fn run(
         let node = (!is_alone).then(|| me.name.clone());
         let failed = Failure { to: failed.clone(), node };
         let (config, neighbours) = (config.clone(), neighbours.clone());
+        let other_roles = other_roles.clone();
         let node = async move {
             let prepared = PreparedNode::new(config, me, incarnation, neighbours, failed.clone());
-            let started = async { start(prepared?, reloads).await };
+            let started = async { start(prepared?, reloads, &other_roles).await };
             started.await.map_err(|error| failed.named(error))
         };
         starting.push(node.instrument(span));
     }
+    drop(other_roles);
     let started = tokio::select! {
         started = all(starting) => started?,
         // A long log may still be replaying. What is on disk stays as it is.
@@ -100,7 +102,11 @@ async fn all(
 }
 
 /// Starts one node, and serves its ports.
-async fn start(prepared: PreparedNode, reloads: Reloads) -> anyhow::Result<RunningNode> {
+async fn start(
+    prepared: PreparedNode,
+    reloads: Reloads,
+    other_roles: &OtherRoles,
+) -> anyhow::Result<RunningNode> {
     // First, so that a port that is taken is reported before a long log is read.
     let listeners = api::bind(&prepared.shared).await?;
     let node = prepared.start().await?;
@@ -113,7 +119,7 @@ async fn start(prepared: PreparedNode, reloads: Reloads) -> anyhow::Result<Runni
         live: api::admin::start_surveys(shared, gossip),
         feed: Feed::default(),
     };
-    api::start(app, listeners, serving)?;
+    api::start(app, listeners, other_roles, serving)?;
     let NodeConfig { name, role, api_port, monitor_port, .. } = &shared.me;
     info!(node = %name, %role, api = api_port, monitor = monitor_port, "serving");
     reload::start(shared, reloads);

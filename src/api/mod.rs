@@ -29,7 +29,7 @@ mod services;
 use std::sync::Arc;
 
 use self::admin::LiveCluster;
-pub use self::ports::{Listeners, bind, start};
+pub use self::ports::{Listeners, OtherRoles, bind, start};
 use crate::http::link::InboundLinks;
 use crate::node::client::Feed;
 use crate::node::gossip::GossipHandle;

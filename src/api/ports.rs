@@ -2,12 +2,13 @@
 //! service.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::{Method, Request, Response};
 use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, info};
@@ -37,6 +38,33 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(125);
 pub struct Listeners {
     api: TcpListener,
     monitor: TcpListener,
+}
+
+/// The API ports of the proposers and learners of a process. The client of a machine passes on to
+/// them what it does not serve itself, so callers need only its port.
+#[derive(Clone, Default)]
+pub struct OtherRoles(Arc<RwLock<Vec<Arc<PortService>>>>);
+
+impl std::fmt::Debug for OtherRoles {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OtherRoles").finish_non_exhaustive()
+    }
+}
+
+impl OtherRoles {
+    fn add(&self, port: PortService) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).push(Arc::new(port));
+    }
+
+    /// The node of `client`'s machine that serves this call to callers, if there is one.
+    fn serving(&self, client: &Shared, method: &Method, path: &str) -> Option<Arc<PortService>> {
+        let nodes = client.config().machine_of(&client.me.name)?.node_names();
+        let serves = |port: &&Arc<PortService>| {
+            nodes.contains(&port.shared.me.name)
+                && port.router.find(method, path).is_ok_and(|it| it.endpoint.0 != Needs::Node)
+        };
+        self.0.read().unwrap_or_else(PoisonError::into_inner).iter().find(serves).cloned()
+    }
 }
 
 /// Opens both ports, before anything else is started.
@@ -75,7 +103,12 @@ async fn listen(shared: &Shared, port: u16) -> Result<TcpListener, BindError> {
 ///
 /// # Errors
 /// When the table of routes contradicts itself, which a test excludes.
-pub fn start(app: App, listeners: Listeners, tracker: &TaskTracker) -> anyhow::Result<()> {
+pub fn start(
+    app: App,
+    listeners: Listeners,
+    other_roles: &OtherRoles,
+    tracker: &TaskTracker,
+) -> anyhow::Result<()> {
     let shared = app.shared.clone();
     let role = shared.me.role;
     tell_if_open(&shared);
@@ -90,8 +123,14 @@ pub fn start(app: App, listeners: Listeners, tracker: &TaskTracker) -> anyhow::R
         (Port::Monitor, listeners.monitor, table(MONITOR.iter())?, None),
     ];
     for (port, listener, router, send) in ports {
-        let service =
-            PortService { shared: shared.clone(), services: services.clone(), router, send };
+        let (shared, services) = (shared.clone(), services.clone());
+        let mut service =
+            PortService { shared: shared.clone(), services, router, send, other_roles: None };
+        match (port, role) {
+            (Port::Api, Role::Client) => service.other_roles = Some(other_roles.clone()),
+            (Port::Api, Role::Proposer | Role::Learner) => other_roles.add(service.clone()),
+            (Port::Api, Role::Acceptor) | (Port::Monitor, _) => {}
+        }
         let service = Arc::new(OfCluster::new(shared.cluster.clone(), service));
         let node = shared.clone();
         let limits = move || limits(&node, port);
@@ -114,12 +153,15 @@ fn limits(shared: &Shared, port: Port) -> ServerLimits {
 }
 
 /// Answers the requests of one port.
+#[derive(Clone)]
 struct PortService {
     shared: Arc<Shared>,
     services: Arc<Services>,
     router: Router<(Needs, Endpoint)>,
     /// The path that takes values on this port. The page sends its values there.
     send: Option<&'static str>,
+    /// Only the API port of a client has them.
+    other_roles: Option<OtherRoles>,
 }
 
 impl Service for PortService {
@@ -133,6 +175,10 @@ impl Service for PortService {
         let (route, answer) = match self.router.find(&method, &path) {
             Err(missed) => {
                 let shared = &self.shared;
+                let other_roles = self.other_roles.as_ref();
+                if let Some(other) = other_roles.and_then(|it| it.serving(shared, &method, &path)) {
+                    return other.take_over(request).await;
+                }
                 let me = &shared.me;
                 ("none", Err(elsewhere::problem(missed, &shared.config(), me, &method, &path)))
             }
@@ -189,6 +235,14 @@ impl Service for PortService {
 }
 
 impl PortService {
+    /// Answers a request that arrived at another port. It checks the caller as for its own.
+    fn take_over(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Pin<Box<dyn Future<Output = Response<Body>> + Send>> {
+        Box::pin(self.call(request))
+    }
+
     /// Checks that the caller may make this call.
     fn admit(
         &self,

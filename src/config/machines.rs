@@ -146,7 +146,7 @@ struct Seen<'a> {
 }
 
 impl<'a> Seen<'a> {
-    const fn of(source: &'a Source) -> Self {
+    fn of(source: &'a Source) -> Self {
         let (numbers, ids) = (BTreeMap::new(), BTreeMap::new());
         Self { source, names: BTreeSet::new(), numbers, ids, errors: Vec::new() }
     }

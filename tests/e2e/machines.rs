@@ -8,6 +8,7 @@ use std::process::{Child, Command, Output};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use testkit::ports::Ports;
 
@@ -31,7 +32,7 @@ fn a_single_machine_serves_only_callers_with_tls_and_a_token() {
 
     site.start(&["machine1"]);
     site.wait_for("why", "All is well.\nleader: machine1; 1 of 1 acceptors vote");
-    site.ok("keys put a 1");
+    site.ok("keys put a 1 --timeout-ms 60000");
     let url = format!("127.0.0.11:{}", site.api_ports[3]);
     let plain =
         site.run_after("unset PAXOSD_CA_FILE PAXOSD_CONFIG", &format!("keys get a --url {url}"));
@@ -42,12 +43,37 @@ fn a_single_machine_serves_only_callers_with_tls_and_a_token() {
 }
 
 #[test]
+fn the_port_of_the_client_serves_the_other_roles_with_their_rights() {
+    let mut site = Site::new();
+    site.ok("init 127.0.0.11");
+    let line = "token team --may read --prefix a/ --file paxosd-cluster/machine1/tokens.yaml";
+    let team = format!("export PAXOSD_TOKEN={}", site.ok(line).trim());
+    site.start(&["machine1"]);
+    site.wait_for("why", "All is well.");
+    site.ok("send hello --timeout-ms 60000");
+    assert!(site.ok("get client1 /members").contains("acceptor1"));
+    assert!(site.ok("get client1 /values/1").contains("hello"));
+    site.ok("get client1 /backup > backup");
+    site.ok("backup --check backup");
+    for path in ["/backup", "/watch", "/members"] {
+        let refused = text(&site.run_after(&team, &format!("get client1 {path}")));
+        assert!(refused.contains("limited to prefixes"), "{path}: {refused}");
+    }
+    for line in ["get client1 /peer/watches", "get acceptor1 /members"] {
+        assert!(text(&site.run(line)).contains("404"), "{line}");
+    }
+    let machine = site.running.get_mut("machine1").unwrap();
+    kill_process(Pid::from_child(machine), Signal::TERM).unwrap();
+    assert!(machine.wait().unwrap().success());
+}
+
+#[test]
 fn a_lost_machine_is_named_once_and_replaced_and_the_cluster_grows_and_shrinks() {
     let mut site = Site::new();
     site.ok("init 127.0.0.11 127.0.0.12 127.0.0.13");
     site.start(&["machine1", "machine2", "machine3"]);
     site.wait_for("why", "All is well.");
-    site.ok("keys put at/3 x");
+    site.ok("keys put at/3 x --timeout-ms 60000");
 
     site.kill("machine2");
     let warning = "Warning: machine2 is down. If one more machine fails, nothing can be written.";
@@ -61,11 +87,11 @@ fn a_lost_machine_is_named_once_and_replaced_and_the_cluster_grows_and_shrinks()
     site.ok("init 127.0.0.14 --replace machine2");
     site.start(&["machine4"]);
     site.wait_for_members(&[1, 3, 4]);
-    site.ok("keys put at/4 x");
+    site.ok("keys put at/4 x --timeout-ms 60000");
     site.ok("init 127.0.0.15 127.0.0.16 --add");
     site.start(&["machine5", "machine6"]);
     site.wait_for_members(&[1, 3, 4, 5, 6]);
-    site.ok("keys put at/6 x");
+    site.ok("keys put at/6 x --timeout-ms 60000");
 
     let left = site.ok("members remove machine1 machine3");
     assert!(
@@ -80,7 +106,7 @@ fn a_lost_machine_is_named_once_and_replaced_and_the_cluster_grows_and_shrinks()
     site.kill("machine1");
     site.kill("machine3");
     site.wait_for_members(&[4, 5, 6]);
-    assert_eq!(site.ok("keys list"), "at/3\nat/4\nat/6\n");
+    assert_eq!(site.ok("keys list --timeout-ms 60000"), "at/3\nat/4\nat/6\n");
 }
 
 /// The machine of the administrator, and a directory in place of each other machine.

@@ -138,7 +138,7 @@ fn next_steps(dir: &Path, kept: &[MachineConfig], added: &[MachineConfig], is_ne
         let ports = first.api_ports.iter().chain(&first.monitor_ports).map(u16::to_string);
         let (ports, [.., client]) = (ports.collect::<Vec<_>>().join(", "), first.api_ports);
         lines.push(format!("\nThe machines call each other at the ports {ports}."));
-        lines.push(format!("Programs call them at {client}."));
+        lines.push(format!("Programs need only the port {client}."));
     }
     let check = if is_new { "status" } else { "members" };
     lines.push(format!("\nThen, on this machine:\n  . {}\n  paxosd {check}", inside("admin/env")));
