@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
 # A real Kubernetes on this computer, without an image registry. Each of its machines is a process
 # with its own namespaces: when that process ends, all that it has started and mounted is gone too.
+# Kubernetes keeps its state in a paxosd that runs on the same machines, outside of the pods.
 set -euo pipefail
 
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
 machines=(1 2 3)
 # The name of the link to the cluster, and of its control groups.
 name=paxosd-k8s
+# The common name in the API server's certificate for the store.
+caller=kube-apiserver-etcd-client
 
 usage() {
     cat <<TEXT
@@ -14,9 +17,13 @@ Usage: tests/kubernetes/cluster.sh COMMAND
 
 start            start a cluster with ${#machines[@]} machines
 load IMAGE...    copy images from Docker to all machines
+store VERB...    call paxosd for the store of Kubernetes, for example: store status
+kill-leader      kill the store's process on the machine of its leader, and print the leader's name
+revive           start the killed process again
 stop             stop the cluster and delete it
 missing          say what this computer lacks, if it lacks something
 
+PAXOSD_BIN is the program of the store; the default is the release build.
 To use the cluster: export KUBECONFIG=target/kubernetes/cluster/kubeconfig
 TEXT
 }
@@ -29,7 +36,7 @@ fail() {
 missing() {
     local tool
     [[ $(id -u) == 0 ]] || printf 'it needs root. '
-    for tool in cc containerd ctr docker etcd ip iptables micromamba nsenter openssl runc; do
+    for tool in cc containerd ctr curl docker ip iptables micromamba nsenter openssl runc; do
         command -v "$tool" >/dev/null || printf '%s is not installed. ' "$tool"
     done
     docker info >/dev/null 2>&1 || printf 'no Docker engine answers. '
@@ -58,12 +65,21 @@ current-context: minikube
 YAML
 }
 
+# configure_store: its program, and the certificates of its nodes and of the API server.
+configure_store() {
+    local program=${PAXOSD_BIN:-$here/../../target/release/paxosd}
+    cp -- "$program" "$state/paxosd"
+    "$state/paxosd" certs "$state/tls" --config "$here/etc/store.yaml" >/dev/null
+    "$state/paxosd" certs "$state/callers" --config "$here/etc/store.yaml" --caller "$caller" >/dev/null
+}
+
 # start_machine NUMBER: it waits for its network.
 start_machine() {
     local group
     mkdir -p "$state/$1/run/cni"
     cd -- "$state/$1"
-    cp "$here"/etc/* "$state"/{cluster.crt,cluster.key,kubeconfig} run/
+    cp -r "$here"/etc/* "$state"/{cluster.crt,cluster.key,kubeconfig,tls,callers} run/
+    ln "$state/paxosd" run/
     sed -i "s/NUMBER/$1/" run/{kubelet.yaml,pods.conflist}
     mv run/pods.conflist run/cni/
     for group in /sys/fs/cgroup/*/; do
@@ -145,10 +161,32 @@ load() {
     rm -- "$state/images"
 }
 
+# store VERB ARGUMENT...: with the certificate of the API server.
+store() {
+    env -u PAXOSD_TOKEN PAXOSD_CA_FILE="$state/tls/ca.crt" \
+        PAXOSD_CERT_FILE="$state/callers/$caller.crt" PAXOSD_KEY_FILE="$state/callers/$caller.key" \
+        PAXOSD_ENDPOINTS=https://198.18.77.11:6001,https://198.18.77.12:6001,https://198.18.77.13:6001 \
+        "$state/paxosd" "$@"
+}
+
+# kill_leader: node.sh waits while the file `killed` exists.
+kill_leader() {
+    local leader machine deadline=$((SECONDS + 60))
+    until leader=$(store status --output json | jq -er .leader.name); do
+        ((SECONDS < deadline)) || fail 'the store has no leader'
+        sleep 0.2
+    done
+    machine=$state/${leader#proposer}
+    touch "$machine/run/killed"
+    nsenter --target "$(<"$machine/pid")" --pid bash -c "kill -9 $(<"$machine/run/store.pid")"
+    printf '%s\n' "$leader"
+}
+
 start() {
     local machine
     [[ ! -e $state ]] || fail "there is a cluster already; cluster.sh stop deletes it"
     configure
+    configure_store
     for machine in "${machines[@]}"; do
         (start_machine "$machine")
     done
@@ -161,8 +199,11 @@ start() {
     }
     export KUBECONFIG=$state/kubeconfig
     until kubectl get --raw /readyz >/dev/null 2>&1; do
-        kill -0 "$(<"$state/1/pid")" || fail "$(tail -n 3 "$state"/1/{output,run/log/*})"
-        sleep 0.2
+        for machine in "${machines[@]}"; do
+            kill -0 "$(<"$state/$machine/pid")" ||
+                fail "$(tail -n 3 "$state/$machine"/{output,run/log/*})"
+        done
+        sleep 0.5
     done
     load paxosd-test-pause
     volumes | kubectl apply -f "$here/etc/objects.yaml" -f - >/dev/null
@@ -200,6 +241,9 @@ PATH=$tools/bin:$PATH
 case ${1:-} in
     start) start ;;
     load) load "${@:2}" ;;
+    store) store "${@:2}" ;;
+    kill-leader) kill_leader ;;
+    revive) rm -- "$state"/*/run/killed ;;
     stop) stop ;;
     -h | --help) usage ;;
     *)

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Runs the commands that the documents show for Kubernetes, on a real one with three machines. It
-# replaces the image paxos-node:latest, and deletes it at the end.
+# Runs the commands that the documents show for Kubernetes, on a real one with three machines. That
+# Kubernetes keeps its state in paxosd. The test replaces the image paxos-node:latest, and deletes it
+# at the end.
 #
 #   tests/kubernetes/run.sh      PAXOSD_BIN: the paxosd to test; default the release build
 set -euo pipefail
@@ -24,6 +25,7 @@ source "$root/tests/scripts/blocks.bash"
 
 copy=$(mktemp -d)
 program=$(realpath -- "${PAXOSD_BIN:-$root/target/release/paxosd}")
+export PAXOSD_BIN=$program
 ran=
 images=(paxos-node:{latest,0.1.0} registry.example.com/team/paxos-node:0.1.0)
 
@@ -86,7 +88,7 @@ find_block() {
 shown() {
     local block
     find_block "$1"
-    output=$(timeout 300 bash -euo pipefail -c "$block" 2>&1) || fail "$output"
+    output=$(timeout 600 bash -euo pipefail -c "$block" 2>&1) || fail "$output"
 }
 
 # paxosd_in NODE ARGUMENT...: as the documents call it.
@@ -94,7 +96,7 @@ paxosd_in() { kubectl exec -n paxos "deploy/$1" -- /usr/local/bin/paxosd "${@:2}
 
 # soon TEXT COMMAND...: repeats the command until it prints this text, and sets `output`.
 soon() {
-    local deadline=$((SECONDS + 60))
+    local deadline=$((SECONDS + 120))
     until output=$("${@:2}" 2>&1) && [[ $output == *"$1"* ]]; do
         ((SECONDS < deadline)) || fail "\"$1\" is never in what ${*:2} prints: $output"
         sleep 0.2
@@ -117,6 +119,52 @@ remove_everything() {
     say './cleanup-paxos-k8s.sh --yes'
     output=$(./cleanup-paxos-k8s.sh --yes 2>&1) || fail "$output"
     repository
+}
+
+store_is_well() { soon '12 of 12 nodes healthy' "$KUBERNETES/cluster.sh" store status; }
+
+# kubeadm_accepts_the_store: with the configuration that the page shows. This computer fails other
+# checks, so all of them only warn.
+kubeadm_accepts_the_store() {
+    local state=$TOOLS/cluster
+    say 'kubeadm init phase preflight'
+    # shellcheck disable=SC2016 # These are the fences of a block.
+    sed -n '/^apiVersion: kubeadm/,/^```/{/^```/!p}' "$root/docs/use/kubernetes-store.md" |
+        sed "s#//10\.0\.0\.#//198.18.77.1#g; s#/etc/kubernetes/pki/paxosd#$state/tls#
+            s#/etc/kubernetes/pki#$state/callers#" >kubeadm.yaml
+    cat >>kubeadm.yaml <<YAML
+kubernetesVersion: $(kubeadm version --output short | grep -o '^v[0-9.]*')
+---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+localAPIEndpoint: {advertiseAddress: 198.18.77.1}
+nodeRegistration: {criSocket: "unix://$copy/none.sock"}
+YAML
+    output=$(KUBEADM_INIT_DRYRUN_DIR=$copy kubeadm init phase preflight --config kubeadm.yaml \
+        --dry-run --ignore-preflight-errors all --v 1 2>&1) || fail "$output"
+    expect 'validating the external etcd version'
+    [[ $output != *'WARNING ExternalEtcd'* ]] || fail "$output"
+}
+
+# roll_out_without_the_leader LINE: runs that block. When it has given learner1 its new image, the
+# store of Kubernetes loses the machine of its leader until the end.
+roll_out_without_the_leader() {
+    local killed
+    # shellcheck disable=SC2317 # The block calls it.
+    kubectl() {
+        command kubectl "$@" || return
+        [[ $* != 'set image '*/learner1' '* ]] || "$KUBERNETES/cluster.sh" kill-leader >killed
+    }
+    export -f kubectl
+    shown "$1"
+    unset -f kubectl
+    # The block stops at the first error, and does not fail.
+    [[ $(grep -c 'successfully rolled out' <<<"$output") == 10 ]] || fail "$output"
+    killed=$(<killed)
+    soon '8 of 12 nodes healthy' "$KUBERNETES/cluster.sh" store status
+    [[ $output != *"leader: $killed"* ]] || fail "$killed still leads: $output"
+    "$KUBERNETES/cluster.sh" revive
+    store_is_well
 }
 
 # every_command_ran: all that the documents show for Kubernetes.
@@ -147,6 +195,10 @@ repository
 # shellcheck disable=SC2016 # These are lines of the documents.
 {
     shown './deploy-paxos-k8s.sh'
+    store_is_well
+    soon /registry/deployments/paxos/client1 \
+        "$KUBERNETES/cluster.sh" store keys list /registry/deployments/paxos/
+    kubeadm_accepts_the_store
     shown 'kubectl apply -k k8s/overlays/minikube'
     shown 'kubectl exec -n paxos deploy/client1 -- /usr/local/bin/paxosd send "hello"'
     expect '10 of 10 nodes healthy'
@@ -227,7 +279,7 @@ repository
     expect 'deployment.apps/client2 unchanged'
     docker tag paxos-node:latest paxos-node:0.1.0
     minikube image load paxos-node:0.1.0
-    shown 'for node in $(kubectl get deployments -n paxos -o name); do'
+    roll_out_without_the_leader 'for node in $(kubectl get deployments -n paxos -o name); do'
     all_well
 }
 every_command_ran

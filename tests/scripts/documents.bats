@@ -18,6 +18,8 @@ ELSEWHERE=(
     'rustup component add llvm-tools' 'scripts/long.sh packages'
     'scripts/optimize.sh' 'the same'
     'target/optimized/release/paxosd *' 'the same'
+    'sudo kubeadm *' 'tests/kubernetes/run.sh'
+    'sudo * /etc/kubernetes/*' 'a machine that kubeadm sets up'
     'sudo *' 'tests/package/run.sh, on three containers with systemd'
     'journalctl *' 'the same'
     'tar -xzf paxosd-*' 'the same'
