@@ -602,6 +602,8 @@ impl Proposer {
             .iter()
             .filter(|&(_, &at)| now.since(at) <= self.config.settings.timeout)
             .map(|(&acceptor, _)| acceptor)
+            // It tells who it is, but never votes. Another proposer may reach a true quorum.
+            .filter(|acceptor| self.strangers.get(acceptor).is_none_or(|it| !it.is_wiped))
             .collect();
         if !membership.quorum().is_phase2(&answering) {
             self.step_down(now, StepDown::NoQuorum, out);

@@ -226,7 +226,8 @@ impl Proposer {
             for acceptor in renewed {
                 out.push(Effect::Event(Event::Readmits { acceptor }));
                 // If this change fails, the next one waits as long.
-                self.strangers.insert(acceptor, Stranger { since: now, asks: true });
+                self.strangers
+                    .insert(acceptor, Stranger { since: now, asks: true, is_wiped: true });
             }
         }
     }

@@ -246,7 +246,8 @@ impl Proposer {
         // Send this once per connection, because the acceptor answers with its identity again.
         let before = self.strangers.get(&acceptor).map(|stranger| stranger.since);
         let since = before.unwrap_or(now);
-        self.strangers.insert(acceptor, Stranger { since, asks });
+        let is_wiped = !membership.epoch().names(acceptor, identity.storage);
+        self.strangers.insert(acceptor, Stranger { since, asks, is_wiped });
         if before.is_none() {
             if is_first {
                 let form = ToAcceptor::Form { epoch: membership.epoch().clone() };
@@ -256,7 +257,7 @@ impl Proposer {
                 let told = told.into_iter().flat_map(|it| self.memory.with_reminder(it));
                 out.extend(told.map(Effect::Send));
             }
-            if asks || !membership.epoch().names(acceptor, identity.storage) {
+            if asks || is_wiped {
                 out.push(Effect::Event(Event::NotMember { acceptor }));
             }
         }

@@ -250,6 +250,8 @@ struct Stranger {
     since: Instant,
     /// Whether it has an empty directory, and asks to vote again.
     asks: bool,
+    /// Whether it has lost the directory that the epoch names, and so cannot vote in this epoch.
+    is_wiped: bool,
 }
 
 /// The state of a proposer, for status pages and metrics.

@@ -1040,6 +1040,19 @@ fn a_leader_that_no_quorum_answers_steps_down_and_names_the_missing() {
 }
 
 #[test]
+fn an_acceptor_without_its_directory_does_not_keep_a_leader_in_office() {
+    let mut lab = Lab::leading();
+    let ballot = lab.ballot();
+    for _ in 0..40 {
+        lab.pass(HEARTBEAT);
+        lab.tell(heartbeat_ack(4, ballot, JournalPressure::default()));
+        lab.tell(ToProposer::Identity(Identity { storage: empty_directory(6), ..identity(6) }));
+    }
+    let cause = StepDown::NoQuorum;
+    assert!(events(&lab.seen).contains(&Event::SteppedDown { ballot, cause }));
+}
+
+#[test]
 fn a_leader_asks_a_silent_acceptor_who_it_is_until_it_answers() {
     let mut lab = Lab::leading();
     let before = lab.seen.len();
