@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use paxosd_core::kv::{Grant, LeaseId, Request};
+use paxosd_core::kv::{Grant, LeaseId, Refusal, Request};
 use paxosd_core::paxos::gateway::{Gateway, WriteResult};
 use paxosd_core::paxos::state_machine::{Outcome, StateMachine};
 use paxosd_core::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
@@ -136,7 +136,9 @@ impl World {
             return false;
         };
         split.is_granting &= split.grants.last() != Some(&id);
-        split.is_granted |= matches!(answer.outcome, Outcome::Keys { .. });
+        // A full store refuses the lease, and that answer needs the same progress.
+        split.is_granted |=
+            matches!(answer.outcome, Outcome::Keys { .. } | Outcome::KeysRefused(Refusal::NoSpace));
         true
     }
 
