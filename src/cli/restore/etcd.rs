@@ -101,7 +101,7 @@ fn refusal(file: &Path, error: &AdoptionError) -> Failure {
         return Failure::new(Exit::Refused, failure.message)
             .hint(format!("raise keys.max_bytes, for example to {enough_bytes}"));
     }
-    failure.hint("`paxosd keys import` gives the keys new revisions, in a running cluster")
+    failure.hint("`paxosd keys import FILE` gives the keys new revisions, in a running cluster")
 }
 
 fn failure(file: &Path, error: &dyn std::error::Error) -> Failure {
