@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::io::{Errno, pwritev, retry_on_intr};
 
 /// Disks need offsets and memory addresses that are multiples of 512 or 4096 bytes.
@@ -40,6 +40,8 @@ pub(super) struct Writer {
     end: u64,
     /// `None` if the page cache is used.
     blocks: Option<Blocks>,
+    /// The first and the last offset of the writes to the cache since the last sync.
+    unsynced: Option<(u64, u64)>,
 }
 
 /// The blocks that are being written, in aligned memory. After a write, it keeps the last two: a
@@ -64,7 +66,7 @@ impl Writer {
 
     fn cached(path: &Path, end: u64) -> io::Result<Self> {
         let file = File::options().write(true).open(path)?;
-        Ok(Self { file, path: path.into(), end, blocks: None })
+        Ok(Self { file, path: path.into(), end, blocks: None, unsynced: None })
     }
 
     fn direct(path: &Path, end: u64) -> io::Result<Self> {
@@ -77,7 +79,7 @@ impl Writer {
         match rustix::fs::open(path, flags, Mode::empty()) {
             Ok(file) => {
                 let blocks = Some(Blocks::new(BLOCK));
-                Ok(Self { file: file.into(), path: path.into(), end, blocks })
+                Ok(Self { file: file.into(), path: path.into(), end, blocks, unsynced: None })
             }
             Err(Errno::INVAL | Errno::OPNOTSUPP) => Self::refused(path, end),
             Err(error) => Err(error.into()),
@@ -111,9 +113,10 @@ impl Writer {
 
     /// Fills the last page. Otherwise the kernel would have to read the rest of it, if it is not in
     /// the cache.
-    fn write_cached(&self, offset: u64, batch: &[u8]) -> io::Result<()> {
+    fn write_cached(&mut self, offset: u64, batch: &[u8]) -> io::Result<()> {
         let end = offset + bytes(batch.len());
         let padded = end.next_multiple_of(bytes(BLOCK)).min(self.end);
+        self.unsynced = Some((self.unsynced.map_or(offset, |(first, _)| first), padded));
         let padding = usize::try_from(padded.saturating_sub(end)).map_err(io::Error::other)?;
         let padding = PADDING.get(..padding).unwrap_or_default();
         let parts = [IoSlice::new(batch), IoSlice::new(padding)];
@@ -130,8 +133,20 @@ impl Writer {
     }
 
     /// Makes all writes durable.
-    pub(super) fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        let unsynced = self.unsynced.take();
+        self.file.sync_data().inspect_err(|_| {
+            // If their blocks were only reserved, ext4 lets nobody read the failed pages until it
+            // is mounted again. Nobody got an answer for them, so they can go.
+            let Some((first, end)) = unsynced else { return };
+            let first = first.next_multiple_of(bytes(BLOCK));
+            let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+            if first < end
+                && let Err(error) = fallocate(&self.file, punch, first, end - first)
+            {
+                tracing::debug!(%error, "cannot drop what the disk has refused");
+            }
+        })
     }
 }
 

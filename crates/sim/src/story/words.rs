@@ -560,7 +560,12 @@ const RULES: &[(&str, &str)] = &[
     (
         "one checkpoint at a time",
         "A learner must finish one checkpoint before it begins the next. Here it begins a second \
-         one, which would stop its log.",
+         one, which keeps old values in memory while it waits.",
+    ),
+    (
+        "moved values stay readable",
+        "When a learner deletes old writes of keys, it must keep the values of the list. Here it \
+         cannot read them back as they were delivered.",
     ),
     (
         "only an edit of the file changes the members",
