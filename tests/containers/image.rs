@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::docker::{Engine, docker, say};
 
-/// What the image may add to its base.
-const BYTES_MAX: u64 = 30_000_000;
+/// What the image may add to its base. The program of the gate is hardly optimised, and far larger
+/// than the shipped one.
+const BYTES_MAX: u64 = if cfg!(debug_assertions) { 40_000_000 } else { 30_000_000 };
 
 /// The program in the image, by a path that needs no shell to find it.
 const PAXOSD: &str = "/usr/local/bin/paxosd";
