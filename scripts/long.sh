@@ -3,7 +3,7 @@
 #
 #   scripts/long.sh [PART...]      without a part, all of them
 #
-# Parts: simulator seeds fuzz suites requests crate install packages
+# Parts: simulator seeds fuzz suites requests crate kubernetes install packages
 set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
@@ -64,6 +64,12 @@ crate() {
     tests/etcd-client/run.sh
 }
 
+# Half an hour with two API servers of Kubernetes, while the machines of their store are killed.
+kubernetes() {
+    cargo build --release --bin paxosd
+    scripts/kubernetes_soak.py
+}
+
 # Installs the last commit, as the README shows it.
 install() {
     cargo install --locked --git "file://$PWD" paxosd --force --root target/installed
@@ -81,10 +87,10 @@ packages() {
     tests/package/run.sh
 }
 
-(($# > 0)) || set -- simulator seeds fuzz suites requests crate install packages
+(($# > 0)) || set -- simulator seeds fuzz suites requests crate kubernetes install packages
 for part in "$@"; do
     case $part in
-        simulator | seeds | fuzz | suites | requests | crate | install | packages) "$part" ;;
+        simulator | seeds | fuzz | suites | requests | crate | kubernetes | install | packages) "$part" ;;
         *)
             sed -n '2,6s/^# \?//p' scripts/long.sh >&2
             exit 2
