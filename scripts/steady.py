@@ -16,6 +16,7 @@ import http.client
 import os
 import random
 import signal
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -33,7 +34,8 @@ SAMPLES = 20
 
 #: How much larger the last quarter of the run may be than the two before it.
 GROWTH_MAX = 1.1
-GROWTH_MAX_MIB = 8
+#: Disks grow and shrink by whole files of this size.
+GROWTH_MAX_MIB = 16
 
 #: How long the cluster may take to start.
 START_S = 60
@@ -125,16 +127,19 @@ def sample(data: Path, seconds: float) -> Sample:
 
 
 def grown(samples: list[Sample]) -> list[str]:
-    """What was larger in the last quarter of the run than in the two before it."""
+    """What was larger in the last quarter of the run than in the two before it.
+
+    It compares medians: a busy machine delays the trimming for some seconds, which is no growth.
+    """
     quarter = len(samples) // 4
     before, last = samples[quarter:-quarter], samples[-quarter:]
     found = []
     for what in ("memory", "disk"):
         for role in ROLES:
-            most = max(getattr(it, what)[role] for it in before)
-            now = max(getattr(it, what)[role] for it in last)
-            if now > GROWTH_MAX * most + GROWTH_MAX_MIB:
-                found.append(f"{what} of the {role}s: {most:.0f} MiB, then {now:.0f} MiB")
+            usual = statistics.median(getattr(it, what)[role] for it in before)
+            now = statistics.median(getattr(it, what)[role] for it in last)
+            if now > GROWTH_MAX * usual + GROWTH_MAX_MIB:
+                found.append(f"{what} of the {role}s: {usual:.0f} MiB, then {now:.0f} MiB")
     return found
 
 
