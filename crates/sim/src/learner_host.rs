@@ -128,6 +128,7 @@ impl LearnerHost {
         let (clock, schedule) = (SteadyClock::of(config.me), store.schedule());
         let checkpoint_slots = config.settings.checkpoint_indices;
         let mut learner = Learner::new(config, now, kept.state);
+        learner.keep_parts_on_disk();
         learner.begin_catching_up(disk.borrow().is_catching_up);
         disk.borrow_mut().is_catching_up = !learner.has_stored_catch_up();
         learner.step(now, known.for_learner(), &mut Vec::new());

@@ -10,7 +10,7 @@ use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Query};
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
-use crate::node::client::NOT_CAUGHT_UP;
+use crate::node::client::{LOADING, NOT_CAUGHT_UP};
 use crate::types::{FormatVersion, Role};
 
 /// Why an acceptor with an empty directory is not healthy.
@@ -153,6 +153,8 @@ impl AdminService {
         let behind = status.highest_seen.beyond(status.delivered_slot);
         checks.push(if status.epoch.is_none() {
             Check::failed("epoch", "the cluster is not formed, or no acceptor answers")
+        } else if learner.is_loading() {
+            Check::failed("caught-up", LOADING)
         } else if status.is_far_behind {
             Check::failed("caught-up", format!("{behind} slots behind"))
         } else if !learner.has_caught_up() {

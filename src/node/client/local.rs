@@ -23,6 +23,9 @@ use crate::types::{AcceptorId, CommandId, Index};
 pub const NOT_CAUGHT_UP: &str =
     "it began with an empty directory, and has not caught up with a majority of the acceptors yet";
 
+/// Why a learner does not serve for a while.
+pub const LOADING: &str = "it loads the snapshot of another learner";
+
 /// Reads values and keys for the callers of a learner.
 #[derive(Debug, Clone)]
 pub struct LocalLearner {
@@ -78,7 +81,7 @@ impl LocalLearner {
             Err(CallError::ReadTimedOut(quorum)) if highest < after => {
                 return Err(CallError::NotDelivered { after, highest, quorum });
             }
-            planned => planned??,
+            planned => planned?.map_err(|it| self.declined(it))?,
         };
         // The learner may have found a fault while the read waited.
         self.serving()?;
@@ -126,7 +129,7 @@ impl LocalLearner {
     pub async fn verdict(&self, id: CommandId) -> Result<Option<Verdict>, CallError> {
         let timeout = self.shared.client_timeout();
         let asked = self.serving()?.ask(|reply| Call::LookUp(id, reply));
-        match Inquiry::of(self.within(timeout, asked).await??) {
+        match Inquiry::of(self.within(timeout, asked).await?.map_err(|it| self.declined(it))?) {
             Inquiry::NotFound => Ok(None),
             Inquiry::Decided(verdict) => Ok(Some(verdict)),
             Inquiry::NeedsSearch(undecided) => {
@@ -148,7 +151,7 @@ impl LocalLearner {
     ) -> Result<Store, CallError> {
         let learner = self.serving_for(is_linearizable)?;
         let asked = learner.ask(|reply| Call::Keys(is_linearizable, reply));
-        Ok(self.within(timeout, asked).await??)
+        self.within(timeout, asked).await?.map_err(|it| self.declined(it))
     }
 
     /// Runs `read`, which looks at many keys, on a thread that may block.
@@ -171,6 +174,15 @@ impl LocalLearner {
             read.await.ok()
         };
         self.within(timeout, read).await
+    }
+
+    /// Why the learner's task has declined a read.
+    fn declined(&self, full: TooManyReads) -> CallError {
+        if self.handle.is_loading() {
+            CallError::NotServing(LOADING.to_owned())
+        } else {
+            full.into()
+        }
     }
 
     /// Waits for an answer of the learner's task. It gives `None` when the node stops.

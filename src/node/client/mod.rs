@@ -23,7 +23,7 @@ pub use self::learners::{LearnerClient, OverLink, UseHttp};
 #[cfg(test)]
 pub(crate) use self::list::Described;
 pub use self::list::{Delivery, ListClient, Settled, Submitted};
-pub use self::local::{LocalLearner, NOT_CAUGHT_UP};
+pub use self::local::{LOADING, LocalLearner, NOT_CAUGHT_UP};
 pub(crate) use self::messages::{permit_for, send_message};
 pub(crate) use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};

@@ -113,6 +113,8 @@ pub struct LearnerHandle {
     pub room: PieceBudget,
     /// Whether the learner has caught up once. It never becomes false again.
     pub(super) caught_up: watch::Receiver<bool>,
+    /// Whether the learner loads a snapshot now.
+    pub(super) loading: watch::Receiver<bool>,
     /// What the log's thread has written and deleted.
     pub(super) progress: Arc<Progress>,
     /// Allows one search of the log at a time.
@@ -132,6 +134,12 @@ impl LearnerHandle {
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         *self.caught_up.borrow()
+    }
+
+    /// Whether the learner loads the snapshot of another learner, and so declines all reads.
+    #[must_use]
+    pub fn is_loading(&self) -> bool {
+        *self.loading.borrow()
     }
 
     /// Passes messages of a client node to the hub; `None` while the node stops.

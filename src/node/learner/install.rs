@@ -23,6 +23,13 @@ impl Task {
     /// Checks the snapshot that has arrived, drops the old state, and loads the new one. Returns
     /// `None` if the node must stop.
     pub(super) async fn install(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
+        self.loading.send_replace(true);
+        let loaded = self.load(arrived, inbox).await;
+        self.loading.send_replace(false);
+        loaded
+    }
+
+    async fn load(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
         let (Arrived { from, slot }, status) = (arrived, self.learner.status());
         let learner = self.shared.name_of(from.node());
         let check = self.log_writer.clone().ask(|reply| LogWrite::Check(slot, reply));

@@ -62,10 +62,12 @@ impl LogThread {
     /// Writes what arrives, with one sync for each turn, until the learner's task has ended.
     pub(super) fn run(mut self, mut log: Log, mut backlog: Backlog) -> anyhow::Result<()> {
         while let Some(first) = backlog.first() {
-            let mut next = Some(first);
+            let (mut next, mut bytes) = (Some(first), 0);
             while let Some(write) = next {
+                let known = self.permits.len();
                 log = self.take(log, write)?;
-                next = backlog.next(self.permits.iter().map(OwnedPermit::bytes).sum());
+                bytes += self.permits.iter().skip(known).map(OwnedPermit::bytes).sum::<usize>();
+                next = backlog.next(bytes);
             }
             log = self.append(log)?;
             self.do_chores(&mut log)?;

@@ -87,6 +87,7 @@ struct Task {
     /// Present until what the learner has caught up with is on disk.
     marker: Option<Marker>,
     keys: watch::Sender<Option<Store>>,
+    loading: watch::Sender<bool>,
     reader: Reader,
     snapshots: Snapshots,
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,

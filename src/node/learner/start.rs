@@ -69,6 +69,7 @@ pub fn start(
         shared.compare_with_file(epoch);
     }
     let mut learner = Learner::new(learner_config, now, kept.state);
+    learner.keep_parts_on_disk();
     let marker = Marker::restore(&path, &mut learner).context("mark the directory as new")?;
     let log_writer = LogWriter::start(shared, (directory, reader.clone()), store)?;
     let tail = Tail::after(learner.status().delivered_index);
@@ -92,6 +93,7 @@ pub fn start(
         deleted_slot: watch::Sender::new(start.cut.slot),
         fault: watch::Sender::new(None),
         keys: watch::Sender::new(None),
+        loading: watch::Sender::new(false),
         reader,
         snapshots,
         inbox: sender.downgrade(),
@@ -131,6 +133,7 @@ impl Task {
             oldest: self.oldest.subscribe(),
             deleted: self.deleted_slot.subscribe(),
             keys: self.keys.clone(),
+            loading: self.loading.subscribe(),
             reader: self.reader.clone(),
             fault: self.fault.subscribe(),
             room: PieceBudget::default(),

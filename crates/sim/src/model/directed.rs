@@ -420,6 +420,7 @@ impl Candidate {
 /// Acceptors delete what learners report, so a learner must not report a snapshot too early.
 fn a_snapshot_counts_when_it_is_on_disk() {
     let mut reader = Reader::new();
+    reader.learner.keep_parts_on_disk();
     let mut sender = Keeper::new();
     let slot = sender.save_next();
     let bytes = sender.files.0.borrow().snapshots.values().next().cloned();

@@ -25,8 +25,16 @@ const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 #[derive(Debug, Default)]
 pub(super) struct Holds(BTreeMap<LearnerId, (Place, Instant)>);
 
-/// The slot after which a learner needs the log, and how much it has of the snapshot at that slot.
-type Place = (Slot, u64);
+/// The slot after which a learner needs the log, and what it asks for.
+type Place = (Slot, Asked);
+
+/// In the order of progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Asked {
+    /// The snapshot at that slot, from this offset on.
+    Part(u64),
+    Slots,
+}
 
 impl Learner {
     /// The slot after which the host must keep the log for other learners, if they need any.
@@ -38,23 +46,23 @@ impl Learner {
 
     /// A part of a snapshot is sent to `learner`.
     pub(super) fn hold_part(&mut self, now: Instant, learner: LearnerId, part: SnapshotPart) {
-        self.renew(now, learner, (part.slot, part.offset));
+        self.renew(now, learner, (part.slot, Asked::Part(part.offset)));
     }
 
     /// `learner` asks for the slots from `from_slot` on, which are not deleted.
     pub(super) fn hold_slots(&mut self, now: Instant, learner: LearnerId, from_slot: Slot) {
         if self.holds.0.get(&learner).is_some_and(|(_, until)| now < *until) {
-            self.renew(now, learner, (from_slot.previous(), u64::MAX));
+            self.renew(now, learner, (from_slot.previous(), Asked::Slots));
         }
     }
 
     fn renew(&mut self, now: Instant, learner: LearnerId, place: Place) {
         // A learner that needs a snapshot again has lost its directory.
         let is_progress = |(reached, _): &(Place, _)| {
-            place > *reached || place.1 < u64::MAX && reached.1 == u64::MAX
+            place > *reached || place.1 != Asked::Slots && reached.1 == Asked::Slots
         };
         if self.holds.0.get(&learner).is_none_or(is_progress) {
-            let received = if place.1 == u64::MAX { 0 } else { place.1 };
+            let received = if let Asked::Part(offset) = place.1 { offset } else { 0 };
             let install =
                 Duration::from_secs((received / INSTALL_BYTES_PER_SECOND).min(INSTALL_SECONDS_MAX));
             let until = now + self.config.settings.resend * RESENDS + install;

@@ -189,7 +189,8 @@ pub enum Effect {
         /// Where the part begins.
         part: SnapshotPart,
     },
-    /// Keep these bytes of a transfer from another learner. At offset 0, a new one begins.
+    /// Keep these bytes of a transfer from another learner. At offset 0, a new one begins. Only
+    /// after [`Learner::keep_parts_on_disk`].
     KeepPart {
         /// Where they begin: after the previous part, or at 0.
         offset: u64,
@@ -245,6 +246,8 @@ pub struct Learner {
     deleted: (Slot, Index),
     /// The snapshot that another learner is sending.
     arriving: Option<Arriving>,
+    /// Whether the host keeps the parts of a snapshot.
+    has_parts_on_disk: bool,
     holds: Holds,
     reported: Slot,
     reports_until_repeat: u32,
@@ -328,6 +331,7 @@ impl Learner {
             durable: Slot::ZERO,
             deleted: (Slot::ZERO, Index::ZERO),
             arriving: None,
+            has_parts_on_disk: false,
             holds: Holds::default(),
             reported: Slot::ZERO,
             reports_until_repeat: REPORTS_A_REPEAT,

@@ -3,8 +3,10 @@
 //! The learner then loses the older values that it has itself, unless the other one sends them
 //! along. So it takes a snapshot only if no other learner sends the missing slots.
 //!
-//! A snapshot comes in parts, which the host keeps on disk. The learner asks for each part when it
-//! has the one before it, so it continues where it was after a break. After the last part:
+//! A snapshot comes in parts. The learner asks for each part when it has the one before it, so it
+//! continues where it was after a break. By default it keeps them in memory, and continues after
+//! the last one by itself. A host with many keys calls [`Learner::keep_parts_on_disk`], and takes
+//! three steps after the last part:
 //!
 //! 1. [`Learner::take_arrived`] says so, and the host checks the parts. If they are damaged, it
 //!    does nothing more, and the learner begins again.
@@ -36,6 +38,8 @@ pub(super) struct Arriving {
     offset: u64,
     /// How many times the next part was requested.
     requests: u32,
+    /// The parts, unless the host keeps them.
+    parts: Vec<u8>,
 }
 
 /// A snapshot of which all parts have arrived.
@@ -52,6 +56,11 @@ impl Learner {
     #[must_use]
     pub fn snapshot_message(&self, part: SnapshotPart, length: u64, bytes: Bytes) -> ToLearner {
         ToLearner::Snapshot { learner: self.config.me, part, length, bytes }
+    }
+
+    /// From now on, the host keeps the parts of a snapshot ([`Effect::KeepPart`]) and installs it.
+    pub const fn keep_parts_on_disk(&mut self) {
+        self.has_parts_on_disk = true;
     }
 
     /// The snapshot to install, if one is complete. Call this after the effects of
@@ -78,7 +87,13 @@ impl Learner {
         let delivered = self.delivered_slot();
         let is_overtaken =
             |it: &mut Arriving| it.slot <= delivered && !planted(Bug::RestoreOldSnapshot);
-        out.extend(self.arriving.take_if(is_overtaken).map(|_| Effect::DropParts));
+        self.drop_parts_if(is_overtaken, out);
+    }
+
+    fn drop_parts_if(&mut self, test: impl FnOnce(&mut Arriving) -> bool, out: &mut Vec<Effect>) {
+        if self.arriving.take_if(test).is_some() && self.has_parts_on_disk {
+            out.push(Effect::DropParts);
+        }
     }
 
     /// The part that `learner` should send next.
@@ -105,24 +120,33 @@ impl Learner {
             let source = self.snapshot_source();
             // If only the length is new, some volumes were deleted, and the offset means nothing.
             let is_changed = |it: &mut Arriving| it.from == from && it.slot == slot;
-            out.extend(self.arriving.take_if(is_changed).map(|_| Effect::DropParts));
+            self.drop_parts_if(is_changed, out);
             let is_other = source.is_some_and(|source| source != from);
             if is_other || offset != 0 || source.is_none() && self.asks_others_first(now, from) {
                 return;
             }
             self.arriving = None;
         }
-        let first = Arriving { from, slot, length, offset: 0, requests: 0 };
+        let first = Arriving { from, slot, length, offset: 0, requests: 0, parts: Vec::new() };
         let arriving = self.arriving.get_or_insert(first);
         if arriving.offset != offset || bytes.is_empty() {
             return;
         }
         arriving.offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         arriving.requests = 0;
-        out.push(Effect::KeepPart { offset, bytes });
+        if self.has_parts_on_disk {
+            out.push(Effect::KeepPart { offset, bytes });
+        } else {
+            arriving.parts.extend_from_slice(&bytes);
+        }
         if arriving.offset < arriving.length {
             self.catch_up.on_progress(now);
             self.fetch_entries(now, from, out);
+        } else if let Some(Arriving { parts, .. }) =
+            self.arriving.take_if(|it| !it.parts.is_empty())
+            && let Some(unpacked) = Unpacked::in_memory(slot, &parts.into())
+        {
+            self.finish_install(now, from, unpacked, out);
         }
     }
 

@@ -1048,6 +1048,30 @@ fn a_learner_continues_after_a_snapshot_that_came_in_parts() {
 }
 
 #[test]
+fn a_host_that_keeps_no_parts_gets_only_the_snapshot_to_store() {
+    let (snapshot, log) = snapshot_after(30);
+    let mut lab = Lab::formed();
+    lab.learner =
+        Learner::new(config(), at(0), Some((epoch(), lab.learner.log().unwrap().clone())));
+    let mut tell = |message| {
+        let mut out = Vec::new();
+        let input = Input::Received { from: node(8), epoch: Some(epoch().id()), message };
+        lab.learner.step(at(0), input, &mut out);
+        lab.learner.flush(at(0), &mut out);
+        out.retain(|effect| !matches!(effect, Effect::Send(_) | Effect::Event(_)));
+        out
+    };
+    let mut damaged = snapshot.clone();
+    damaged[9] ^= 1;
+    assert_eq!(tell(part_of(8, 30, &damaged, 0, &damaged)), []);
+    assert_eq!(tell(part_of(8, 30, &snapshot, 0, &snapshot[..9])), []);
+    let last = tell(part_of(8, 30, &snapshot, 9, &snapshot[9..]));
+    assert_eq!(last, [Effect::Restore(Box::new(log.snapshot()))]);
+    assert_eq!(lab.learner.log(), Some(&log));
+    assert_eq!(lab.status().oldest_index, log.index().next());
+}
+
+#[test]
 fn a_snapshot_continues_after_a_long_break() {
     let (snapshot, log) = snapshot_after(30);
     let mut lab = Lab::formed();
@@ -1277,7 +1301,8 @@ struct Lab {
 
 impl Lab {
     fn new(kept: Option<(Epoch, StateMachine)>) -> Self {
-        let learner = Learner::new(config(), at(0), kept);
+        let mut learner = Learner::new(config(), at(0), kept);
+        learner.keep_parts_on_disk();
         let mut lab = Self { learner, now: 0, seen: Vec::new(), incoming: Vec::new() };
         lab.step(Input::Peers {
             learners: learners(),

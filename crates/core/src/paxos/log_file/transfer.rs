@@ -68,6 +68,24 @@ pub struct Unpacked {
     pub start: LogStart,
 }
 
+impl Unpacked {
+    /// The state in the whole `transfer` of the snapshot at `slot`, without the older values.
+    /// Returns `None` if it is damaged.
+    pub(in crate::paxos) fn in_memory(slot: Slot, transfer: &Bytes) -> Option<Self> {
+        let read = |offset: u64, length: usize| {
+            let begin = usize::try_from(offset).map_or(transfer.len(), |it| it.min(transfer.len()));
+            Ok(transfer.slice(begin..begin.saturating_add(length).min(transfer.len())))
+        };
+        let checkpoint = Transfer::check(slot, &read)?.snapshot(Decoder::default(), &read).ok()?;
+        Some(Self::of(checkpoint, &[]))
+    }
+
+    fn of(Checkpoint { epoch, log, .. }: Checkpoint, volumes: &[Volume]) -> Self {
+        let cut = Cut { slot: log.slot(), index: log.index(), ..Cut::default() };
+        Self { epoch, log, start: LogStart { cut, volumes: volumes.into() } }
+    }
+}
+
 impl Transfer {
     /// Reads all of a transfer with the snapshot at `slot`, and keeps little of it in memory.
     /// Returns `None` if it is damaged, or if its values are not those of the snapshot's list.
@@ -140,10 +158,8 @@ impl<S: Storage> LogFile<S> {
         let mut packer = self.packer();
         transfer.visit(read, |entry| packer.add(files, entry))?;
         let volumes = packer.finish(files)?;
-        let Checkpoint { epoch, log, .. } = transfer.snapshot(Decoder::default(), read)?;
-        let cut = Cut { slot: log.slot(), index: log.index(), ..Cut::default() };
-        let start = LogStart { cut, volumes: volumes.as_slice().into() };
+        let unpacked = Unpacked::of(transfer.snapshot(Decoder::default(), read)?, &volumes);
         self.expect_restore(volumes);
-        Ok(Unpacked { epoch, log, start })
+        Ok(unpacked)
     }
 }
