@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span, error_span, info};
 
 use crate::api::{self, App, OtherRoles};
-use crate::config::{Config, NodeConfig, Origin};
+use crate::config::{Config, MachineConfig, NodeConfig, Origin};
 use crate::node::Failure;
 use crate::node::client::Feed;
 use crate::node::neighbours::Neighbours;
@@ -120,8 +120,10 @@ async fn start(
         feed: Feed::default(),
     };
     api::start(app, listeners, other_roles, serving)?;
-    let NodeConfig { name, role, api_port, monitor_port, .. } = &shared.me;
-    info!(node = %name, %role, api = api_port, monitor = monitor_port, "serving");
+    let (config, me) = (shared.config(), &shared.me);
+    let (api, monitor) = (config.api_entrance(me).port, config.monitor_entrance(me).port);
+    let peer = config.machine_of(&me.name).and_then(MachineConfig::open_peer_port);
+    info!(node = %me.name, role = %me.role, api, monitor, peer, "serving");
     reload::start(shared, reloads);
     Ok(node)
 }

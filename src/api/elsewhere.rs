@@ -3,7 +3,7 @@
 use hyper::Method;
 
 use super::routes::{role_routes, table};
-use crate::config::{Config, NodeConfig};
+use crate::config::{Config, Entrance, NodeConfig};
 use crate::http::{Address, Missed, Problem};
 use crate::types::Role;
 
@@ -20,9 +20,9 @@ pub(super) fn problem(
     let problem = missed.into_problem(method, path);
     match server_of(config, me, method, path).filter(|_| is_nowhere_here) {
         Some(node) => {
-            let address = Address::new(&node.host, node.api_port);
-            let scheme = config.scheme();
-            problem.hint(format!("{} serves it: {scheme}://{address}{path}", node.name))
+            let Entrance { port, prefix } = config.api_entrance(node);
+            let (scheme, address) = (config.scheme(), Address::new(&node.host, port));
+            problem.hint(format!("{} serves it: {scheme}://{address}{prefix}{path}", node.name))
         }
         None => problem,
     }

@@ -3,7 +3,8 @@
 //! A service reads a request, calls a client of [`crate::node::client`], and writes the response.
 //!
 //! - `ports` serves the two ports of a node, `routes` has the table, and `services` picks the
-//!   handler. `revocation` ends the calls of a caller that has lost its rights.
+//!   handler. `machine` serves the ports that nodes share. `revocation` ends the calls of a caller
+//!   that has lost its rights.
 //! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
 //!   keys with etcd's API.
 //! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
@@ -16,6 +17,7 @@ mod etcd;
 pub mod files;
 mod kv;
 pub mod list;
+mod machine;
 mod manual;
 pub mod page;
 mod ports;
@@ -29,7 +31,8 @@ mod services;
 use std::sync::Arc;
 
 use self::admin::LiveCluster;
-pub use self::ports::{Listeners, OtherRoles, bind, start};
+pub use self::machine::OtherRoles;
+pub use self::ports::{Listeners, bind, start};
 use crate::http::link::InboundLinks;
 use crate::node::client::Feed;
 use crate::node::gossip::GossipHandle;

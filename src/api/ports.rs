@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -11,12 +11,14 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
 use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
-use tracing::{Instrument as _, info};
+use tracing::{Instrument as _, Span, info};
 
 use super::files::Port;
+use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
 use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
 use super::services::Services;
 use super::{App, elsewhere, etcd, files, revocation};
+use crate::config::MachineConfig;
 use crate::etcd::route_of;
 use crate::http;
 use crate::http::access::{Admission, Denial};
@@ -33,50 +35,52 @@ use crate::types::Role;
 /// Rust after 90 s, others after 120 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(125);
 
-/// The two listeners of a node.
+/// The listeners of a node, each with the service that it leads to.
 #[derive(Debug)]
-pub struct Listeners {
-    api: TcpListener,
-    monitor: TcpListener,
+pub struct Listeners(Vec<(TcpListener, Leads)>);
+
+#[derive(Debug, Clone, Copy)]
+enum Leads {
+    /// To this node alone.
+    Own(Port),
+    /// To all nodes of the machine.
+    Shared(Audience),
 }
 
-/// The API ports of the proposers and learners of a process. The client of a machine passes on to
-/// them what it does not serve itself, so callers need only its port.
-#[derive(Clone, Default)]
-pub struct OtherRoles(Arc<RwLock<Vec<Arc<PortService>>>>);
-
-impl std::fmt::Debug for OtherRoles {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("OtherRoles").finish_non_exhaustive()
-    }
-}
-
-impl OtherRoles {
-    fn add(&self, port: PortService) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).push(Arc::new(port));
-    }
-
-    /// The node of `client`'s machine that serves this call to callers, if there is one.
-    fn serving(&self, client: &Shared, method: &Method, path: &str) -> Option<Arc<PortService>> {
-        let nodes = client.config().machine_of(&client.me.name)?.node_names();
-        let serves = |port: &&Arc<PortService>| {
-            nodes.contains(&port.shared.me.name)
-                && port.router.find(method, path).is_ok_and(|it| it.endpoint.0 != Needs::Node)
-        };
-        self.0.read().unwrap_or_else(PoisonError::into_inner).iter().find(serves).cloned()
-    }
-}
-
-/// Opens both ports, before anything else is started.
+/// Opens the ports of a node, before anything else is started. A client also opens those of its
+/// machine.
 ///
 /// # Errors
 /// When one is taken by another process.
 pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
-    let listen = |port| listen(shared, port);
-    Ok(Listeners {
-        api: listen(shared.me.api_port).await.context("open the api port")?,
-        monitor: listen(shared.me.monitor_port).await.context("open the monitor port")?,
-    })
+    let (config, me) = (shared.config(), &shared.me);
+    let has_own = config.sharing_machine(&me.name).is_none();
+    let machine = config.machine_of(&me.name).filter(|_| me.role == Role::Client);
+    // A client's file may list machines later.
+    let api = match me.role {
+        Role::Client => (Some(me.api_port), Leads::Shared(Audience::Callers), "api"),
+        Role::Proposer | Role::Acceptor | Role::Learner => {
+            (has_own.then_some(me.api_port), Leads::Own(Port::Api), "api")
+        }
+    };
+    let ports = [
+        api,
+        (has_own.then_some(me.monitor_port), Leads::Own(Port::Monitor), "monitor"),
+        (
+            machine.and_then(MachineConfig::open_peer_port),
+            Leads::Shared(Audience::Machines),
+            "peer",
+        ),
+        (machine.and_then(|it| it.monitor_port), Leads::Shared(Audience::Monitoring), "monitor"),
+    ];
+    let mut listeners = Vec::new();
+    for (port, leads, name) in ports {
+        let Some(port) = port else { continue };
+        let listener =
+            listen(shared, port).await.with_context(|| format!("open the {name} port"))?;
+        listeners.push((listener, leads));
+    }
+    Ok(Listeners(listeners))
 }
 
 /// Logs once that everybody on the network can use this node, if that is so.
@@ -99,7 +103,7 @@ async fn listen(shared: &Shared, port: u16) -> Result<TcpListener, BindError> {
     }
 }
 
-/// Serves both ports until the node closes.
+/// Serves the ports until the node closes.
 ///
 /// # Errors
 /// When the table of routes contradicts itself, which a test excludes.
@@ -118,26 +122,50 @@ pub fn start(
         Role::Proposer => Some("propose"),
         Role::Acceptor | Role::Learner => None,
     };
-    let ports = [
-        (Port::Api, listeners.api, api_routes(role)?, send),
-        (Port::Monitor, listeners.monitor, table(MONITOR.iter())?, None),
-    ];
-    for (port, listener, router, send) in ports {
+    let service = |router, send, other_roles| {
         let (shared, services) = (shared.clone(), services.clone());
-        let mut service =
-            PortService { shared: shared.clone(), services, router, send, other_roles: None };
-        match (port, role) {
-            (Port::Api, Role::Client) => service.other_roles = Some(other_roles.clone()),
-            (Port::Api, Role::Proposer | Role::Learner) => other_roles.add(service.clone()),
-            (Port::Api, Role::Acceptor) | (Port::Monitor, _) => {}
+        let cluster = shared.cluster.clone();
+        Arc::new(OfCluster::new(
+            cluster,
+            PortService { shared, services, router, send, other_roles },
+        ))
+    };
+    let is_client = role == Role::Client;
+    let api = service(api_routes(role)?, send, is_client.then(|| other_roles.clone()));
+    let monitor = service(table(MONITOR.iter())?, None, None);
+    for (listener, leads) in listeners.0 {
+        let port = match leads {
+            Leads::Own(port) => port,
+            Leads::Shared(Audience::Callers | Audience::Machines) => Port::Api,
+            Leads::Shared(Audience::Monitoring) => Port::Monitor,
+        };
+        let own = if port == Port::Api { api.clone() } else { monitor.clone() };
+        match leads {
+            Leads::Own(_) => spawn(&shared, (port, listener), own, tracker),
+            Leads::Shared(audience) => {
+                let other_roles = other_roles.clone();
+                let all =
+                    MachinePort { audience, shared: shared.clone(), client: own, other_roles };
+                spawn(&shared, (port, listener), Arc::new(all), tracker);
+            }
         }
-        let service = Arc::new(OfCluster::new(shared.cluster.clone(), service));
-        let node = shared.clone();
-        let limits = move || limits(&node, port);
-        let served = serve(listener, limits, service, shared.closing.clone(), tracker.clone());
-        tracker.spawn(served.in_current_span());
+    }
+    if !is_client {
+        other_roles.add(&shared.me.name, NodeServices { api, monitor, span: Span::current() });
     }
     Ok(())
+}
+
+fn spawn(
+    shared: &Arc<Shared>,
+    (port, listener): (Port, TcpListener),
+    service: Arc<impl Service>,
+    tracker: &TaskTracker,
+) {
+    let node = shared.clone();
+    let limits = move || limits(&node, port);
+    let served = serve(listener, limits, service, shared.closing.clone(), tracker.clone());
+    tracker.spawn(served.in_current_span());
 }
 
 /// The limits of `port`, by the current configuration.
@@ -153,8 +181,7 @@ fn limits(shared: &Shared, port: Port) -> ServerLimits {
 }
 
 /// Answers the requests of one port.
-#[derive(Clone)]
-struct PortService {
+pub(super) struct PortService {
     shared: Arc<Shared>,
     services: Arc<Services>,
     router: Router<(Needs, Endpoint)>,
@@ -235,6 +262,16 @@ impl Service for PortService {
 }
 
 impl PortService {
+    /// Whether it has this route, and others than nodes may call it.
+    pub(super) fn serves_callers(&self, method: &Method, path: &str) -> bool {
+        self.router.find(method, path).is_ok_and(|it| it.endpoint.0 != Needs::Node)
+    }
+
+    /// Whether it has this route for nodes alone.
+    pub(super) fn serves_only_nodes(&self, method: &Method, path: &str) -> bool {
+        self.router.find(method, path).is_ok_and(|it| it.endpoint.0 == Needs::Node)
+    }
+
     /// Answers a request that arrived at another port. It checks the caller as for its own.
     fn take_over(
         self: Arc<Self>,

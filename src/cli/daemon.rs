@@ -26,6 +26,7 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     let nodes = chosen(args, &origin, &config, env).map_err(|errors| {
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
+    let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
     let (log, last_lines) = node::telemetry::init(&config.log).context("start the log")?;
     api::files::raise_limit();
     let runtime = runtime().context("start the runtime")?;

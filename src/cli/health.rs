@@ -13,7 +13,7 @@ use super::endpoint::{
 use super::exit::{Exit, Failure};
 use super::output;
 use super::token::trusted;
-use crate::config::{Config, Env, NodeConfig, variable};
+use crate::config::{Config, Entrance, Env, NodeConfig, variable};
 use crate::http::{Address, Tls};
 use crate::survey::health_problem;
 
@@ -96,14 +96,20 @@ fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> 
         _ => Config::load(&file, env),
     };
     let found = config.and_then(|config| {
-        let nodes = match &args.host {
-            Some(host) => config.on_host(host, env)?,
-            None => vec![config.identify(args.name.as_deref(), env)?],
+        let machine = args.name.as_deref().and_then(|name| config.machine(name));
+        let nodes = match (&args.host, machine) {
+            (Some(host), _) => config.on_host(host, env)?,
+            (None, Some(machine)) => config.together(&machine.node_names(), env)?,
+            (None, None) => vec![config.identify(args.name.as_deref(), env)?],
         };
-        let host_of = |node: &NodeConfig| own_host(node, config.listen_address.as_deref());
-        Ok(nodes.into_iter().map(|node| (host_of(&node), node)).collect::<Vec<_>>())
+        let endpoint = |node: NodeConfig| {
+            let Entrance { port, prefix } = config.state_entrance(&node);
+            let address = Address::new(own_host(&node, config.listen_address.as_deref()), port);
+            Endpoint { prefix: prefix.to_owned(), name: Some(node.name), ..address.into() }
+        };
+        Ok(nodes.into_iter().map(endpoint).collect())
     });
-    let nodes = found.map_err(|errors| {
+    found.map_err(|errors| {
         let is_told = |name: &&str| env.get(*name).is_some_and(|value| !value.is_empty());
         let is_beside_a_node = ["PAXOSD_CONFIG", "PAXOSD_NAME", "NODE_ID"].iter().any(is_told);
         if is_beside_a_node || args.config.is_some() || args.name.is_some() || args.host.is_some() {
@@ -112,13 +118,5 @@ fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> 
         Failure::new(Exit::Error, "which node? No option and no variable names one")
             .hint("`paxosd status` shows all nodes")
             .also_hint("`paxosd health --name acceptor1` checks one of them")
-    })?;
-    let endpoint = |(host, node): (String, NodeConfig)| Endpoint {
-        address: Address::new(host, node.monitor_port),
-        prefix: String::new(),
-        name: Some(node.name),
-        cluster: None,
-        is_https: false,
-    };
-    Ok(nodes.into_iter().map(endpoint).collect())
+    })
 }

@@ -4,7 +4,7 @@ use super::endpoint::{Answers, Endpoint, Nodes, Source, host_of};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::machines;
 use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
-use crate::config::{Config, Env, NodeConfig, variable};
+use crate::config::{Config, Entrance, Env, NodeConfig, variable};
 use crate::http::{Address, HttpClient};
 use crate::node::clock::rfc3339;
 use crate::survey::capacity::size;
@@ -89,6 +89,7 @@ fn target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
         api: api.address.clone(),
         monitor: None,
         ask_at: api.address.clone(),
+        prefix: api.prefix.clone(),
         votes: true,
         is_paused: false,
     }
@@ -102,7 +103,7 @@ pub(super) async fn survey(client: &HttpClient, config: &Config, env: &Env) -> C
 fn plan_of(config: &Config, env: &Env) -> Plan {
     let mut plan = Plan::of(config, rfc3339(unix_ms()));
     for (target, node) in plan.nodes.iter_mut().zip(&config.nodes) {
-        target.ask_at = Address::new(host_of(node, env), node.monitor_port);
+        target.ask_at.host = host_of(node, env);
     }
     plan
 }
@@ -136,9 +137,11 @@ async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluste
     for node in &mut cluster.nodes {
         // The nodes may use addresses that do not work from here.
         if let Some(known) = config.nodes.iter().find(|known| known.id.get() == node.id) {
-            let url = |port| format!("{}://{}", config.scheme(), Address::new(&known.host, port));
-            node.api = url(known.api_port);
-            node.monitor = Some(url(known.monitor_port));
+            let url = |Entrance { port, prefix }| {
+                format!("{}://{}{prefix}", config.scheme(), Address::new(&known.host, port))
+            };
+            node.api = url(config.api_entrance(known));
+            node.monitor = Some(url(config.monitor_entrance(known)));
         }
     }
     Ok(Some(cluster))
@@ -251,14 +254,14 @@ pub(super) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
         ("INDEX", 2),
     ]);
     for node in &cluster.nodes {
-        let monitor = node.monitor.as_deref().and_then(|url| url.rsplit_once(':'));
+        let monitor = node.monitor.as_deref().and_then(|url| url.parse::<Endpoint>().ok());
         let leader = node.current_leader.map(|id| cluster.name_of(id));
         table.row([
             printable(&node.name).into_owned().into(),
             node.id.to_string().into(),
             node.role.as_str().into(),
             printable(node.api.split_once("://").map_or(NOTHING, |(_, it)| it)).into_owned().into(),
-            monitor.map_or_else(|| NOTHING.to_owned(), |(_, port)| format!(":{port}")).into(),
+            monitor.map_or_else(|| NOTHING.to_owned(), |it| format!(":{}", it.address.port)).into(),
             Cell::new(printable(&node.state), tone(node)),
             leader.unwrap_or_else(|| NOTHING.to_owned()).into(),
             Cell::number(node.slot),

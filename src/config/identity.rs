@@ -258,6 +258,10 @@ impl Config {
         let mut errors = Vec::new();
         errors.extend(not_a_label(&node.name).map(|wrong| refuse(PAXOSD_NAME, wrong)));
         errors.extend(not_a_host(&node.host).map(|wrong| refuse(PAXOSD_HOST, wrong)));
+        if self.machines.iter().any(|machine| !machine.has_node_ports()) {
+            let message = "these machines call only other machines; add one to the file instead";
+            errors.push(refuse(NODE_ID, message.to_owned()));
+        }
         if node.api_port == node.monitor_port {
             let message = format!(
                 "{} is also the monitor port; write another port, or set {PAXOSD_MONITOR_PORT}",

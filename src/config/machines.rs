@@ -33,32 +33,37 @@ pub struct MachineConfig {
     /// The ids of its nodes, if they were listed under `nodes:` before.
     #[serde(default, deserialize_with = "written::read")]
     pub ids: Option<[u64; 4]>,
-    /// The API ports of its nodes. Default: 3001, 4001, 5001 and 6001.
-    #[serde(default = "api_ports", deserialize_with = "written::read")]
-    pub api_ports: [u16; 4],
+    /// The port for callers. Default: 6001.
+    #[serde(default, deserialize_with = "written::read")]
+    pub port: Option<u16>,
+    /// The port for the other machines. Default: 7001.
+    #[serde(default, deserialize_with = "written::read")]
+    pub peer_port: Option<u16>,
+    /// A port that serves only health, metrics and logs.
+    #[serde(default, deserialize_with = "written::read")]
+    pub monitor_port: Option<u16>,
+    /// The API ports of its nodes, if they keep their own.
+    #[serde(default, deserialize_with = "written::read")]
+    pub api_ports: Option<[u16; 4]>,
     /// Their monitor ports. Default: 8001 to 8004.
-    #[serde(default = "monitor_ports", deserialize_with = "written::read")]
-    pub monitor_ports: [u16; 4],
-}
-
-const fn api_ports() -> [u16; 4] {
-    [3001, 4001, 5001, 6001]
-}
-
-const fn monitor_ports() -> [u16; 4] {
-    [8001, 8002, 8003, 8004]
+    #[serde(default, deserialize_with = "written::read")]
+    pub monitor_ports: Option<[u16; 4]>,
 }
 
 impl MachineConfig {
     /// The highest number whose ids are all valid.
     pub const NUMBER_MAX: u64 = 24;
 
-    /// The fields with one value.
+    /// The fields with one value, which every machine has.
     pub(super) const SETTINGS: Settings = &[
         ("name", Kind::Text),
         ("host", Kind::Text),
         ("number", Kind::Number { least: 1, most: Self::NUMBER_MAX }),
     ];
+
+    /// The ports that its nodes share.
+    pub(super) const PORTS: Settings =
+        &[("port", PORT), ("peer_port", PORT), ("monitor_port", PORT)];
 
     /// The fields with a value for each role.
     pub(super) const LISTS: Settings = &[
@@ -88,7 +93,7 @@ impl MachineConfig {
     /// The ids depend on nothing but this entry, so they stay when other machines come or go.
     fn nodes(&self) -> impl Iterator<Item = NodeConfig> {
         let ids = self.ids.unwrap_or_else(|| [3, 2, 1, 0].map(|it| 4 * self.number() - it));
-        let ports = self.api_ports.into_iter().zip(self.monitor_ports);
+        let ports = self.node_api_ports().into_iter().zip(self.node_monitor_ports());
         ROLES.into_iter().zip(ids).zip(ports).map(|((role, id), (api_port, monitor_port))| {
             let id = NodeId::new(id).expect("`shape` has checked the number and the ids");
             let (name, host) = (self.node_name(role), self.host.clone());
@@ -130,6 +135,7 @@ impl Config {
             let path = KeyPath::top("machines").item(at);
             seen.check_name(&path, machine, self.named(&machine.name).is_some());
             seen.check_nodes(&path, machine);
+            seen.check_ports(&path, machine);
         }
         seen.errors
     }
@@ -142,13 +148,15 @@ struct Seen<'a> {
     /// Each with the name of its machine.
     numbers: BTreeMap<u64, &'a str>,
     ids: BTreeMap<NodeId, &'a str>,
+    /// The first machine of each host.
+    hosts: BTreeMap<String, &'a MachineConfig>,
     errors: Vec<ConfigError>,
 }
 
 impl<'a> Seen<'a> {
     fn of(source: &'a Source) -> Self {
-        let (numbers, ids) = (BTreeMap::new(), BTreeMap::new());
-        Self { source, names: BTreeSet::new(), numbers, ids, errors: Vec::new() }
+        let (numbers, ids, hosts) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { source, names: BTreeSet::new(), numbers, ids, hosts, errors: Vec::new() }
     }
 
     fn refuse(&mut self, path: &KeyPath, message: Option<String>) {
@@ -177,12 +185,25 @@ impl<'a> Seen<'a> {
         });
         self.refuse(&path.key(key), taken);
     }
+
+    fn check_ports(&mut self, path: &KeyPath, machine: &'a MachineConfig) {
+        if let Some((key, message)) = machine.port_fault() {
+            self.refuse(&path.key(key), Some(message));
+        }
+        let first = *self.hosts.entry(machine.host.to_ascii_lowercase()).or_insert(machine);
+        let clashes = !first.has_node_ports() || !machine.has_node_ports();
+        let message = (clashes && !std::ptr::eq(first, machine)).then(|| {
+            let first = &first.name;
+            format!("{first} has this host already; write another, such as 127.0.0.2 for a trial")
+        });
+        self.refuse(&path.key("host"), message);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Env;
+    use crate::config::{Env, Followed};
 
     fn parse(machines: &[&str]) -> Result<Config, String> {
         let lines = machines.iter().map(|machine| format!("  - {{{machine}}}\n"));
@@ -204,20 +225,44 @@ mod tests {
         assert_eq!(two.machine_of("learner24"), Some(&two.machines[0]));
     }
 
+    /// Three machines with the nodes of a cluster that listed twelve, and with these `ports`.
+    fn moved(ports: &str) -> Config {
+        let machine = |n| {
+            let ids = [n, n + 3, n + 6, n + 9];
+            format!("name: m{n}, host: machine{n}, ids: {ids:?}{ports}")
+        };
+        parse(&[1, 2, 3].map(machine).each_ref().map(String::as_str)).unwrap()
+    }
+
+    fn follow(old: &Config, new: &Config) -> Result<Followed, String> {
+        let [me, its] = [old, new].map(|config| config.named("acceptor2").unwrap());
+        old.follow(new, me, its).map_err(|errors| errors.to_string())
+    }
+
+    const OWN_PORTS: &str = ", api_ports: [3001, 4001, 5001, 6001]";
+
     #[test]
     fn a_running_node_takes_the_same_nodes_as_machines_without_a_change() {
-        let text = include_str!("../../packaging/cluster.yaml");
-        let (head, _) = text.split_once("\nnodes:").unwrap();
-        let machine = |n| {
-            format!("- {{name: m{n}, host: machine{n}, ids: {:?}}}\n", [n, n + 3, n + 6, n + 9])
-        };
-        let short = format!("{head}\nmachines:\n{}", [1, 2, 3].map(machine).concat());
-        let [old, new] = [text.to_owned(), short]
-            .map(|text| Config::parse(String::new(), text, &Env::new()).unwrap());
-        let me = old.named("acceptor2").unwrap();
-        let followed = old.follow(&new, me, new.named("acceptor2").unwrap()).unwrap();
+        let new = moved(OWN_PORTS);
+        let followed = follow(&Config { machines: Vec::new(), ..new.clone() }, &new).unwrap();
         assert_eq!((followed.taken, followed.waiting), (vec![], vec![]));
         assert_eq!((followed.config.nodes.len(), followed.config.machines.len()), (12, 3));
+    }
+
+    #[test]
+    fn a_running_node_gives_up_its_ports_only_after_its_peer_port_is_open() {
+        let both = moved(&format!("{OWN_PORTS}, peer_port: 7001"));
+        let told = follow(&moved(OWN_PORTS), &both).unwrap();
+        assert_eq!(told.waiting, ["m2.peer_port: not set -> 7001"]);
+        let refusal = follow(&told.config, &moved("")).unwrap_err();
+        assert!(refusal.contains("restart m2 with `peer_port`"), "{refusal}");
+        let alone = both.clone().for_process(&[both.named("acceptor2").unwrap()]).unwrap();
+        assert!(follow(&alone, &moved("")).is_err(), "no process has the peer port");
+        assert!(follow(&moved(""), &both).unwrap_err().contains("only when they start"));
+        let followed = follow(&both, &moved("")).unwrap();
+        assert!(
+            followed.waiting.is_empty() && followed.config.sharing_machine("client1").is_some()
+        );
     }
 
     #[test]
@@ -241,6 +286,13 @@ mod tests {
             ("name: b, host: 'h2:1', number: 2", "host: `h2:1` is not a valid host"),
             ("name: b, host: h2, number: 2, idss: 1", "unknown key `idss`"),
             ("name: b, host: h2, number: 2, api_ports: [1, 1, 2, 3]", "api_ports: h2:1 is already"),
+            ("name: b, host: H1, number: 2, port: 1, peer_port: 2", "a has this host already"),
+            ("name: b, host: h2, number: 2, port: 7001", "peer_port: this machine uses the number"),
+            ("name: b, host: h2, number: 2, peer_port: 4001", "peer_port: this machine uses"),
+            (
+                "name: b, host: h2, number: 2, port: 1, api_ports: [4, 3, 2, 1]",
+                "remove one of them",
+            ),
         ] {
             let errors = parse(&["name: a, host: h1, number: 1", second]).unwrap_err();
             let is_one = errors.starts_with("c.yaml:3:") && errors.lines().count() == 1;

@@ -19,6 +19,7 @@ mod identity;
 mod locate;
 mod machines;
 mod origin;
+mod ports;
 mod rules;
 mod schema;
 mod shape;
@@ -39,6 +40,7 @@ pub use error::{ConfigError, ConfigErrors, Location};
 pub use identity::Seed;
 pub use machines::MachineConfig;
 pub use origin::Origin;
+pub use ports::Entrance;
 pub use schema::{
     Acceptor, Api, Client, Cluster, Config, Election, Events, Gossip, Journal, Keys, Learner,
     Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,
@@ -149,6 +151,14 @@ impl Config {
         let is_loopback = node.host == "localhost"
             || node.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         self.listen_address.as_deref().or_else(|| is_loopback.then_some(node.host.as_str()))
+    }
+
+    /// Whether the certificate of a machine needs no name but its host. Many programs have such a
+    /// certificate, so callers must have a CA of their own.
+    #[must_use]
+    pub fn knows_machines_by_host(&self) -> bool {
+        let Tls { ca_file, client_ca_file, .. } = &self.tls;
+        !self.machines.is_empty() && !client_ca_file.is_empty() && client_ca_file != ca_file
     }
 
     /// How the URLs of the nodes begin.

@@ -151,6 +151,10 @@ impl Rules<'_> {
         let mut taken = BTreeMap::new();
         let config = self.config;
         for (at, node) in config.nodes.iter().enumerate() {
+            // The ports of such a machine were checked when it was read.
+            if config.sharing_machine(&node.name).is_some() {
+                continue;
+            }
             for (key, port) in [("api_port", node.api_port), ("monitor_port", node.monitor_port)] {
                 let user = format!("{key} of {}", node.name);
                 // An IPv6 address can be written in several ways.
@@ -216,6 +220,12 @@ impl Rules<'_> {
             let message = "callers show certificates only with TLS; write ca_file, \
                            certificate_file and key_file too";
             self.refuse(&KeyPath::top("tls").key("client_ca_file"), message.to_owned());
+        }
+        let shares_ports = self.config.machines.iter().any(|machine| !machine.has_node_ports());
+        if shares_ports && tls.certificate_file.contains("{name}") {
+            let message = "the nodes of a machine share a port, and so a certificate; write \
+                           {machine} in place of {name}";
+            self.refuse(&KeyPath::top("tls").key("certificate_file"), message.to_owned());
         }
         // Then the nodes know each other by their certificates.
         let is_certain = is_on && tls.mode == TlsMode::Required;

@@ -92,12 +92,13 @@ impl Shape<'_> {
         for (key, value) in fields {
             let Some(key) = self.word(path, key) else { continue };
             let path = path.key(key);
-            if let Some(kind) = kind_of(MachineConfig::SETTINGS, key) {
+            let single = [MachineConfig::SETTINGS, MachineConfig::PORTS];
+            if let Some(kind) = single.into_iter().find_map(|known| kind_of(known, key)) {
                 self.value(&path, value, kind);
             } else if let Some(kind) = kind_of(MachineConfig::LISTS, key) {
                 self.for_each_role(&path, value, kind);
             } else {
-                let known = [words(MachineConfig::SETTINGS), words(MachineConfig::LISTS)].concat();
+                let known = [single.map(words).concat(), words(MachineConfig::LISTS)].concat();
                 self.refuse(&path, unknown(key, &known));
             }
         }
@@ -252,7 +253,7 @@ fn wanted(key: &str, kind: Kind) -> String {
         Kind::Number { least, most } => {
             let noun = match key {
                 "id" => "an id",
-                "api_port" | "monitor_port" => "a port",
+                "port" | "api_port" | "peer_port" | "monitor_port" => "a port",
                 _ => "a whole number",
             };
             format!("{noun} from {least} to {most}")

@@ -59,6 +59,28 @@ impl Config {
         Ok(nodes)
     }
 
+    /// This configuration for a process that runs `nodes`. It opens the shared ports of a machine
+    /// only if it runs all its nodes.
+    ///
+    /// # Errors
+    /// When it runs a part of a machine whose nodes have no other ports.
+    pub fn for_process(mut self, nodes: &[&NodeConfig]) -> Result<Self, ConfigErrors> {
+        let is_here = |name: &&String| nodes.iter().any(|node| node.name == **name);
+        for machine in &mut self.machines {
+            let names = machine.node_names();
+            if !(1..names.len()).contains(&names.iter().filter(is_here).count()) {
+                continue;
+            }
+            if !machine.has_node_ports() {
+                let name = &machine.name;
+                let message = format!("the nodes of {name} share their ports; write --name {name}");
+                return Err(refusal(message).into());
+            }
+            (machine.peer_port, machine.monitor_port) = (None, None);
+        }
+        Ok(self)
+    }
+
     /// Checks that nothing says which single node this process is, if it runs several.
     fn is_nobody(&self, nodes: &[NodeConfig], env: &Env) -> Result<(), ConfigErrors> {
         if nodes.len() < 2 {

@@ -234,6 +234,12 @@ impl<S: Service> OfCluster<S> {
     pub fn new(cluster: ClusterId, service: S) -> Self {
         Self { cluster, service: Arc::new(service) }
     }
+
+    /// The service, which answers callers of any cluster.
+    #[must_use]
+    pub const fn service(&self) -> &Arc<S> {
+        &self.service
+    }
 }
 
 impl<S: Service> Service for OfCluster<S> {

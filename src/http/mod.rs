@@ -27,6 +27,7 @@ pub mod problem;
 pub mod query;
 pub mod routes;
 pub mod server;
+mod shared_ports;
 pub mod sse;
 pub mod stream;
 pub mod tls;
@@ -46,6 +47,7 @@ pub use query::Query;
 pub use routes::Found;
 pub use routes::{Missed, RouteMatch, Router};
 pub use server::{REFUSALS_MAX, ServerLimits, Service, serve};
+pub use shared_ports::SharedPorts;
 pub use stream::Stream;
 pub use tls::{Certificates, Tls, TlsMode};
 

@@ -91,7 +91,8 @@ pub fn prepare(
         id: me.id,
         role: me.role,
         address: address(&me.host, me.api_port)?,
-        monitor_port: NonZeroU16::new(me.monitor_port),
+        monitor_port: NonZeroU16::new(me.monitor_port)
+            .filter(|_| config.sharing_machine(&me.name).is_none()),
     };
     let low = u8::try_from(random & 0xff).unwrap_or(0);
     let incarnation = incarnation_at(clock.unix_ms(), low);

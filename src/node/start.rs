@@ -31,7 +31,7 @@ use crate::config::{Config, NodeConfig};
 use crate::http::link::{
     Identity, InboundConfig, InboundLinks, LinkEvent, Links, LinksConfig, Listed, NodeNames,
 };
-use crate::http::{ClientLimits, ClusterId, HttpClient};
+use crate::http::{ClientLimits, ClusterId, HttpClient, SharedPorts};
 use crate::paxos::codec::frame;
 use crate::types::{FormatVersion, Incarnation};
 
@@ -82,7 +82,8 @@ impl PreparedNode {
         let config = Arc::new(config);
         let settings = watch::Sender::new(config.clone());
         let names = names(settings.subscribe(), directory.clone());
-        let listed = listed(settings.subscribe());
+        let shared_ports = shared_ports(settings.subscribe(), me.host.clone());
+        let listed = listed(settings.subscribe()).through(shared_ports.clone());
         let identity = identity(&config, &me, incarnation);
         let links = Arc::new(Links::new(
             LinksConfig {
@@ -111,6 +112,7 @@ impl PreparedNode {
             links,
             http: HttpClient::with_tls(&client_limits(&config), access.tls())
                 .showing(access.bearer())
+                .through(shared_ports)
                 .strictly_within(cluster.clone()),
             access,
             cluster,
@@ -218,10 +220,21 @@ fn names(current: watch::Receiver<Arc<Config>>, known: watch::Receiver<Directory
     NodeNames::new(move |node| name_of(&current.borrow(), &known.borrow(), node))
 }
 
-/// The names of the nodes that the current configuration lists.
+/// The nodes that the current configuration lists, with the names that their certificates have.
 fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
     Listed::new(move || {
-        current.borrow().nodes.iter().map(|node| (node.id, node.name.clone())).collect()
+        let config = current.borrow();
+        let by_host = config.knows_machines_by_host();
+        let name = |node: &NodeConfig| if by_host { node.host.clone() } else { node.name.clone() };
+        config.nodes.iter().map(|node| (node.id, name(node))).collect()
+    })
+}
+
+/// The peer ports of the current configuration, for a node on `own_host`.
+fn shared_ports(current: watch::Receiver<Arc<Config>>, own_host: String) -> SharedPorts {
+    SharedPorts::new(move |address| {
+        let entrance = current.borrow().peer_entrance(&own_host, &address.host, address.port)?;
+        Some((entrance.port, entrance.prefix))
     })
 }
 

@@ -173,12 +173,13 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 
 /// Asks `target` for its state, its health and its metrics.
 pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
-    let at = &target.ask_at;
-    let answer = match client.get(at, "/view-logs?limit=0&brief=true", TIMEOUT).await {
+    let path = target.path("/view-logs?limit=0&brief=true");
+    let answer = match client.get(&target.ask_at, &path, TIMEOUT).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
             Ok(Report::new(vec![Check::failed(ACCESS, detail)], None, State::default(), ""))
         }
+        Ok(reply) if is_starting(&reply) => Err(Silence::Mute),
         Ok(reply) => {
             let mut state = State::of(&reply);
             if !state.voters.is_empty() && state.counted_learners.is_none() {
@@ -189,7 +190,7 @@ pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
                     checks.retain(|check| !check.ok);
                     Ok(Report::new(checks, epoch_of(&reply.headers), state, &metrics))
                 }
-                (_, _) => ask_older(client, at, state).await,
+                (_, _) => ask_older(client, &target, state).await,
             }
         }
         // TLS has failed. The node runs, so it would not help to start it.
@@ -201,6 +202,12 @@ pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
         Err(error) => Err(Silence::of(error)),
     };
     Seen { target, answer }
+}
+
+/// Whether the node's machine has answered in its place, because the node does not serve yet.
+fn is_starting(reply: &Reply) -> bool {
+    let problem = || serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap_or_default();
+    reply.status == StatusCode::SERVICE_UNAVAILABLE && problem().get("starting").is_some()
 }
 
 /// Asks an older proposer for the names of the learners that count.
@@ -216,9 +223,13 @@ async fn ask_learners(client: &HttpClient, api: &Address) -> Option<Vec<String>>
 
 /// Asks for health and metrics separately. This is for nodes of older versions, and for nodes whose
 /// role does not answer.
-async fn ask_older(client: &HttpClient, at: &Address, mut state: State) -> Result<Report, Silence> {
-    let (health, metrics) =
-        tokio::join!(client.get(at, "/health", TIMEOUT), client.get(at, "/metrics", TIMEOUT));
+async fn ask_older(
+    client: &HttpClient,
+    node: &Target,
+    mut state: State,
+) -> Result<Report, Silence> {
+    let get = async |path| client.get(&node.ask_at, &node.path(path), TIMEOUT).await;
+    let (health, metrics) = tokio::join!(get("/health"), get("/metrics"));
     let health = health.map_err(Silence::of)?;
     state.format_version_max = Health::of(&health).format_version_max;
     let metrics = metrics.map(|metrics| metrics.body).unwrap_or_default();
@@ -349,7 +360,7 @@ impl Seen {
     pub(super) fn node(&self) -> Node {
         let target = &self.target;
         let state = self.state();
-        let url = |address: &Address| format!("{}://{address}", target.scheme);
+        let url = |address: &Address| format!("{}://{address}{}", target.scheme, target.prefix);
         Node {
             name: target.name.clone(),
             id: target.id.get(),

@@ -156,7 +156,7 @@ impl Collector {
                 None => String::new(),
             };
             let sample = format!("limit={EVENTS_MAX}&every={every}&from_slot={from_slot}");
-            let path = format!("/view-logs?state=false&{sample}{newest}");
+            let path = target.path(&format!("/view-logs?state=false&{sample}{newest}"));
             let (client, from) = (self.client.clone(), target.clone());
             self.asking.spawn(async move {
                 let reply = client.get(&from.ask_at, &path, WAIT + TIMEOUT).await;

@@ -55,6 +55,7 @@ fn unlisted(id: NodeId, role: Role) -> Seen {
         api: nowhere.clone(),
         monitor: None,
         ask_at: nowhere,
+        prefix: String::new(),
         votes: true,
         is_paused: false,
     };

@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::cluster::Machine;
-use crate::config::{Config, MachineConfig, NodeConfig};
+use crate::config::{Config, Entrance, MachineConfig, NodeConfig};
 use crate::http::Address;
 use crate::types::{NodeId, Role};
 
@@ -87,6 +87,8 @@ pub struct Target {
     pub monitor: Option<Address>,
     /// Where the survey sends its requests.
     pub ask_at: Address,
+    /// What comes before each path at these addresses.
+    pub prefix: String,
     /// Whether it is a member: an acceptor that votes, or a learner that counts. Until a node says
     /// who the members are, those of the configuration are.
     pub votes: bool,
@@ -101,7 +103,7 @@ impl Plan {
         Self {
             cluster: config.cluster.name.clone(),
             at,
-            nodes: config.nodes.iter().map(|node| Target::of(node, config.scheme())).collect(),
+            nodes: config.nodes.iter().map(|node| Target::listed(config, node)).collect(),
             machines: config.machines.iter().map(Machine::from).collect(),
             journal_bytes_max: config.journal.max_bytes,
             ..Self::default()
@@ -121,7 +123,26 @@ impl Target {
         self.api.port != 0
     }
 
-    /// A node of the configuration.
+    /// `path` with the prefix of this node.
+    fn path(&self, path: &str) -> String {
+        format!("{}{path}", self.prefix)
+    }
+
+    /// A node of `config`, as callers reach it.
+    fn listed(config: &Config, node: &NodeConfig) -> Self {
+        let (api, at) = (config.api_entrance(node), |entrance: Entrance| {
+            Address::new(&node.host, entrance.port)
+        });
+        Self {
+            api: at(api),
+            monitor: Some(at(config.monitor_entrance(node))),
+            ask_at: at(config.state_entrance(node)),
+            prefix: api.prefix.to_owned(),
+            ..Self::of(node, config.scheme())
+        }
+    }
+
+    /// A node with ports of its own.
     #[must_use]
     pub fn of(node: &NodeConfig, scheme: &'static str) -> Self {
         let monitor = Address::new(&node.host, node.monitor_port);
@@ -133,6 +154,7 @@ impl Target {
             api: Address::new(&node.host, node.api_port),
             monitor: Some(monitor.clone()),
             ask_at: monitor,
+            prefix: String::new(),
             votes: true,
             is_paused: false,
         }

@@ -9,6 +9,7 @@ use hyper::{Request, Response};
 use tokio::time::sleep;
 
 use crate::api::response::HttpResult;
+use crate::config::{Config, NodeConfig};
 use crate::gossip::{NodeStatus, State, View};
 use crate::http::{Address, Body, Query, sse};
 use crate::node::clock::rfc3339;
@@ -109,7 +110,13 @@ impl Source for Nodes {
         let (shared, config) = (&self.shared, self.shared.config());
         let mut plan = Plan::of(&config, rfc3339(shared.clock.unix_ms()));
         plan.asked = Some(shared.me.name.clone());
-        if let Some(me) = plan.nodes.iter_mut().find(|target| target.id == shared.me.id) {
+        for target in &mut plan.nodes {
+            let peer_port = config.sharing_machine(&target.name).and_then(|it| it.open_peer_port());
+            target.ask_at.port = peer_port.unwrap_or(target.ask_at.port);
+        }
+        // The certificate of a machine may name only its host.
+        let is_alone = |it: &&mut Target| it.id == shared.me.id && config.machines.is_empty();
+        if let Some(me) = plan.nodes.iter_mut().find(is_alone) {
             // Behind a proxy, a node may not be able to reach itself by its name.
             let host = own_host(config.listen_host(&shared.me));
             me.ask_at = Address::new(host, shared.me.monitor_port);
@@ -118,7 +125,7 @@ impl Source for Nodes {
             let others = joined(&view, |node| config.node(node).is_some());
             let named =
                 |node: &NodeStatus| target(node, shared.name_of(node.member.id), config.scheme());
-            plan.nodes.extend(others.map(named));
+            plan.nodes.extend(others.map(named).map(|it| on_its_machine(it, &config, &shared.me)));
         }
         let past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
         (plan.restarts, plan.leader_changes) = past.lately(shared.clock.now());
@@ -146,9 +153,22 @@ fn target(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
         ask_at: monitor.clone().unwrap_or_else(|| api.clone()),
         api,
         monitor,
+        prefix: String::new(),
         votes: false,
         is_paused: false,
     }
+}
+
+/// A node that the file does not list, at the shared ports if `me` calls it there.
+fn on_its_machine(target: Target, config: &Config, me: &NodeConfig) -> Target {
+    let Address { host, port } = target.api.clone();
+    let entrance = config.peer_entrance(&me.host, &host, port);
+    let Some((entrance, mine)) = entrance.zip(config.sharing_machine(&me.name)) else {
+        return target;
+    };
+    let (api, ask_at) =
+        (Address::new(&host, mine.caller_port()), Address::new(host, entrance.port));
+    Target { api, ask_at, prefix: entrance.prefix.to_owned(), ..target }
 }
 
 /// The newest survey. `send` is the path that takes values on the port of the request.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::cli::endpoint::host_of;
+use crate::cli::endpoint::{Endpoint, endpoint_of};
 use crate::config::{Config, Env};
-use crate::http::{Address, HttpClient};
+use crate::http::HttpClient;
 use crate::types::Role;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ struct Turns {
 /// The journals of the acceptors, as they were before a load.
 #[derive(Debug)]
 pub(super) struct Disks {
-    acceptors: Vec<Address>,
+    acceptors: Vec<Endpoint>,
     before: Vec<Option<Turns>>,
 }
 
@@ -47,9 +47,9 @@ pub(super) struct Synced {
 impl Disks {
     /// Asks the acceptors of `config` for their metrics before a load.
     pub(super) async fn before(client: &HttpClient, config: &Config, env: &Env) -> Self {
-        let acceptors: Vec<Address> = config
+        let acceptors: Vec<Endpoint> = config
             .with_role(Role::Acceptor)
-            .map(|node| Address::new(host_of(node, env), node.monitor_port))
+            .map(|node| endpoint_of(node, config.state_entrance(node), env))
             .collect();
         let before = ask(client, &acceptors).await;
         Self { acceptors, before }
@@ -74,10 +74,10 @@ fn between(before: Turns, after: Turns) -> Option<Synced> {
     (turns >= 1.0).then(|| Synced { turns, mean_us: seconds * 1e6 / turns })
 }
 
-async fn ask(client: &HttpClient, acceptors: &[Address]) -> Vec<Option<Turns>> {
+async fn ask(client: &HttpClient, acceptors: &[Endpoint]) -> Vec<Option<Turns>> {
     let mut all = Vec::with_capacity(acceptors.len());
     for acceptor in acceptors {
-        let reply = client.get(acceptor, "/metrics", TIMEOUT).await.ok();
+        let reply = client.get(&acceptor.address, &acceptor.path("/metrics"), TIMEOUT).await.ok();
         all.push(reply.and_then(|reply| turns_of(&String::from_utf8_lossy(&reply.body))));
     }
     all

@@ -21,7 +21,7 @@ use crate::cli::ask::http_client;
 use crate::cli::exit::{Exit, Failure};
 use crate::config::Env;
 use crate::http::{Address, ClientError, ClusterId, HttpClient, Reply};
-use crate::survey::Cluster;
+use crate::survey::{Cluster, cluster};
 use crate::types::{EpochDigest, NodeId, Role};
 
 /// How long a name may take to resolve, and a node to answer a simple question.
@@ -59,11 +59,15 @@ async fn from_report(client: &HttpClient, url: &Endpoint, report: Cluster) -> Op
     let mut routes = JoinSet::new();
     for (node, id, api) in &listed {
         let same_port = listed.iter().filter(|(.., it)| it.address.port == api.address.port);
+        let is_asked = |it: &&(&cluster::Node, _, _)| report.asked.as_ref() == Some(&it.0.name);
+        let asked = listed.iter().find(is_asked).map(|(.., asked): &(_, _, Endpoint)| asked);
         let route = Route {
             listed: api.clone(),
             url: url.clone(),
-            is_asked: report.asked.as_ref() == Some(&node.name),
-            is_client: node.role == Role::Client,
+            // The client that has answered passes on to the other nodes of its machine.
+            is_asked: asked
+                .is_some_and(|it| it == api || it.address == api.address && it.prefix.is_empty()),
+            is_client: node.role == Role::Client || !api.prefix.is_empty(),
             has_own_port: same_port.count() == 1,
         };
         let (name, id, role, cluster) = (node.name.clone(), *id, node.role, cluster.clone());
@@ -80,8 +84,9 @@ struct Route {
     listed: Endpoint,
     /// The URL from which the report came.
     url: Endpoint,
-    /// Whether this node has sent the report.
+    /// Whether this node has sent the report, or the client of its machine.
     is_asked: bool,
+    /// Whether it is reached at the port of a client.
     is_client: bool,
     /// Whether no other node has the same port.
     has_own_port: bool,
@@ -94,7 +99,10 @@ impl Route {
             || !timeout(TIMEOUT, address.resolve()).await.is_ok_and(|found| found.is_ok());
         // The URL of a client may be a load balancer, which leads to another client next time.
         if self.is_asked && (is_hidden || !self.is_client) {
-            url
+            let has_prefix = url.prefix.ends_with(&self.listed.prefix);
+            let prefix =
+                if has_prefix { url.prefix.clone() } else { url.path(&self.listed.prefix) };
+            Endpoint { prefix, ..url }
         } else if is_hidden && self.has_own_port {
             // Containers publish their ports on their host.
             Endpoint { address: Address::new(url.address.host, address.port), ..self.listed }
@@ -181,10 +189,11 @@ mod tests {
             ("10.0.0.2:5001", "127.0.0.1:9", true, false, true, "127.0.0.1:9"),
             ("10.0.0.2:6001", "10.0.0.9:80", true, true, true, "10.0.0.2:6001"),
             ("127.0.0.1:6001", "10.0.0.9:80", true, true, true, "10.0.0.9:80"),
+            ("127.0.0.1:6001/learner", "10.0.0.9:80/a", true, true, false, "10.0.0.9:80/a/learner"),
         ] {
             let (listed, url) = (listed.parse().unwrap(), url.parse().unwrap());
             let route = Route { listed, url, is_asked, is_client, has_own_port };
-            assert_eq!(route.endpoint().await.address.to_string(), reached);
+            assert_eq!(route.endpoint().await.to_string(), format!("http://{reached}"));
         }
     }
 }

@@ -17,7 +17,7 @@ pub(super) use self::nodes::{Node, Nodes, Source};
 use super::args::GatewayArgs;
 use super::exit::{Exit, Failure};
 use super::token::PAXOSD_CA_FILE;
-use crate::config::{Config, Env, NodeConfig, variable};
+use crate::config::{Config, Entrance, Env, NodeConfig, variable};
 use crate::http::{Address, ClusterId};
 use crate::types::Role;
 
@@ -180,11 +180,11 @@ pub(super) fn no_such_node(config: &Config, name: &str) -> String {
     format!("there is no node `{name}`; the nodes are {}", names.join(", "))
 }
 
-/// The API port of `node`, as it is reached from here.
-pub(super) fn api_of(node: &NodeConfig, env: &Env) -> Endpoint {
-    let address = Address::new(host_of(node, env), node.api_port);
-    let name = Some(node.name.clone());
-    Endpoint { address, prefix: String::new(), name, cluster: None, is_https: false }
+/// `node` at `entrance`, as it is reached from here.
+pub(super) fn endpoint_of(node: &NodeConfig, entrance: Entrance, env: &Env) -> Endpoint {
+    let (address, name) =
+        (Address::new(host_of(node, env), entrance.port), Some(node.name.clone()));
+    Endpoint { prefix: entrance.prefix.to_owned(), name, ..address.into() }
 }
 
 /// The host of `node`, as it is reached from here.
@@ -254,8 +254,8 @@ fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Confi
     }
     let config = cluster(args.config.as_deref(), env)?;
     let cluster = told_cluster(&config, args.config.as_deref(), env);
-    let clients: Vec<Endpoint> =
-        config.with_role(Role::Client).map(|node| api_of(node, env).of(cluster.clone())).collect();
+    let api_of = |node| endpoint_of(node, config.api_entrance(node), env).of(cluster.clone());
+    let clients: Vec<Endpoint> = config.with_role(Role::Client).map(api_of).collect();
     if clients.is_empty() {
         return Err(Failure::new(Exit::Usage, "the configuration lists no client node")
             .hint("name a node with --url or --node"));

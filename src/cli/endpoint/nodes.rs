@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Endpoint, api_of, cluster, discover, host_of, told_cluster, told_urls};
+use super::{Endpoint, cluster, discover, endpoint_of, told_cluster, told_urls};
 use crate::cli::ask::http_client_of;
 use crate::cli::exit::{Exit, Failure};
 use crate::config::{Config, Env, NodeConfig};
@@ -71,9 +71,9 @@ impl Nodes {
         let cluster = told_cluster(&config, flag, env);
         let node = |node: &NodeConfig| {
             let is_https = config.scheme() == "https";
-            let api = Endpoint { is_https, ..api_of(node, env) }.of(cluster.clone());
-            let address = Address::new(host_of(node, env), node.monitor_port);
-            let monitor = Endpoint { address, ..api.clone() };
+            let at = |entrance| Endpoint { is_https, ..endpoint_of(node, entrance, env) };
+            let [api, monitor] = [config.api_entrance(node), config.state_entrance(node)]
+                .map(|entrance| at(entrance).of(cluster.clone()));
             Node { name: node.name.clone(), id: node.id, role: node.role, api, monitor }
         };
         Ok(Self {

@@ -135,10 +135,8 @@ fn next_steps(dir: &Path, kept: &[MachineConfig], added: &[MachineConfig], is_ne
         lines.push(format!("  {install} {CONFIG}"));
     }
     if let Some(first) = added.first().filter(|_| is_new) {
-        let ports = first.api_ports.iter().chain(&first.monitor_ports).map(u16::to_string);
-        let (ports, [.., client]) = (ports.collect::<Vec<_>>().join(", "), first.api_ports);
-        lines.push(format!("\nThe machines call each other at the ports {ports}."));
-        lines.push(format!("Programs need only the port {client}."));
+        let (callers, peers) = (first.caller_port(), first.open_peer_port().unwrap_or_default());
+        lines.push(format!("\nOpen port {callers} for callers, and {peers} between the machines."));
     }
     let check = if is_new { "status" } else { "members" };
     lines.push(format!("\nThen, on this machine:\n  . {}\n  paxosd {check}", inside("admin/env")));

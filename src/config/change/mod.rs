@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::error::{ConfigError, ConfigErrors};
 use super::locate::KeyPath;
+use super::machines::MachineConfig;
 use super::rules;
 use super::schema::{Config, NodeConfig, When};
 use super::source::Source;
@@ -154,7 +155,7 @@ impl Config {
             ),
             cluster: cluster.follow(&new.cluster, &at("cluster"), changes),
             nodes: self.merged_nodes(new, me, its, changes),
-            machines: new.machines.clone(),
+            machines: self.merged_machines(new, me, changes),
             election: election.follow(&new.election, &at("election"), changes),
             proposer: proposer.follow(&new.proposer, &at("proposer"), changes),
             acceptor: acceptor.follow(&new.acceptor, &at("acceptor"), changes),
@@ -170,6 +171,48 @@ impl Config {
             events: events.follow(&new.events, &at("events"), changes),
             source: new.source.clone(),
         }
+    }
+
+    /// Other machines are called at their new ports at once. That of `me` opens its own when it
+    /// restarts.
+    fn merged_machines(
+        &self,
+        new: &Self,
+        me: &NodeConfig,
+        changes: &mut Changes<'_>,
+    ) -> Vec<MachineConfig> {
+        let mut machines = new.machines.clone();
+        if let Some(was) = self.sharing_machine(&me.name)
+            && new.sharing_machine(&me.name).is_none()
+        {
+            let message = format!(
+                "the nodes of {} open ports of their own only when they start; change one machine \
+                 at a time, and restart it",
+                was.name
+            );
+            changes.refuse(&new.list_path(), message);
+        }
+        let is_mine = |(_, it): &(_, &mut MachineConfig)| it.node_names().contains(&me.name);
+        let Some((position, is)) = machines.iter_mut().enumerate().find(is_mine) else {
+            return machines;
+        };
+        let was = self.machine_of(&me.name);
+        let open = was.and_then(MachineConfig::open_peer_port);
+        if open.is_none() && !is.has_node_ports() {
+            let message = format!(
+                "the other machines would call a port that is not open; keep `api_ports`, and \
+                 restart {} with `peer_port` first",
+                is.name
+            );
+            changes.refuse(&new.list_path().item(position), message);
+        }
+        let mut at_start =
+            |key, ports| changes.setting(&KeyPath::top(&is.name).key(key), When::NextStart, ports);
+        let (peer_port, monitor_port) = (is.open_peer_port(), was.and_then(|it| it.monitor_port));
+        let peer_port = at_start("peer_port", (&open, &peer_port));
+        let monitor_port = at_start("monitor_port", (&monitor_port, &is.monitor_port));
+        (is.peer_port, is.monitor_port) = (peer_port, monitor_port);
+        machines
     }
 
     fn merged_nodes(

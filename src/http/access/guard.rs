@@ -35,6 +35,8 @@ pub struct Guard {
     pub issuers: Option<Issuers>,
     /// The nodes that the configuration lists.
     pub nodes: Vec<ListedNode>,
+    /// The hosts of the machines, if a certificate needs no other name to be that of a machine.
+    pub hosts: Vec<String>,
 }
 
 /// A call that was let in. [`Guard::still_allows`] checks it again when the files change.
@@ -177,7 +179,11 @@ impl Guard {
     }
 
     fn is_node(&self, proof: &Proof) -> bool {
-        proof.certificate.as_ref().is_some_and(|it| it.has_names_of_a_node(&self.nodes))
+        let Some(certificate) = &proof.certificate else { return false };
+        // The callers' CA may stand below that of the nodes.
+        let is_of_no_caller = || self.issuers.as_ref().is_some_and(|ca| !ca.issued(certificate));
+        certificate.has_names_of_a_node(&self.nodes)
+            || self.hosts.iter().any(|host| certificate.is_of(host)) && is_of_no_caller()
     }
 
     fn of_secret(&self, hash: &Hash) -> Option<Identity<'_>> {

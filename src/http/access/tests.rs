@@ -249,3 +249,26 @@ fn showing(certificates: &Certificates, certificate: &str) -> Request<()> {
     request.extensions_mut().insert(certificates.secured_by(certificate));
     request
 }
+
+#[test]
+fn a_host_alone_makes_a_machine_only_if_the_ca_of_the_callers_does_not_vouch_for_it() {
+    let (nodes, callers) = (Authority::new(), Authority::new());
+    let is_node = |callers: &Authority, ca: &Authority, name, usages: &[_]| {
+        let certificates = nodes.certify_beside(callers);
+        let (issuers, hosts) = (
+            certificates.issuers().cloned(),
+            ["10.0.0.1", "a.b.example"].map(str::to_owned).into(),
+        );
+        let guard = Guard { needs_tls: true, issuers, hosts, ..guard() };
+        guard
+            .admit(Needs::Node, &showing(&certificates, &ca.issue_to("x", &[name], usages)))
+            .is_ok()
+    };
+    assert!(is_node(&callers, &nodes, "10.0.0.1", &[ServerAuth, ClientAuth]));
+    assert!(!is_node(&callers, &nodes, "10.0.0.1", &[ClientAuth]));
+    assert!(!is_node(&callers, &nodes, "10.0.0.2", &[]));
+    assert!(!is_node(&callers, &callers, "10.0.0.1", &[]));
+    assert!(!is_node(&nodes, &nodes, "10.0.0.1", &[]));
+    assert!(is_node(&callers, &nodes, "a.b.example", &[]));
+    assert!(!is_node(&callers, &nodes, "*.b.example", &[]));
+}

@@ -35,6 +35,7 @@ use super::address::Address;
 use super::body::{self, Body, CollectError};
 use super::duplex::{self, Duplex};
 use super::identity::{self, ClusterId, OtherCluster};
+use super::shared_ports::SharedPorts;
 use super::tls::{Tls, why_refused};
 
 /// Headers that concern one connection and are not passed on (RFC 9110 §7.6.1).
@@ -68,6 +69,7 @@ pub struct HttpClient {
     is_strict: bool,
     /// The connections to nodes that were asked.
     checked: Arc<Checked>,
+    shared_ports: SharedPorts,
 }
 
 /// An answer, read whole.
@@ -114,7 +116,14 @@ impl HttpClient {
             cluster: None,
             is_strict: false,
             checked: Arc::default(),
+            shared_ports: SharedPorts::default(),
         }
+    }
+
+    /// The same client, which calls some nodes through `shared_ports`.
+    #[must_use]
+    pub fn through(self, shared_ports: SharedPorts) -> Self {
+        Self { shared_ports, ..self }
     }
 
     /// The same client, which sends `bearer` with each request.
@@ -186,6 +195,7 @@ impl HttpClient {
         request: Request<Full<Bytes>>,
         after: Duration,
     ) -> Result<Reply, ClientError> {
+        let (to, path) = &self.shared_ports.locate(to, path);
         let deadline = Instant::now() + after;
         let late = |_| ClientError::Timeout { to: to.clone(), after };
         let answer = timeout_at(deadline, self.open(to, path, request)).await.map_err(late)??;
@@ -216,6 +226,7 @@ impl HttpClient {
         request: Request<Full<Bytes>>,
         after: Duration,
     ) -> Result<Response<Body>, ClientError> {
+        let (to, path) = &self.shared_ports.locate(to, path);
         let deadline = Instant::now() + after;
         let answer = timeout_at(deadline, self.open(to, path, request))
             .await
@@ -232,10 +243,11 @@ impl HttpClient {
     /// # Errors
     /// When the node cannot be reached, or does not agree.
     pub async fn duplex(&self, to: &Address) -> Result<Duplex, ClientError> {
+        let (to, path) = &self.shared_ports.locate(to, duplex::PATH);
         let broken = |cause: String| ClientError::Broken { to: to.clone(), cause };
         let mut request = Request::new(Full::default());
         duplex::name_protocol(request.headers_mut());
-        let answer = self.send(to, duplex::PATH, request).await?;
+        let answer = self.send(to, path, request).await?;
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(broken(format!("it answers {}", answer.status())));
         }

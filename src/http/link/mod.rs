@@ -37,7 +37,9 @@ pub use inbound::{BadFrame, Deliver, InboundConfig, InboundLinks};
 pub use outbound::{Links, LinksConfig, SendError};
 pub use twins::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
 
+use super::address::Address;
 use super::identity::CLUSTER;
+use super::shared_ports::SharedPorts;
 use super::stream::Stream;
 use crate::types::{FormatVersion, Incarnation, NodeId, Role};
 
@@ -100,18 +102,32 @@ impl fmt::Debug for NodeNames {
 }
 
 /// Looks up the nodes that the configuration lists, with the names that their certificates must
-/// have.
+/// have, and the ports that they share.
 #[derive(Clone)]
-pub struct Listed(Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>);
+pub struct Listed {
+    look_up: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
+    shared_ports: SharedPorts,
+}
 
 impl Listed {
     /// Nodes that `look_up` gives.
     pub fn new(look_up: impl Fn() -> BTreeMap<NodeId, String> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(look_up))
+        Self { look_up: Arc::new(look_up), shared_ports: SharedPorts::default() }
+    }
+
+    /// The same nodes, some of which are called through `shared_ports`.
+    #[must_use]
+    pub fn through(self, shared_ports: SharedPorts) -> Self {
+        Self { shared_ports, ..self }
     }
 
     fn now(&self) -> BTreeMap<NodeId, String> {
-        (self.0)()
+        (self.look_up)()
+    }
+
+    /// The address and the path at which the node with `address` takes links.
+    fn locate(&self, address: &Address) -> (Address, String) {
+        self.shared_ports.locate(address, PATH)
     }
 }
 

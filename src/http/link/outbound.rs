@@ -26,7 +26,7 @@ use super::connection::Connection;
 use super::socket::LinkSocket;
 use super::twins::{IS_TWIN, KNOWS_TWINS, TWIN_PAUSE, Twins};
 use super::{
-    Identity, IdentityError, LinkEvent, Listed, NodeNames, PATH, PROTOCOL, bare, notice_silence,
+    Identity, IdentityError, LinkEvent, Listed, NodeNames, PROTOCOL, bare, notice_silence,
 };
 use crate::budget::{Budgets, MemoryBudget};
 use crate::http::access::Bearer;
@@ -403,6 +403,7 @@ impl Dialler {
 
     fn on_failure(&mut self, address: &Address, error: &DialError) {
         let (node, text) = (self.node, error.to_string());
+        let (address, _) = self.config.listed.locate(address);
         let name = self.config.names.of(node);
         if matches!(error, DialError::Twin { real_runs: true, .. }) {
             self.twins.refused();
@@ -420,6 +421,7 @@ impl Dialler {
     /// Uses the connection until it ends.
     async fn keep(&mut self, stream: Stream, peer: &Identity, address: &Address) {
         let (node, format) = (self.node, peer.format);
+        let (address, _) = self.config.listed.locate(address);
         let frames_max = self.config.queue_frames_max;
         let secured = stream.secured();
         let socket = match LinkSocket::new(stream) {
@@ -576,6 +578,7 @@ async fn connect(
     address: &Address,
     config: &LinksConfig,
 ) -> Result<Stream, DialError> {
+    let (address, _) = config.listed.locate(address);
     let dial = async || {
         let stream = address.connect(config.connect_timeout).await?;
         stream.set_nodelay(true)?;
@@ -593,8 +596,9 @@ async fn connect(
 
 /// The request for a link.
 fn request(address: &Address, config: &LinksConfig) -> Result<Request<Empty<Bytes>>, DialError> {
+    let (address, path) = config.listed.locate(address);
     let mut request = Request::builder()
-        .uri(PATH)
+        .uri(path)
         .header(HOST, address.to_string())
         .header(CONNECTION, HeaderValue::from_static("upgrade"))
         .header(UPGRADE, PROTOCOL)

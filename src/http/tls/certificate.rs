@@ -1,7 +1,7 @@
 //! What a certificate says about its owner, and which CAs vouch for it.
 
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -102,10 +102,12 @@ impl Certificate {
         self.is_for_servers && !self.is_of_callers_ca
     }
 
-    /// Whether it is the certificate of the node called `name`.
+    /// Whether it is the certificate of the node or the host `name`. A wildcard does not count.
     #[must_use]
     pub fn is_of(&self, name: &str) -> bool {
-        self.is_of_a_node() && self.names.iter().any(|it| it.eq_ignore_ascii_case(name))
+        let has_address = || name.parse::<IpAddr>().is_ok() && self.is_valid_for(name);
+        self.is_of_a_node()
+            && (self.names.iter().any(|it| it.eq_ignore_ascii_case(name)) || has_address())
     }
 
     /// Whether its owner is a node. Nobody knows the name and the host of a node that is not

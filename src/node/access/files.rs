@@ -183,6 +183,7 @@ pub(super) fn read_again(
 ) -> Result<Credentials, String> {
     let certificates = certificates_of(config, node, known)?;
     let must_encrypt = |it: &Arc<Certificates>| it.mode() == TlsMode::Required && node.is_some();
+    let machines = config.machines.iter().filter(|_| config.knows_machines_by_host());
     let guard = Guard {
         tokens: NamedFile::tokens(config).map(|it| it.parsed(Tokens::parse)).transpose()?,
         keys: NamedFile::node_keys(config).map(|it| it.parsed(NodeKeys::parse)).transpose()?,
@@ -190,6 +191,7 @@ pub(super) fn read_again(
         needs_certificate: !config.tls.client_ca_file.is_empty(),
         issuers: certificates.as_ref().and_then(|it| it.issuers().cloned()),
         nodes: config.nodes.iter().map(|node| listed(config, node)).collect(),
+        hosts: machines.map(|machine| machine.host.clone()).collect(),
     };
     Ok(Credentials { guard, certificates })
 }
@@ -276,12 +278,23 @@ pub(super) fn certificates_of(
 /// The certificates of `node`. Its own must be valid for its name and its host, by which other
 /// nodes call it, and for the address at which it reaches itself. If the configuration does not
 /// list the node, its name does not count, but the certificate must not be that of another node.
+/// That of a machine needs only its host, if callers have another CA.
 fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certificates, TlsError> {
     let certificates = Certificates::read(pem)?;
     if let Some(node) = node {
         // Its host may have changed in the file since it started.
         let listed = config.node(node.id);
         let node = listed.unwrap_or(node);
+        if listed.is_some() && config.knows_machines_by_host() && !is_of_callers(&certificates) {
+            certificates.check_own(&[&node.host])?;
+            if !certificates.own().is_some_and(|own| own.is_of(&node.host)) {
+                return Err(TlsError::Refused(format!(
+                    "must name {} without a wildcard",
+                    node.host
+                )));
+            }
+            return Ok(certificates);
+        }
         let reached_at = own_host(config.listen_host(node));
         let names = listed.map(|node| &*node.name).into_iter();
         let names: Vec<&str> = names.chain([&*node.host, &*reached_at]).collect();
@@ -300,4 +313,9 @@ fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certi
         }
     }
     Ok(certificates)
+}
+
+/// Whether the CA of the callers vouches for the node's own certificate.
+fn is_of_callers(certificates: &Certificates) -> bool {
+    certificates.issuers().zip(certificates.own()).is_none_or(|(ca, own)| ca.issued(own))
 }

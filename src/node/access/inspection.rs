@@ -93,11 +93,13 @@ impl Inspection {
 /// shows what is wrong.
 fn owners(config: &Config) -> Vec<&NodeConfig> {
     let (all, path) = (config.nodes.iter(), &config.tls.certificate_file);
-    if path.is_empty() || path.contains("{name}") {
+    if path.is_empty() || path.contains("{name}") || path.contains("{machine}") {
         return all.collect();
     }
     let names = alternative_names(&NamedFile::new("", path, None).text().unwrap_or_default());
-    let is_named = |node: &&NodeConfig| names.iter().any(|it| it.eq_ignore_ascii_case(&node.name));
+    let has = |name: &str| names.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let is_named =
+        |node: &&NodeConfig| has(&node.name) || config.knows_machines_by_host() && has(&node.host);
     let owners: Vec<&NodeConfig> = all.clone().filter(is_named).collect();
     if owners.is_empty() { all.take(1).collect() } else { owners }
 }

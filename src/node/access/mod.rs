@@ -130,7 +130,8 @@ impl Access {
             return is_certified_anew;
         }
         // The list of nodes comes from the configuration, which reports its own changes.
-        let has_other_files = Guard { nodes: guard.nodes.clone(), ..(*before).clone() } != guard;
+        let (nodes, hosts) = (guard.nodes.clone(), guard.hosts.clone());
+        let has_other_files = Guard { nodes, hosts, ..(*before).clone() } != guard;
         self.bearer.set(guard.keys.as_ref());
         self.guard.send_replace(Arc::new(guard));
         is_certified_anew || has_other_files

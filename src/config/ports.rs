@@ -1,0 +1,197 @@
+//! The ports that the nodes of a machine share, and where a node is reached behind them.
+//!
+//! A path picks the node: `/acceptor/health` is `/health` of the machine's acceptor. The client has
+//! no prefix. Among nodes, each keeps an address of its own, such as `host:4001`, although nothing
+//! listens there: gossip and links tell nodes apart by it.
+
+use super::machines::{MachineConfig, ROLES};
+use super::schema::{Config, NodeConfig};
+use crate::types::Role;
+
+/// The API ports of a machine's nodes, unless it lists others.
+pub(super) const API_PORTS: [u16; 4] = [3001, 4001, 5001, 6001];
+
+/// Their monitor ports.
+const MONITOR_PORTS: [u16; 4] = [8001, 8002, 8003, 8004];
+
+/// The port at which machines call each other.
+const PEER_PORT: u16 = 7001;
+
+/// Where a node is reached on its host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Entrance {
+    /// The TCP port.
+    pub port: u16,
+    /// What comes before each path. It is empty at a port that the node has for itself.
+    pub prefix: &'static str,
+}
+
+impl Entrance {
+    /// The entrance of the node with `role` behind a `port` of its machine.
+    #[must_use]
+    pub const fn shared(port: u16, role: Role) -> Self {
+        Self { port, prefix: Self::prefix_of(role) }
+    }
+
+    const fn own(port: u16) -> Self {
+        Self { port, prefix: "" }
+    }
+
+    /// The prefix that picks the node with `role`.
+    #[must_use]
+    pub const fn prefix_of(role: Role) -> &'static str {
+        match role {
+            Role::Proposer => "/proposer",
+            Role::Acceptor => "/acceptor",
+            Role::Learner => "/learner",
+            Role::Client => "",
+        }
+    }
+}
+
+impl MachineConfig {
+    /// Whether its nodes listen at ports of their own, and are called there.
+    #[must_use]
+    pub const fn has_node_ports(&self) -> bool {
+        self.api_ports.is_some() || self.monitor_ports.is_some()
+    }
+
+    /// The port for callers. It is the API port of the client.
+    #[must_use]
+    pub fn caller_port(&self) -> u16 {
+        let [.., client] = self.node_api_ports();
+        client
+    }
+
+    /// The port for other machines, if it is open. A machine whose nodes have their own ports opens
+    /// it only if the file names it, to prepare the move.
+    #[must_use]
+    pub fn open_peer_port(&self) -> Option<u16> {
+        self.peer_port.or((!self.has_node_ports()).then_some(PEER_PORT))
+    }
+
+    pub(super) fn node_api_ports(&self) -> [u16; 4] {
+        let [proposer, acceptor, learner, client] = self.api_ports.unwrap_or(API_PORTS);
+        [proposer, acceptor, learner, self.port.unwrap_or(client)]
+    }
+
+    pub(super) fn node_monitor_ports(&self) -> [u16; 4] {
+        self.monitor_ports.unwrap_or(MONITOR_PORTS)
+    }
+
+    /// What is wrong with its ports: the key, and the message.
+    pub(super) fn port_fault(&self) -> Option<(&'static str, String)> {
+        if self.port.is_some() && self.api_ports.is_some() {
+            return Some(("port", "`api_ports` has this port too; remove one of them".to_owned()));
+        }
+        let [proposer, acceptor, learner, client] = self.node_api_ports();
+        let mut taken = vec![proposer, acceptor, learner];
+        taken.extend(self.node_monitor_ports().into_iter().filter(|_| self.has_node_ports()));
+        let shared = [
+            ("port", self.api_ports.is_none().then_some(client)),
+            ("peer_port", self.open_peer_port()),
+            ("monitor_port", self.monitor_port),
+        ];
+        taken.extend(self.api_ports.map(|_| client));
+        shared.into_iter().find_map(|(key, port)| {
+            let is_taken = taken.contains(&port?);
+            taken.extend(port);
+            let message = "this machine uses the number for something else; write another port";
+            is_taken.then(|| (key, message.to_owned()))
+        })
+    }
+}
+
+impl Config {
+    /// The machine of the node `name`, if that node has no ports of its own.
+    #[must_use]
+    pub fn sharing_machine(&self, name: &str) -> Option<&MachineConfig> {
+        self.machine_of(name).filter(|machine| !machine.has_node_ports())
+    }
+
+    /// Where callers reach the API of `node`.
+    #[must_use]
+    pub fn api_entrance(&self, node: &NodeConfig) -> Entrance {
+        let shared = |machine: &MachineConfig| Entrance::shared(machine.caller_port(), node.role);
+        self.sharing_machine(&node.name).map_or(Entrance::own(node.api_port), shared)
+    }
+
+    /// Where callers ask `node` for its state. A machine's monitor port may be closed to them.
+    #[must_use]
+    pub fn state_entrance(&self, node: &NodeConfig) -> Entrance {
+        let shared = |machine: &MachineConfig| Entrance::shared(machine.caller_port(), node.role);
+        self.sharing_machine(&node.name).map_or(Entrance::own(node.monitor_port), shared)
+    }
+
+    /// Where monitoring reaches `node`.
+    #[must_use]
+    pub fn monitor_entrance(&self, node: &NodeConfig) -> Entrance {
+        let entrance = self.state_entrance(node);
+        let port = self.sharing_machine(&node.name).and_then(|machine| machine.monitor_port);
+        Entrance { port: port.unwrap_or(entrance.port), ..entrance }
+    }
+
+    /// Where a node on `own_host` reaches the node with the address `host`:`port`, if that is behind
+    /// a peer port. A host that the file does not list counts as a machine like `own_host`: it may
+    /// be new, or about to leave.
+    #[must_use]
+    pub fn peer_entrance(&self, own_host: &str, host: &str, port: u16) -> Option<Entrance> {
+        let at = |host| self.machines.iter().filter(move |it| it.host.eq_ignore_ascii_case(host));
+        let host = if at(host).next().is_some() { host } else { own_host };
+        at(host).filter(|machine| !machine.has_node_ports()).find_map(|machine| {
+            let mut nodes = machine.node_api_ports().into_iter().zip(ROLES);
+            let (_, role) = nodes.find(|(its, _)| *its == port)?;
+            Some(Entrance::shared(machine.open_peer_port()?, role))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Env;
+
+    fn config() -> Config {
+        let text = "machines:
+  - {name: a, host: ha, number: 1}
+  - {name: b, host: hb, number: 2, port: 2379, peer_port: 2380, monitor_port: 2381}
+  - {name: c, host: hc, number: 3, api_ports: [3001, 4001, 5001, 6001], peer_port: 7001}";
+        Config::parse(String::new(), text.to_owned(), &Env::new()).unwrap()
+    }
+
+    fn shown(Entrance { port, prefix }: Entrance) -> String {
+        format!("{port}{prefix}")
+    }
+
+    #[test]
+    fn callers_reach_each_node_at_the_port_of_its_machine() {
+        let config = config();
+        for (name, entrances) in [
+            ("acceptor1", ["6001/acceptor", "6001/acceptor", "6001/acceptor"]),
+            ("learner2", ["2379/learner", "2379/learner", "2381/learner"]),
+            ("client2", ["2379", "2379", "2381"]),
+            ("acceptor3", ["4001", "8002", "8002"]),
+        ] {
+            let node = config.named(name).unwrap();
+            let found = [Config::api_entrance, Config::state_entrance, Config::monitor_entrance];
+            assert_eq!(found.map(|entrance| shown(entrance(&config, node))), entrances, "{name}");
+        }
+    }
+
+    #[test]
+    fn nodes_reach_each_other_at_the_peer_port_even_if_the_file_lacks_the_machine() {
+        let config = config();
+        for (from, host, port, entrance) in [
+            ("ha", "HB", 4001, Some("2380/acceptor")),
+            ("hc", "hb", 2379, Some("2380")),
+            ("ha", "hb", 2380, None),
+            ("ha", "hc", 4001, None),
+            ("hb", "new", 5001, Some("2380/learner")),
+            ("hb", "new", 5002, None),
+            ("hc", "new", 5001, None),
+        ] {
+            let found = config.peer_entrance(from, host, port).map(shown);
+            assert_eq!(found.as_deref(), entrance, "{from} calls {host}:{port}");
+        }
+    }
+}

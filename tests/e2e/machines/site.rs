@@ -1,0 +1,145 @@
+//! Runs machines and the commands of their administrator.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+use testkit::ports::Ports;
+
+/// Far longer than anything here takes.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The machine of the administrator, and a directory in place of each other machine.
+pub(super) struct Site {
+    pub(super) running: BTreeMap<String, Child>,
+    dir: TempDir,
+    /// The ports of each machine.
+    pub(super) port: u16,
+    pub(super) peer_port: u16,
+    pub(super) monitor_port: u16,
+    pub(super) reserved: Ports,
+}
+
+impl Site {
+    pub(super) fn new() -> Self {
+        let mut reserved = Ports::reserve();
+        let [port, peer_port, monitor_port] = [(); 3].map(|()| reserved.take());
+        let (running, dir) = (BTreeMap::new(), TempDir::new().unwrap());
+        Self { running, dir, port, peer_port, monitor_port, reserved }
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Starts these machines, and then gives the configuration to those that ran before. It has
+    /// relative paths, and ports that no other test uses.
+    pub(super) fn start(&mut self, machines: &[&str]) {
+        let Self { port, peer_port, monitor_port, .. } = self;
+        let ports =
+            format!("port: {port}, peer_port: {peer_port}, monitor_port: {monitor_port}, number:");
+        let config = fs::read_to_string(self.path("paxosd-cluster/admin/cluster.yaml")).unwrap();
+        let config = config.replace("/etc/paxosd", ".").replace("/var/lib/paxosd", "data");
+        fs::write(self.path("cluster.yaml"), config.replace("number:", &ports)).unwrap();
+        let before: Vec<String> = self.running.keys().cloned().collect();
+        for name in machines.iter().copied().chain(before.iter().map(String::as_str)) {
+            let dir = self.path(&format!("paxosd-cluster/{name}"));
+            let etc = self.path(name);
+            if !etc.exists() {
+                fs::rename(dir, &etc).unwrap();
+            }
+            fs::copy(self.path("cluster.yaml"), etc.join("new")).unwrap();
+            fs::rename(etc.join("new"), etc.join("cluster.yaml")).unwrap();
+            if !self.running.contains_key(name) {
+                self.launch(Path::new(env!("CARGO_BIN_EXE_paxosd")), name, &etc);
+            }
+        }
+    }
+
+    /// Runs the machine or node `name` with the file `cluster.yaml` of `dir`.
+    pub(super) fn launch(&mut self, program: &Path, name: &str, dir: &Path) {
+        let mut command = Command::new(program);
+        command.args(["run", "--config", "cluster.yaml", "--name", name]).env_clear();
+        let log = fs::File::create(self.path(&format!("{name}.log"))).unwrap();
+        self.running.insert(name.to_owned(), command.current_dir(dir).stderr(log).spawn().unwrap());
+    }
+
+    pub(super) fn kill(&mut self, machine: &str) {
+        let mut process = self.running.remove(machine).unwrap();
+        process.kill().unwrap();
+        process.wait().unwrap();
+    }
+
+    /// Runs a command as the administrator, after the commands of the shell in `before`.
+    pub(super) fn run_after(&self, before: &str, line: &str) -> Output {
+        let env = "paxosd-cluster/admin/env";
+        let script = format!(
+            "[ ! -e {env} ] || . {env}; export PAXOSD_CONFIG=cluster.yaml; {before}; \"$0\" {line}"
+        );
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &script, env!("CARGO_BIN_EXE_paxosd")]).env_clear();
+        shell.current_dir(self.dir.path()).output().unwrap()
+    }
+
+    pub(super) fn run(&self, line: &str) -> Output {
+        self.run_after("true", line)
+    }
+
+    pub(super) fn ok(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+        text(&output)
+    }
+
+    /// Repeats a command until what it prints `is_right`.
+    pub(super) fn wait_until(&self, line: &str, is_right: impl Fn(&str) -> bool) -> String {
+        let begin = Instant::now();
+        loop {
+            let printed = text(&self.run(line));
+            if is_right(&printed) {
+                return printed;
+            }
+            assert!(begin.elapsed() < TIMEOUT, "{line}: {printed}\n{}", self.logs());
+            sleep(Duration::from_millis(200));
+        }
+    }
+
+    pub(super) fn wait_for(&self, line: &str, wanted: &str) -> String {
+        self.wait_until(line, |printed| printed.contains(wanted))
+    }
+
+    /// Waits until exactly these machines are members, and all is well.
+    pub(super) fn wait_for_members(&self, numbers: &[u8]) {
+        let all =
+            |what| numbers.iter().map(|it| format!("{what}{it}")).collect::<Vec<_>>().join(", ");
+        let (acceptors, learners) = (all("acceptor"), all("learner"));
+        self.wait_for("members", &format!("vote: {acceptors}\nlearners that count: {learners}\n"));
+        self.wait_for("why", "All is well.");
+    }
+
+    /// The last lines that each machine has logged.
+    fn logs(&self) -> String {
+        let tail = |name: &String| {
+            let log = fs::read_to_string(self.path(&format!("{name}.log"))).unwrap();
+            let lines: Vec<&str> = log.lines().collect();
+            format!("{name}:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
+        };
+        self.running.keys().map(tail).collect::<Vec<_>>().join("\n")
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        for process in self.running.values_mut() {
+            drop(process.kill().and_then(|()| process.wait()));
+        }
+    }
+}
+
+pub(super) fn text(output: &Output) -> String {
+    String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap()
+}
