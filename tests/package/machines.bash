@@ -53,7 +53,8 @@ start_machines machine3 machine1 machine2
 is_shown '. paxosd-cluster/admin/env'
 says 'paxosd status' '3 of 3 machines healthy'
 for machine in machine{1..3}; do
-    ports=$(on "$machine" 'ss -Hltnp' | sed -n 's/.*:\([0-9][0-9]*\) .*"paxosd".*/\1/p' | sort | xargs)
+    ports=$(on "$machine" "ss -Hltne | grep -w uid:\$(id -u paxosd)" | awk '{ print $4 }' |
+        sed 's/.*://' | sort | xargs)
     [[ $ports == '6001 7001' ]] || fail "$machine listens at: $ports"
 done
 soon as_admin 'paxosd keys put hello world' >/dev/null

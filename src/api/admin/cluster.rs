@@ -9,7 +9,7 @@ use hyper::{Request, Response};
 use tokio::time::sleep;
 
 use crate::api::response::HttpResult;
-use crate::config::{Config, NodeConfig};
+use crate::config::{Config, MachineConfig, NodeConfig};
 use crate::gossip::{NodeStatus, State, View};
 use crate::http::{Address, Body, Query, sse};
 use crate::node::clock::rfc3339;
@@ -111,7 +111,8 @@ impl Source for Nodes {
         let mut plan = Plan::of(&config, rfc3339(shared.clock.unix_ms()));
         plan.asked = Some(shared.me.name.clone());
         for target in &mut plan.nodes {
-            let peer_port = config.sharing_machine(&target.name).and_then(|it| it.open_peer_port());
+            let peer_port =
+                config.sharing_machine(&target.name).and_then(MachineConfig::open_peer_port);
             target.ask_at.port = peer_port.unwrap_or(target.ask_at.port);
         }
         // The certificate of a machine may name only its host.

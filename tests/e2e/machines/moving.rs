@@ -47,7 +47,7 @@ fn twelve_released_nodes_move_to_machines_and_no_write_fails() {
 
     for n in 1..=3 {
         restart(&mut site, &nodes_of(n), new, &nodes_of(n));
-        site.wait_for("why", "All is well.");
+        site.wait_for("status", "12 of 12 nodes healthy");
     }
     let machines = |head: &str, ports: &str| {
         let machine = |n| {
