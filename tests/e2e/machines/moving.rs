@@ -120,6 +120,6 @@ fn write_while(writing: Arc<()>, dir: PathBuf) -> thread::JoinHandle<usize> {
             let output = command.output().unwrap();
             assert!(output.status.success(), "{output:?}");
         };
-        (0..).take_while(|_| Arc::strong_count(&writing) > 1).map(put).count()
+        (0..100_000).take_while(|_| Arc::strong_count(&writing) > 1).map(put).count()
     })
 }
