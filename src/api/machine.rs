@@ -1,5 +1,5 @@
 //! Serves the ports that the nodes of a machine share. The prefix of a path picks the node, as
-//! [`Entrance`] describes. The machine's client listens, because it reads no disk and starts at once.
+//! [`Entrance`] describes. The client listens, because it reads no disk and starts at once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};

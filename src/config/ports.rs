@@ -131,9 +131,9 @@ impl Config {
         Entrance { port: port.unwrap_or(entrance.port), ..entrance }
     }
 
-    /// Where a node on `own_host` reaches the node with the address `host`:`port`, if that is behind
-    /// a peer port. A host that the file does not list counts as a machine like `own_host`: it may
-    /// be new, or about to leave.
+    /// Where a node on `own_host` reaches the address `host`:`port`, if that is behind a peer port.
+    /// A host that the file does not list counts as a machine like `own_host`: it may be new, or
+    /// about to leave.
     #[must_use]
     pub fn peer_entrance(&self, own_host: &str, host: &str, port: u16) -> Option<Entrance> {
         let at = |host| self.machines.iter().filter(move |it| it.host.eq_ignore_ascii_case(host));

@@ -2,7 +2,8 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::layout::apart;
@@ -16,6 +17,10 @@ const READERS: usize = 24;
 
 /// What the learner may need beyond what it had: far less than all values for each reader.
 const GROWTH_MIB_MAX: u64 = 150;
+
+/// How long the allocator may keep the buffers of reads that are over. The learner cuts the readers
+/// off only after 30 seconds.
+const SETTLING: Duration = Duration::from_secs(12);
 
 #[test]
 fn readers_who_take_nothing_cost_a_learner_little() {
@@ -46,7 +51,12 @@ fn readers_who_take_nothing_cost_a_learner_little() {
         .collect();
     let newest = learner.get("/get-values?limit=1").unwrap();
     assert_eq!(newest.json["next_index"], VALUES + 1);
-    let growth = cluster.memory_mib("learner1").saturating_sub(before);
+    let grown = || cluster.memory_mib("learner1").saturating_sub(before);
+    let (mut growth, begun) = (grown(), Instant::now());
+    while growth > GROWTH_MIB_MAX && begun.elapsed() < SETTLING {
+        sleep(Duration::from_millis(100));
+        growth = grown();
+    }
     assert!(growth <= GROWTH_MIB_MAX, "{growth} MiB for {} readers", readers.len());
 }
 

@@ -16,7 +16,11 @@ const ROLES: [&str; 4] = ["proposer", "acceptor", "learner", "client"];
 
 const HEAD: &str = "data_dir: data
 election: {heartbeat_ms: 200, timeout_ms: 2000}
-tls: {mode: required, ca_file: tls/ca.crt, certificate_file: 'tls/{name}.crt', key_file: 'tls/{name}.key'}
+tls:
+  mode: required
+  ca_file: tls/ca.crt
+  certificate_file: tls/{name}.crt
+  key_file: tls/{name}.key
 ";
 
 #[test]
