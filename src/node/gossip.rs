@@ -156,9 +156,12 @@ fn directory_of(gossip: &Gossip) -> Directory {
 
 /// Starts the task.
 pub fn start(shared: &Arc<Shared>, prepared: Prepared) {
+    let (me, neighbours) = (shared.me.id, &shared.neighbours);
+    neighbours.add_gossip(me, GossipHandle(prepared.sender.clone()), shared.cluster.clone());
+    let gossip = prepared.gossip.with_neighbours(neighbours.others(me));
     let task = Task {
         shared: shared.clone(),
-        prepared,
+        prepared: Prepared { gossip, ..prepared },
         out: Vec::new(),
         tickets: BTreeMap::new(),
         strangers: BTreeMap::new(),
@@ -333,18 +336,36 @@ impl Task {
             return;
         }
         let request = GossipMessage { process: Some(twins.incarnation().0), ..request };
+        if let Some(neighbour) = self.neighbour_at(&to).cloned() {
+            return self.await_end(async move {
+                let answer = neighbour.ask(|reply| Call::Asked(request, reply)).await;
+                Call::Ended(to, answer.and_then(Result::ok))
+            });
+        }
         let Ok(json) = serde_json::to_vec(&request) else { return };
-        let (http, sender) = (self.shared.http.clone(), self.prepared.sender.clone());
-        let stop = self.shared.stop.clone();
-        self.shared.tracker.spawn(async move {
+        let http = self.shared.http.clone();
+        self.await_end(async move {
             let address = http::Address::new(to.host.as_str(), to.port.get());
-            let call = http.post_json(&address, "/gossip", Bytes::from(json), EXCHANGE_TIMEOUT);
-            let Some(answer) = stop.run_until_cancelled(call).await else { return };
-            let call = match answer {
+            match http.post_json(&address, "/gossip", Bytes::from(json), EXCHANGE_TIMEOUT).await {
                 Ok(reply) => Call::Ended(to, GossipReply::parse(&reply.body).ok()),
                 Err(ClientError::OtherCluster { other, .. }) => Call::Stranger(to, other),
                 Err(_) => Call::Ended(to, None),
-            };
+            }
+        });
+    }
+
+    /// The gossip at `address`, if it runs in this process. A node with another epoch gets a call
+    /// over HTTP instead, which finds out what is wrong.
+    fn neighbour_at(&self, address: &Address) -> Option<&GossipHandle> {
+        let (member, _) = self.prepared.gossip.members().find(|(it, _)| it.address == *address)?;
+        self.shared.neighbours.gossip(member.id, &self.shared.cluster)
+    }
+
+    /// Runs `exchange` in a task of its own, and takes its end as a call.
+    fn await_end(&self, exchange: impl Future<Output = Call> + Send + 'static) {
+        let (stop, sender) = (self.shared.stop.clone(), self.prepared.sender.clone());
+        self.shared.tracker.spawn(async move {
+            let Some(call) = stop.run_until_cancelled(exchange).await else { return };
             if sender.send(call).await.is_err() {
                 debug!("gossip has stopped");
             }

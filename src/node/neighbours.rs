@@ -7,8 +7,10 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use tokio::sync::mpsc;
 use tracing::debug;
 
+use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
 use super::learner::LearnerHandle;
+use crate::http::ClusterId;
 use crate::http::link::LinkEvent;
 use crate::paxos::message::{
     Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
@@ -22,6 +24,7 @@ pub struct Neighbours {
     /// Locked only to look something up, never while waiting.
     started: RwLock<BTreeMap<NodeId, Neighbour>>,
     learner: OnceLock<(LearnerId, LearnerHandle)>,
+    gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
 }
 
 #[derive(Debug, Clone)]
@@ -34,7 +37,8 @@ impl Neighbours {
     /// The nodes that this process runs. None has started.
     #[must_use]
     pub fn new(nodes: BTreeSet<NodeId>) -> Self {
-        Self { nodes, started: RwLock::default(), learner: OnceLock::new() }
+        let gossips = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
+        Self { nodes, started: RwLock::default(), learner: OnceLock::new(), gossips }
     }
 
     /// How many nodes this process runs.
@@ -70,6 +74,19 @@ impl Neighbours {
     /// Notes that a learner has started.
     pub(super) fn add_learner(&self, id: LearnerId, handle: &LearnerHandle) {
         self.learner.get_or_init(|| (id, handle.clone()));
+    }
+
+    /// The gossip of `node`, if it runs in this process and belongs to `cluster`.
+    pub(super) fn gossip(&self, node: NodeId, cluster: &ClusterId) -> Option<&GossipHandle> {
+        let (gossip, its) = self.gossips.get(&node)?.get()?;
+        (its == cluster).then_some(gossip)
+    }
+
+    /// Notes that the gossip of `node` has started.
+    pub(super) fn add_gossip(&self, node: NodeId, gossip: GossipHandle, cluster: ClusterId) {
+        if let Some(place) = self.gossips.get(&node) {
+            place.get_or_init(|| (gossip, cluster));
+        }
     }
 
     /// Lets `node` take messages from now on. It and those that have started before get the events

@@ -58,6 +58,7 @@ impl World {
         rng.fill_bytes(&mut seed);
         Gossip::new(self.now, config, me, incarnation_at(clock_ms, 1), &seeds, seed)
             .expect("one file lists the nodes, and contradicts itself nowhere")
+            .with_neighbours(self.neighbours(id).into_iter().collect())
     }
 
     /// Chance for the next thing that a node's gossip does.

@@ -11,6 +11,8 @@
 //!   A ── POST /gossip: what B's digest lacked, if anything ─► B
 //! ```
 //!
+//! While all is well, one node asks for all that share its process (`speaker`).
+//!
 //! A node is alive as long as its version increases. Repeated messages and wall clocks do not
 //! count. A phi accrual failure detector judges how long a node has been silent. Gossip never
 //! decides who votes, because the epoch does.
@@ -21,6 +23,7 @@ mod message;
 mod phi;
 mod port;
 mod record;
+mod speaker;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -62,6 +65,8 @@ pub struct Gossip {
     config: GossipConfig,
     table: Table,
     seeds: BTreeSet<Address>,
+    /// The other nodes of this process.
+    neighbours: BTreeSet<NodeId>,
     leader: Option<LeaderHint>,
     /// Exchanges without an answer yet. There is at most one for each address, so that a slow node
     /// does not get more and more.
@@ -105,6 +110,7 @@ impl Gossip {
             config,
             seeds: others(seeds, &table.me().member),
             table,
+            neighbours: BTreeSet::new(),
             leader: None,
             in_flight: BTreeMap::new(),
             complaints: BTreeSet::new(),
@@ -142,7 +148,7 @@ impl Gossip {
         self.report(events, out);
         let timeout = self.config.exchange_timeout;
         self.in_flight.retain(|_, since| now.since(*since) < timeout);
-        let targets = self.targets();
+        let targets = self.calm_targets(now).unwrap_or_else(|| self.targets());
         if targets.is_empty() {
             return;
         }

@@ -143,6 +143,50 @@ fn metadata_and_the_leader_reach_all_nodes() {
 }
 
 #[test]
+fn nodes_that_share_a_process_send_little_and_suspect_nobody() {
+    let requests = |mut net: Net| {
+        net.run(Duration::from_secs(3));
+        (net.events, net.far_requests) = (Vec::new(), Vec::new());
+        net.run(5 * MINUTE);
+        assert_eq!(net.events, []);
+        net.far_requests
+    };
+    let (shared, alone) = (requests(Net::of_machines(1)), requests(Net::of_ten(1)));
+    assert!(shared.len() * 6 < alone.len(), "{} against {}", shared.len(), alone.len());
+    assert_eq!(BTreeSet::from_iter(shared).len(), 10, "each address is still called");
+}
+
+#[test]
+fn nodes_ask_for_themselves_when_their_speaker_is_silent() {
+    for seed in 0..20 {
+        let mut net = Net::of_machines(seed);
+        net.run(Duration::from_secs(20));
+        net.events.clear();
+        net.kill(1);
+        net.run(Duration::from_millis(2800));
+        assert_eq!(net.others_think(1), [State::Suspect; 9], "seed {seed}");
+        net.run(Duration::from_secs(4));
+        assert_eq!(net.others_think(1), [State::Dead; 9], "seed {seed}");
+        assert_eq!(net.events.len(), 2 * 9, "seed {seed}: {:?}", net.events);
+    }
+}
+
+#[test]
+fn machines_learn_of_a_new_node_and_find_each_other_after_a_partition() {
+    let mut net = Net::of_machines(2);
+    net.run(Duration::from_secs(5));
+    net.start(11, 100);
+    net.run(Duration::from_secs(2));
+    assert_eq!(net.others_think(11), [State::Alive; 10]);
+    net.cut_off = BTreeSet::from([2, 5, 8]);
+    net.run(Duration::from_secs(20));
+    assert_eq!((net.status(7, 8).state, net.status(5, 8).state), (State::Dead, State::Alive));
+    net.cut_off.clear();
+    net.run(Duration::from_secs(5));
+    assert!(net.nodes.values().flat_map(Gossip::members).all(|(_, state)| state == State::Alive));
+}
+
+#[test]
 fn a_message_in_the_simple_form_is_accepted() {
     let mut gossip = lone();
     let body = br#"{"sender_id":"12","sender_role":"client","timestamp":1.5,"leader_id":2,"nodes":{
@@ -543,6 +587,10 @@ struct Net {
     nodes: BTreeMap<u8, Gossip>,
     flights: BTreeMap<(Instant, u64), Flight>,
     sent: u64,
+    /// Whether the first ten nodes run in three processes.
+    has_machines: bool,
+    /// The receiver of each request that went from one process to another.
+    far_requests: Vec<u8>,
     loss_percent: u32,
     /// Only these nodes can reach each other.
     cut_off: BTreeSet<u8>,
@@ -551,12 +599,22 @@ struct Net {
 
 impl Net {
     fn of_ten(seed: u64) -> Self {
+        Self::new(seed, false)
+    }
+
+    fn of_machines(seed: u64) -> Self {
+        Self::new(seed, true)
+    }
+
+    fn new(seed: u64, has_machines: bool) -> Self {
         let mut net = Self {
             now: at(10),
             rng: ChaCha8Rng::seed_from_u64(seed),
             nodes: BTreeMap::new(),
             flights: BTreeMap::new(),
             sent: 0,
+            has_machines,
+            far_requests: Vec::new(),
             loss_percent: 0,
             cut_off: BTreeSet::new(),
             events: Vec::new(),
@@ -573,7 +631,12 @@ impl Net {
         let me = member(number, role_of(number));
         let rng_seed = self.rng.random();
         let gossip = Gossip::new(self.now, config, me, incarnation, &seeds, rng_seed).unwrap();
-        self.nodes.insert(number, gossip);
+        let neighbours = (1..=10).filter(|other| self.are_neighbours(number, *other)).map(id_of);
+        self.nodes.insert(number, gossip.with_neighbours(neighbours.collect()));
+    }
+
+    fn are_neighbours(&self, one: u8, other: u8) -> bool {
+        self.has_machines && one != other && one.max(other) <= 10 && one % 3 == other % 3
     }
 
     fn kill(&mut self, number: u8) {
@@ -640,6 +703,9 @@ impl Net {
             match effect {
                 Effect::Exchange { to, request } => {
                     let to = u8::try_from(to.port.get() - 6000).unwrap();
+                    if !self.are_neighbours(number, to) {
+                        self.far_requests.push(to);
+                    }
                     let is_lost = self.loses(number, to) || !self.nodes.contains_key(&to);
                     let (wait, flight) = if is_lost {
                         (1000, Flight::End { from: number, to, reply: None })

@@ -1,0 +1,57 @@
+//! Lets one node gossip for all nodes of its process, as long as all is well.
+//!
+//! The *speaker* is the node with the lowest id. It asks its neighbours, which costs no network,
+//! and few other nodes. The neighbours ask nobody. As soon as the news of any node is late, each
+//! node asks for itself again, before it would suspect that node.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use rand::RngExt as _;
+
+use super::table::Entry;
+use super::{Address, Gossip, State};
+use crate::types::{Instant, NodeId};
+
+/// In one of so many rounds, a node asks for itself anyway. Only a call shows that an address leads
+/// to another cluster.
+const OWN_ROUNDS: u32 = 40;
+
+impl Gossip {
+    /// Tells it which other nodes run in its process.
+    #[must_use]
+    pub fn with_neighbours(self, neighbours: BTreeSet<NodeId>) -> Self {
+        Self { neighbours, ..self }
+    }
+
+    /// The nodes to ask in this round. `None` if this node must ask for itself.
+    pub(super) fn calm_targets(&mut self, now: Instant) -> Option<Vec<Address>> {
+        let lowest = *self.neighbours.first()?;
+        if !self.is_calm(now) || self.rng.random_ratio(1, OWN_ROUNDS) {
+            return None;
+        }
+        let me = self.table.me().member.id;
+        if lowest < me {
+            return Some(Vec::new());
+        }
+        let is_free = |it: &&Entry| !self.in_flight.contains_key(&it.member.address);
+        let others = self.table.entries().filter(|it| it.member.id != me).filter(is_free);
+        let (near, mut far): (Vec<_>, Vec<_>) =
+            others.partition(|it| self.neighbours.contains(&it.member.id));
+        // The oldest news first. News of one process arrives together, so its speaker comes first.
+        far.sort_by_key(|it| (Reverse(self.table.age(it, now)), it.member.id));
+        // Another process probably has as many nodes, and one answer tells of them all.
+        far.truncate(self.config.fanout.div_ceil(self.neighbours.len() + 1));
+        Some(near.into_iter().chain(far).map(|it| it.member.address.clone()).collect())
+    }
+
+    /// Whether there is recent news of every node, and every seed is one of them.
+    fn is_calm(&self, now: Instant) -> bool {
+        let late = self.config.suspect_after.saturating_sub(self.config.interval * 2);
+        let is_recent = |it: &Entry| {
+            it.state == State::Alive && self.table.age(it, now).is_some_and(|age| age < late)
+        };
+        let is_known = |seed: &Address| self.table.entries().any(|it| it.member.address == *seed);
+        self.table.entries().all(is_recent) && self.seeds.iter().all(is_known)
+    }
+}
