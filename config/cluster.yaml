@@ -67,7 +67,8 @@ election:
 # the log.
 proposer:
   window_slots: 8               # slots that are voted on at the same time; more writes must wait
-  spare_delay_ms: 5             # extra delay before acceptors beyond a majority get a proposal
+  spare_delay_ms: 5             # extra delay before acceptors beyond a majority get a proposal;
+                                # four times as long if the majority has chosen it
   batch_bytes_min: 16384        # bytes that must be queued before another slot opens while one is
                                 # in flight; twice as many while two are, and so on
   batch_bytes_max: 1048576      # maximum size of a batch; a larger write gets a batch of its own
@@ -128,12 +129,13 @@ journal:
 # How nodes tell each other their addresses, and notice which nodes are down. This is called gossip.
 # It never changes which acceptors vote.
 gossip:
-  interval_ms: 200              # time between two gossip messages of a node
+  interval_ms: 200              # time between two rounds of gossip
   suspect_ms: 1000              # time without news after which a node is suspected to be down
   dead_ms: 3000                 # time without news after which a node counts as down
   forget_ms: 3600000            # time after which a node that is down is forgotten, unless this
                                 # file lists it
-  fanout: 3                     # how many nodes get each gossip message
+  fanout: 3                     # how many nodes a node asks in a round; while all is well, the
+                                # nodes of one process share this work
 
 # Limits for requests, connections and memory.
 limits:

@@ -148,7 +148,8 @@ section! {
         /// Maximum number of slots in flight. Meanwhile, new writes wait for the next batch.
         window_slots: u64 = 8, [1..=10_000], now;
         /// Additional milliseconds before the acceptors beyond a quorum get a proposal, together
-        /// with others. At most a heartbeat interval. 0 sends it to all at once.
+        /// with others; four times as many if it is chosen. At most a heartbeat interval. 0 sends
+        /// it to all at once.
         spare_delay_ms: u64 = 5, [0..=1_000], now;
         /// Bytes that must be queued before another slot opens while one is in flight. Twice as
         /// many while two are, and so on. 1 opens it at once.

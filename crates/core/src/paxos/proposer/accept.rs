@@ -10,7 +10,7 @@ use crate::types::{
 
 use super::change::Change;
 use super::queue::{Owner, Source, by_source};
-use super::spares::Spares;
+use super::spares::{CHOSEN_DELAYS, Delays, Spares};
 use super::{Current, Effect, Event, Phase, Proposer, StepDown};
 use crate::paxos::codec::command::{BatchBuilder, is_for_keys};
 use crate::paxos::message::{
@@ -105,10 +105,14 @@ impl Leading {
         }
     }
 
-    pub(super) fn deadline(&self, spare_delay: Duration) -> Instant {
+    pub(super) fn deadline(&self, delays: Delays) -> Instant {
         let change = self.change.as_ref().map(|change| change.deadline());
-        let dues = [self.draining_until, self.spares.due_at(spare_delay), change];
+        let dues = [self.draining_until, self.spares_due_at(delays), change];
         dues.into_iter().flatten().fold(self.heartbeat_at, Instant::min)
+    }
+
+    fn spares_due_at(&self, delays: Delays) -> Option<Instant> {
+        self.spares.due_at(delays, |first| Some(self.in_flight.range(first..).next()?.1.sent_at))
     }
 
     /// Sends the next heartbeat no later than `heartbeat_at`. `renew` updates the time of each
@@ -422,7 +426,7 @@ impl Proposer {
     /// are too few for another slot next to those in flight. Each slot costs about the same, and an
     /// acceptor does one sync after the other, so a small slot would only wait there.
     pub(super) fn propose(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let spare_delay = self.spare_delay();
+        let spare_delay = self.spare_delays().open;
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
         let fits = if planted(Bug::OverfillBatch) { usize::MAX } else { self.command_bytes_max };
@@ -466,7 +470,7 @@ impl Proposer {
             }
             if is_thrifty {
                 let accept = proposal.accept(ballot, slot, first_unchosen);
-                leading.spares.owe(accept, proposal.batch.len(), now);
+                leading.spares.owe(slot, accept, proposal.batch.len(), now);
             }
             let counting = self.peers.learners.iter().copied().filter(|&it| proposal.counts(it));
             proposal.tell(counting, ToLearner::Proposed, ballot, slot, out);
@@ -479,13 +483,13 @@ impl Proposer {
     /// Sends the waiting requests to the spares when they are due. Does it at once if an acceptor
     /// of the front cannot vote, or if this leader is about to stop.
     pub(super) fn tell_spares(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let spare_delay = self.spare_delay();
+        let delays = self.spare_delays();
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
         let can_vote = |acceptor: AcceptorId| {
             self.up.contains(&acceptor.node()) && !self.strangers.contains_key(&acceptor)
         };
-        let is_due = leading.spares.due_at(spare_delay).is_some_and(|at| at <= now);
+        let is_due = leading.spares_due_at(delays).is_some_and(|at| at <= now);
         let mut front = leading.acceptors.iter().filter(|&&it| !leading.spares.contains(it));
         if is_due || leading.is_draining() || leading.is_closed() || !front.all(|&it| can_vote(it))
         {
@@ -494,14 +498,15 @@ impl Proposer {
         leading.spares.choose(membership.quorum(), can_vote);
     }
 
-    /// How much later the spares get a request. If the front cannot choose a slot, the slot waits
-    /// this long.
-    pub(super) fn spare_delay(&self) -> Duration {
-        self.config.settings.spare_delay.min(self.config.settings.heartbeat)
+    /// How much later the spares get a request. It is never more than a heartbeat.
+    pub(super) fn spare_delays(&self) -> Delays {
+        let heartbeat = self.config.settings.heartbeat;
+        let open = self.config.settings.spare_delay.min(heartbeat);
+        Delays { open, chosen: heartbeat.min(open * CHOSEN_DELAYS) }
     }
 
     pub(super) fn on_vote(&mut self, now: Instant, vote: Vote, out: &mut Vec<Effect>) {
-        let spare_delay = self.spare_delay();
+        let spare_delay = self.spare_delays().open;
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
         if vote.ballot != leading.ballot {

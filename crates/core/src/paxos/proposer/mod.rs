@@ -396,7 +396,7 @@ impl Proposer {
             Phase::Following { ask_at } => Some(*ask_at),
             Phase::Asking { until, .. } => Some(*until),
             Phase::Preparing(preparing) => Some(preparing.deadline()),
-            Phase::Leading(leading) => Some(leading.deadline(self.spare_delay())),
+            Phase::Leading(leading) => Some(leading.deadline(self.spare_delays())),
             Phase::Left => None,
         }
     }

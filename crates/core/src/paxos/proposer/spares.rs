@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Effect;
 use crate::paxos::message::{Outbound, ToAcceptor};
-use crate::types::{AcceptorId, Instant, Quorum, Tally};
+use crate::types::{AcceptorId, Instant, Quorum, Slot, Tally};
 
 /// When this many requests wait, they are sent to the spares.
 const OWED_SLOTS_MAX: usize = 64;
@@ -18,6 +18,19 @@ const OWED_SLOTS_MAX: usize = 64;
 /// acceptor the same. Larger ones would only make the load on its disk uneven.
 const OWED_BYTES_MAX: usize = 64 << 10;
 
+/// Requests for slots that are chosen already may wait this many times as long. Only a learner that
+/// is cut from the front waits for them. At a few hundred slots a second, the spares would
+/// otherwise get each one by itself.
+pub(super) const CHOSEN_DELAYS: u32 = 4;
+
+/// How long requests may wait for the spares.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Delays {
+    /// While their slot is not chosen. If the front cannot choose it, the slot waits this long.
+    pub(super) open: Duration,
+    pub(super) chosen: Duration,
+}
+
 /// The acceptors that get requests at once, and the requests that wait for the others.
 #[derive(Debug)]
 pub(super) struct Spares {
@@ -25,7 +38,8 @@ pub(super) struct Spares {
     front: BTreeSet<AcceptorId>,
     owed: Vec<ToAcceptor>,
     bytes: usize,
-    /// When the oldest waiting request was proposed.
+    /// The slot of the oldest waiting request, and when it was proposed.
+    first: Slot,
     since: Instant,
     /// Set while the front alone chooses no slot: when the first of these slots was proposed.
     late_since: Option<Instant>,
@@ -43,6 +57,7 @@ impl Spares {
             front: BTreeSet::new(),
             owed: Vec::new(),
             bytes: 0,
+            first: Slot::ZERO,
             since: Instant::default(),
             late_since: None,
         };
@@ -93,20 +108,30 @@ impl Spares {
         !self.front.contains(&acceptor)
     }
 
-    /// Stores `accept` for the spares. It has this many `bytes`.
-    pub(super) fn owe(&mut self, accept: ToAcceptor, bytes: usize, now: Instant) {
+    /// Stores the request `accept` for `slot`. It has this many `bytes`.
+    pub(super) fn owe(&mut self, slot: Slot, accept: ToAcceptor, bytes: usize, now: Instant) {
         if self.owed.is_empty() {
-            self.since = now;
+            (self.first, self.since) = (slot, now);
         }
         self.bytes += bytes;
         self.owed.push(accept);
     }
 
-    /// When to send the waiting requests, if there are any and they may wait for `timeout`.
-    pub(super) fn due_at(&self, timeout: Duration) -> Option<Instant> {
-        let is_much = self.owed.len() >= OWED_SLOTS_MAX || self.bytes >= OWED_BYTES_MAX;
-        let timeout = if is_much { Duration::ZERO } else { timeout };
-        (!self.owed.is_empty()).then(|| self.since + timeout)
+    /// When to send the waiting requests, if there are any. `open_since` tells when the first slot
+    /// from a given one on that is not chosen was proposed.
+    pub(super) fn due_at(
+        &self,
+        delays: Delays,
+        open_since: impl FnOnce(Slot) -> Option<Instant>,
+    ) -> Option<Instant> {
+        if self.owed.is_empty() {
+            return None;
+        }
+        if self.owed.len() >= OWED_SLOTS_MAX || self.bytes >= OWED_BYTES_MAX {
+            return Some(self.since);
+        }
+        let latest = self.since + delays.chosen;
+        Some(open_since(self.first).map_or(latest, |since| latest.min(since + delays.open)))
     }
 
     /// Sends all waiting requests to the spares.

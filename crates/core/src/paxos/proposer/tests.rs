@@ -557,7 +557,7 @@ fn while_a_learner_cannot_be_reached_all_learners_count() {
     assert_eq!(to_learners(&lab.choose(1)), []);
 }
 
-/// How much later the spares get a request, at most.
+/// How much later the spares get the request for a slot that is not chosen.
 const SPARE_DELAY: u64 = 5;
 
 /// A leader with acceptors 4 and 5 in front and 6 as a spare.
@@ -576,14 +576,27 @@ fn thrifty_settings() -> ProposerSettings {
 }
 
 #[test]
-fn a_spare_gets_its_requests_later_even_if_they_are_chosen() {
+fn a_spare_gets_its_requests_when_a_slot_is_not_chosen_in_time() {
     let mut lab = thrifty();
     assert_eq!(accepts(&lab.submit(1, &[write(1, 1, &["a"])])), [(4, 1), (5, 1)]);
     lab.choose(1);
     lab.pass(SPARE_DELAY - 1);
     assert_eq!(accepts(&lab.submit(2, &[write(1, 2, &["a"])])), [(4, 2), (5, 2)]);
+    assert_eq!(accepts(&lab.pass(SPARE_DELAY - 1)), []);
     assert_eq!(accepts(&lab.pass(1)), [(6, 1), (6, 2)]);
     assert_eq!(accepts(&lab.pass(2 * SPARE_DELAY)), []);
+}
+
+#[test]
+fn a_spare_gets_the_slots_that_are_chosen_together_after_four_delays() {
+    let mut lab = thrifty();
+    for number in 1..=4 {
+        lab.submit(number, &[write(1, number, &["a"])]);
+        lab.choose(number);
+        assert_eq!(accepts(&lab.pass(SPARE_DELAY - 1)), []);
+    }
+    assert_eq!(accepts(&lab.pass(3)), []);
+    assert_eq!(accepts(&lab.pass(1)), [(6, 1), (6, 2), (6, 3), (6, 4)]);
 }
 
 #[test]
@@ -635,7 +648,7 @@ fn a_spare_that_is_faster_by_chance_stays_a_spare() {
     let mut lab = thrifty();
     lab.submit(1, &[write(1, 1, &["a"])]);
     lab.choose(1);
-    lab.pass(SPARE_DELAY - 1);
+    lab.pass(4 * SPARE_DELAY - 1);
     lab.submit(2, &[write(1, 2, &["a"])]);
     assert_eq!(accepts(&lab.pass(1)), [(6, 1), (6, 2)]);
     lab.tell(ToProposer::Vote(lab.vote(4, 2)));
