@@ -44,7 +44,7 @@ impl<S: Storage> LogFile<S> {
             return None;
         }
         let segment_bytes = self.journal.segment_bytes();
-        let mut volumes = self.cuts.volumes_to_keep(here, (segment_bytes, &self.gaps), retention);
+        let volumes = self.cuts.volumes_to_keep(here, (segment_bytes, &self.gaps), retention);
         // A crash can leave a cut without its checkpoint. A restart then needs older slots.
         let last = self.held.map_or(self.checkpointed, |held| held.min(self.checkpointed));
         let is_due = |cut: &&Cut| {
@@ -56,6 +56,7 @@ impl<S: Storage> LogFile<S> {
         if cut == old && volumes.len() == self.cuts.start().volumes.len() {
             return None;
         }
+        let mut volumes = volumes.to_vec();
         let (mut parts, mut first) = (VecDeque::new(), old.index.next());
         if !self.cuts.is_empty_before(cut, &self.gaps) {
             // A limit deletes whole volumes. One that keeps getting new values would never go.

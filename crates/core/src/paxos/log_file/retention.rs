@@ -126,9 +126,14 @@ impl Cuts {
         self.start.cut
     }
 
+    /// The newest cut.
+    pub(super) fn last(&self) -> Cut {
+        self.all.last().copied().unwrap_or(self.deleted())
+    }
+
     /// How many segments were begun between the last cut and `here`.
     pub(super) fn segments_since_last(&self, here: Cut) -> u64 {
-        here.segment.saturating_sub(self.all.last().unwrap_or(&self.start.cut).segment)
+        here.segment.saturating_sub(self.last().segment)
     }
 
     pub(super) fn all(&self) -> &[Cut] {
@@ -142,7 +147,7 @@ impl Cuts {
         (segment_bytes, gaps): (u64, &Gaps),
         retention: Retention,
     ) -> bool {
-        let last = self.all.last().copied().unwrap_or(self.deleted());
+        let last = self.last();
         if here.slot <= last.slot {
             return false;
         }
@@ -206,20 +211,19 @@ impl Cuts {
         here: Cut,
         (segment_bytes, gaps): (u64, &Gaps),
         retention: Retention,
-    ) -> Vec<Volume> {
+    ) -> &[Volume] {
         let segments = here.segment.saturating_sub(self.deleted().segment);
         let mut later_bytes = segments.saturating_mul(segment_bytes);
-        let is_kept = |volume: &Volume| {
+        let is_kept = |volume: &&Volume| {
             let values = gaps.values_between(volume.last, here.index);
             let age_ms = here.at_ms.saturating_sub(volume.at_ms);
             let is_exceeded = retention.is_exceeded(values, later_bytes, age_ms);
             later_bytes = later_bytes.saturating_add(volume.bytes);
             !is_exceeded
         };
-        let mut kept: Vec<_> =
-            self.start.volumes.iter().copied().rev().take_while(is_kept).collect();
-        kept.reverse();
-        kept
+        let volumes = &self.start.volumes;
+        let kept = volumes.iter().rev().take_while(is_kept).count();
+        volumes.split_at(volumes.len() - kept).1
     }
 
     /// Whether the slots before `cut` that are not deleted have no value.

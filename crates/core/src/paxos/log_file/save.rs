@@ -105,7 +105,7 @@ impl<S: Storage> LogFile<S> {
         // Old writes of keys force no checkpoint: it could be far larger than they are.
         let is_for_keys = self.advances()
             && cuts.segments_since_last(here) >= self.key_segments
-            && here.slot > cuts.all().last().unwrap_or(&cuts.deleted()).slot
+            && here.slot > cuts.last().slot
             && self.is_worth_moving(here);
         let cut = Some(here).filter(|_| is_for_keys || self.needs_cut(here, keep));
         if let Some(cut) = cut {
@@ -135,7 +135,7 @@ impl<S: Storage> LogFile<S> {
     fn needs_cut(&self, here: Cut, retention: Retention) -> bool {
         let is_empty = !self.advances()
             && self.cuts.segments_since_last(here) >= EMPTY_SEGMENTS
-            && here.slot > self.cuts.all().last().map_or(Slot::ZERO, |last| last.slot)
+            && here.slot > self.cuts.last().slot
             && self.cuts.is_empty_before(here, &self.gaps);
         let extent = (self.journal.segment_bytes(), &self.gaps);
         self.deletes() && (is_empty || self.cuts.is_due(here, extent, retention))
