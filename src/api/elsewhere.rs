@@ -3,8 +3,9 @@
 use hyper::Method;
 
 use super::routes::{role_routes, table};
-use crate::config::{Config, Entrance, NodeConfig};
-use crate::http::{Address, Missed, Problem};
+use crate::config::{Config, NodeConfig};
+use crate::http::{Missed, Problem};
+use crate::survey::Target;
 use crate::types::Role;
 
 /// The error for a request that `me` has no route for. If another node or port serves the path, a
@@ -20,9 +21,8 @@ pub(super) fn problem(
     let problem = missed.into_problem(method, path);
     match server_of(config, me, method, path).filter(|_| is_nowhere_here) {
         Some(node) => {
-            let Entrance { port, prefix } = config.api_entrance(node);
-            let (scheme, address) = (config.scheme(), Address::new(&node.host, port));
-            problem.hint(format!("{} serves it: {scheme}://{address}{prefix}{path}", node.name))
+            let node = Target::listed(config, node);
+            problem.hint(format!("{} serves it: {}{path}", node.name, node.url(&node.api)))
         }
         None => problem,
     }

@@ -58,7 +58,7 @@ impl OtherRoles {
     ) -> Option<Arc<PortService>> {
         let roles = [Role::Learner, Role::Proposer].into_iter();
         let mut ports = roles.filter_map(|it| Some(self.beside(client, it)?.api.service().clone()));
-        ports.find(|port| port.serves_callers(method, path))
+        ports.find(|port| port.is_only_for_nodes(method, path) == Some(false))
     }
 }
 
@@ -113,15 +113,16 @@ impl MachinePort {
                 .member("starting", true)
                 .into_response();
         };
-        let is_for_nodes = || node.api.service().serves_only_nodes(request.method(), uri.path());
+        let is_for_nodes = || node.api.service().is_only_for_nodes(request.method(), uri.path());
         let service = match self.audience {
-            Audience::Callers if is_for_nodes() => &self.client,
+            // The client says that there is nothing at this path.
+            Audience::Callers if is_for_nodes() == Some(true) => {
+                return self.client.clone().call(request).await;
+            }
             Audience::Callers | Audience::Machines => &node.api,
             Audience::Monitoring => &node.monitor,
         };
-        if !Arc::ptr_eq(service, &self.client) {
-            *request.uri_mut() = uri;
-        }
+        *request.uri_mut() = uri;
         service.clone().call(request).instrument(node.span.clone()).await
     }
 }

@@ -262,14 +262,9 @@ impl Service for PortService {
 }
 
 impl PortService {
-    /// Whether it has this route, and others than nodes may call it.
-    pub(super) fn serves_callers(&self, method: &Method, path: &str) -> bool {
-        self.router.find(method, path).is_ok_and(|it| it.endpoint.0 != Needs::Node)
-    }
-
-    /// Whether it has this route for nodes alone.
-    pub(super) fn serves_only_nodes(&self, method: &Method, path: &str) -> bool {
-        self.router.find(method, path).is_ok_and(|it| it.endpoint.0 == Needs::Node)
+    /// Whether only nodes may call this route. `None` if it has no such route.
+    pub(super) fn is_only_for_nodes(&self, method: &Method, path: &str) -> Option<bool> {
+        Some(self.router.find(method, path).ok()?.endpoint.0 == Needs::Node)
     }
 
     /// Answers a request that arrived at another port. It checks the caller as for its own.

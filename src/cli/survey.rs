@@ -4,8 +4,8 @@ use super::endpoint::{Answers, Endpoint, Nodes, Source, host_of};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::machines;
 use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
-use crate::config::{Config, Entrance, Env, NodeConfig, variable};
-use crate::http::{Address, HttpClient};
+use crate::config::{Config, Env, NodeConfig, variable};
+use crate::http::HttpClient;
 use crate::node::clock::rfc3339;
 use crate::survey::capacity::size;
 use crate::survey::cluster::{Node, Severity, Votes};
@@ -137,11 +137,9 @@ async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluste
     for node in &mut cluster.nodes {
         // The nodes may use addresses that do not work from here.
         if let Some(known) = config.nodes.iter().find(|known| known.id.get() == node.id) {
-            let url = |Entrance { port, prefix }| {
-                format!("{}://{}{prefix}", config.scheme(), Address::new(&known.host, port))
-            };
-            node.api = url(config.api_entrance(known));
-            node.monitor = Some(url(config.monitor_entrance(known)));
+            let known = Target::listed(config, known);
+            node.api = known.url(&known.api);
+            node.monitor = known.monitor.as_ref().map(|monitor| known.url(monitor));
         }
     }
     Ok(Some(cluster))

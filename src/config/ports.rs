@@ -112,15 +112,19 @@ impl Config {
     /// Where callers reach the API of `node`.
     #[must_use]
     pub fn api_entrance(&self, node: &NodeConfig) -> Entrance {
-        let shared = |machine: &MachineConfig| Entrance::shared(machine.caller_port(), node.role);
-        self.sharing_machine(&node.name).map_or(Entrance::own(node.api_port), shared)
+        self.entrance(node, node.api_port)
     }
 
     /// Where callers ask `node` for its state. A machine's monitor port may be closed to them.
     #[must_use]
     pub fn state_entrance(&self, node: &NodeConfig) -> Entrance {
+        self.entrance(node, node.monitor_port)
+    }
+
+    /// The callers' port of the machine of `node` if it shares that, otherwise `own_port`.
+    fn entrance(&self, node: &NodeConfig, own_port: u16) -> Entrance {
         let shared = |machine: &MachineConfig| Entrance::shared(machine.caller_port(), node.role);
-        self.sharing_machine(&node.name).map_or(Entrance::own(node.monitor_port), shared)
+        self.sharing_machine(&node.name).map_or(Entrance::own(own_port), shared)
     }
 
     /// Where monitoring reaches `node`.

@@ -360,7 +360,7 @@ impl Seen {
     pub(super) fn node(&self) -> Node {
         let target = &self.target;
         let state = self.state();
-        let url = |address: &Address| format!("{}://{address}{}", target.scheme, target.prefix);
+        let url = |address: &Address| target.url(address);
         Node {
             name: target.name.clone(),
             id: target.id.get(),

@@ -128,8 +128,13 @@ impl Target {
         format!("{}{path}", self.prefix)
     }
 
+    /// Its URL at `address`, which is one of its own.
+    pub(crate) fn url(&self, address: &Address) -> String {
+        format!("{}://{address}{}", self.scheme, self.prefix)
+    }
+
     /// A node of `config`, as callers reach it.
-    fn listed(config: &Config, node: &NodeConfig) -> Self {
+    pub(crate) fn listed(config: &Config, node: &NodeConfig) -> Self {
         let (api, at) = (config.api_entrance(node), |entrance: Entrance| {
             Address::new(&node.host, entrance.port)
         });

@@ -9,7 +9,7 @@ use std::process::Command;
 use paxosd::config::{Config, Env, NodeConfig};
 use paxosd::types::Role;
 use serde_json::{Value, json};
-use testkit::documents::path;
+use testkit::documents::{path, read};
 use testkit::queries::{alerts, panels};
 
 use super::configuration;
@@ -333,6 +333,21 @@ fn test_rules(tests: &[Value]) {
     let rules = path("k8s/monitoring/alerts.yaml");
     let file = json!({"rule_files": [rules], "evaluation_interval": "1m", "tests": tests});
     promtool(["test", "rules"], &[("tests.yaml", file)]);
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn prometheus_accepts_the_configuration_that_the_manual_shows() {
+    let page = read("docs/operate/monitoring.md");
+    let block = page.split("```yaml\n").nth(1).and_then(|it| it.split("```").next()).unwrap();
+    let rules = serde_yaml::from_str(&read("k8s/monitoring/alerts.yaml")).unwrap();
+    let files = [
+        ("prometheus.yml", serde_yaml::from_str(&block.replace("/etc/prometheus/", "")).unwrap()),
+        ("paxosd-alerts.yaml", rules),
+        ("paxosd-ca.crt", Value::Null),
+        ("paxosd-token", Value::Null),
+    ];
+    promtool(["check", "config"], &files);
 }
 
 #[test]

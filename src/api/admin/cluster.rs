@@ -194,6 +194,22 @@ pub(in crate::api) fn cluster_events(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Env;
+
+    #[test]
+    fn a_node_that_the_file_lacks_is_shown_at_the_ports_of_its_machine() {
+        let shown = |ports: &str| {
+            let text = format!("machines: [{{name: a, host: ha, number: 1, {ports}}}]");
+            let config = Config::parse(String::new(), text, &Env::new()).unwrap();
+            let me = config.named("client1").unwrap();
+            let acceptor = config.named("acceptor1").unwrap().clone();
+            let joined = Target::of(&NodeConfig { host: "new".to_owned(), ..acceptor }, "http");
+            let Target { api, ask_at, prefix, .. } = on_its_machine(joined, &config, me);
+            format!("{api}{prefix} asked at {ask_at}")
+        };
+        assert_eq!(shown("port: 2379, peer_port: 2380"), "new:2379/acceptor asked at new:2380");
+        assert_eq!(shown("api_ports: [3001, 4001, 5001, 6001]"), "new:4001 asked at new:8002");
+    }
 
     #[test]
     fn restarts_are_counted_for_ten_minutes() {

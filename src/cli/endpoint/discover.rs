@@ -21,7 +21,7 @@ use crate::cli::ask::http_client;
 use crate::cli::exit::{Exit, Failure};
 use crate::config::Env;
 use crate::http::{Address, ClientError, ClusterId, HttpClient, Reply};
-use crate::survey::{Cluster, cluster};
+use crate::survey::Cluster;
 use crate::types::{EpochDigest, NodeId, Role};
 
 /// How long a name may take to resolve, and a node to answer a simple question.
@@ -56,11 +56,11 @@ async fn from_report(client: &HttpClient, url: &Endpoint, report: Cluster) -> Op
         Some((node, NodeId::new(node.id.into()).ok()?, node.api.parse::<Endpoint>().ok()?))
     });
     let listed: Vec<_> = listed.collect();
+    let asked = listed.iter().find(|(node, ..)| report.asked.as_ref() == Some(&node.name));
+    let asked = asked.map(|(.., api)| api);
     let mut routes = JoinSet::new();
     for (node, id, api) in &listed {
         let same_port = listed.iter().filter(|(.., it)| it.address.port == api.address.port);
-        let is_asked = |it: &&(&cluster::Node, _, _)| report.asked.as_ref() == Some(&it.0.name);
-        let asked = listed.iter().find(is_asked).map(|(.., asked): &(_, _, Endpoint)| asked);
         let route = Route {
             listed: api.clone(),
             url: url.clone(),

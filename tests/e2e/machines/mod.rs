@@ -1,5 +1,6 @@
 //! Clusters that `paxosd init` has prepared. Each machine has a loopback address of its own.
 
+mod busy;
 mod moving;
 mod site;
 
@@ -7,7 +8,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use rcgen::{CertificateParams, Issuer, KeyPair};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::fs::{CWD, Mode, mkfifoat};
+use rustix::process::Signal;
 
 use self::site::{Site, text};
 
@@ -69,9 +71,25 @@ fn the_port_of_the_client_serves_the_other_roles_with_their_rights() {
     assert_eq!(site.ok("health --name machine1"), "healthy\n");
     assert!(site.ok("logs --limit 1000").contains("acceptor1"));
     assert!(text(&site.run("run --name learner1")).contains("write --name machine1"));
-    let machine = site.running.get_mut("machine1").unwrap();
-    kill_process(Pid::from_child(machine), Signal::TERM).unwrap();
-    assert!(machine.wait().unwrap().success());
+    site.signal("machine1", Signal::TERM);
+    assert!(site.running.get_mut("machine1").unwrap().wait().unwrap().success());
+}
+
+#[test]
+fn the_client_answers_for_a_node_that_still_reads_its_directory() {
+    let mut site = Site::new();
+    site.ok("init 127.0.0.11");
+    site.start(&["machine1"]);
+    site.wait_for("why", "All is well.");
+    site.kill("machine1");
+    // Nobody writes to this pipe, so the learner never gets past it.
+    let identity = site.path("machine1/data/learner1/identity.json");
+    fs::remove_file(&identity).unwrap();
+    mkfifoat(CWD, &identity, Mode::RUSR | Mode::WUSR).unwrap();
+    site.start(&["machine1"]);
+    site.wait_for("get client1 /learner/health", "still reads its directory");
+    let is_silent = |row: &str| row.starts_with("learner1 ") && row.contains(" no answer ");
+    site.wait_until("status --nodes", |status| status.lines().any(is_silent));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Output};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use testkit::ports::Ports;
 
@@ -74,15 +75,25 @@ impl Site {
         process.wait().unwrap();
     }
 
-    /// Runs a command as the administrator, after the commands of the shell in `before`.
-    pub(super) fn run_after(&self, before: &str, line: &str) -> Output {
+    pub(super) fn signal(&self, machine: &str, signal: Signal) {
+        kill_process(Pid::from_child(&self.running[machine]), signal).unwrap();
+    }
+
+    /// A command of the administrator, after the commands of the shell in `before`.
+    pub(super) fn command(&self, before: &str, line: &str) -> Command {
         let env = "paxosd-cluster/admin/env";
         let script = format!(
-            "[ ! -e {env} ] || . {env}; export PAXOSD_CONFIG=cluster.yaml; {before}; \"$0\" {line}"
+            "[ ! -e {env} ] || . {env}; export PAXOSD_CONFIG=cluster.yaml; {before}; \
+             exec \"$0\" {line}"
         );
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", &script, env!("CARGO_BIN_EXE_paxosd")]).env_clear();
-        shell.current_dir(self.dir.path()).output().unwrap()
+        shell.current_dir(self.dir.path());
+        shell
+    }
+
+    pub(super) fn run_after(&self, before: &str, line: &str) -> Output {
+        self.command(before, line).output().unwrap()
     }
 
     pub(super) fn run(&self, line: &str) -> Output {
@@ -124,7 +135,7 @@ impl Site {
     /// The last lines that each machine has logged.
     fn logs(&self) -> String {
         let tail = |name: &String| {
-            let log = fs::read_to_string(self.path(&format!("{name}.log"))).unwrap();
+            let log = fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             format!("{name}:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
         };
