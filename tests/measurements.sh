@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs each measuring command of docs/reference/benchmarks.md as briefly as it can, to see that it
 # still works.
-# The figures mean nothing. Needs root and etcd; it runs on a loopback network of its own.
+# The figures mean nothing. Needs root, etcd and micromamba. It has a network of its own.
 #
 #   tests/measurements.sh     PAXOSD_BIN: the paxosd to test; default the release build
 set -euo pipefail
@@ -12,6 +12,8 @@ export PAXOSD_BIN=${PAXOSD_BIN:-$PWD/target/release/paxosd} PYTHONDONTWRITEBYTEC
 if [[ ${1:-} != inside ]]; then
     # Together with a test, it shares all dependencies with `cargo test --workspace`.
     cargo build --locked --workspace --bin compare --test tidy
+    KUBE_APISERVER=$(tests/kubernetes/tools.sh)/bin/kube-apiserver
+    export KUBE_APISERVER
     exec unshare --net tests/measurements.sh inside
 fi
 ip link set lo up
@@ -26,6 +28,7 @@ compare --only paxosd --keys "${briefly[@]}"
 compare --keys --cells targets --rounds 1 --seconds 1 --etcd "$(command -v etcd)"
 compare --only paxosd --store 5000 --page-keys 1000
 compare --only paxosd --overwritten 1000 --megabytes-per-second 5 --periods 2 --period-seconds 1
+compare --only paxosd --kubernetes "$KUBE_APISERVER" --rounds 1 --seconds 1
 compare --only paxosd --failover 1
 compare --only paxosd --members 1
 compare --grown 3000000 --seconds 1
