@@ -46,6 +46,9 @@ enum Load {
 const LOADS: [Load; 6] =
     [Load::Restart, Load::Event, Load::List, Load::Get, Load::Update, Load::Create];
 
+/// The API server restarts so often in a round. Its own work takes a very different time each time.
+const RESTARTS: u64 = 7;
+
 /// One load on one store in one round.
 #[derive(Debug, Clone, Serialize)]
 struct Sample {
@@ -125,10 +128,9 @@ async fn measure_one(
     loads::fill(&server.client().await?).await?;
     for load in LOADS {
         let (operations, p50_us, cpu, failed) = if load == Load::Restart {
-            server.kill().await?;
-            let (since, before) = (Instant::now(), cpu()?);
-            server.start_again().await?;
-            (1, micros(since.elapsed()), cpu()?.saturating_sub(before), BTreeMap::new())
+            let before = cpu()?;
+            let p50_us = restart(&mut server).await?;
+            (RESTARTS, p50_us, cpu()?.saturating_sub(before), BTreeMap::new())
         } else {
             let client = server.client().await?;
             let Borne { seen, cpu, .. } = loads::run(load, &client, &next, counted, cpu).await?;
@@ -140,4 +142,17 @@ async fn measure_one(
         measured.samples.push(sample);
     }
     server.kill().await
+}
+
+/// The median time from a start of the API server until it is ready, in microseconds.
+async fn restart(server: &mut ApiServer) -> Result<u64> {
+    let mut times = Vec::new();
+    for _ in 0..RESTARTS {
+        server.kill().await?;
+        let since = Instant::now();
+        server.start_again().await?;
+        times.push(micros(since.elapsed()));
+    }
+    times.sort_unstable();
+    times.get(times.len() / 2).copied().context("there is a restart")
 }

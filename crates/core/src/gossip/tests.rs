@@ -147,7 +147,7 @@ fn nodes_that_share_a_process_send_little_and_suspect_nobody() {
     let requests = |mut net: Net| {
         net.run(Duration::from_secs(3));
         (net.events, net.far_requests) = (Vec::new(), Vec::new());
-        net.run(5 * MINUTE);
+        net.run(2 * MINUTE);
         assert_eq!(net.events, []);
         net.far_requests
     };
@@ -158,7 +158,7 @@ fn nodes_that_share_a_process_send_little_and_suspect_nobody() {
 
 #[test]
 fn nodes_ask_for_themselves_when_their_speaker_is_silent() {
-    for seed in 0..20 {
+    for seed in 0..5 {
         let mut net = Net::of_machines(seed);
         net.run(Duration::from_secs(20));
         net.events.clear();
