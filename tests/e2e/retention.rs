@@ -48,8 +48,10 @@ fn old_values_are_deleted_and_a_new_learner_takes_a_snapshot() {
         let newest = cluster.number("learner1", "delivered_index").unwrap();
         (newest - oldest(&cluster, "learner1") < 4 * KEPT).then_some(())
     });
-    let after = files(&cluster, "learner1");
-    assert!(after <= before + 3, "{before} files, then {after}");
+    // The files go a little after their values.
+    cluster.poll("the number of files does not grow", || {
+        (files(&cluster, "learner1") <= before + 3).then_some(())
+    });
 
     // Who reads below the oldest index is told where to begin. More may be deleted until then.
     for path in ["/read?from=1&limit=5", "/read?from=1"] {
