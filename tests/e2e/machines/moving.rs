@@ -121,7 +121,12 @@ fn write_while(writing: Arc<()>, dir: PathBuf) -> thread::JoinHandle<usize> {
             let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
             command.args(["keys", "put", &format!("load/{number}"), "x", "--timeout-ms", "10000"]);
             command.env_clear().env("PAXOSD_CONFIG", "cluster.yaml").current_dir(&dir);
-            let output = command.output().unwrap();
+            let mut output = command.output().unwrap();
+            // A node that stops may close a connection just when a request is on its way.
+            if String::from_utf8_lossy(&output.stderr).contains("connection closed before message")
+            {
+                output = command.output().unwrap();
+            }
             assert!(output.status.success(), "{output:?}");
         };
         (0..100_000).take_while(|_| Arc::strong_count(&writing) > 1).map(put).count()
