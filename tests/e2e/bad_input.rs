@@ -78,6 +78,9 @@ fn a_flipped_bit_in_the_middle_is_refused_with_its_place_and_that_acceptor_does_
     let mut cluster = Cluster::start();
     send_ten(&cluster, "before");
     cluster.wait_for_spares();
+    // A spare may have all ten in one batch, and damage in the last batch is a torn tail.
+    send_ten(&cluster, "later");
+    cluster.wait_for_spares();
     assert!(cluster.terminate("acceptor1").success());
     // A byte of the first value: what pads a batch to its end is nobody's.
     let first = |used: &[u8]| used.windows(6).position(|bytes| bytes == b"before").unwrap();
@@ -103,7 +106,7 @@ fn a_flipped_bit_in_the_middle_is_refused_with_its_place_and_that_acceptor_does_
         let state = cluster.view_logs(&leader)?;
         (state["missing_acceptors"] == json!(["acceptor1"])).then_some(())
     });
-    assert_eq!(cluster.agreed_values(&["learner1", "learner2"]).len(), 20);
+    assert_eq!(cluster.agreed_values(&["learner1", "learner2"]).len(), 30);
     // With a second one gone there is no quorum, because this one's vote does not count.
     cluster.kill9("acceptor2");
     let refused =

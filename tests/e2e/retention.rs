@@ -10,6 +10,9 @@ use crate::Cluster;
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 const KEPT: u64 = 300;
 
+/// Enough files for four times [`KEPT`], and a spare one. All values would need 15 or more.
+const FILES_MAX: usize = 8;
+
 /// The files of a learner's log.
 fn files(cluster: &Cluster, learner: &str) -> usize {
     fs::read_dir(cluster.data_dir().join(learner).join("segments")).unwrap().count()
@@ -22,6 +25,18 @@ fn write(cluster: &Cluster, count: usize) {
         let answer = cluster.client(1).post("/send", &json!({ "values": vec![&filler; 100] }));
         assert_eq!(answer.unwrap().status, 200);
     }
+}
+
+/// Writes more values until `holds`. Waiting is not enough: a learner deletes only up to a
+/// checkpoint, a burst leaves few of those, and the files go with the next write.
+fn write_until(cluster: &Cluster, what: &str, holds: impl Fn() -> bool) {
+    cluster.poll(what, || {
+        if holds() {
+            return Some(());
+        }
+        write(cluster, 100);
+        None
+    });
 }
 
 fn oldest(cluster: &Cluster, learner: &str) -> u64 {
@@ -40,17 +55,12 @@ fn old_values_are_deleted_and_a_new_learner_takes_a_snapshot() {
     write(&cluster, 1500);
     for learner in LEARNERS {
         let what = format!("{learner} has deleted most values");
-        cluster.poll(&what, || (oldest(&cluster, learner) > 500).then_some(()));
+        write_until(&cluster, &what, || oldest(&cluster, learner) > 500);
     }
-    let before = files(&cluster, "learner1");
     write(&cluster, 1500);
-    cluster.poll("what is kept does not grow", || {
+    write_until(&cluster, "what is kept does not grow", || {
         let newest = cluster.number("learner1", "delivered_index").unwrap();
-        (newest - oldest(&cluster, "learner1") < 4 * KEPT).then_some(())
-    });
-    // The files go a little after their values.
-    cluster.poll("the number of files does not grow", || {
-        (files(&cluster, "learner1") <= before + 3).then_some(())
+        newest - oldest(&cluster, "learner1") < 4 * KEPT && files(&cluster, "learner1") <= FILES_MAX
     });
 
     // Who reads below the oldest index is told where to begin. More may be deleted until then.
