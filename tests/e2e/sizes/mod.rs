@@ -214,13 +214,19 @@ fn try_sizes(test: &str, layout: Layout, limits: fn(&mut Config)) {
 }
 
 /// Lets an acceptor vote for the longest value that `/accept` takes, and offers it a longer one.
+///
+/// It keeps the rules of Paxos: the slot is free, and a quorum has promised. Otherwise the next
+/// leader could put this value in the place of a chosen one.
 fn vote_by_hand(cluster: &Cluster) {
+    cluster.wait_for_spares();
     let limits = &cluster.config.limits;
     let ballot = format!(r#""proposer_id":1,"proposal_number":{}"#, high_proposal_number());
     let accept = |bytes| format!(r#"{{{ballot},"value":{}}}"#, routes::value_of(bytes));
     let longest = limits.value_bytes.min(limits.request_bytes.saturating_sub(accept(0).len()));
     let send = |path, body| Request::post("acceptor1", path, body).send(cluster);
     let prepared = send("/prepare", format!("{{{ballot}}}"));
+    let second = Request::post("acceptor2", "/prepare", format!(r#"{{{ballot},"limit":1}}"#));
+    assert_eq!(second.send(cluster), prepared);
     assert_eq!(send("/accept", accept(longest + 1)), Verdict::Refused);
     assert_eq!(send("/accept", accept(longest)), prepared);
 }
