@@ -55,7 +55,7 @@ WORKDIR /build
 COPY --from=context /dependencies/ ./
 # By a profile, the dependencies too are built anew each time.
 RUN if [ -e Cargo.toml ] && [ "$OPTIMIZE" = no ]; then \
-        cargo build --release --locked --bin paxosd; \
+        cargo build --profile dist --locked --bin paxosd; \
     fi
 COPY --from=context /sources/ ./
 # The files carry the time of their last change, which may lie before the build above: without a
@@ -66,8 +66,8 @@ RUN set -eu; \
         find src crates/core/src config -type f -exec touch {} +; \
         mkdir dist; \
         if [ "$OPTIMIZE" = no ]; then \
-            cargo build --release --locked --bin paxosd; \
-            cp target/release/paxosd dist/; \
+            cargo build --profile dist --locked --bin paxosd; \
+            cp target/dist/paxosd dist/; \
         else \
             rustup component add llvm-tools; \
             scripts/optimize.sh; \
@@ -81,7 +81,7 @@ RUN set -eu; \
 FROM ${RUNTIME_IMAGE}
 LABEL org.opencontainers.image.title="paxosd" \
     org.opencontainers.image.description="A Multi-Paxos consensus service: one daemon, four roles, plain HTTP" \
-    org.opencontainers.image.version="0.1.0" \
+    org.opencontainers.image.version="0.2.0" \
     org.opencontainers.image.licenses="MIT"
 ENV PAXOSD_CONFIG=/etc/paxosd/cluster.yaml \
     PAXOSD__DATA_DIR=/var/lib/paxosd

@@ -150,6 +150,8 @@ limits:
   frame_bytes_max: 16777216     # (restart) maximum size of a message between nodes; it must have
                                 # room for the largest request
   peer_queue_frames: 16384      # (restart) messages that can wait for one node; more are dropped
+  # threads: 4                  # (restart) threads of a process, besides those for disks. By
+                                # default, one for every two processors, and at most eight
 
 api:
   protocol_calls: false         # allow /prepare, /accept and /learn. They are for experiments, and

@@ -282,12 +282,12 @@ class Watcher:
 def start_store(data: Path, stack: ExitStack) -> dict[int, Process]:
     """Starts the machines, each at a loopback address of its own."""
     paxosd = os.environ.get("PAXOSD_BIN", str(ROOT / "target/release/paxosd"))
-    text = (ROOT / "config/three.yaml").read_text() + SMALL_SEGMENTS
+    listed = [{"name": f"machine{it}", "host": f"127.0.0.{it}", "number": it} for it in MACHINES]
     config = data / "store.yaml"
-    config.write_text(text.replace("host: machine", "host: 127.0.0.").replace("./data", str(data)))
+    config.write_text(f"data_dir: {data}\nmachines: {json.dumps(listed)}\n{SMALL_SEGMENTS}")
     machines = {}
     for number in MACHINES:
-        arguments = [paxosd, "run", "--config", str(config), "--host", f"127.0.0.{number}"]
+        arguments = [paxosd, "run", "--config", str(config), "--name", f"machine{number}"]
         machines[number] = Process(arguments, data / f"machine{number}.log")
         stack.callback(machines[number].kill)
     patiently("the start of the store", leader, [])
@@ -316,7 +316,7 @@ def start_api_servers(data: Path, stack: ExitStack) -> list[Process]:
     subprocess.run([*make, "-keyout", key, "-out", certificate], check=True, capture_output=True)
     (data / "tokens.csv").write_text(f"{secrets.token_hex()},admin,admin,system:masters\n")
     options = {
-        "etcd-servers": ",".join(f"http://127.0.0.{it}:{6000 + it}" for it in MACHINES),
+        "etcd-servers": ",".join(f"http://127.0.0.{it}:6001" for it in MACHINES),
         # With the usual five minutes, a run would see too few cycles to tell what is flat.
         "etcd-compaction-interval": "1m",
         "bind-address": "127.0.0.1",

@@ -488,7 +488,7 @@ after a change: it updates the nodes that are ready last, one by one.
 
 Examples:
   ./deploy-paxos-k8s.sh
-  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.1.0 \
+  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.2.0 \
       --overlay production
 
 Needs docker and kubectl, and minikube unless --registry is given.' \
@@ -512,7 +512,7 @@ novo após uma mudança: os nós prontos são atualizados por último, um a um.
 
 Exemplos:
   ./deploy-paxos-k8s.sh
-  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.1.0 \
+  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.2.0 \
       --overlay production
 
 Precisa de docker e kubectl, e de minikube se não houver --registry.'

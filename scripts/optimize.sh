@@ -17,7 +17,7 @@ Usage: scripts/optimize.sh
 Builds target/optimized/release/paxosd, optimised by a profile of paxosd at work.
 
 Needs Linux, Rust with its component llvm-tools, and a C compiler. Two clusters run for a while, on
-ports 23001 to 26003 and 2901 to 29012 of the loopback.
+ports 23001 to 27001 and 2901 to 29010 of the loopback.
 
 Environment:
   OPTIMIZE_SECONDS   how long each load lasts; default 3
@@ -52,10 +52,10 @@ profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 [[ -x $profdata ]] || fail "$profdata is missing; rustup component add llvm-tools"
 
 work=$(mktemp -d)
-dev=
+servers=()
 clean_up() {
     # The nodes end together with the `paxosd dev` that started them.
-    [[ -z $dev ]] || kill "$dev" 2>/dev/null || true
+    ((${#servers[@]} == 0)) || kill "${servers[@]}" 2>/dev/null || true
     rm -rf -- "$work"
 }
 trap clean_up EXIT
@@ -64,7 +64,8 @@ trap clean_up EXIT
 build() {
     if [[ -z ${OPTIMIZE_TRIAL:-} ]]; then
         RUSTFLAGS="${RUSTFLAGS:-} ${*:2}" CARGO_TARGET_DIR=$target/$1 \
-            cargo build --release --locked --bin paxosd
+            cargo build --profile dist --locked --bin paxosd
+        install -D -t "$target/$1/release" "$target/$1/dist/paxosd"
     else
         # Only main.rs gets the flags, so nothing else is built again.
         cargo rustc --locked --bin paxosd -- "${@:2}"
@@ -78,17 +79,37 @@ rm -rf -- "$counts"
 build counting "-Cprofile-generate=$counts"
 counting=$target/counting/release/paxosd
 
-export PAXOSD_ENDPOINTS=http://127.0.0.1:26001,http://127.0.0.1:26002
+config=$work/cluster.yaml
 
-# start FILE: starts that cluster on ports of its own, so it can run beside another one.
-start() {
-    local config=$work/cluster.yaml tries=30
+# Both clusters have ports of their own, so they can run beside another one.
+start_nodes() {
+    export PAXOSD_ENDPOINTS=http://127.0.0.1:26001,http://127.0.0.1:26002
     sed -E 's/id: *([0-9]+),(.*)api_port: ([0-9]+), monitor_port: [0-9]+/id: \1,\2api_port: 2\3, monitor_port: 290\1/' \
-        "$1" >"$config"
-    "$counting" dev --config "$config" --data "$work/data" >"$work/log" 2>&1 &
-    dev=$!
+        config/cluster.yaml >"$config"
+    "$counting" dev --config "$config" --data "$work/data" >>"$work/log" 2>&1 &
+    servers+=("$!")
+}
+
+# Machine N has N threads, so the profile knows both kinds of runtime.
+start_machines() {
+    local number
+    export PAXOSD_ENDPOINTS=http://127.0.0.1:26001,http://127.0.0.2:26001
+    printf 'machines:\n' >"$config"
+    printf '  - {name: machine%s, host: 127.0.0.%s, number: %s, port: 26001, peer_port: 27001}\n' \
+        1 1 1 2 2 2 3 3 3 >>"$config"
+    for number in 1 2 3; do
+        PAXOSD__DATA_DIR=$work/data PAXOSD__LIMITS__THREADS=$number \
+            "$counting" run --config "$config" --name "machine$number" >>"$work/log" 2>&1 &
+        servers+=("$!")
+    done
+}
+
+# start nodes|machines: starts that cluster, and waits until it serves.
+start() {
+    local tries=30
+    if [[ $1 == nodes ]]; then start_nodes; else start_machines; fi
     until "$counting" keys put first value >"$work/first" 2>&1; do
-        kill -0 "$dev" 2>/dev/null || fail "the nodes ended: $(tail -n 5 -- "$work/log")"
+        kill -0 "${servers[@]}" 2>/dev/null || fail "the nodes ended: $(tail -n 5 -- "$work/log")"
         ((tries-- > 0)) || fail "the nodes do not serve: $(<"$work/first")"
         sleep 1
     done
@@ -96,9 +117,12 @@ start() {
 
 # The nodes must stop cleanly: only then do they write their counters.
 stop() {
-    "$counting" dev stop --data "$work/data" >/dev/null || fail "the nodes do not stop"
-    wait "$dev" || fail "paxosd dev failed: $(tail -n 5 -- "$work/log")"
-    dev=
+    local server
+    kill "${servers[@]}"
+    for server in "${servers[@]}"; do
+        wait "$server" || fail "the nodes failed: $(tail -n 5 -- "$work/log")"
+    done
+    servers=()
 }
 
 # load WORK OPTION...: runs one kind of load.
@@ -160,7 +184,7 @@ use_as_kubernetes() {
 }
 
 # The compiler makes code small and slow if no load has run it.
-for cluster in config/{cluster,three}.yaml; do
+for cluster in nodes machines; do
     start "$cluster"
     for api in list etcd-json etcd-grpc; do
         load write --clients 64 --api "$api"

@@ -115,8 +115,8 @@ archive() {
     command -v musl-gcc >/dev/null || fail "musl-gcc is missing; Debian has it in musl-tools"
     rustup target add "$architecture-unknown-linux-musl" ||
         fail "Rust cannot build static programs here: its target for musl is missing"
-    cargo build --release --locked --bin paxosd --target "$architecture-unknown-linux-musl"
-    local program=$target/$architecture-unknown-linux-musl/release/paxosd
+    cargo build --profile dist --locked --bin paxosd --target "$architecture-unknown-linux-musl"
+    local program=$target/$architecture-unknown-linux-musl/dist/paxosd
     texts "$program"
 
     mkdir "$work/$name"

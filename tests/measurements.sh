@@ -23,6 +23,7 @@ briefly=(--rounds 1 --seconds 1 --cells write-64)
 
 set -x
 compare --only paxosd,etcd "${briefly[@]}"
+compare --only paxosd --ten "${briefly[@]}"
 compare --only paxosd --three "${briefly[@]}"
 compare --only paxosd --keys "${briefly[@]}"
 compare --keys --cells targets --rounds 1 --seconds 1 --etcd "$(command -v etcd)"
@@ -30,6 +31,7 @@ compare --only paxosd --store 5000 --page-keys 1000
 compare --only paxosd --overwritten 1000 --megabytes-per-second 5 --periods 2 --period-seconds 1
 compare --only paxosd --kubernetes "$KUBE_APISERVER" --rounds 1 --seconds 1
 compare --only paxosd --failover 1
+compare --only paxosd --failover 1 --three
 compare --only paxosd --members 1
 compare --grown 3000000 --seconds 1
 scripts/join.sh 1000000

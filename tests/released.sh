@@ -1,30 +1,38 @@
 #!/usr/bin/env bash
-# Builds each released program from the git history into target/released/COMMIT/paxosd, for the tests
-# of upgrades. It builds each one only once.
+# Builds released programs from the git history, for the tests of upgrades. It keeps them in the
+# user's cache, so each is built once for all clones, and links them to target/released/COMMIT/paxosd.
+#
+#   tests/released.sh [COMMIT...]      without a commit, all releases
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/paxosd/released
 source=$(mktemp -d)
 # They share the dependencies of today's program, but must not replace the program.
 export CARGO_BUILD_BUILD_DIR=${CARGO_TARGET_DIR:-$PWD/target} CARGO_TARGET_DIR=$source/target
-units=16
 trap 'rm -rf "$source"' EXIT
 
-for released in 6700370 d7d1685; do
-    units=$((units + 1))
-    program=target/released/$released/paxosd
-    [ ! -x "$program" ] || continue
-    if ! git cat-file -e "$released^{commit}" 2>/dev/null; then
-        printf 'tests/released.sh: commit %s is missing; git fetch --unshallow brings it\n' \
-            "$released" >&2
+# build COMMIT: puts its program into the cache.
+build() {
+    if ! git cat-file -e "$1^{commit}" 2>/dev/null; then
+        printf 'tests/released.sh: commit %s is missing; git fetch --unshallow brings it\n' "$1" >&2
         exit 1
     fi
-    git archive --prefix="$released/" "$released" | tar -x -C "$source"
-    # All these crates have one name and version. Cargo keeps them apart only if a setting differs.
-    # With `--test`, the dependencies have the same features as in `cargo test`.
-    cargo build --locked --manifest-path "$source/$released/Cargo.toml" --workspace \
+    git archive --prefix="$1/" "$1" | tar -x -C "$source"
+    sed -i '/^\[profile\./,$d' "$source/$1/Cargo.toml"
+    sed -n '/^\[profile\./,$p' Cargo.toml >>"$source/$1/Cargo.toml"
+    # The crates of all releases have the same names and versions. Cargo keeps them apart only if a
+    # setting differs. With `--test`, the dependencies have the same features as in `cargo test`.
+    CARGO_INCREMENTAL=0 cargo build --locked --manifest-path "$source/$1/Cargo.toml" --workspace \
         --bin paxosd --test tidy \
-        --config "profile.dev.package.paxosd.codegen-units=$units" \
-        --config=profile.dev.package.{paxosd,sim}.opt-level=0
-    install -D "$source/target/debug/paxosd" "$program"
+        --config=profile.dev.package.{paxosd,paxosd-core,sim}.{opt-level=0,codegen-units=$((16#${1:0:2}))}
+    install -D "$source/target/debug/paxosd" "$cache/$1/paxosd.$$"
+    mv "$cache/$1/paxosd"{".$$",}
+}
+
+(($# > 0)) || set -- 6700370 d7d1685 29557ec
+for released in "$@"; do
+    [[ -x $cache/$released/paxosd ]] || build "$released"
+    mkdir -p "target/released/$released"
+    ln -sf "$cache/$released/paxosd" "target/released/$released/"
 done

@@ -29,7 +29,7 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
     let (log, last_lines) = node::telemetry::init(&config.log).context("start the log")?;
     api::files::raise_limit();
-    let runtime = runtime().context("start the runtime")?;
+    let runtime = runtime(&config).context("start the runtime")?;
     let outcome = runtime.block_on(daemon::run(config, nodes, log));
     // A read that hangs on a broken disk must not keep the process alive.
     runtime.shutdown_background();
@@ -78,8 +78,9 @@ fn end_soon(exit: Exit) {
 
 /// The runtime. With one thread it is tokio's simple one, which runs tasks in the order in which
 /// they were woken: a role handles everything that has just arrived in one go.
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    match workers() {
+fn runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
+    let threads = config.limits.threads.and_then(|threads| threads.try_into().ok());
+    match threads.unwrap_or_else(workers) {
         1 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
         workers => {
             tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()
@@ -87,9 +88,9 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     }
 }
 
-/// How many threads do everything except disk writes: half of the processors that this process may
-/// use. Waking a second thread costs more than the little work of one message, and the machine also
-/// runs other nodes and the kernel's part of the work.
+/// The default of `limits.threads`: half of the processors that this process may use. Waking a
+/// second thread costs more than the little work of one message, and the machine also runs other
+/// nodes and the kernel's part of the work.
 fn workers() -> usize {
     const WORKERS_MAX: usize = 8;
     let processors = thread::available_parallelism().map_or(1, usize::from);

@@ -316,6 +316,10 @@ section! {
         frame_bytes_max: usize = 16_777_216, [65_536..=1_073_741_824], next_start;
         /// Messages that can wait for one node. More are dropped.
         peer_queue_frames: usize = 16_384, [1..=1_000_000], next_start;
+        /// Threads of a process that do everything except disk writes. Without this setting, there
+        /// is one for every two processors, and at most eight.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        threads: Option<u64> = None, [1..=256], next_start;
     }
 }
 

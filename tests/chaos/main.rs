@@ -1,5 +1,5 @@
 //! Runs real processes with real faults, and checks the recorded history: no answer may turn out
-//! to be wrong. One run has ten processes, and one has the three of `config/three.yaml`.
+//! to be wrong. One run has ten processes, and one has three machines with four threads each.
 //!
 //! Each run lasts 60 s, or `PAXOSD_CHAOS_SECONDS`. `PAXOSD_CHAOS_SEED` (default 1) decides the
 //! choices of a run, but not its timing. If a kind of fault had no effect, or the leader never
@@ -68,7 +68,10 @@ fn under_every_fault_what_was_answered_stays_true() {
 
 #[test]
 fn the_same_is_true_with_one_process_for_each_machine() {
-    let cluster = Cluster::prepare_from("config/three.yaml", change);
+    let cluster = Cluster::prepare_machines(|config| {
+        change(config);
+        config.limits.threads = Some(4);
+    });
     let processes = layout::machines(cluster.names());
     check(cluster, &processes);
 }

@@ -35,7 +35,7 @@ fn paxosd(cluster: &Cluster, arguments: &[&str], token: Option<&str>) -> Output 
 #[test]
 fn each_caller_may_do_what_its_token_allows_and_the_nodes_work_together() {
     without_tls("some callers here have no token");
-    let cluster = Cluster::start_with(ask_for_tokens);
+    let cluster = Cluster::ten_with(ask_for_tokens);
     let client = cluster.node("client1").api_port;
     let monitor = cluster.node("client1").monitor_port;
     for (port, method, path, [nobody, reader, writer]) in [
@@ -130,7 +130,7 @@ fn the_right_to_administer_decides_who_changes_the_members() {
 #[test]
 fn tokens_are_switched_on_and_changed_while_the_cluster_works() {
     without_tls("it begins without tokens");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let port = cluster.node("client1").api_port;
     let mut config = cluster.config.clone();
     ask_for_tokens(&mut config);

@@ -62,7 +62,7 @@ const CLIENT_STATE: [&str; 7] = [
 
 #[test]
 fn every_node_tells_on_both_ports_how_it_is() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     cluster.wait_for_format();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     for name in ROLES {
@@ -124,7 +124,7 @@ fn metrics(cluster: &Cluster, node: &str) -> String {
 
 #[test]
 fn slots_and_syncs_are_measured_under_old_and_new_names() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     cluster.poll("the value is stored", || {
         (metric(&metrics(&cluster, "learner1"), "paxosd_stored_slot")? >= 1.0).then_some(())
@@ -152,7 +152,7 @@ const JSON: &str = "application/json";
 
 #[test]
 fn the_monitor_port_takes_no_write() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let writes = [
         ("client1", "/send"),
         ("client1", "/notify"),
@@ -179,7 +179,7 @@ fn the_monitor_port_takes_no_write() {
 
 #[test]
 fn events_page_forward_without_a_gap_and_follow_as_a_stream() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     for number in 0..20 {
         cluster.client(1).send(&format!("{number}")).unwrap();
     }
@@ -220,7 +220,7 @@ fn events_page_forward_without_a_gap_and_follow_as_a_stream() {
 #[test]
 fn gossip_speaks_the_originals_words_and_carries_watermarks() {
     without_tls("it plays a node, which needs a certificate then");
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     let port = cluster.node("proposer2").api_port;
     let missing = raw::post(port, "/gossip", "{}");
@@ -256,7 +256,7 @@ fn gossip_speaks_the_originals_words_and_carries_watermarks() {
 
 #[test]
 fn a_proposer_answers_when_the_value_is_delivered_and_forwards_once() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let leader = cluster.leader();
     let leader_id = cluster.node(&leader).id.get();
     let names = ["proposer1", "proposer2", "proposer3"];
@@ -305,7 +305,7 @@ fn a_proposer_answers_when_the_value_is_delivered_and_forwards_once() {
 
 #[test]
 fn protocol_calls_are_for_development_and_keep_the_promise() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     for (name, path) in
         [("acceptor1", "/prepare"), ("acceptor1", "/accept"), ("learner1", "/learn")]
     {
@@ -314,7 +314,7 @@ fn protocol_calls_are_for_development_and_keep_the_promise() {
         assert!(refused["hint"].as_str().unwrap().contains("api.protocol_calls"), "{refused}");
     }
     drop(cluster);
-    let cluster = Cluster::start_with(|config| config.api.protocol_calls = true);
+    let cluster = Cluster::ten_with(|config| config.api.protocol_calls = true);
     cluster.wait_for_format();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     cluster.wait_for_spares();
@@ -358,7 +358,7 @@ fn protocol_calls_are_for_development_and_keep_the_promise() {
 
 #[test]
 fn zero_false_and_empty_are_values_and_all_come_back_as_they_were_written() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let (client, learner) = (cluster.node("client1").api_port, cluster.node("learner1").api_port);
     let values = [
         "0",
@@ -399,7 +399,7 @@ fn zero_false_and_empty_are_values_and_all_come_back_as_they_were_written() {
 
 #[test]
 fn an_idempotency_key_names_one_request_at_every_gateway() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let first = cluster.client(1).send_as("key", "value").unwrap();
     assert_eq!(first.status, 200, "{}", first.json);
     for field in ["proposer_id", "proposal_number", "request_id", "slot", "index"] {
@@ -427,7 +427,7 @@ fn an_idempotency_key_names_one_request_at_every_gateway() {
 
 #[test]
 fn what_became_of_a_request_is_known_everywhere_and_after_a_restart() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let caller = cluster.client(1);
     let now = caller.post("/send?wait=false", &json!({ "value": "first" })).unwrap();
     assert_eq!(now.status, 202);
@@ -463,7 +463,7 @@ fn what_became_of_a_request_is_known_everywhere_and_after_a_restart() {
 
 #[test]
 fn responses_survive_a_restart_of_their_client() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     for value in ["a", "b"] {
         assert_eq!(cluster.client(1).send(value).unwrap().status, 200);
     }
@@ -508,7 +508,7 @@ fn responses_survive_a_restart_of_their_client() {
 
 #[test]
 fn values_are_paged_waited_for_and_watched() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     for number in 1..=10 {
         assert_eq!(cluster.client(1).send(&number.to_string()).unwrap().status, 200);
     }
@@ -552,7 +552,7 @@ fn values_are_paged_waited_for_and_watched() {
 #[test]
 fn a_read_through_a_client_names_its_learner_and_ends_without_one() {
     apart("it pauses single nodes");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     let port = cluster.node("client1").api_port;
     let read = raw::get(port, "/read?limit=5");
@@ -585,7 +585,7 @@ fn a_read_through_a_client_names_its_learner_and_ends_without_one() {
 
 #[test]
 fn without_a_quorum_the_refusal_says_who_is_missing_and_that_nothing_was_applied() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     cluster.kill9("acceptor1");
     cluster.kill9("acceptor2");

@@ -29,7 +29,7 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("monday.backup");
     let (values, request) = {
-        let cluster = Cluster::start();
+        let cluster = Cluster::ten();
         let first = cluster.client(1).send_as("order-1", "first").unwrap();
         assert_eq!((first.status, &first.json["index"]), (200, &json!(1)));
         for hundred in 0..5 {
@@ -104,7 +104,7 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
 fn a_learner_that_was_restored_into_a_running_cluster_serves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("monday.backup");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("before the backup").unwrap().status, 200);
     done(&paxosd(&cluster, "backup", &file, &[]));
     cluster.kill9("learner2");

@@ -75,7 +75,7 @@ fn a_torn_tail_is_cut_and_its_acceptor_votes_again() {
 
 #[test]
 fn a_flipped_bit_in_the_middle_is_refused_with_its_place_and_that_acceptor_does_not_vote() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     send_ten(&cluster, "before");
     cluster.wait_for_spares();
     // A spare may have all ten in one batch, and damage in the last batch is a torn tail.
@@ -118,7 +118,7 @@ fn a_flipped_bit_in_the_middle_is_refused_with_its_place_and_that_acceptor_does_
 
 #[test]
 fn what_makes_no_sense_is_refused_with_a_reason_and_changes_nothing() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     send_ten(&cluster, "before");
     let port = cluster.node("client1").api_port;
     let malformed = raw::post(port, "/send", "{\"value\":\n  oops}").problem(400, "Malformed JSON");
@@ -151,7 +151,7 @@ fn what_makes_no_sense_is_refused_with_a_reason_and_changes_nothing() {
 
 #[test]
 fn what_is_too_large_is_refused_with_the_limit_and_the_size() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     for name in ["client1", "proposer1"] {
         let path = if name == "client1" { "/send" } else { "/propose" };
         let port = cluster.node(name).api_port;
@@ -177,7 +177,7 @@ fn what_is_too_large_is_refused_with_the_limit_and_the_size() {
 #[test]
 fn a_peer_that_speaks_garbage_loses_its_link_and_nobody_else_does() {
     without_tls("it plays a node, which needs a certificate then");
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     send_ten(&cluster, "before");
     for name in ["acceptor1", "learner1", "proposer1", "client1"] {
         let node = cluster.node(name);
@@ -211,7 +211,7 @@ fn a_peer_that_speaks_garbage_loses_its_link_and_nobody_else_does() {
 #[test]
 fn a_false_acceptor_in_gossip_counts_for_nothing() {
     without_tls("it plays a node, which needs a certificate then");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     send_ten(&cluster, "before");
     let leader = cluster.leader();
     let lie = json!({
@@ -258,7 +258,7 @@ fn a_false_acceptor_in_gossip_counts_for_nothing() {
 
 #[test]
 fn a_port_that_is_taken_ends_the_process_with_its_number() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert!(cluster.terminate("learner2").success());
     let node = cluster.node("learner2");
     for port in [node.api_port, node.monitor_port] {
@@ -277,7 +277,7 @@ fn a_port_that_is_taken_ends_the_process_with_its_number() {
 
 #[test]
 fn a_directory_serves_one_process_and_only_the_node_it_belongs_to() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     send_ten(&cluster, "before");
     // The same node again, on ports of its own.
     let text = fs::read_to_string(cluster.config_file()).unwrap();

@@ -24,7 +24,7 @@ const NDJSON: &str = "content-type: application/x-ndjson";
 #[test]
 fn idle_callers_take_no_file_from_the_disk_and_the_links() {
     apart("it needs the process of one node");
-    let mut cluster = Cluster::start_with(|config| {
+    let mut cluster = Cluster::ten_with(|config| {
         with_segments_of(config, 512 << 10);
     });
     files::raise_limit();
@@ -92,7 +92,7 @@ fn fill(end: &mut File) {
 #[test]
 fn a_log_that_nobody_reads_holds_up_neither_a_node_nor_its_end() {
     apart("it needs the process of one node");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     cluster.kill9("client2");
     let (_reader, writer) = std::io::pipe().unwrap();
     let mut log = File::from(std::os::fd::OwnedFd::from(writer));
@@ -112,7 +112,7 @@ fn a_log_that_nobody_reads_holds_up_neither_a_node_nor_its_end() {
 
 #[test]
 fn a_node_that_still_reads_its_disk_ends_when_it_is_told_to() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert!(cluster.terminate("learner1").success());
     let checkpoint = cluster.data_dir().join("learner1/checkpoint");
     drop(fs::remove_file(&checkpoint));
@@ -126,7 +126,7 @@ fn a_node_that_still_reads_its_disk_ends_when_it_is_told_to() {
 
 #[test]
 fn a_reader_of_events_that_comes_back_after_a_restart_sees_the_new_ones() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let follow = |cluster: &Cluster, last| {
         cluster.node_caller("acceptor1").stream("/view-logs?follow=true&since=0", last)
     };
@@ -147,7 +147,7 @@ fn a_reader_of_events_that_comes_back_after_a_restart_sees_the_new_ones() {
 
 #[test]
 fn a_key_in_quotes_is_the_same_key() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let (client, proposer) = (cluster.node("client1").api_port, cluster.node("proposer1").api_port);
     let json = "content-type: application/json";
     let key = |key: &str| format!("idempotency-key: {key}");
@@ -176,7 +176,7 @@ fn a_key_in_quotes_is_the_same_key() {
 
 #[test]
 fn every_answer_and_every_line_says_alike_whether_it_went_well() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let port = |name: &str| cluster.node(name).api_port;
     let begins = |answer: &raw::Raw, begin: &str| {
         assert!(answer.body.starts_with(begin), "{}", answer.body);
@@ -216,7 +216,7 @@ fn every_answer_and_every_line_says_alike_whether_it_went_well() {
 
 #[test]
 fn a_compressed_body_is_refused_as_one() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let port = cluster.node("client1").api_port;
     for kind in ["content-type: application/json", NDJSON] {
         let headers = [kind, "content-encoding: gzip"];

@@ -31,7 +31,7 @@ enum Harm {
 fn whatever_happens_to_any_node_every_answer_stays_true() {
     apart("it pauses single nodes");
     let mut rng = rng("whatever_happens_to_any_node_every_answer_stays_true");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 6);
     let stop = Arc::new(AtomicBool::new(false));
     let readers = [(1, 2), (2, 1)].map(|(writer, reader)| {

@@ -31,7 +31,7 @@ fn memory(cluster: &Cluster, acceptor: &str) -> [Value; 4] {
 #[test]
 fn an_acceptor_that_is_killed_forgets_nothing() {
     apart("it expects the other nodes of the machine to go on");
-    let mut cluster = Cluster::start_with(patient);
+    let mut cluster = Cluster::ten_with(patient);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
     let before = memory(&cluster, "acceptor2");
@@ -65,7 +65,7 @@ fn an_acceptor_that_is_killed_forgets_nothing() {
 #[test]
 fn a_leader_that_is_killed_is_replaced_and_no_value_is_lost_or_doubled() {
     apart("it expects the other nodes of the machine to go on");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 8);
     for _ in 0..3 {
         load.wait_for(&cluster, 50);
@@ -93,7 +93,7 @@ fn a_leader_that_is_killed_is_replaced_and_no_value_is_lost_or_doubled() {
 #[test]
 fn a_leader_that_froze_finds_itself_replaced() {
     apart("it pauses single nodes");
-    let cluster = Cluster::start_with(patient);
+    let cluster = Cluster::ten_with(patient);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
     let old = cluster.leader();
@@ -121,7 +121,7 @@ fn a_leader_that_froze_finds_itself_replaced() {
 #[test]
 fn learners_that_are_killed_one_after_the_other_catch_up() {
     apart("it expects the other nodes of the machine to go on");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     for learner in LEARNERS {
         load.wait_for(&cluster, 50);
@@ -139,7 +139,7 @@ fn learners_that_are_killed_one_after_the_other_catch_up() {
 #[test]
 fn reads_and_writes_go_round_a_learner_that_froze() {
     apart("it pauses single nodes");
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     for learner in LEARNERS {
         load.wait_for(&cluster, 20);
@@ -164,7 +164,7 @@ fn reads_and_writes_go_round_a_learner_that_froze() {
 #[test]
 fn an_acceptor_that_froze_costs_nothing_but_its_vote() {
     apart("it pauses single nodes");
-    let cluster = Cluster::start_with(patient);
+    let cluster = Cluster::ten_with(patient);
     let leader = cluster.leader();
     let load = Load::start(&cluster, "value", 4);
     for acceptor in ["acceptor1", "acceptor2", "acceptor3"] {
@@ -181,7 +181,7 @@ fn an_acceptor_that_froze_costs_nothing_but_its_vote() {
 
 #[test]
 fn a_client_that_is_killed_leaves_no_doubt_behind() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
     cluster.kill9("client1");
@@ -210,7 +210,7 @@ fn a_client_that_is_killed_leaves_no_doubt_behind() {
 
 #[test]
 fn all_ten_killed_at_once_come_back_in_any_order() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let mut rng = rng("all_ten_killed_at_once_come_back_in_any_order");
     let load = Load::start(&cluster, "before", 8);
     load.wait_for(&cluster, 100);

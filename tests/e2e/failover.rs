@@ -20,7 +20,7 @@ const MOVED_WITHIN: Duration = Duration::from_secs(15);
 #[test]
 fn every_command_passes_a_node_that_hangs() {
     apart("it pauses one node");
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     cluster.wait_for_format();
     let streams = Streams::start(&cluster);
     cluster.pause("client1");
@@ -48,7 +48,7 @@ fn every_command_passes_a_machine_that_is_cut_off() {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn quiet_streams_stay_at_a_released_node_until_it_hangs() {
     without_tls("the released program has its own rules for both");
     let mut cluster = Cluster::prepare(|config| config.cluster.format_max = 6);
@@ -68,7 +68,7 @@ fn quiet_streams_stay_at_a_released_node_until_it_hangs() {
 #[test]
 fn keys_are_read_without_a_quorum_and_hints_name_only_options_of_the_command() {
     apart("the learners must keep running while the acceptors are killed");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     cluster.wait_for_format();
     assert_eq!(run(&cluster, &["keys", "put", "color", "blue"]).0, 0);
     for learner in ["learner1", "learner2"] {

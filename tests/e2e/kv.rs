@@ -155,7 +155,7 @@ pub(super) fn change(events: &mut Stream) -> (u64, Value) {
 #[test]
 fn a_watch_misses_nothing_when_its_learner_stops() {
     apart("it expects the other nodes of the machine to go on");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let put = |cluster: &Cluster, key: &str| {
         let put = cluster.client(1).call(Method::PUT, &format!("/keys/{key}"), &[], "x").unwrap();
         assert_eq!(put.status, 200);

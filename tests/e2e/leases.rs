@@ -31,7 +31,7 @@ fn lifetime(cluster: &Cluster, client: &Caller, key: &str) -> Duration {
 
 #[test]
 fn a_key_lives_as_long_as_its_lease_is_renewed() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let (one, other) = (cluster.client(1), cluster.client(2));
     let id = lease_with_key(&one, 2, "services/web");
     let path = format!("/leases/{id}");
@@ -65,7 +65,7 @@ fn a_key_lives_as_long_as_its_lease_is_renewed() {
 
 #[test]
 fn a_lease_can_be_ended_at_once_and_survives_an_outage() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let client = cluster.client(1);
     let id = lease_with_key(&client, 60, "a");
     let end = || client.call(Method::DELETE, &format!("/leases/{id}"), &[], "").unwrap().status;

@@ -232,7 +232,7 @@ fn a_stream_that_is_sent_again_under_its_key_is_applied_once() {
 #[test]
 fn only_so_many_lines_are_under_way_at_once() {
     apart("it pauses single nodes");
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     // The opening of the client's session would be under way too.
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
     for acceptor in ["acceptor1", "acceptor2"] {
@@ -299,7 +299,7 @@ fn a_reader_that_stops_stalls_the_sender_and_costs_no_memory() {
 
 #[test]
 fn a_stream_that_stays_open_ends_in_good_order_when_its_node_stops() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let (mut sender, mut answers) = open(&cluster, "", "", 1 << 20);
     answers.head();
     sender.send(b"1\n2\n\n\"half of a li");
@@ -333,7 +333,7 @@ fn a_stream_that_breaks_off_leaves_its_unfinished_line() {
 fn lines_that_wait_for_room_go_with_their_caller() {
     const IN_FLIGHT_MAX: usize = 8;
     apart("it pauses single nodes");
-    let cluster = Cluster::start_with(|config| config.client.in_flight_max = IN_FLIGHT_MAX);
+    let cluster = Cluster::ten_with(|config| config.client.in_flight_max = IN_FLIGHT_MAX);
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
     for acceptor in ["acceptor1", "acceptor2"] {
         cluster.pause(acceptor);
@@ -357,7 +357,7 @@ fn lines_that_wait_for_room_go_with_their_caller() {
 
 #[test]
 fn lines_of_a_file_are_sent_again_through_another_gateway_and_written_once() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let lines: Vec<String> = (0..2500).map(|number| format!("line {number}")).collect();
     let file = cluster.data_dir().join("lines.txt");
     fs::write(&file, lines.join("\n")).unwrap();

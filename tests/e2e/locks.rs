@@ -132,7 +132,7 @@ fn the_exit_code_and_the_signals_are_those_of_the_command() {
 
 #[test]
 fn no_command_runs_on_when_its_lock_is_lost() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let dir = cluster.data_dir().to_owned();
     // It ignores the first signal, and has a process of its own that does too.
     let script = "trap 'date +%s%N > warned' TERM; echo > up; \

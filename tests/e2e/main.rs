@@ -1,4 +1,4 @@
-//! Tests of a cluster of ten real processes, one test for each promise to its users.
+//! Tests of clusters of real processes, one test for each promise to its users.
 
 #![expect(
     clippy::unwrap_used,

@@ -36,7 +36,7 @@ fn change(cluster: &Cluster, acceptors: &[&str], renewed: &[&str]) -> Value {
 
 #[test]
 fn acceptors_are_added_replaced_and_removed_while_callers_write() {
-    let mut cluster = Cluster::start_with(|config| config.api.admin_calls = true);
+    let mut cluster = Cluster::ten_with(|config| config.api.admin_calls = true);
     cluster.wait_for_format();
     let (fourth, fifth) = (
         cluster.join(11, Role::Acceptor, "proposer1"),

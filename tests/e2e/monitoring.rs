@@ -15,7 +15,7 @@ type Shown = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
 #[test]
 fn every_metric_and_label_that_an_alert_or_a_panel_names_exists() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     // Outcomes and reads are shown once there were some.
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
     assert_eq!(cluster.values("learner1").len(), 1);
@@ -64,7 +64,7 @@ fn every_metric_and_label_that_an_alert_or_a_panel_names_exists() {
 
 #[test]
 fn the_metrics_name_missing_nodes_that_are_configured() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let joined = cluster.join(11, Role::Client, "client1");
     cluster.wait_healthy(&joined);
     cluster.kill9("acceptor2");

@@ -13,7 +13,7 @@ const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 #[test]
 fn without_a_quorum_writes_end_as_unknown_or_refused_and_then_go_on_by_themselves() {
     apart("it pauses single nodes");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("first").unwrap().status, 200);
     cluster.wait_for_format();
     let runtime = cluster.runtime();
@@ -135,7 +135,7 @@ fn expect_refusals(cluster: &Cluster) -> Vec<Value> {
 
 #[test]
 fn writers_outlive_the_loss_of_a_quorum() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 8);
     load.wait_for(&cluster, 50);
     cluster.kill9("acceptor1");
@@ -155,7 +155,7 @@ fn writers_outlive_the_loss_of_a_quorum() {
 #[test]
 fn a_request_whose_client_died_is_settled_through_another() {
     apart("it pauses single nodes");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("first").unwrap().status, 200);
     for acceptor in ["acceptor2", "acceptor3"] {
         cluster.pause(acceptor);

@@ -16,7 +16,7 @@ const SMALL_BYTES: u64 = 2 << 20;
 
 #[test]
 fn a_full_store_is_reported_until_an_edit_of_the_file_raises_its_limit() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     wait_for_limit(&cluster, 2 << 30);
     edit(&mut cluster, SMALL_BYTES, None);
     for number in 0..15 {

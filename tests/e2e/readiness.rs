@@ -77,7 +77,7 @@ fn serializable_reads_find_an_old_key_while_a_new_learner_catches_up() {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn released_nodes_pass_over_a_new_learner_that_catches_up() {
     apart("each node has its own program");
     let cluster = released::all_but("learner2", |_| {});
@@ -200,7 +200,7 @@ fn a_new_cluster_forms_although_its_acceptors_are_not_healthy_before() {
 
 #[test]
 fn an_acceptor_that_joins_is_added_while_it_is_not_healthy_yet() {
-    let mut cluster = Cluster::start_with(|config| config.api.admin_calls = true);
+    let mut cluster = Cluster::ten_with(|config| config.api.admin_calls = true);
     cluster.wait_for_format();
     let fourth = cluster.join(11, Role::Acceptor, "proposer1");
     assert_eq!(first_health(&cluster, &fourth).0, 503);

@@ -21,7 +21,7 @@ fn refused(output: &Output) -> String {
 #[test]
 fn a_new_cluster_gets_everything_that_a_learner_had() {
     apart("it needs the process of one node");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let first = cluster.client(1).send_as("order-1", "first").unwrap();
     assert_eq!((first.status, &first.json["index"]), (200, &json!(1)));
     let values: Vec<_> = (0..300).map(|it| json!({ "order": it })).collect();
@@ -99,7 +99,7 @@ fn a_new_cluster_gets_everything_that_a_learner_had() {
 #[test]
 fn a_value_that_only_an_acceptor_has_gets_a_new_index() {
     apart("it needs the process of one node");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let delivered = cluster.client(1).send("delivered").unwrap();
     assert_eq!(delivered.status, 200);
     let slot = delivered.json["slot"].as_u64().unwrap();

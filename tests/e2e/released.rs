@@ -12,8 +12,11 @@ pub(crate) const FIRST: &str = "6700370";
 /// The second release. It has the formats 2 to 6.
 pub(crate) const SECOND: &str = "d7d1685";
 
+/// The third release. It has format 7.
+pub(crate) const THIRD: &str = "29557ec";
+
 /// The program of a release. Mark each test that calls this with
-/// `#[ignore = "needs the released programs: tests/released.sh"]`.
+/// `#[ignore = "needs the older releases: tests/released.sh"]`, or "the last release".
 pub(crate) fn program(commit: &str) -> PathBuf {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released");
     let program = released.join(commit).join("paxosd");

@@ -88,7 +88,7 @@ fn rewrite(cluster: &Cluster, change: impl FnOnce(&mut Config)) {
 #[test]
 fn a_level_a_limit_and_a_timeout_change_while_everything_runs() {
     // Patient enough that a busy machine deposes nobody: what is left to do so is the change.
-    let mut cluster = Cluster::start_with(|config| {
+    let mut cluster = Cluster::ten_with(|config| {
         config.election.heartbeat_ms = 500;
         config.election.timeout_ms = 4_000;
     });
@@ -236,7 +236,7 @@ fn a_config_map_that_is_swapped_is_followed_and_one_that_changes_what_is_fixed_i
 
 #[test]
 fn a_node_that_starts_with_other_acceptors_or_another_memory_goes_by_what_was_formed_and_says_so() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
     let ports = (cluster.free_port(), cluster.free_port());
     let unlike = changed(&cluster, |config| {
@@ -264,7 +264,7 @@ fn a_node_that_starts_with_other_acceptors_or_another_memory_goes_by_what_was_fo
 
 #[test]
 fn an_invalid_file_is_refused_with_its_line_and_the_node_goes_on() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let sound = fs::read_to_string(cluster.config_file()).unwrap();
     let wrong = sound.replace("level: info", "level: loud");
     assert_ne!(wrong, sound);
@@ -305,7 +305,7 @@ fn an_invalid_file_is_refused_with_its_line_and_the_node_goes_on() {
 
 #[test]
 fn a_client_that_is_listed_later_is_found_by_all_and_one_that_is_listed_no_more_is_forgotten() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let ports = (cluster.free_port(), cluster.free_port());
     let mut listed = cluster.config.clone();
     list(&mut listed, "client3", "client2", ports);
@@ -355,7 +355,7 @@ fn a_client_that_is_listed_later_is_found_by_all_and_one_that_is_listed_no_more_
 
 #[test]
 fn an_acceptor_that_moves_is_reached_at_its_new_address_when_it_starts_again() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
     let (api_port, monitor_port) = (cluster.free_port(), cluster.free_port());
     let old_port = cluster.node("acceptor2").api_port;

@@ -45,7 +45,7 @@ fn oldest(cluster: &Cluster, learner: &str) -> u64 {
 
 #[test]
 fn old_values_are_deleted_and_a_new_learner_takes_a_snapshot() {
-    let mut cluster = Cluster::start_with(|config| {
+    let mut cluster = Cluster::ten_with(|config| {
         with_segments_of(config, 256 << 10);
         config.learner.retain_values = KEPT;
     });

@@ -9,7 +9,7 @@ const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
 #[test]
 fn a_key_names_one_write_at_every_client_and_across_restarts() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let first = cluster.client(1).send_as("order 1", "one pizza").unwrap();
     assert_eq!((first.status, &first.json["index"]), (200, &json!(1)), "{}", first.json);
     for client in [1, 2, 1] {
@@ -31,7 +31,7 @@ fn a_key_names_one_write_at_every_client_and_across_restarts() {
 #[test]
 fn retries_while_the_leader_is_killed_have_one_effect() {
     apart("it expects the other nodes of the machine to go on");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let runtime = cluster.runtime();
     for round in 0..4_u64 {
         let leader = cluster.leader();

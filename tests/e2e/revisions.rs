@@ -33,7 +33,7 @@ const ETCD_REVISION: u64 = 2485;
 fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("monday.backup");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     cluster.wait_for_format();
     let saved = put(&cluster, "saved");
     assert_eq!(cluster.client(1).post("/leases", &json!({ "ttl": 600 })).unwrap().status, 200);
@@ -77,7 +77,7 @@ fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
 
 #[test]
 fn after_a_restore_a_running_watcher_gets_an_error_and_the_fencing_token_rises() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     cluster.wait_for_format();
     let file = cluster.data_dir().join("monday.backup");
     put(&cluster, "app/saved");
@@ -102,7 +102,7 @@ fn after_a_restore_a_running_watcher_gets_an_error_and_the_fencing_token_rises()
 #[test]
 fn a_recovered_cluster_continues_above_all_earlier_revisions() {
     apart("it needs the process of one node");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     cluster.wait_for_format();
     let saved = put(&cluster, "saved");
     let slot = cluster.client(1).send("stored").unwrap().json["slot"].as_u64().unwrap();
@@ -135,7 +135,7 @@ fn a_recovered_cluster_continues_above_all_earlier_revisions() {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn released_nodes_follow_the_jump_after_a_backup_of_theirs() {
     without_tls("another test covers tokens");
     let dir = tempfile::tempdir().unwrap();
@@ -188,7 +188,7 @@ fn an_import_raises_the_revision_once_and_takes_leases_without_keys() {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn an_import_beside_released_nodes_warns_and_raises_the_revision_after_the_upgrade() {
     without_tls("another test covers tokens");
     // The client node does not know the call, and the learner does not know the request.

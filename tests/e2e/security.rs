@@ -30,7 +30,7 @@ struct Reader {
 impl Reader {
     fn new() -> Self {
         without_tls("it begins without");
-        let cluster = Cluster::start();
+        let cluster = Cluster::ten();
         let home = cluster.data_dir().join("home");
         fs::create_dir_all(home.join("etc")).unwrap();
         fs::create_dir(home.join("config")).unwrap();

@@ -22,3 +22,10 @@ pub(crate) fn with_segments_of(config: &mut Config, bytes: usize) {
     config.acceptor.turn_bytes_max = bytes;
     config.journal.segment_bytes = u64::try_from(bytes).unwrap();
 }
+
+/// A value with an empty batch of segment 1000 at each of the eight alignments.
+pub(crate) fn like_batches() -> Vec<u8> {
+    let fields = [1 << 32, 1000, 1, 1].map(u64::to_le_bytes).concat();
+    let checksum = crc32c::crc32c(&fields).to_le_bytes();
+    [&b"\xffPX\xfe"[..], &checksum, &fields, b"-"].concat().repeat(8)
+}

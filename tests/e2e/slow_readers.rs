@@ -25,7 +25,7 @@ const SETTLING: Duration = Duration::from_secs(12);
 #[test]
 fn readers_who_take_nothing_cost_a_learner_little() {
     apart("it needs the process of one node");
-    let cluster = Cluster::start_with(|config| {
+    let cluster = Cluster::ten_with(|config| {
         // Long values on a busy machine must not depose the leader.
         config.election.heartbeat_ms = 300;
         config.election.timeout_ms = 5000;

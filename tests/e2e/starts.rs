@@ -65,7 +65,7 @@ fn a_cluster_is_formed_once_every_acceptor_is_there() {
 #[test]
 fn a_leader_that_is_told_to_stop_hands_over_and_no_request_fails() {
     apart("it expects the other nodes of the machine to go on");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 8);
     for _ in 0..3 {
         load.wait_for(&cluster, 50);
@@ -94,7 +94,7 @@ fn a_leader_that_is_told_to_stop_hands_over_and_no_request_fails() {
 #[test]
 fn every_node_stops_in_good_order_when_told_and_loses_nothing() {
     apart("it reads the log of each node");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 100);
     let books = load.finish();
@@ -111,7 +111,7 @@ fn every_node_stops_in_good_order_when_told_and_loses_nothing() {
 
 #[test]
 fn every_node_in_turn_is_restarted_in_good_order_under_load() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     for name in cluster.names() {
         load.wait_for(&cluster, 10);
@@ -134,7 +134,7 @@ fn every_node_in_turn_is_restarted_in_good_order_under_load() {
 
 #[test]
 fn nodes_outside_the_file_join_by_gossip_and_serve() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
     let learner = cluster.join(11, Role::Learner, "learner1");

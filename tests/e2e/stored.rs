@@ -1,14 +1,17 @@
 //! Data that the released versions stored: every later version opens it, whole.
 //!
-//! `stored.tar.gz` is from the first release, and `format-6.tar.gz` from the second. Each has the
-//! directories of acceptors and learners, and `answers.json`: what their cluster answered. To make
-//! them again:
+//! `stored.tar.gz` is from the first release, `format-6.tar.gz` from the second, and
+//! `format-7.tar.gz` from the third. Each has the directories of acceptors and learners, and
+//! `answers.json`: what their cluster answered. To make them again:
 //! `tests/released.sh && cargo test --test e2e -- --ignored make_the_stored_data`
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use paxosd::config::Config;
 use paxosd::types::Role;
@@ -18,7 +21,7 @@ use testkit::secured::without_tls;
 
 use super::backup::{done, paxosd};
 use super::released;
-use super::segment::with_segments_of;
+use super::segment::{like_batches, with_segments_of};
 use crate::Cluster;
 
 /// The name of the cluster that stored it.
@@ -30,7 +33,7 @@ const IDEMPOTENCY_WINDOW: u64 = 60;
 /// The file in the archive with the answers.
 const ANSWERS: &str = "answers.json";
 
-/// The file in `format-6.tar.gz` with a backup.
+/// The file in an archive with a backup.
 const BACKUP: &str = "old.backup";
 
 fn archive(name: &str) -> String {
@@ -172,13 +175,16 @@ fn the_keys_snapshots_and_backups_of_format_version_5_open_whole() {
     );
 }
 
-fn configure_format_6(config: &mut Config) {
+/// With format 6 old values are deleted, and with format 7 they move into volumes.
+fn configure_format(config: &mut Config, format: u64) {
     configure(config);
-    "format-6".clone_into(&mut config.cluster.name);
-    config.learner.retain_values = 10;
+    config.cluster.name = format!("format-{format}");
+    if format == 6 {
+        config.learner.retain_values = 10;
+    }
 }
 
-/// What a cluster of `format-6.tar.gz` has now, without its revision and the time that passes.
+/// What a cluster with keys has now, without its revision and the time that passes.
 fn contents(cluster: &Cluster) -> Value {
     let get = |path| cluster.client(1).get(path).unwrap().json;
     let all = json!({ "key": "AA==", "range_end": "AA==" });
@@ -186,7 +192,7 @@ fn contents(cluster: &Cluster) -> Value {
     json!({
         "keys": cluster.client(1).post("/v3/kv/range", &all).unwrap().json["kvs"],
         "lease": [lease["ttl"], lease["keys"]],
-        "values": get("/read?from=95")["values"],
+        "values": get(if cluster.config.learner.retain_values > 0 { "/read?from=95" } else { "/read?from=1" })["values"],
     })
 }
 
@@ -202,10 +208,20 @@ fn history(cluster: &Cluster) -> Value {
 #[test]
 #[ignore = "it writes the data that another test reads"]
 fn make_the_stored_data_of_the_second_release() {
-    let program = released::program(released::SECOND);
+    make_data_with_keys(released::SECOND, 6);
+}
+
+#[test]
+#[ignore = "it writes the data that another test reads"]
+fn make_the_stored_data_of_the_third_release() {
+    make_data_with_keys(released::THIRD, 7);
+}
+
+fn make_data_with_keys(release: &str, format: u64) {
+    let program = released::program(release);
     let mut cluster = Cluster::prepare(|config| {
-        configure_format_6(config);
-        config.cluster.format_max = 6;
+        configure_format(config, format);
+        config.cluster.format_max = format;
     });
     cluster.programs.extend(cluster.names().into_iter().map(|name| (name, program.clone())));
     cluster.start_all();
@@ -224,17 +240,40 @@ fn make_the_stored_data_of_the_second_release() {
     }
     call(Method::DELETE, "/keys/item/3", "");
     call(Method::POST, "/v3/kv/compaction", r#"{"revision": 20}"#);
+    if format >= 7 {
+        // Conditions that fail fill the log, but not the store.
+        let filler = json!({ "if": [{ "key": "held", "value": "x".repeat(100_000) }], "then": [{ "delete": { "key": "held" } }] });
+        cluster.deadline += Duration::from_secs(300);
+        while !cluster.data_dir().join("learner1/start").exists() {
+            call(Method::POST, "/txn", &filler.to_string());
+        }
+        // Every file that the acceptors use again has had a value that looks like batches.
+        let value = STANDARD.encode(like_batches().repeat(100));
+        let put = json!({ "key": STANDARD.encode("item/0"), "value": value }).to_string();
+        for _ in 0..60 {
+            call(Method::POST, "/v3/kv/put", &put);
+        }
+    }
     let mut backup = Command::new(&program);
     backup.args(["backup", BACKUP, "--config"]).arg(cluster.config_file());
     done(&backup.current_dir(cluster.data_dir()).output().unwrap());
     let answers = json!({ "contents": contents(&cluster), "history": history(&cluster) });
-    pack(&mut cluster, "format-6", &answers, &[BACKUP]);
+    pack(&mut cluster, &format!("format-{format}"), &answers, &[BACKUP]);
 }
 
 #[test]
 fn what_the_second_release_stored_opens_whole() {
-    let mut cluster = Cluster::prepare(configure_format_6);
-    let expected = unpack(&cluster, "format-6");
+    opens_whole(6);
+}
+
+#[test]
+fn what_the_third_release_stored_opens_whole() {
+    opens_whole(7);
+}
+
+fn opens_whole(format: u64) {
+    let mut cluster = Cluster::prepare(|config| configure_format(config, format));
+    let expected = unpack(&cluster, &format!("format-{format}"));
     assert_eq!(expected["contents"]["keys"].as_array().unwrap().len(), 12);
     cluster.start_all();
     cluster.wait_for_format();
@@ -243,8 +282,17 @@ fn what_the_second_release_stored_opens_whole() {
 
 #[test]
 fn a_backup_of_the_second_release_is_restored_whole() {
-    let mut cluster = Cluster::prepare(configure_format_6);
-    let expected = unpack(&cluster, "format-6");
+    is_restored_whole(6);
+}
+
+#[test]
+fn a_backup_of_the_third_release_is_restored_whole() {
+    is_restored_whole(7);
+}
+
+fn is_restored_whole(format: u64) {
+    let mut cluster = Cluster::prepare(|config| configure_format(config, format));
+    let expected = unpack(&cluster, &format!("format-{format}"));
     for name in directories(&cluster) {
         cluster.wipe(&name);
     }

@@ -29,7 +29,7 @@ fn paxosd(arguments: &[&str]) -> Output {
 
 #[test]
 fn a_client_passes_on_nothing_of_another_cluster() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let written = cluster.client(2).send("not for orders").unwrap();
     assert_eq!(written.status, 200, "{}", written.json);
     let file = orders(&cluster);
@@ -61,7 +61,7 @@ fn a_client_passes_on_nothing_of_another_cluster() {
 
 #[test]
 fn the_verbs_write_and_count_nothing_in_another_cluster() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let file = orders(&cluster);
     let name = &cluster.config.cluster.name;
     let other = format!("belongs to cluster `{name}`, not `orders`");
@@ -181,7 +181,7 @@ fn two_clusters_of_one_name_are_kept_apart() {
 #[test]
 fn a_client_that_no_file_lists_goes_on_when_its_cluster_is_formed_again() {
     apart("it pauses single nodes");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let joined = cluster.join(11, Role::Client, "proposer1");
     cluster.poll("it writes", || {
         let sent = cluster.node_caller(&joined).send("before").ok()?;

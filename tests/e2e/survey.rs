@@ -27,7 +27,7 @@ fn wait_found(cluster: &Cluster, node: &str, expected: &[&str]) -> Value {
 
 #[test]
 fn every_node_knows_what_is_wrong_with_the_cluster() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let leader = cluster.leader();
     for name in cluster.names() {
         let survey = wait_found(&cluster, &name, &[]);
@@ -52,7 +52,7 @@ fn every_node_knows_what_is_wrong_with_the_cluster() {
 
 #[test]
 fn the_events_of_all_nodes_show_the_way_of_a_value() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     // Any node will do.
     let mut events = cluster.node_caller("acceptor3").stream("/cluster/events", None);
     let sent = cluster.client(1).send("a").unwrap().json;
@@ -75,7 +75,7 @@ fn the_events_of_all_nodes_show_the_way_of_a_value() {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn nodes_of_the_released_version_are_surveyed_too() {
     without_tls("the released program has neither");
     let released = released::program(released::FIRST);

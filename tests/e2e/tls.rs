@@ -89,7 +89,7 @@ impl Callers {
 #[test]
 fn a_cluster_changes_to_tls_without_a_failed_request() {
     without_tls("it begins without");
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let dir = cluster.data_dir().join("tls");
     certify(&cluster.config_file(), &dir, None);
     let callers = Callers::start(&cluster);

@@ -83,7 +83,7 @@ impl Rollout {
         let mut text = fs::read_to_string(self.cluster.config_file()).unwrap();
         match version {
             Version::Released if self.release == released::FIRST => text = as_released(&text),
-            // The file has all settings, and the second release knows no higher `format_max`.
+            // The file has all settings, and a release knows no higher `format_max`.
             Version::Released | Version::Held => {
                 let mut file: Yaml = serde_yaml::from_str(&text).unwrap();
                 file["cluster"]["format_max"] = self.released_format().into();
@@ -155,7 +155,11 @@ impl Rollout {
 
     /// The newest format version of the released program.
     fn released_format(&self) -> u64 {
-        if self.release == released::FIRST { 1 } else { 6 }
+        match self.release {
+            released::FIRST => 1,
+            released::SECOND => 6,
+            _ => 7,
+        }
     }
 
     fn has_keys(&self) -> bool {
@@ -168,7 +172,7 @@ impl Rollout {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
     without_tls("the released program has neither");
     let mut rollout = Rollout::start(released::FIRST);
@@ -191,16 +195,22 @@ fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn a_cluster_is_upgraded_node_by_node_and_back_without_a_failed_write() {
     without_tls("the released program has neither");
     upgrade_and_go_back(released::FIRST);
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn a_cluster_is_upgraded_from_the_second_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::SECOND);
+}
+
+#[test]
+#[ignore = "needs the last release: tests/released.sh"]
+fn a_cluster_is_upgraded_from_the_third_release_while_its_keys_are_in_use() {
+    upgrade_and_go_back(released::THIRD);
 }
 
 fn upgrade_and_go_back(release: &'static str) {

@@ -29,7 +29,7 @@ fn small(config: &mut Config) {
 
 #[test]
 fn old_writes_of_keys_leave_the_disk_and_a_wiped_learner_still_gets_all_values() {
-    let mut cluster = Cluster::start_with(small);
+    let mut cluster = Cluster::ten_with(small);
     cluster.wait_for_format();
     let request = cluster.client(1).send("first").unwrap().json["request_id"].clone();
     put(&cluster.client(1), SECRET);

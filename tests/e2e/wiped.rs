@@ -12,7 +12,7 @@ const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
 #[test]
 fn a_learner_without_its_directory_fetches_everything_again() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 8);
     load.wait_for(&cluster, 200);
     cluster.kill9("learner2");
@@ -32,7 +32,7 @@ fn a_learner_without_its_directory_fetches_everything_again() {
 #[test]
 fn readers_and_writers_go_on_while_a_learner_is_far_behind() {
     // With a few slots more it counts no votes for the newest ones.
-    let mut cluster = Cluster::start_with(|config| config.learner.window_slots = 8);
+    let mut cluster = Cluster::ten_with(|config| config.learner.window_slots = 8);
     // More than it fetches without a pause.
     for number in 0..40 {
         let value = format!("{number}{}", "x".repeat((1 << 20) - 16));
@@ -58,7 +58,7 @@ fn readers_and_writers_go_on_while_a_learner_is_far_behind() {
 
 #[test]
 fn an_acceptor_without_its_directory_does_not_vote_and_says_so() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
     cluster.kill9("acceptor3");
@@ -108,7 +108,7 @@ fn rot(cluster: &Cluster, name: &str) {
 
 #[test]
 fn an_acceptor_whose_journal_has_rotted_does_not_vote_and_says_where() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 100);
     cluster.kill9("acceptor2");
@@ -127,7 +127,7 @@ fn an_acceptor_whose_journal_has_rotted_does_not_vote_and_says_where() {
 
 #[test]
 fn a_learner_whose_log_has_rotted_says_how_to_heal_it() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 100);
     cluster.kill9("learner1");
@@ -147,7 +147,7 @@ fn a_learner_whose_log_has_rotted_says_how_to_heal_it() {
 #[test]
 fn journals_are_trimmed_and_a_wiped_learner_learns_from_the_other() {
     const MAX_BYTES: u64 = 2 << 20;
-    let mut cluster = Cluster::start_with(|config| {
+    let mut cluster = Cluster::ten_with(|config| {
         with_segments_of(config, 512 << 10);
         config.journal.max_bytes = MAX_BYTES;
         config.learner.checkpoint_slots = 100;
@@ -162,15 +162,14 @@ fn journals_are_trimmed_and_a_wiped_learner_learns_from_the_other() {
         sent += values.len();
     }
     let trimmed = |cluster: &Cluster, acceptor: &str| {
-        let state = cluster.view_logs(acceptor).unwrap();
-        // Votes go on until the leader hears of the limit. The bound is below what was written.
-        let bytes = state["journal_bytes"].as_u64().unwrap();
-        assert!(bytes <= 3 * MAX_BYTES, "{acceptor} has a journal of {bytes} bytes");
-        state["trimmed_slot"].as_u64().unwrap()
+        cluster.number(acceptor, "trimmed_slot").unwrap()
     };
     for acceptor in ["acceptor1", "acceptor2", "acceptor3"] {
         let what = format!("{acceptor} has trimmed most");
-        cluster.poll(&what, || (trimmed(&cluster, acceptor) > 100).then_some(()));
+        cluster.poll(&what, || (trimmed(&cluster, acceptor) > 150).then_some(()));
+        // Fewer than twenty slots of 50 KB are left, wherever the segments end.
+        let bytes = cluster.number(acceptor, "journal_bytes").unwrap();
+        assert!(bytes < MAX_BYTES, "{acceptor} has a journal of {bytes} bytes");
     }
     cluster.kill9("learner1");
     cluster.wipe("learner1");
@@ -188,7 +187,7 @@ fn journals_are_trimmed_and_a_wiped_learner_learns_from_the_other() {
 
 #[test]
 fn a_journal_that_fills_while_a_learner_is_gone_is_told_and_empties_by_itself() {
-    let mut cluster = Cluster::start_with(|config| {
+    let mut cluster = Cluster::ten_with(|config| {
         with_segments_of(config, 256 << 10);
         config.journal.max_bytes = 1 << 20;
     });

@@ -7,7 +7,7 @@ use crate::Cluster;
 
 #[test]
 fn a_thousand_values_through_both_clients_are_one_list_on_both_learners() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let mut expected = Vec::new();
     for number in 0..1000_u64 {
         let value = format!("value {number}");
@@ -23,7 +23,7 @@ fn a_thousand_values_through_both_clients_are_one_list_on_both_learners() {
 
 #[test]
 fn a_value_written_through_one_client_is_read_through_the_other_at_once() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     for number in 0..200 {
         let (writer, reader) = if number % 2 == 0 { (1, 2) } else { (2, 1) };
         let value = format!("value {number}");
@@ -38,7 +38,7 @@ fn a_value_written_through_one_client_is_read_through_the_other_at_once() {
 
 #[test]
 fn a_stale_read_says_so_and_one_after_an_index_waits_for_it() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     for number in 0..20 {
         let written = cluster.client(1).send(&format!("value {number}")).unwrap();
         let index = written.json["index"].as_u64().unwrap();
@@ -51,7 +51,7 @@ fn a_stale_read_says_so_and_one_after_an_index_waits_for_it() {
 
 #[test]
 fn a_read_that_one_learner_has_no_room_for_is_served_by_another() {
-    let cluster = Cluster::start_with(|config| config.learner.read_waiters_max = 1);
+    let cluster = Cluster::ten_with(|config| config.learner.read_waiters_max = 1);
     assert_eq!(cluster.client(1).send("value").unwrap().status, 200);
     let served_by = |query: &str| {
         let read = cluster.client(1).get(&format!("/read?{query}")).unwrap();
@@ -80,7 +80,7 @@ fn a_read_that_one_learner_has_no_room_for_is_served_by_another() {
 
 #[test]
 fn a_short_read_and_a_long_one_say_the_same_as_the_learner() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let many: Vec<String> = (0..40).map(|number| format!("value {number}")).collect();
     let written = cluster.client(1).post("/send", &json!({ "values": many })).unwrap();
     assert_eq!(written.status, 200, "{}", written.json);
@@ -108,7 +108,7 @@ fn a_short_read_and_a_long_one_say_the_same_as_the_learner() {
 
 #[test]
 fn values_of_one_request_have_contiguous_indices() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let load = testkit::load::Load::start(&cluster, "between", 4);
     load.wait_for(&cluster, 10);
     let mut lists = Vec::new();
@@ -130,7 +130,7 @@ fn values_of_one_request_have_contiguous_indices() {
 
 #[test]
 fn values_as_large_as_they_may_be_are_written_and_read_back() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let large = |number: usize| format!("{number}{}", "ä".repeat((1 << 19) - 8));
     for number in 0..24 {
         let answer = cluster.client(1).send(&large(number)).unwrap();
@@ -151,7 +151,7 @@ fn values_as_large_as_they_may_be_are_written_and_read_back() {
 
 #[test]
 fn a_write_that_nobody_waits_for_is_applied_and_told_by_any_client() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let answer = cluster.client(1).post("/send?wait=false", &json!({ "value": 7 })).unwrap();
     assert_eq!(answer.status, 202, "{}", answer.json);
     let id = answer.json["request_id"].as_str().unwrap();
@@ -169,7 +169,7 @@ fn a_write_that_nobody_waits_for_is_applied_and_told_by_any_client() {
 
 #[test]
 fn a_watcher_sees_every_value_once_and_goes_on_where_it_stopped() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     let write = |number: u64| {
         let answer = cluster.client(1).send(&format!("value {number}")).unwrap();
         assert_eq!(answer.json["index"], number, "{}", answer.json);

@@ -11,7 +11,7 @@ paxosd=$(realpath -- "${PAXOSD_BIN:-target/release/paxosd}")
 crate=${TMPDIR:-/tmp}/paxosd-etcd-client-$version
 
 # docs/internals/testing.md says which these are.
-left_out=(test_auth test_user test_role test_cluster test_move_leader test_get_stream)
+left_out=(test_auth test_user test_role test_cluster test_move_leader)
 
 if [[ ${1:-} != inside ]]; then
     command -v protoc >/dev/null || {

@@ -32,7 +32,7 @@ await() {
 # store: the nodes of paxosd on this machine. They start again only after cluster.sh has killed them.
 store() {
     while true; do
-        ./paxosd run --config store.yaml --host "$address" &
+        ./paxosd run --config store.yaml --name "machine$number" &
         printf '%s\n' "$!" >store.pid
         wait "$!" || [[ -e killed ]]
         while [[ -e killed ]]; do sleep 0.1; done

@@ -27,7 +27,7 @@ copy=$(mktemp -d)
 program=$(realpath -- "${PAXOSD_BIN:-$root/target/release/paxosd}")
 export PAXOSD_BIN=$program
 ran=
-images=(paxos-node:{latest,0.1.0} registry.example.com/team/paxos-node:0.1.0)
+images=(paxos-node:{latest,0.2.0} registry.example.com/team/paxos-node:0.2.0)
 
 say() { printf '\nkubernetes, after %s s:\n%s\n' "$SECONDS" "$1"; }
 
@@ -121,7 +121,7 @@ remove_everything() {
     repository
 }
 
-store_is_well() { soon '12 of 12 nodes healthy' "$KUBERNETES/cluster.sh" store status; }
+store_is_well() { soon '3 of 3 machines healthy' "$KUBERNETES/cluster.sh" store status; }
 
 # kubeadm_accepts_the_store: with the configuration that the page shows. This computer fails other
 # checks, so all of them only warn.
@@ -161,8 +161,8 @@ roll_out_without_the_leader() {
     # The block stops at the first error, and does not fail.
     [[ $(grep -c 'successfully rolled out' <<<"$output") == 10 ]] || fail "$output"
     killed=$(<killed)
-    soon '8 of 12 nodes healthy' "$KUBERNETES/cluster.sh" store status
-    [[ $output != *"leader: $killed"* ]] || fail "$killed still leads: $output"
+    soon '2 of 3 machines healthy' "$KUBERNETES/cluster.sh" store status
+    [[ $output != *"leader: ${killed/proposer/machine}"* ]] || fail "$killed still leads: $output"
     "$KUBERNETES/cluster.sh" revive
     store_is_well
 }
@@ -266,7 +266,7 @@ repository
     expect '"ok":true'
     remove_everything
 
-    shown './deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.1.0 --overlay production'
+    shown './deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.2.0 --overlay production'
     all_well
     output=$(kubectl get pods -n paxos -l role=acceptor -o 'jsonpath={.items[*].spec.nodeName}')
     [[ $(tr ' ' '\n' <<<"$output" | sort -u | wc -l) == 3 ]] || fail "acceptors share machines: $output"
@@ -277,8 +277,8 @@ repository
     ! output=$($block 2>&1) || fail 'somebody knows a ServiceMonitor'
     [[ $(grep -c 'no matches for kind' <<<"$output") == 2 ]] || fail "$output"
     expect 'deployment.apps/client2 unchanged'
-    docker tag paxos-node:latest paxos-node:0.1.0
-    minikube image load paxos-node:0.1.0
+    docker tag paxos-node:latest paxos-node:0.2.0
+    minikube image load paxos-node:0.2.0
     roll_out_without_the_leader 'for node in $(kubectl get deployments -n paxos -o name); do'
     all_well
 }

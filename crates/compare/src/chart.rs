@@ -32,7 +32,7 @@ text { font-family: system-ui, -apple-system, 'Segoe UI', Helvetica, Arial, sans
 .figure { font-size: 11px; fill: #1f2328; }
 .rule { stroke: #d0d7de; stroke-width: 1; }
 .range { stroke: #1f2328; stroke-width: 1.5; }
-.paxosd { fill: #0969da; }
+.paxosd, .three { fill: #0969da; }
 .etcd-http { fill: #bf8700; }
 .etcd-grpc { fill: #bc4c00; }
 .zookeeper { fill: #1a7f37; }
@@ -42,7 +42,7 @@ text { font-family: system-ui, -apple-system, 'Segoe UI', Helvetica, Arial, sans
   .label { fill: #9198a1; }
   .rule { stroke: #3d444d; }
   .range { stroke: #f0f6fc; }
-  .paxosd { fill: #4493f8; }
+  .paxosd, .three { fill: #4493f8; }
   .etcd-http { fill: #d29922; }
   .etcd-grpc { fill: #db6d28; }
   .zookeeper { fill: #3fb950; }

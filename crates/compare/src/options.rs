@@ -144,8 +144,11 @@ pub(crate) struct Options {
         value_parser = clap::value_parser!(u64).range(1..=3600)
     )]
     pub(crate) period_seconds: u64,
-    /// Measures instead paxosd in three processes, as config/three.yaml has it. With --failover,
-    /// kills the whole process of the leader.
+    /// Measures the ten nodes of config/cluster.yaml in place of three machines.
+    #[arg(long, conflicts_with_all = ["three", "keys", "kubernetes", "large", "from"])]
+    pub(crate) ten: bool,
+    /// Measures instead three machines beside the ten nodes. With --failover, kills the whole
+    /// machine of the leader.
     #[arg(long, conflicts_with_all = ["members", "grown", "keys", "from"])]
     pub(crate) three: bool,
     /// Measures nothing, and renders this file of results again.

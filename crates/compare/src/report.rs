@@ -59,7 +59,7 @@ fn row(cells: [&str; 11]) -> String {
 /// All of it, as Markdown; `chart` is its picture's file, and `alternative` that in words.
 pub(crate) fn markdown(results: &Results, chart: &str, alternative: &str) -> String {
     let mut parts = vec![conditions(results), format!("![{alternative}]({chart})")];
-    if results.systems().contains(&System::Paxosd) && results.systems().len() > 1 {
+    if results.systems().contains(&results.ours()) && results.systems().len() > 1 {
         parts.push(format!("### Throughput, in multiples of the others'\n\n{}", ratios(results)));
         parts.push(format!(
             "### Latency and processor time, in multiples of the others'\n\n\
@@ -75,11 +75,12 @@ pub(crate) fn markdown(results: &Results, chart: &str, alternative: &str) -> Str
 }
 
 fn conditions(results: &Results) -> String {
+    let ten = if results.systems().contains(&System::Paxosd) { " --ten" } else { "" };
     let machine = &results.machine;
     let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
     let (rounds, seconds) = (results.rounds, results.seconds);
     let mut text = format!(
-        "Measured on {} by `cargo compare` in {rounds} round{}. In each round every system ran \
+        "Measured on {} by `cargo compare{ten}` in {rounds} round{}. In each round every system ran \
          alone, on new nodes, and each load was measured for {seconds} s after 1 s of warm-up. \
          Figures are medians of the rounds, with the lowest and the highest in brackets. A ratio \
          compares two systems in the same round.\n\n",
@@ -151,7 +152,7 @@ pub(crate) fn in_short(machine: &Machine) -> String {
 
 /// The peers that were measured.
 fn peers(results: &Results) -> Vec<System> {
-    results.systems().into_iter().filter(|system| *system != System::Paxosd).collect()
+    results.systems().into_iter().filter(|system| *system != results.ours()).collect()
 }
 
 fn ratios(results: &Results) -> String {

@@ -108,7 +108,12 @@ impl Results {
     /// The systems that were measured.
     pub(crate) fn systems(&self) -> Vec<System> {
         let is_there = |system: &System| self.samples.iter().any(|it| it.system == *system);
-        SYSTEMS.into_iter().filter(is_there).collect()
+        [System::Three].into_iter().chain(SYSTEMS).filter(is_there).collect()
+    }
+
+    /// The layout of paxosd that was measured.
+    pub(crate) fn ours(&self) -> System {
+        if self.systems().contains(&System::Three) { System::Three } else { System::Paxosd }
     }
 
     /// The cells that were measured.
@@ -140,7 +145,7 @@ impl Results {
         cell: Cell,
         figure: impl Fn(&Sample) -> f64,
     ) -> Option<Spread> {
-        self.ratio_of((System::Paxosd, peer), cell, figure)
+        self.ratio_of((self.ours(), peer), cell, figure)
     }
 
     /// The same for any two systems.

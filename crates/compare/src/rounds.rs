@@ -25,7 +25,11 @@ const SET_ASIDE_MAX: usize = 20;
 
 /// Measures what `options` name.
 pub(crate) fn measure(options: &Options) -> Result<Results> {
-    measure_these(options, &SYSTEMS, chosen(&options.cells, &CELLS)?)
+    let cells = chosen(&options.cells, &CELLS)?;
+    // Only the ten nodes have learners with ports of their own.
+    let is_ten = options.ten || !options.cells.is_empty() && cells.iter().any(|it| it.work == Work::Learner);
+    let ours = if is_ten { System::Paxosd } else { System::Three };
+    measure_these(options, &SYSTEMS.map(|it| if it == System::Paxosd { ours } else { it }), cells)
 }
 
 /// Measures these systems under the loads of `cells`.

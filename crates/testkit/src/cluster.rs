@@ -1,5 +1,4 @@
-//! A cluster of ten real processes on the loopback interface, for a test to start, disturb and
-//! query.
+//! A cluster of real processes on the loopback interface, for a test to start, disturb and query.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,9 +11,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::config::{Node, Schema, edited, entries, nodes, write_config};
+use crate::config::{Node, Schema, edited, entries, has_machines, nodes, three_machines, write_config};
 use crate::http::{Caller, Http};
-use crate::layout::{has, processes};
+use crate::layout::{self, has, processes};
 use crate::load::Target;
 use crate::ports::Ports;
 use crate::secured::{Protection, certify, protect};
@@ -30,22 +29,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Lines of each log that a failed test prints.
 const LAST_LINES: usize = 25;
 
-/// Where all nodes listen.
+/// Where single nodes listen.
 const HOST: &str = "127.0.0.1";
 
 /// The directory of the certificates, if the whole suite runs with TLS.
 const TLS: &str = "tls";
 
+/// The variable that gives each process of the suite so many threads.
+const THREADS: &str = "PAXOSD_E2E_THREADS";
+
 /// Variables that would tell a node who it is.
 const IDENTITY: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NODES"];
 
-/// Ten processes with their directories and ports. Dropping it kills them and removes the
+/// Processes with their directories and ports. Dropping it kills them and removes the
 /// directory. A failed test keeps the directory and prints its path.
 #[derive(Debug)]
 pub struct Cluster<C> {
     dir: TempDir,
     /// The configuration. The nodes see a change only after [`write_config`].
     pub config: C,
+    has_machines: bool,
     /// The configuration files of the processes that do not read the common one.
     pub own_files: BTreeMap<String, PathBuf>,
     /// The programs of the processes that do not run the one under test.
@@ -72,22 +75,41 @@ struct Joined {
 }
 
 impl<C: Schema> Cluster<C> {
-    /// Ten processes of the shipped configuration, serving.
+    /// The usual cluster, serving: three machines with the shipped settings. See [`layout`] for the
+    /// exceptions.
     pub fn start() -> Self {
         Self::start_with(|_| {})
     }
 
     /// Likewise, with some settings changed first.
     pub fn start_with(change: impl FnOnce(&mut C)) -> Self {
-        let mut cluster = Self::prepare(change);
-        cluster.start_processes(&processes(cluster.names()));
-        cluster.wait_for_agreed_leader();
-        cluster
+        if layout::is_usual() { Self::machines_with(change) } else { Self::ten_with(change) }
     }
 
-    /// Likewise, with acceptors that vote again soon after they lost their directory.
+    /// Three machines in any case, serving.
+    pub fn machines_with(change: impl FnOnce(&mut C)) -> Self {
+        Self::prepare_machines(change).serving(layout::machines)
+    }
+
+    /// The ten nodes of the shipped configuration, serving.
+    pub fn ten() -> Self {
+        Self::ten_with(|_| {})
+    }
+
+    /// Likewise, with some settings changed first.
+    pub fn ten_with(change: impl FnOnce(&mut C)) -> Self {
+        Self::prepare(change).serving(processes)
+    }
+
+    fn serving(mut self, layout: fn(Vec<String>) -> Vec<String>) -> Self {
+        self.start_processes(&layout(self.names()));
+        self.wait_for_agreed_leader();
+        self
+    }
+
+    /// Ten nodes, with acceptors that vote again soon after they lost their directory.
     pub fn start_healing() -> Self {
-        let cluster = Self::start_with(|config| {
+        let cluster = Self::ten_with(|config| {
             *config = edited(config, |document| {
                 document["acceptor"]["replace_after_ms"] = 500.into();
                 document["acceptor"]["replace_on_root_disk"] = true.into();
@@ -97,13 +119,37 @@ impl<C: Schema> Cluster<C> {
         cluster
     }
 
-    /// A cluster of which nothing runs yet.
+    /// The ten nodes, of which none runs yet.
     pub fn prepare(change: impl FnOnce(&mut C)) -> Self {
         Self::prepare_from("config/cluster.yaml", change)
     }
 
     /// Likewise, with the nodes of another shipped file.
     pub fn prepare_from(file: &str, change: impl FnOnce(&mut C)) -> Self {
+        let place = |document: &mut Value, ports: &mut Ports| {
+            for node in entries(document) {
+                node["host"] = HOST.into();
+                node["api_port"] = ports.take().into();
+                node["monitor_port"] = ports.take().into();
+            }
+        };
+        Self::prepare_placed(file, place, change)
+    }
+
+    /// Three machines, of which none runs yet.
+    pub fn prepare_machines(change: impl FnOnce(&mut C)) -> Self {
+        let place = |document: &mut Value, ports: &mut Ports| {
+            document["nodes"] = three_machines(ports);
+        };
+        Self::prepare_placed("config/cluster.yaml", place, change)
+    }
+
+    /// The cluster of `file`, after `place` has given its nodes their addresses.
+    fn prepare_placed(
+        file: &str,
+        place: impl FnOnce(&mut Value, &mut Ports),
+        change: impl FnOnce(&mut C),
+    ) -> Self {
         let turn = Turn::take();
         let dir = tempfile::Builder::new().prefix("paxosd-e2e-").tempdir().unwrap();
         let mut ports = Ports::reserve();
@@ -113,11 +159,7 @@ impl<C: Schema> Cluster<C> {
         let mut config = edited(&shipped, |document| {
             document["data_dir"] = dir.path().to_str().into();
             document["cluster"]["name"] = name.into();
-            for node in entries(document) {
-                node["host"] = HOST.into();
-                node["api_port"] = ports.take().into();
-                node["monitor_port"] = ports.take().into();
-            }
+            place(document, &mut ports);
         });
         let http = Http::default();
         let protection = Protection::of(block, &http.client);
@@ -128,6 +170,7 @@ impl<C: Schema> Cluster<C> {
         fs::create_dir(dir.path().join("logs")).unwrap();
         let cluster = Self {
             dir,
+            has_machines: has_machines(&config),
             config,
             own_files: BTreeMap::new(),
             programs: BTreeMap::new(),
@@ -202,7 +245,7 @@ impl<C: Schema> Cluster<C> {
     pub fn start_node(&mut self, name: &str) {
         assert!(!self.running.contains_key(name), "{name} runs already");
         let tls = self.dir.path().join(TLS);
-        for node in name.split(',') {
+        for node in name.split(',').filter(|_| !self.has_machines) {
             if self.protection.is_some() && !tls.join(format!("{node}.crt")).exists() {
                 certify(&self.config_file(), &tls, Some(node));
             }
@@ -215,6 +258,12 @@ impl<C: Schema> Cluster<C> {
             if says_who {
                 command.env_remove(variable);
             }
+        }
+        // Released programs do not know the setting.
+        if let Some(threads) = std::env::var_os(THREADS)
+            && !self.programs.contains_key(name)
+        {
+            command.env("PAXOSD__LIMITS__THREADS", threads);
         }
         let config = match (self.joined.get(name), self.own_files.get(name)) {
             (Some(joined), _) => {
@@ -271,6 +320,7 @@ impl<C: Schema> Cluster<C> {
     fn start_rest(&mut self, process: &str, gone: &str) {
         let rest: Vec<&str> = process.split(',').filter(|node| !has(gone, node)).collect();
         if !rest.is_empty() {
+            assert!(!self.has_machines, "{gone} ends with its machine: use `process_of` or `ten`");
             self.start_node(&rest.join(","));
         }
         for node in rest {
@@ -328,7 +378,27 @@ impl<C: Schema> Cluster<C> {
 
     /// A caller of the API of `name`.
     pub fn node_caller(&self, name: &str) -> Caller {
-        self.http.to(self.node(name).api_port)
+        let (port, prefix) = self.entrance(name, "");
+        self.http.to(port).under(&prefix)
+    }
+
+    /// A caller of the monitor port of `name`.
+    pub fn monitor(&self, name: &str) -> Caller {
+        let node = self.node(name);
+        self.http.to(node.monitor_port).under(&self.prefix_of(node.role))
+    }
+
+    /// The port and the path at which `name` serves `path`. On a machine, only the peer port leads
+    /// to all calls of the roles behind the client.
+    pub fn entrance(&self, name: &str, path: &str) -> (u16, String) {
+        let node = self.node(name);
+        let prefix = self.prefix_of(node.role);
+        (node.api_port + u16::from(!prefix.is_empty()), prefix + path)
+    }
+
+    /// What comes before each path of a node with `role`.
+    fn prefix_of(&self, role: Role) -> String {
+        if self.has_machines && role != Role::Client { format!("/{role}") } else { String::new() }
     }
 
     /// A caller of client 1 or 2.
@@ -339,7 +409,7 @@ impl<C: Schema> Cluster<C> {
     /// The state of a node with its newest events, from its monitor port; `None` while nobody
     /// answers.
     pub fn view_logs(&self, name: &str) -> Option<Value> {
-        let answer = self.http.to(self.node(name).monitor_port).get("/view-logs").ok()?;
+        let answer = self.monitor(name).get("/view-logs").ok()?;
         (answer.status == 200).then_some(answer.json)
     }
 
@@ -351,7 +421,7 @@ impl<C: Schema> Cluster<C> {
     /// The status and body of a node's `/health`, from its monitor port; `None` while nobody
     /// answers.
     pub fn health(&self, name: &str) -> Option<(u16, Value)> {
-        let answer = self.http.to(self.node(name).monitor_port).get("/health").ok()?;
+        let answer = self.monitor(name).get("/health").ok()?;
         Some((answer.status, answer.json))
     }
 
@@ -409,7 +479,7 @@ impl<C: Schema> Cluster<C> {
     }
 
     /// The name of the process that runs `node`. If none does, the name of the node.
-    fn process_of(&self, node: &str) -> String {
+    pub fn process_of(&self, node: &str) -> String {
         let mut running = self.running.keys().map(String::as_str);
         running.find(|process| has(process, node)).unwrap_or(node).to_owned()
     }

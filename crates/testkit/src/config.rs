@@ -1,4 +1,7 @@
 //! Reads, changes and writes configurations without knowing their type.
+//!
+//! In memory, a configuration always lists nodes. If the four nodes of each machine have the same
+//! ports, its file lists `machines:` instead.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +9,9 @@ use std::path::Path;
 use paxosd_core::types::{NodeId, Role};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::ports::{Ports, address};
 
 /// The settings that the released program does not know. It refuses a file with them.
 const NEWER_SETTINGS: [&str; 14] = [
@@ -68,14 +73,55 @@ pub fn write_config(config: &impl Schema, path: &Path) {
 
 /// `config` as the text of a file.
 pub fn text_of(config: &impl Schema) -> String {
+    serde_yaml::to_string(&document_of(config)).unwrap()
+}
+
+/// `config` as its file has it.
+pub(crate) fn document_of(config: &impl Schema) -> serde_yaml::Value {
     let mut document = serde_yaml::to_value(config).unwrap();
+    if has_machines(config) {
+        let clients = nodes(config).into_iter().filter(|node| node.role == Role::Client);
+        let machines: Vec<Value> = clients.map(|client| machine_of(&client)).collect();
+        document["machines"] = serde_yaml::to_value(machines).unwrap();
+        document["nodes"] = serde_yaml::Value::Null;
+    }
     // A node refuses a key without a value.
     document.as_mapping_mut().unwrap().retain(|_, value| !value.is_null());
     // No released program knows this setting.
     if let Some(tls) = document.get_mut("tls").and_then(serde_yaml::Value::as_mapping_mut) {
         tls.retain(|key, value| key != "client_ca_file" || value != "");
     }
-    serde_yaml::to_string(&document).unwrap()
+    document
+}
+
+/// Whether the file of `config` lists machines.
+pub(crate) fn has_machines(config: &impl Schema) -> bool {
+    let nodes = nodes(config);
+    nodes.len() >= 4 && nodes[..4].iter().all(|node| node.api_port == nodes[0].api_port)
+}
+
+/// The list `nodes` that stands for three machines.
+pub(crate) fn three_machines(ports: &Ports) -> Value {
+    let of_machine = |number: u16| {
+        let port = ports.of_machine(number);
+        let roles = ["proposer", "acceptor", "learner", "client"];
+        (4 * number - 3..).zip(roles).map(move |(id, role)| {
+            json!({
+                "name": format!("{role}{number}"), "id": id, "role": role,
+                "host": address(port).ip(), "api_port": port, "monitor_port": port + 2,
+            })
+        })
+    };
+    (1..=3).flat_map(of_machine).collect()
+}
+
+/// The entry in `machines` for the machine of `client`.
+fn machine_of(client: &Node) -> Value {
+    let (number, port) = (client.id.get() / 4, client.api_port);
+    json!({
+        "name": format!("machine{number}"), "number": number, "host": address(port).ip(),
+        "port": port, "peer_port": port + 1, "monitor_port": client.monitor_port,
+    })
 }
 
 /// The configuration file `text` without what the released program does not know.

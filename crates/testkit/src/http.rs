@@ -15,6 +15,7 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::time::timeout;
 
 use crate::connector::Client;
+use crate::ports::address;
 
 /// How long a node may take to answer. No node waits that long itself.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -36,7 +37,7 @@ pub struct Http {
 pub struct Caller {
     pub(crate) runtime: Handle,
     client: Client,
-    /// The host and the port.
+    /// The host, the port, and what comes before each path.
     to: String,
 }
 
@@ -94,7 +95,7 @@ impl Default for Http {
 impl Http {
     /// A caller of the node at `port` of the loopback.
     pub fn to(&self, port: u16) -> Caller {
-        self.at("127.0.0.1", port)
+        self.at(&address(port).ip().to_string(), port)
     }
 
     /// A caller of the node at `port` of `host`.
@@ -111,6 +112,12 @@ impl fmt::Display for Caller {
 }
 
 impl Caller {
+    /// This caller with `prefix` before each path.
+    pub(crate) fn under(mut self, prefix: &str) -> Self {
+        self.to.push_str(prefix);
+        self
+    }
+
     /// Sends a GET.
     pub fn get(&self, path: &str) -> Result<HttpResponse, CallError> {
         self.runtime.block_on(self.get_async(path))

@@ -1,15 +1,19 @@
-//! Three processes for all clusters of the suite: `PAXOSD_E2E_THREE=1 cargo test --test e2e`.
+//! Which nodes share a process.
 //!
-//! Nodes whose names end with the same digit then share a process. A test that kills one of them
-//! kills the process, and the other nodes start again at once.
+//! The usual cluster has three `machines:`. A test that needs single nodes starts the ten of the
+//! shipped file. With `PAXOSD_E2E_TEN=1`, all tests do that.
+//!
+//! With `PAXOSD_E2E_THREE=1`, all tests run these ten in three processes: nodes whose names end with
+//! the same digit share one. A test that kills a node kills the process, and the other nodes start
+//! again at once.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use crate::env_flag;
 
-/// Switches it on.
-const VARIABLE: &str = "PAXOSD_E2E_THREE";
+const TEN: &str = "PAXOSD_E2E_TEN";
+const THREE: &str = "PAXOSD_E2E_THREE";
 
 thread_local! {
     static IS_APART: Cell<bool> = const { Cell::new(false) };
@@ -20,9 +24,14 @@ pub fn apart(_why: &str) {
     IS_APART.set(true);
 }
 
+/// Whether the usual cluster of this test has `machines:`.
+pub(crate) fn is_usual() -> bool {
+    !IS_APART.get() && !env_flag(TEN) && !env_flag(THREE)
+}
+
 /// The processes that run `nodes`, each as the names of its nodes with commas between them.
 pub fn processes(nodes: Vec<String>) -> Vec<String> {
-    let is_on = env_flag(VARIABLE) && !IS_APART.get();
+    let is_on = env_flag(THREE) && !IS_APART.get();
     if is_on { machines(nodes) } else { nodes }
 }
 

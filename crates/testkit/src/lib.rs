@@ -5,7 +5,7 @@
 //! brings its own type for the configuration: see [`config::Schema`].
 //!
 //! - [`cluster`]: real processes on the loopback interface. Begin here.
-//! - [`layout`], [`secured`]: the same tests in three processes, or with TLS and tokens.
+//! - [`layout`], [`secured`]: the same tests in other layouts, or with TLS and tokens.
 //! - [`network`]: a proxy on each link, to cut or delay it.
 //! - [`http`], [`load`]: callers, and writers in the background.
 //! - [`ports`], [`turns`]: keep the clusters of parallel tests apart.

@@ -8,7 +8,7 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::{fmt, fs};
 use std::sync::Arc;
 
 use hyper::Method;
@@ -17,7 +17,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
-use crate::config::{Node, Schema, edited, entries, write_config};
+use crate::config::{Schema, document_of};
+use crate::ports::address;
 use crate::layout::{has, machines};
 use crate::proxy::{Crossing, Way, listen};
 pub use crate::proxy::{Harm, Passage};
@@ -45,10 +46,9 @@ pub struct Direction {
 pub struct Trouble(u64);
 
 impl Network {
-    /// The nodes of `config/three.yaml`, serving. Those whose names end with the same digit share
-    /// a process.
+    /// Three machines, serving.
     pub fn three_machines<C: Schema>() -> (Cluster<C>, Self) {
-        let mut cluster = Cluster::prepare_from("config/three.yaml", |_| {});
+        let mut cluster = Cluster::prepare_machines(|_| {});
         let processes = machines(cluster.names());
         let network = Self::start(&mut cluster, &processes);
         (cluster, network)
@@ -64,7 +64,7 @@ impl Network {
         };
         for name in processes {
             let path = cluster.data_dir().join(format!("{name}.yaml"));
-            write_config(&network.behind_proxies(cluster, name, processes), &path);
+            fs::write(&path, network.behind_proxies(cluster, name, processes)).unwrap();
             cluster.own_files.insert(name.clone(), path);
         }
         cluster.start_processes(processes);
@@ -131,21 +131,24 @@ impl Network {
         cluster: &Cluster<C>,
         from: &str,
         processes: &[String],
-    ) -> C {
+    ) -> String {
         let runtime = cluster.runtime();
-        edited(&cluster.config, |document| {
-            for entry in entries(document) {
-                let node = Node::of(entry);
-                if has(from, &node.name) {
-                    continue;
-                }
-                let to = processes.iter().find(|to| has(to, &node.name)).unwrap();
-                let crossing = Crossing { there: self.way(from, to), back: self.way(to, from) };
-                let listener = runtime.block_on(TcpListener::bind(("127.0.0.1", 0))).unwrap();
-                entry["api_port"] = listener.local_addr().unwrap().port().into();
-                self.listeners.push(runtime.spawn(listen(listener, node.api_port, crossing)));
+        let mut document = document_of(&cluster.config);
+        let has_machines = document.get("machines").is_some();
+        let (list, key) = if has_machines { ("machines", "peer_port") } else { ("nodes", "api_port") };
+        for entry in document[list].as_sequence_mut().unwrap() {
+            let node = entry["name"].as_str().unwrap().replace("machine", "client");
+            if has(from, &node) {
+                continue;
             }
-        })
+            let to = processes.iter().find(|to| has(to, &node)).unwrap();
+            let crossing = Crossing { there: self.way(from, to), back: self.way(to, from) };
+            let port = entry[key].as_u64().unwrap().try_into().unwrap();
+            let listener = runtime.block_on(TcpListener::bind((address(port).ip(), 0))).unwrap();
+            entry[key] = listener.local_addr().unwrap().port().into();
+            self.listeners.push(runtime.spawn(listen(listener, port, crossing)));
+        }
+        serde_yaml::to_string(&document).unwrap()
     }
 
     fn way(&mut self, from: &str, to: &str) -> Arc<Way> {

@@ -11,6 +11,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+use crate::ports::address;
+
 /// Bytes read at once.
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -120,7 +122,7 @@ pub(crate) async fn listen(listener: TcpListener, target: u16, crossing: Crossin
         let (caller, _) = listener.accept().await.unwrap();
         let crossing = crossing.clone();
         tokio::spawn(async move {
-            match TcpStream::connect(("127.0.0.1", target)).await {
+            match TcpStream::connect(address(target)).await {
                 Ok(node) => crossing.carry(caller, node).await,
                 // Nobody is there.
                 Err(_) => reset(&caller),

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::fmt::Write as _;
 use std::fs;
 use std::future::pending;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
@@ -20,9 +20,10 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, sink, split};
 use tokio::runtime::Runtime;
 
-use crate::config::{Schema, edited};
+use crate::config::{Schema, edited, has_machines};
 use crate::connector::Client;
 use crate::http::TOKEN;
+use crate::ports::address;
 use crate::{env_flag, program};
 
 /// Switches both on.
@@ -106,7 +107,13 @@ fn token_entry(name: &str, secret: &str, rights: &str) -> String {
 
 /// Makes the nodes take encrypted calls with tokens only. Their certificates will be in `dir`.
 pub(crate) fn protect<C: Schema>(config: &mut C, dir: &Path) {
-    *config = edited(config, |document| document["tls"] = settings::<Value>(dir, "required"));
+    *config = edited(config, |document| {
+        document["tls"] = settings::<Value>(dir, "required");
+        if has_machines(config) {
+            document["tls"]["certificate_file"] = json!(dir.join("{machine}.crt"));
+            document["tls"]["key_file"] = json!(dir.join("{machine}.key"));
+        }
+    });
     ask_for_tokens(config);
 }
 
@@ -158,7 +165,7 @@ pub fn connect_with(port: u16, receive_bytes: Option<usize>) -> TcpStream {
             // slow node could not fill it before it disconnects a caller who does not read.
             socket.set_tcp_mss(ETHERNET_MSS).unwrap();
         }
-        socket.connect(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).unwrap();
+        socket.connect(&address(port).into()).unwrap();
         TcpStream::from(socket)
     };
     let node = open(port);

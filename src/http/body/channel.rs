@@ -63,6 +63,24 @@ impl BodySender {
         self.send(Frame::trailers(trailers)).await
     }
 
+    /// Sends a frame without waiting.
+    ///
+    /// # Errors
+    /// Returns the frame if too many wait, or if the reader has gone.
+    pub fn try_send(&mut self, frame: Frame<Bytes>) -> Result<(), Frame<Bytes>> {
+        self.frames.try_send(frame).map_err(mpsc::error::TrySendError::into_inner)
+    }
+
+    /// How many more frames can wait now.
+    pub fn capacity(&mut self) -> usize {
+        self.frames.capacity()
+    }
+
+    /// How many frames can wait at most.
+    pub fn max_capacity(&mut self) -> usize {
+        self.frames.max_capacity()
+    }
+
     /// Ends the body with `error`, after the frames that wait.
     pub fn abort(self, error: BodyError) {
         *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
@@ -116,6 +134,15 @@ mod tests {
         }
         drop(senders);
         writer.join().unwrap();
+    }
+
+    #[test]
+    fn a_frame_that_cannot_wait_comes_back() {
+        let (mut to, _from) = channel(1);
+        to.try_send(Frame::data("first".into())).unwrap();
+        assert_eq!((to.capacity(), to.max_capacity()), (0, 1));
+        let refused = to.try_send(Frame::data("second".into())).unwrap_err();
+        assert_eq!(refused.into_data().unwrap(), "second");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use testkit::ports::address;
 use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -53,7 +54,7 @@ impl Connection {
     pub(super) fn at(cluster: &Cluster, port: u16) -> Self {
         let runtime = cluster.runtime();
         let sender = runtime.block_on(async {
-            let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            let stream = TcpStream::connect(address(port)).await.unwrap();
             stream.set_nodelay(true).unwrap();
             let mut builder = Builder::new(TokioExecutor::new());
             builder.initial_stream_window_size(65_535);

@@ -24,7 +24,7 @@ fn calls_that_need_a_leader_end_while_their_node_is_cut_off() {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn calls_that_need_a_leader_end_beside_released_nodes_too() {
     apart("only one node is new");
     without_tls("the client for gRPC does not encrypt");

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use testkit::ports::address;
 use testkit::etcd::server::{Etcd, Server};
 use testkit::http::TOKEN;
 use testkit::secured::{ask_for_tokens, without_tls};
@@ -20,7 +21,7 @@ struct Etcdctl {
 
 impl Etcdctl {
     fn of(cluster: &Cluster, client: &str) -> Self {
-        let endpoint = format!("127.0.0.1:{}", cluster.node(client).api_port);
+        let endpoint = address(cluster.node(client).api_port).to_string();
         Self { endpoint, options: Vec::new() }
     }
 
@@ -151,7 +152,7 @@ fn etcdctl_shows_the_cluster() {
     let etcdctl = Etcdctl::of(&cluster, "client1");
     let members = etcdctl.run(&["member", "list"]);
     for client in ["client1", "client2"] {
-        let url = format!("http://127.0.0.1:{}", cluster.node(client).api_port);
+        let url = format!("http://{}", address(cluster.node(client).api_port));
         let line = members.lines().find(|line| line.contains(&format!(", {client}, ")));
         assert!(line.is_some_and(|line| line.contains(&url)), "{members}");
     }

@@ -1,5 +1,6 @@
 //! A client of gRPC that takes and returns the JSON forms of messages.
 
+use testkit::ports::address;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -29,7 +30,7 @@ pub(crate) struct Channel {
 impl Channel {
     pub(crate) fn open(runtime: Handle, port: u16) -> Self {
         let sender = runtime.block_on(async {
-            let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            let stream = TcpStream::connect(address(port)).await.unwrap();
             stream.set_nodelay(true).unwrap();
             let io = TokioIo::new(stream);
             let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();

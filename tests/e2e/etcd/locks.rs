@@ -125,7 +125,7 @@ fn give_up(cluster: &Cluster, client: u8, path: &str, body: &Value, after_ms: u6
 fn an_observer_sees_every_value_of_every_leader_in_order() {
     without_tls("the reader of the stream does not encrypt");
     apart("it pauses one node");
-    let cluster = Cluster::start();
+    let cluster = Cluster::ten();
     cluster.wait_for_format();
     let client = cluster.client(1);
     let put = |key: &str, value: &str| {

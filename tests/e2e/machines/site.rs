@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use testkit::ports::Ports;
+use testkit::turns::Turn;
 
 /// Far longer than anything here takes.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -26,14 +27,16 @@ pub(super) struct Site {
     pub(super) peer_port: u16,
     pub(super) monitor_port: u16,
     pub(super) reserved: Ports,
+    _turn: Turn,
 }
 
 impl Site {
     pub(super) fn new() -> Self {
+        let turn = Turn::take();
         let mut reserved = Ports::reserve();
         let [port, peer_port, monitor_port] = [(); 3].map(|()| reserved.take());
         let (running, dir) = (BTreeMap::new(), TempDir::new().unwrap());
-        Self { running, dir, port, peer_port, monitor_port, reserved }
+        Self { running, dir, port, peer_port, monitor_port, reserved, _turn: turn }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

@@ -5,10 +5,10 @@ mod send;
 
 use std::time::{Duration, SystemTime};
 
+use hyper::Method;
 use paxosd::config::Config;
 use rand::RngExt as _;
 use serde_json::{Value, json};
-use testkit::layout::machines;
 use testkit::secured::without_tls;
 
 use self::send::{Effect, Request, Verdict};
@@ -22,44 +22,46 @@ const FRAME_BYTES_MIN: usize = 66_688;
 /// A frame into which few of the largest values fit.
 const SMALL_FRAME_BYTES: usize = 256 << 10;
 
-/// Says which nodes share a process.
-type Layout = fn(Vec<String>) -> Vec<String>;
-
-const TEN_PROCESSES: Layout = std::convert::identity;
+/// Which nodes share a process.
+#[derive(Clone, Copy)]
+enum Layout {
+    Ten,
+    Machines,
+}
 
 #[test]
 fn ten_processes_with_the_default_limits_apply_or_refuse_every_size() {
-    try_sizes("ten_processes_with_the_default_limits", TEN_PROCESSES, |_| {});
+    try_sizes("ten_processes_with_the_default_limits", Layout::Ten, |_| {});
 }
 
 #[test]
 fn three_machines_with_the_default_limits_apply_or_refuse_every_size() {
-    try_sizes("three_machines_with_the_default_limits", machines, |_| {});
+    try_sizes("three_machines_with_the_default_limits", Layout::Machines, |_| {});
 }
 
 #[test]
 fn ten_processes_with_the_smallest_limits_apply_or_refuse_every_size() {
-    try_sizes("ten_processes_with_the_smallest_limits", TEN_PROCESSES, smallest);
+    try_sizes("ten_processes_with_the_smallest_limits", Layout::Ten, smallest);
 }
 
 #[test]
 fn three_machines_with_the_smallest_limits_apply_or_refuse_every_size() {
-    try_sizes("three_machines_with_the_smallest_limits", machines, smallest);
+    try_sizes("three_machines_with_the_smallest_limits", Layout::Machines, smallest);
 }
 
 #[test]
 fn ten_processes_with_requests_that_fill_a_frame_apply_or_refuse_every_size() {
-    try_sizes("ten_processes_with_requests_that_fill_a_frame", TEN_PROCESSES, tight);
+    try_sizes("ten_processes_with_requests_that_fill_a_frame", Layout::Ten, tight);
 }
 
 #[test]
 fn three_machines_with_requests_that_fill_a_frame_apply_or_refuse_every_size() {
-    try_sizes("three_machines_with_requests_that_fill_a_frame", machines, tight);
+    try_sizes("three_machines_with_requests_that_fill_a_frame", Layout::Machines, tight);
 }
 
 #[test]
 fn a_write_that_grows_when_it_is_encoded_is_applied_up_to_the_last_byte_that_fits() {
-    let cluster = start(machines, |_| {});
+    let cluster = start(Layout::Machines, |_| {});
     let most = cluster.config.command_bytes_max();
     let write = |key_bytes: usize, value_bytes: usize| {
         let body = repeating_txn(key_bytes, value_bytes);
@@ -84,7 +86,7 @@ fn a_write_that_grows_when_it_is_encoded_is_applied_up_to_the_last_byte_that_fit
 
 #[test]
 fn an_answer_that_is_longer_than_a_frame_reaches_its_caller() {
-    let cluster = start(TEN_PROCESSES, |config| with_segments_of(config, SMALL_FRAME_BYTES));
+    let cluster = start(Layout::Ten, |config| with_segments_of(config, SMALL_FRAME_BYTES));
     let (port, value) = (cluster.node("client1").api_port, "x".repeat(SMALL_FRAME_BYTES / 4));
     for number in 0..8 {
         let put = raw::call(port, "PUT", &format!("/keys/a{number}"), &[], value.as_bytes());
@@ -119,7 +121,7 @@ fn a_refusal_says_what_there_is_too_much_of() {
 
 #[test]
 fn no_number_of_a_caller_ends_a_node() {
-    let cluster = start(machines, |config| config.client.timeout_ms = 300);
+    let cluster = start(Layout::Machines, |config| config.client.timeout_ms = 300);
     let calls = [
         ("client1", "GET /read?from=N&limit=1", ""),
         ("client1", "GET /read?after=N&limit=1&consistency=stale", ""),
@@ -156,8 +158,8 @@ fn no_number_of_a_caller_ends_a_node() {
             let filled = |text: &str| text.replace('N', &number.to_string());
             let (method, path) = call.split_once(' ').unwrap();
             let body = filled(body).replace('H', &high_proposal_number().to_string());
-            let port = cluster.node(node).api_port;
-            let answer = raw::call(port, method, &filled(path), &[], body.as_bytes());
+            let (port, path) = cluster.entrance(node, &filled(path));
+            let answer = raw::call(port, method, &path, &[], body.as_bytes());
             assert_ne!(answer.status, 500, "{call} with {number}: {}", answer.body);
         }
     }
@@ -165,7 +167,7 @@ fn no_number_of_a_caller_ends_a_node() {
 }
 
 #[test]
-#[ignore = "needs the released programs: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn a_large_write_is_refused_beside_released_nodes() {
     let mut cluster =
         released::all_but("client1", |config| with_segments_of(config, SMALL_FRAME_BYTES));
@@ -218,17 +220,32 @@ fn try_sizes(test: &str, layout: Layout, limits: fn(&mut Config)) {
 /// It keeps the rules of Paxos: the slot is free, and a quorum has promised. Otherwise the next
 /// leader could put this value in the place of a chosen one.
 fn vote_by_hand(cluster: &Cluster) {
-    cluster.wait_for_spares();
     let limits = &cluster.config.limits;
-    let ballot = format!(r#""proposer_id":1,"proposal_number":{}"#, high_proposal_number());
-    let accept = |bytes| format!(r#"{{{ballot},"value":{}}}"#, routes::value_of(bytes));
-    let longest = limits.value_bytes.min(limits.request_bytes.saturating_sub(accept(0).len()));
-    let send = |path, body| Request::post("acceptor1", path, body).send(cluster);
-    let prepared = send("/prepare", format!("{{{ballot}}}"));
-    let second = Request::post("acceptor2", "/prepare", format!(r#"{{{ballot},"limit":1}}"#));
-    assert_eq!(second.send(cluster), prepared);
-    assert_eq!(send("/accept", accept(longest + 1)), Verdict::Refused);
-    assert_eq!(send("/accept", accept(longest)), prepared);
+    let post = |node, path, body: &str| {
+        cluster.node_caller(node).call(Method::POST, path, &[], body).unwrap().json
+    };
+    let mut number = high_proposal_number();
+    // The leader takes over again at once, and may be quicker than an attempt.
+    cluster.poll("acceptor1 votes for the longest value", || {
+        number += 1_000_000;
+        let slot = cluster.number("acceptor1", "durable_slot")? + 1;
+        let ballot = format!(r#""proposer_id":1,"proposal_number":{number}"#);
+        let accept =
+            |bytes| format!(r#"{{{ballot},"slot":{slot},"value":{}}}"#, routes::value_of(bytes));
+        let longest = limits.value_bytes.min(limits.request_bytes.saturating_sub(accept(0).len()));
+        let too_long = Request::post("acceptor1", "/accept", accept(longest + 1));
+        assert_eq!(too_long.send(cluster), Verdict::Refused);
+        let prepare = format!(r#"{{{ballot},"from_slot":{slot}}}"#);
+        let promises = ["acceptor1", "acceptor2"].map(|node| post(node, "/prepare", &prepare));
+        if prepare.len() > limits.request_bytes {
+            assert!(promises.iter().all(|it| it["status"] == 413), "{promises:?}");
+            return Some(());
+        }
+        let is_free = |it: &Value| it["accepted"] == json!([]) && it["trimmed_slot"].as_u64() < Some(slot);
+        let vote = promises.iter().all(is_free).then(|| post("acceptor1", "/accept", &accept(longest)))?;
+        assert!(vote["status"] == "accepted" || vote["status"] == "rejected", "{vote}");
+        (vote["status"] == "accepted").then_some(())
+    });
 }
 
 /// The smallest limits that a configuration may have.
@@ -250,13 +267,16 @@ fn tight(config: &mut Config) {
 }
 
 fn start(layout: Layout, change: impl FnOnce(&mut Config)) -> Cluster {
-    let mut cluster = Cluster::prepare(|config| {
+    let change = |config: &mut Config| {
         (config.api.protocol_calls, config.api.admin_calls) = (true, true);
         // A debug build on a busy machine takes long for the largest requests.
         (config.client.timeout_ms, config.election.timeout_ms) = (14_000, 1_500);
         change(config);
-    });
-    cluster.start_processes(&layout(cluster.names()));
+    };
+    let cluster = match layout {
+        Layout::Ten => Cluster::ten_with(change),
+        Layout::Machines => Cluster::machines_with(change),
+    };
     cluster.wait_for_format();
     cluster
 }

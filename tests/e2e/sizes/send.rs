@@ -11,6 +11,7 @@ use paxosd::etcd::frame;
 use prost::Message;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use testkit::ports::address;
 use testkit::secured;
 use tokio::net::TcpStream;
 
@@ -92,11 +93,11 @@ impl Request {
 
     /// Sends it, and again while small journals are full for a moment.
     pub(super) fn send(&self, cluster: &Cluster) -> Verdict {
-        let port = cluster.node(self.node).api_port;
+        let (port, path) = cluster.entrance(self.node, &self.path);
         cluster.poll("the journals have space", || {
             let verdict = match self.method {
-                Some(method) if self.effect == Effect::Stream => self.open_stream(method, port),
-                Some(method) => self.call(method, port),
+                Some(method) if self.effect == Effect::Stream => self.open_stream(method, port, &path),
+                Some(method) => self.call(method, port, &path),
                 None => cluster.runtime().block_on(self.call_grpc(port)),
             };
             let is_full = |text: &str| text.contains("wait for learners to catch up");
@@ -104,10 +105,10 @@ impl Request {
         })
     }
 
-    fn call(&self, method: &str, port: u16) -> Verdict {
+    fn call(&self, method: &str, port: u16, path: &str) -> Verdict {
         let headers: Vec<&str> = self.headers.iter().map(String::as_str).collect();
         let raw::Raw { status, body, .. } =
-            raw::call(port, method, &self.path, &headers, &self.body);
+            raw::call(port, method, path, &headers, &self.body);
         let start: String = body.chars().take(400).collect();
         // A stream of lines begins with 200, and has the status of each line in its answer.
         let of_line =
@@ -120,8 +121,8 @@ impl Request {
     }
 
     /// Reads only the status of the answer.
-    fn open_stream(&self, method: &str, port: u16) -> Verdict {
-        let (path, length) = (&self.path, self.body.len());
+    fn open_stream(&self, method: &str, port: u16, path: &str) -> Verdict {
+        let length = self.body.len();
         let head =
             format!("{method} {path} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n");
         let mut stream = secured::connect(port);
@@ -133,7 +134,7 @@ impl Request {
     }
 
     async fn call_grpc(&self, port: u16) -> Verdict {
-        let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let stream = TcpStream::connect(address(port)).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
         let (mut sender, connection) = handshake.await.unwrap();

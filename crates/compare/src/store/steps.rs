@@ -227,7 +227,7 @@ impl Steps<'_> {
 
     async fn kill(&mut self) -> Result<usize> {
         let machine = self.victim().await?;
-        self.cluster.kill(&self.setup.programs, machine).await?;
+        self.cluster.kill(machine).await?;
         self.killed = Some((machine, checkpoint_time(&self.cluster.keys_dir(machine)?)));
         Ok(machine)
     }

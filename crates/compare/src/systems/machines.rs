@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Cluster, Node};
+use super::Cluster;
 use crate::disk::bytes_in;
 use crate::options::Product;
 use crate::programs::Programs;
@@ -64,11 +64,11 @@ impl Cluster {
     /// The bytes of the files of the machine that has most.
     pub(crate) fn largest_disk(&self) -> Result<u64> {
         let mut largest = 0;
-        for (machine, pid) in self.machines().into_iter().enumerate() {
-            let nodes = self.nodes.iter().filter(|node| node.pid == pid);
-            let dirs = nodes.map(|node| self.dir_of(node));
-            let dirs =
-                if self.is_paxosd() { dirs.collect() } else { vec![self.keys_dir(machine)?] };
+        for machine in 0..self.electors.len() {
+            let mut dirs = vec![self.keys_dir(machine)?];
+            if self.is_paxosd() {
+                dirs.push(self.data().join(format!("acceptor{}", machine + 1)));
+            }
             largest = largest.max(dirs.iter().map(|dir| bytes_in(dir)).sum::<Result<u64>>()?);
         }
         Ok(largest)
@@ -77,19 +77,15 @@ impl Cluster {
     /// The directory in which `machine` keeps the keys: that of its learner, or of its member.
     pub(crate) fn keys_dir(&self, machine: usize) -> Result<PathBuf> {
         if self.is_paxosd() {
-            Ok(self.dir_of(self.learner(machine)?))
+            Ok(self.data().join(format!("learner{}", machine + 1)))
         } else {
             Ok(self.data().join(self.member(machine)?.0))
         }
     }
 
     /// Ends the process of `machine` as `kill -9` does.
-    pub(crate) async fn kill(&mut self, programs: &Programs, machine: usize) -> Result<()> {
-        if self.is_paxosd() {
-            self.order(programs, "kill", &self.learner(machine)?.name).await
-        } else {
-            self.servers.get_mut(machine).context("no such member")?.kill().await
-        }
+    pub(crate) async fn kill(&mut self, machine: usize) -> Result<()> {
+        self.servers.get_mut(machine).context("no such machine")?.kill().await
     }
 
     /// Removes the keys of `machine`, which was killed. A member of etcd cannot come back without
@@ -110,16 +106,13 @@ impl Cluster {
     ) -> Result<Duration> {
         let started = Instant::now();
         let (pid, took) = if self.is_paxosd() {
-            let learner = self.learner(machine)?.clone();
-            let path = format!("/keys/{}", String::from_utf8_lossy(&key));
-            let read = async || http::ask(learner.address, ("GET", &path), b"").await.is_ok();
-            let start = self.start_node(programs, &learner.name);
-            let ((), took) = tokio::try_join!(start, self.serves(started, read))?;
-            let pid = super::paxosd::await_pid(self, &learner.host).await?;
-            for node in self.nodes.iter_mut().filter(|node| node.host == learner.host) {
-                node.pid = pid;
-            }
-            (pid, took)
+            let server = super::paxosd::launch_machine(self, programs, machine + 1)?;
+            let pid = server.pid();
+            *self.servers.get_mut(machine).context("no such machine")? = server;
+            let door = *self.doors.get(machine).context("no such machine")?;
+            let path = format!("/learner/keys/{}", String::from_utf8_lossy(&key));
+            let read = async || http::ask(door, ("GET", &path), b"").await.is_ok();
+            (pid, self.serves(started, read).await?)
         } else {
             let pid = self.relaunch(programs, machine)?;
             let (door, request) =
@@ -142,11 +135,6 @@ impl Cluster {
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "paxosd backup: {}", said.trim());
         Ok(())
-    }
-
-    fn learner(&self, machine: usize) -> Result<&Node> {
-        let mut learners = self.nodes.iter().filter(|node| node.role == "learner");
-        learners.nth(machine).context("each machine has a learner")
     }
 
     /// The time since `started` at which `read` succeeds.

@@ -53,7 +53,7 @@ pub(crate) enum System {
     ThreeGrpc,
 }
 
-/// The systems that are compared by default, in the order in which they take turns.
+/// The systems that `--ten` compares, in the order in which they take turns.
 pub(crate) const SYSTEMS: [System; 4] =
     [System::Paxosd, System::EtcdHttp, System::EtcdGrpc, System::Zookeeper];
 
@@ -135,7 +135,7 @@ pub(crate) struct Cluster {
     max_bytes: Option<u64>,
     /// Where the members of etcd talk to each other.
     peers: Vec<SocketAddr>,
-    /// The nodes of paxosd, which are children of a server.
+    /// The ten nodes of paxosd, which are children of a server.
     pub(crate) nodes: Vec<Node>,
     /// Nodes that can lead.
     electors: Vec<Elector>,
@@ -268,7 +268,7 @@ impl Cluster {
     /// Whether the node at `address` says that it leads.
     async fn leads(&self, address: SocketAddr) -> bool {
         match self.system.product() {
-            Product::Paxosd => paxosd::leads(address).await,
+            Product::Paxosd => paxosd::leads(address, self.system.is_three()).await,
             Product::Etcd => etcd::leads(address).await,
             Product::Zookeeper => wire::zookeeper::leads(address).await.is_ok_and(|leads| leads),
         }

@@ -1,5 +1,6 @@
-//! paxosd: its nodes by `paxosd dev`, with a configuration that is shipped, on other ports.
+//! paxosd: three machines as the manual installs them, or the ten nodes of `paxosd dev`.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,6 +22,9 @@ use crate::server::{Server, free_ports, local};
 use crate::value::value;
 use crate::wire::{Caller, http};
 
+/// The configuration file, in the directory of the cluster.
+const CONFIG: &str = "cluster.yaml";
+
 /// How long the processes may take to be there.
 const SPAWN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,7 +43,6 @@ pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) role: String,
     pub(crate) pid: u32,
-    pub(super) host: String,
     pub(super) address: SocketAddr,
 }
 
@@ -48,28 +51,68 @@ pub(crate) struct Node {
 struct Planned {
     name: String,
     role: String,
-    host: String,
     api_port: u16,
 }
 
 pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<()> {
-    let is_three = cluster.system.is_three();
-    let shipped = root().join(if is_three { "config/three.yaml" } else { "config/cluster.yaml" });
+    let limit = cluster.max_bytes.map(|bytes| format!("\nkeys: {{max_bytes: {bytes}}}\n"));
+    let settings = limit.unwrap_or_default();
+    if cluster.system.is_three() {
+        start_machines(cluster, programs, &settings)
+    } else {
+        start_ten(cluster, programs, &settings).await
+    }
+}
+
+fn start_machines(cluster: &mut Cluster, programs: &Programs, settings: &str) -> Result<()> {
+    let [port, peer_port] = free_ports(2)?[..] else { bail!("there are too few ports") };
+    let machines = [1, 2, 3].map(|number| {
+        format!(
+            "  - {{name: machine{number}, host: 127.0.0.{number}, number: {number}, port: {port}, \
+             peer_port: {peer_port}}}\n"
+        )
+    });
+    let data = serde_json::to_string(&cluster.data())?;
+    write_config(cluster, &format!("data_dir: {data}\nmachines:\n{}{settings}", machines.concat()))?;
+    for number in 1..=3 {
+        let server = launch_machine(cluster, programs, number.into())?;
+        let address = SocketAddr::from(([127, 0, 0, number], port));
+        cluster.electors.push(Elector { pid: server.pid(), address });
+        cluster.doors.push(address);
+        cluster.servers.push(server);
+    }
+    Ok(())
+}
+
+/// Starts the process of machine 1, 2 or 3.
+pub(super) fn launch_machine(cluster: &Cluster, programs: &Programs, number: usize) -> Result<Server> {
+    let (name, file) = (format!("machine{number}"), cluster.dir.join(CONFIG));
+    let arguments = ["run", "--name", &name, "--config"].map(OsStr::new);
+    let arguments = arguments.into_iter().chain([file.as_os_str()]);
+    Server::start(&name, cluster.log_file(&name), &programs.paxosd, arguments)
+}
+
+fn write_config(cluster: &Cluster, text: &str) -> Result<PathBuf> {
+    let file = cluster.dir.join(CONFIG);
+    fs::write(&file, text).with_context(|| format!("write {}", file.display()))?;
+    Ok(file)
+}
+
+async fn start_ten(cluster: &mut Cluster, programs: &Programs, settings: &str) -> Result<()> {
+    let shipped = root().join("config/cluster.yaml");
     let shipped = fs::read_to_string(&shipped)
         .with_context(|| format!("read the configuration {}", shipped.display()))?;
     let shipped = if cluster.has_spares { with_spares(&shipped) } else { shipped };
-    let limit = cluster.max_bytes.map(|bytes| format!("\nkeys: {{max_bytes: {bytes}}}\n"));
-    let (config, nodes) = moved(&(shipped + &limit.unwrap_or_default()), free_ports)?;
-    let file = cluster.dir.join("cluster.yaml");
-    fs::write(&file, config).with_context(|| format!("write {}", file.display()))?;
+    let (config, nodes) = moved(&(shipped + settings), free_ports)?;
+    let file = write_config(cluster, &config)?;
     let data = cluster.data();
     let arguments = ["dev".as_ref(), "--config".as_ref(), file.as_os_str()];
     let arguments = arguments.into_iter().chain(["--data".as_ref(), data.as_os_str()]);
     let log = cluster.log_file("paxosd-dev");
     let server = Server::start("paxosd dev", log, &programs.paxosd, arguments)?;
     cluster.servers.push(server);
-    for Planned { name, role, host, api_port } in nodes {
-        let pid = await_pid(cluster, if is_three { &host } else { &name }).await?;
+    for Planned { name, role, api_port } in nodes {
+        let pid = await_pid(cluster, &name).await?;
         let address = local(api_port);
         match role.as_str() {
             "proposer" => cluster.electors.push(Elector { pid, address }),
@@ -77,13 +120,13 @@ pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<
             "learner" => cluster.learners.push(address),
             _ => {}
         }
-        cluster.nodes.push(Node { name, role, pid, host, address });
+        cluster.nodes.push(Node { name, role, pid, address });
     }
     Ok(())
 }
 
-/// The process of the node or machine `name`, once it is there.
-pub(super) async fn await_pid(cluster: &mut Cluster, name: &str) -> Result<u32> {
+/// The process of the node `name`, once it is there.
+async fn await_pid(cluster: &mut Cluster, name: &str) -> Result<u32> {
     let pid_file = cluster.data().join("run").join(format!("{name}.pid"));
     let started = Instant::now();
     loop {
@@ -126,7 +169,6 @@ fn moved(
         let text = |key| node.get(key).and_then(Value::as_str).map(str::to_owned);
         let name = text("name").context("a node has no name")?;
         let role = text("role").with_context(|| format!("{name} has no role"))?;
-        let host = text("host").with_context(|| format!("{name} has no host"))?;
         let (Some(api_port), Some(monitor_port)) = (ports.next(), ports.next()) else {
             bail!("there are too few ports");
         };
@@ -134,7 +176,7 @@ fn moved(
             let field = node.get_mut(key).with_context(|| format!("{name} has no {key}"))?;
             *field = Value::from(port);
         }
-        moved.push(Planned { name, role, host, api_port });
+        moved.push(Planned { name, role, api_port });
     }
     let config = serde_yaml::to_string(&config).context("write the configuration")?;
     Ok((config, moved))
@@ -189,7 +231,7 @@ impl Cluster {
         self.order(programs, "start", name).await
     }
 
-    pub(super) async fn order(&self, programs: &Programs, order: &str, name: &str) -> Result<()> {
+    async fn order(&self, programs: &Programs, order: &str, name: &str) -> Result<()> {
         let mut command = Command::new(&programs.paxosd);
         command.args(["dev", order, name, "--data"]).arg(self.data());
         let output = command.output().await.with_context(|| format!("{order} {name}"))?;
@@ -230,13 +272,13 @@ impl Cluster {
 impl Node {
     /// How many values it has delivered, which is a learner; `None` when it does not say.
     pub(crate) async fn delivered(&self) -> Option<u64> {
-        state(self.address).await.ok()?.delivered_index
+        state(self.address, "").await.ok()?.delivered_index
     }
 }
 
-/// Whether the proposer at `address` leads.
-pub(super) async fn leads(address: SocketAddr) -> bool {
-    state(address).await.is_ok_and(|state| state.is_leader)
+/// Whether the proposer or the machine at `address` leads.
+pub(super) async fn leads(address: SocketAddr, is_machine: bool) -> bool {
+    state(address, if is_machine { "/proposer" } else { "" }).await.is_ok_and(|state| state.is_leader)
 }
 
 /// What a node tells of itself, as far as it is used.
@@ -247,8 +289,8 @@ struct State {
     delivered_index: Option<u64>,
 }
 
-async fn state(address: SocketAddr) -> Result<State> {
-    let body = http::ask(address, ("GET", "/view-logs?limit=1"), b"").await;
+async fn state(address: SocketAddr, prefix: &str) -> Result<State> {
+    let body = http::ask(address, ("GET", &format!("{prefix}/view-logs?limit=1")), b"").await;
     let body = body.map_err(|setback| anyhow!("ask {address}: {}", setback.why()))?;
     serde_json::from_slice(&body).with_context(|| format!("understand {address}"))
 }
@@ -309,7 +351,7 @@ mod tests {
         let (config, nodes) = moved(shipped, ports).unwrap();
         assert_eq!(nodes.len(), 10);
         let (name, role) = ("client1".into(), "client".into());
-        let gateway = Planned { name, role, host: "client1".into(), api_port: 20_016 };
+        let gateway = Planned { name, role, api_port: 20_016 };
         assert!(nodes.contains(&gateway), "{nodes:?}");
         let mut before: Value = serde_yaml::from_str(shipped).unwrap();
         let mut after: Value = serde_yaml::from_str(&config).unwrap();
