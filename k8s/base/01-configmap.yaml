@@ -37,7 +37,7 @@ data:
 
     cluster:
       name: paxos                   # (fixed) nodes refuse messages from a cluster with another name
-      # format_max: 7               # 1 keeps the way back to the version before an upgrade open
+      # format_max: 8               # 1 keeps the way back to the version before an upgrade open
 
     # The nodes of the cluster:
     #
@@ -134,6 +134,7 @@ data:
       max_bytes: 268435456          # maximum size of an acceptor's files, which grow while learners are
                                     # down; at the maximum, writes get status 503. At least four times
                                     # segment_bytes
+      # scrub_hours: 24             # time between two checks of all files for damage; 0 means never
 
     # How nodes tell each other their addresses, and notice which nodes are down. This is called gossip.
     # It never changes which acceptors vote.

@@ -85,7 +85,7 @@ fn problem(error: CallError) -> Problem {
             .member("oldest_index", oldest.get()),
         CallError::LogUnreadable(_) => {
             Problem::unavailable("The log cannot be read back", FAULT_RETRY)
-                .hint("read from another learner; delete this one's directory and start it again")
+                .hint("try again: the learner repairs its files; `paxosd why` tells if it cannot")
         }
     }
 }
@@ -100,6 +100,11 @@ fn rejected(why: Rejection) -> Problem {
         Rejection::JournalFull(_) => {
             Problem::unavailable("The acceptors' journals are full", RETRY)
                 .hint("start these learners; the journals then shrink by themselves")
+        }
+        Rejection::NoSpace => {
+            let title = "The disks are full";
+            Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disks-full", title, title)
+                .hint("free space on the disks that `paxosd why` names; writes then continue")
         }
         Rejection::NoQuorum(quorum) => Problem::unavailable("No quorum of acceptors", RETRY)
             .quorum(quorum)

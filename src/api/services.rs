@@ -135,6 +135,8 @@ impl Services {
             Endpoint::Backup => Box::pin(async move {
                 admin::backup(&self.shared, of(self.learner.as_ref()), &request).await
             }),
+            Endpoint::Files => Box::pin(ready(Ok(self.admin.files()))),
+            Endpoint::Scrub => Box::pin(ready(Ok(self.admin.scrub()))),
             Endpoint::Send => Box::pin(of(self.list.as_ref()).send(request)),
             Endpoint::Request => Box::pin(of(self.list.as_ref()).request(param)),
             Endpoint::Notify => {

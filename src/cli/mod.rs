@@ -5,7 +5,8 @@
 //! - `endpoint`: finds the nodes to ask. `ask`: asks one after another. `survey`: finds out how all
 //!   nodes are, and `machines` shows that by machine.
 //! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
-//!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `bench`, `check`: one verb each.
+//!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`, `check`: one
+//!   verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates. `init`: uses both to prepare the machines of a cluster.
 //! - `manual`: completions and manual pages, for packages.
@@ -35,6 +36,7 @@ mod output;
 mod read;
 mod recover;
 mod restore;
+mod scrub;
 mod send;
 mod status;
 mod survey;
@@ -108,6 +110,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Members(args) => wait_for(members::members(args, env)),
         Verb::Health(args) => wait_for(health::health(args, env)),
         Verb::Backup(args) => wait_for(backup::backup(args, env)),
+        Verb::Scrub(args) => wait_for(scrub::scrub(args, env)),
         Verb::Restore(args) => restore::restore(&args, env),
         Verb::Recover(args) => recover::recover(&args, env),
         Verb::Bench(args) => wait_for(bench::bench(args, env)),

@@ -286,12 +286,22 @@ pub(super) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
             reasons.push_str(&wrapped(&kept, width));
         }
     }
-    if let Some(store) = store_size(cluster) {
+    for line in copies(cluster).into_iter().chain(store_size(cluster)) {
         reasons.push('\n');
-        reasons.push_str(&wrapped(&store, width));
+        reasons.push_str(&wrapped(&line, width));
     }
     let gap = if reasons.is_empty() { "" } else { "\n" };
     format!("{gap}{reasons}")
+}
+
+/// How many disks have a write at least.
+fn copies(cluster: &Cluster) -> Option<String> {
+    let learners = cluster.learners.as_ref().filter(|_| cluster.epoch.is_some())?;
+    let [acceptors, learners] = [&cluster.quorum, learners]
+        .map(|it| format!("{} of {}", it.need, it.have + it.missing.len()));
+    Some(format!(
+        "Copies of a write: at least {acceptors} acceptors at first, later {learners} learners."
+    ))
 }
 
 /// The size of the key-value store and the free disk, if the store is used.

@@ -127,7 +127,7 @@ section! {
         name: String = "paxos".to_owned(), [text], never;
         /// The highest format version to put in force. A lower one than the default keeps the way
         /// back to an older version of paxosd open.
-        format_max: u64 = 7, [1..=7], now;
+        format_max: u64 = 8, [1..=8], now;
     }
 }
 
@@ -274,6 +274,9 @@ section! {
         /// Maximum size of an acceptor's journal, in bytes. It grows while learners are missing. At
         /// the maximum, the leader refuses writes.
         max_bytes: u64 = 268_435_456, [262_144..=1_099_511_627_776], now;
+        /// Hours between two checks of all files, or 0 for none. Without this setting, it is 24.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        scrub_hours: Option<u64> = None, [0..=8_760], now;
     }
 }
 

@@ -10,6 +10,7 @@ use tracing::warn;
 
 use super::{Roles, Shared};
 use crate::paxos::learner::LearnerStatus;
+use crate::storage::outvoted_folders;
 use crate::survey::Kind;
 use crate::survey::capacity::{Capacity, Disk, KeyStore, Shortage};
 
@@ -58,9 +59,13 @@ async fn watch(shared: &Shared, roles: &Roles) {
     let (mut before, mut logged) = (Vec::<Kind>::new(), Vec::new());
     loop {
         let directory = shared.config().node_dir(&shared.me);
-        let measure = move || (disk_of(&directory), memory_bytes());
-        let Ok((disk, memory_bytes)) = tokio::task::spawn_blocking(measure).await else { return };
+        let measure = move || (disk_of(&directory), memory_bytes(), outvoted_folders(&directory));
+        let Ok((disk, memory_bytes, outvoted)) = tokio::task::spawn_blocking(measure).await else {
+            return;
+        };
         shared.metrics.capacity().set_machine(disk.unwrap_or_default(), memory_bytes);
+        shared.disk.report().outvoted =
+            outvoted.iter().flatten().map(|it| it.display().to_string()).collect();
         let capacity = capacity(shared, roles).await;
         let of_store = capacity.keys.and_then(|keys| keys.shortage());
         let all: Vec<_> = capacity.machine_shortages(&shared.me.name).chain(of_store).collect();

@@ -8,6 +8,7 @@ pub mod access;
 pub(crate) mod capacity;
 pub mod client;
 pub mod clock;
+mod disk;
 pub mod failure;
 pub mod gateway;
 pub mod gossip;

@@ -13,6 +13,7 @@ use tracing::{info, warn};
 
 use super::access::Access;
 use super::clock::Clock;
+use super::disk::Disk;
 use super::inbox::{Input, Received};
 use super::metrics::Metrics;
 use super::neighbours::Neighbours;
@@ -66,6 +67,8 @@ pub struct Shared {
     pub tracker: Tasks,
     /// Reports a failure that ends the process.
     pub failed: Failure,
+    /// What is known about the files of an acceptor or a learner.
+    pub(crate) disk: Disk,
     /// Delivers messages from this node to itself.
     pub(super) local: OnceLock<Local>,
     pub(super) leader: watch::Sender<Option<Seen>>,

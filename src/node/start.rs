@@ -15,6 +15,7 @@ use tracing::{Instrument as _, Span, info};
 
 use super::access::{self, Access};
 use super::clock::Clock;
+use super::disk::Disk;
 use super::gossip::{GossipHandle, Prepared};
 use super::inbox::{Inboxes, watch_links};
 use super::metrics::Metrics;
@@ -124,6 +125,7 @@ impl PreparedNode {
             stop,
             tracker,
             failed,
+            disk: Disk::default(),
             local: OnceLock::new(),
             leader: watch::Sender::new(None),
             cut_off: watch::Sender::new(false),

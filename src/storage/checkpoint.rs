@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use super::DiskError;
 use crate::paxos::log_file::{Checkpoint, Decoder};
 
-const NAME: &str = "checkpoint";
+pub(super) const NAME: &str = "checkpoint";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
 /// The bytes before those of the state: the magic number and a checksum of the state.
@@ -70,9 +70,22 @@ impl Draft {
                 .map_err(DiskError::writing("copy", &self.path, self.bytes))?;
             sync_directory(copy.parent().unwrap_or(dir))?;
         }
-        fs::rename(&self.path, dir.join(NAME)).map_err(DiskError::io("rename", &self.path))?;
+        fs::rename(&self.path, dir.join(NAME)).map_err(writing("rename"))?;
         sync_directory(dir)
     }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // A full disk needs the space of an unfinished one. The next one removes it too.
+        drop(remove(&self.path));
+    }
+}
+
+/// The checksum in the header that `bytes` begin with, and what follows it.
+pub(super) fn split_header(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (crc, rest) = bytes.strip_prefix(&MAGIC)?.split_first_chunk()?;
+    Some((u32::from_le_bytes(*crc), rest))
 }
 
 fn header_of(crc: u32) -> Vec<u8> {
@@ -95,7 +108,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Gives the file `from` a second name. Where that is not possible, copies it.
-fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
     remove(to)?;
     if fs::hard_link(from, to).is_ok() {
         return Ok(());
@@ -143,7 +156,7 @@ pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
         return Err(damaged("its checksum is wrong"));
     }
     let state = state.ok().and_then(Decoder::finish_checked);
-    state.map(Some).ok_or_else(|| damaged("a later version wrote it"))
+    state.map(Some).ok_or_else(|| damaged("its contents are wrong, or a later version wrote it"))
 }
 
 /// Replaces the file `name` in `dir` with `parts`. Writes and syncs a temporary file, renames it,
@@ -157,8 +170,16 @@ pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), Dis
         file.write_all(part).map_err(DiskError::writing("write", &beside, bytes))?;
     }
     file.sync_all().map_err(DiskError::writing("sync", &beside, bytes))?;
-    fs::rename(&beside, &path).map_err(DiskError::io("rename", &beside))?;
+    fs::rename(&beside, &path).map_err(DiskError::writing("rename", &beside, bytes))?;
     sync_directory(dir)
+}
+
+/// Creates the directory `path` durably, with those above it, unless it exists.
+pub(super) fn make_directory(path: &Path) -> Result<(), DiskError> {
+    let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
+    make_directory(parent)?;
+    fs::create_dir(path).map_err(DiskError::writing("create the directory", path, 0))?;
+    sync_directory(parent)
 }
 
 /// Makes the file names in `dir` durable.

@@ -1,7 +1,6 @@
 //! A node's storage directory. Only one process can use it at a time, and it always belongs to the
 //! same node of the same cluster.
 
-use std::fmt;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -11,85 +10,29 @@ use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
-use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
-use super::checkpoint::{Draft, has_checkpoint, replace, sync_directory};
+use super::checkpoint::{Draft, sync_directory};
 use super::direct::Route;
-use super::segments::holds_segments;
-use super::{DiskError, Segments, Snapshots, read_checkpoint};
+use super::identity::{lost_storage_id, new_storage_id, read_identity, write_identity};
+use super::restore::check_finished;
+use super::{DiskError, Identity, Reader, Segments, Snapshots, is_full, read_checkpoint};
 use crate::paxos::log_file::{Checkpoint, LogFile};
-use crate::types::{NodeId, Role, StorageId};
+use crate::types::{Role, StorageId};
 
 const LOCK: &str = "lock";
-const IDENTITY: &str = "identity.json";
-const FORMAT: u32 = 2;
-
-/// The node that a directory belongs to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
-    /// The cluster's name.
-    pub cluster: String,
-    /// The node's id.
-    pub node: NodeId,
-    /// Its role.
-    pub role: Role,
-}
-
-impl Identity {
-    /// The node that the directory `path` belongs to. Returns `None` if it belongs to none.
-    ///
-    /// # Errors
-    /// When this cannot be read, or is damaged.
-    pub fn of(path: &Path) -> Result<Option<Self>, DiskError> {
-        Ok(stored_identity(path)?.map(|(identity, _)| identity))
-    }
-}
-
-impl fmt::Display for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} of cluster `{}`", self.role, self.node, self.cluster)
-    }
-}
-
-/// The contents of `identity.json`.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Stored {
-    format: u32,
-    cluster: String,
-    node: u64,
-    role: String,
-    storage: String,
-    /// A CRC32C of the other fields. Without it, a changed digit in the storage id would not be
-    /// noticed.
-    check: u32,
-}
-
-/// The field that all formats have, so that errors can name an unknown format.
-#[derive(Deserialize)]
-struct AnyFormat {
-    format: u32,
-}
-
-impl Stored {
-    fn checksum(&self) -> u32 {
-        let Self { format, cluster, node, role, storage, check: _ } = self;
-        crc32c::crc32c(format!("{format}\n{cluster}\n{node}\n{role}\n{storage}").as_bytes())
-    }
-}
 
 /// A locked directory. The lock is released when this value and all [`Segments`] from it are
 /// dropped.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
-    role: Role,
+    identity: Identity,
     storage: StorageId,
     is_new: bool,
-    lock: Arc<File>,
+    reader: Reader,
     /// A checkpoint that is being written.
     pub(super) draft: Option<Draft>,
+    lock: Arc<File>,
 }
 
 impl Directory {
@@ -99,18 +42,72 @@ impl Directory {
     /// When another process uses the directory, it belongs to another node, role or cluster, its
     /// identity file is missing or damaged, or the disk returns an error.
     pub fn open(path: &Path, identity: &Identity) -> Result<Self, DiskError> {
+        Self::open_with(path, identity, Err)
+    }
+
+    /// The same for a node that starts. It writes a lost or damaged identity file again, and
+    /// refuses the remains of a restore. Also returns whether the file was damaged.
+    pub(crate) fn open_repairing(
+        path: &Path,
+        identity: &Identity,
+    ) -> Result<(Self, bool), DiskError> {
+        check_finished(path)?;
+        let mut was_damaged = false;
+        let directory = Self::open_with(path, identity, |error| {
+            was_damaged = error.is_damage() || matches!(error, DiskError::Unidentified { .. });
+            let storage = was_damaged.then(|| lost_storage_id(path, identity)).flatten();
+            write_identity(path, identity, storage.ok_or(error)?)
+        })?;
+        Ok((directory, was_damaged))
+    }
+
+    fn open_with(
+        path: &Path,
+        identity: &Identity,
+        repair: impl FnOnce(DiskError) -> Result<StorageId, DiskError>,
+    ) -> Result<Self, DiskError> {
         let failed = || DiskError::io("create the directory", path);
         fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
         // Values and keys may be secrets, so other users may not look in.
         DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed())?;
         let lock = Arc::new(lock(path)?);
-        let (storage, is_new) = match read_identity(path, identity)? {
-            Some(storage) => (storage, false),
-            None => (create_identity(path, identity)?, true),
+        let (storage, is_new) = match read_identity(path, identity) {
+            Ok(Some(storage)) => (storage, false),
+            Ok(None) => (write_identity(path, identity, new_storage_id())?, true),
+            Err(error) => (repair(error)?, false),
         };
         // The process that created the directory may have been killed before its name was durable.
         sync_directory(path)?;
-        Ok(Self { path: path.to_owned(), role: identity.role, storage, is_new, lock, draft: None })
+        let (identity, reader) = (identity.clone(), Reader::new(path));
+        Ok(Self { path: path.to_owned(), identity, storage, is_new, reader, draft: None, lock })
+    }
+
+    /// Continues with a new storage id.
+    pub(super) fn renew_identity(&mut self) -> Result<(), DiskError> {
+        self.storage = write_identity(&self.path, &self.identity, new_storage_id())?;
+        Ok(())
+    }
+
+    /// What checks the identity file on another thread, and writes it again if it is not sound. It
+    /// returns whether it did.
+    pub(crate) fn identity_repair(&self) -> impl Fn() -> Result<bool, DiskError> + Clone + use<> {
+        let (path, identity, storage) = (self.path.clone(), self.identity.clone(), self.storage);
+        move || match read_identity(&path, &identity) {
+            Err(error) if error.is_damage() || matches!(error, DiskError::Unidentified { .. }) => {
+                write_identity(&path, &identity, storage).map(|_| true)
+            }
+            read => read.map(|_| false),
+        }
+    }
+
+    /// Reads its files, also after its segments were opened again.
+    pub(crate) fn reader(&self) -> Reader {
+        self.reader.clone()
+    }
+
+    /// Deletes the checkpoint that was begun, if there is one.
+    pub(crate) fn drop_draft(&mut self) {
+        self.draft = None;
     }
 
     /// The path of the directory.
@@ -142,18 +139,18 @@ impl Directory {
         }
     }
 
-    /// Opens the segments of this directory. New ones will have `segment_bytes` bytes. Call this
-    /// only once.
+    /// Opens the segments of this directory. New ones will have `segment_bytes` bytes. Drop them
+    /// before you call this again.
     ///
     /// # Errors
     /// When the disk returns an error.
     pub fn segments(&self, segment_bytes: u64) -> Result<Segments, DiskError> {
-        let route = match self.role {
+        let route = match self.identity.role {
             Role::Acceptor => Route::Direct,
             // Callers read a learner's log, so it should be in the cache.
             Role::Learner | Role::Proposer | Role::Client => Route::Cached,
         };
-        Segments::open(&self.path, segment_bytes, route, Arc::clone(&self.lock))
+        Segments::open((&self.path, self.reader()), segment_bytes, route, Arc::clone(&self.lock))
     }
 
     /// The snapshots in this directory.
@@ -211,10 +208,11 @@ fn lock(dir: &Path) -> Result<File, DiskError> {
         .map_err(DiskError::io("open", &path))?;
     take(&mut file, dir, FlockOperation::NonBlockingLockExclusive)?;
     let holder = format!("{} {}\n", std::process::id(), host());
-    file.set_len(0).and_then(|()| file.write_all(holder.as_bytes())).map_err(
-        DiskError::writing("write", &path, u64::try_from(holder.len()).unwrap_or(u64::MAX)),
-    )?;
-    Ok(file)
+    match file.set_len(0).and_then(|()| file.write_all(holder.as_bytes())) {
+        // The text is only for people, so a node starts on a full disk too.
+        Err(error) if !is_full(&error) => Err(DiskError::io("write", &path)(error)),
+        Ok(()) | Err(_) => Ok(file),
+    }
 }
 
 /// Locks the directory of a node that has stopped, and changes nothing in it. Others can read it at
@@ -258,97 +256,12 @@ fn holder_of(text: &str) -> Option<String> {
     Some(format!("process {pid} on {}", host.escape_debug()))
 }
 
-/// Reads the storage id, and checks that the directory belongs to `expected`. Returns `None` if the
-/// directory is empty.
-fn read_identity(dir: &Path, expected: &Identity) -> Result<Option<StorageId>, DiskError> {
-    let Some((found, storage)) = stored_identity(dir)? else {
-        let unidentified = |found| DiskError::Unidentified { path: dir.to_owned(), found };
-        return data_in(dir)?.map_or(Ok(None), |found| Err(unidentified(found)));
-    };
-    if found != *expected {
-        return Err(DiskError::Mismatch {
-            path: dir.to_owned(),
-            found: found.to_string(),
-            expected: expected.to_string(),
-        });
-    }
-    Ok(Some(storage))
-}
-
-/// Which data of a node the directory contains, if any.
-pub(super) fn data_in(dir: &Path) -> Result<Option<&'static str>, DiskError> {
-    Ok(if holds_segments(dir)? {
-        Some("segments")
-    } else if has_checkpoint(dir) {
-        Some("a checkpoint")
-    } else {
-        None
-    })
-}
-
-/// Reads the identity file. Returns `None` if there is none.
-pub(super) fn stored_identity(dir: &Path) -> Result<Option<(Identity, StorageId)>, DiskError> {
-    let path = dir.join(IDENTITY);
-    let text = match fs::read(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(DiskError::io("read", &path)(error)),
-    };
-    let damaged = |reason: String| DiskError::Damaged { path: path.clone(), reason };
-    let AnyFormat { format } = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
-    if format != FORMAT {
-        return Err(damaged(format!("its format is {format}, not {FORMAT}")));
-    }
-    let stored: Stored = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
-    if stored.check != stored.checksum() {
-        return Err(damaged("its checksum is wrong".to_owned()));
-    }
-    let found = Identity {
-        cluster: stored.cluster,
-        node: NodeId::new(stored.node).map_err(|e| damaged(e.to_string()))?,
-        role: stored.role.parse().map_err(|e: crate::types::RoleError| damaged(e.to_string()))?,
-    };
-    let storage = Uuid::try_parse(&stored.storage).map_err(|e| damaged(e.to_string()))?;
-    Ok(Some((found, StorageId(storage))))
-}
-
-/// The parent directories of `dir` in the same file system, the nearest first. A directory that
-/// this process may not read is left out, because it cannot be new.
-fn above(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let dir = fs::canonicalize(dir)?;
-    let device = fs::metadata(&dir)?.dev();
-    let is_beside = |above: &&Path| fs::metadata(above).is_ok_and(|found| found.dev() == device);
-    let above = dir.ancestors().skip(1).take_while(is_beside);
-    Ok(above.filter(|above| fs::read_dir(above).is_ok()).map(Path::to_owned).collect())
-}
-
-fn create_identity(dir: &Path, identity: &Identity) -> Result<StorageId, DiskError> {
-    // The directory's name must be durable before its contents count. The parent directories may be
-    // new as well, so sync them too.
-    for above in above(dir).map_err(DiskError::io("list the directories above", dir))? {
-        sync_directory(&above)?;
-    }
-    let storage = Uuid::new_v4();
-    let mut stored = Stored {
-        format: FORMAT,
-        cluster: identity.cluster.clone(),
-        node: u64::from(identity.node.get()),
-        role: identity.role.to_string(),
-        storage: storage.to_string(),
-        check: 0,
-    };
-    stored.check = stored.checksum();
-    let path = dir.join(IDENTITY);
-    let text = serde_json::to_vec_pretty(&stored)
-        .map_err(|error| DiskError::io("encode", &path)(io::Error::from(error)))?;
-    replace(dir, IDENTITY, &[&text, b"\n"])?;
-    Ok(StorageId(storage))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::paxos::journal::{Generation, Storage};
+    use crate::storage::identity::*;
+    use crate::types::NodeId;
 
     #[test]
     fn a_directory_keeps_its_identity() {

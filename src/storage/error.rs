@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::whole::is_bad_sector;
 use crate::paxos::journal::StorageError;
 
 /// The reason why a disk operation failed.
@@ -81,6 +82,20 @@ pub enum DiskError {
 }
 
 impl DiskError {
+    /// Whether the file does not exist.
+    pub(super) fn is_missing(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// Whether the file is missing, too short, wrong, or on a bad sector.
+    pub(super) fn is_damage(&self) -> bool {
+        let is_lost =
+            |it: &io::Error| it.kind() == io::ErrorKind::UnexpectedEof || is_bad_sector(it);
+        self.is_missing()
+            || matches!(self, Self::Damaged { .. })
+            || matches!(self, Self::Io { source, .. } if is_lost(source))
+    }
+
     /// Adds the operation and the path to an error of the operating system.
     pub(super) fn io<E: Into<io::Error>>(act: &'static str, path: &Path) -> impl FnOnce(E) -> Self {
         move |source| Self::Io { act, path: path.to_owned(), source: source.into() }
@@ -94,14 +109,20 @@ impl DiskError {
     ) -> impl FnOnce(E) -> Self {
         move |source| {
             let (path, source) = (path.to_owned(), source.into());
-            let is_full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
-            if is_full.contains(&source.kind()) {
+            if is_full(&source) {
                 Self::Full { path, bytes, source }
             } else {
                 Self::Io { act, path, source }
             }
         }
     }
+}
+
+/// Whether a full disk has caused `error`.
+pub(crate) fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
+    let full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
+    let causes = std::iter::successors(Some(error), |&error| error.source());
+    causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).any(|it| full.contains(&it.kind()))
 }
 
 impl From<DiskError> for StorageError {

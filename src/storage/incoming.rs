@@ -31,6 +31,11 @@ impl Incoming {
         Ok(Self { file, path, bytes: 0, unsynced: 0 })
     }
 
+    /// How many bytes have arrived.
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Appends the next part.
     pub(crate) fn add(&mut self, part: &[u8]) -> Result<(), DiskError> {
         let length = u64::try_from(part.len()).unwrap_or(u64::MAX);

@@ -1,14 +1,18 @@
 //! Files on disk: a locked directory for each node, with the segment files of its journal, a
 //! checkpoint, snapshots and volumes. And backups.
 
+mod aside;
 mod checkpoint;
 mod direct;
 mod directory;
 mod error;
 #[cfg(test)]
 mod fixture;
+mod identity;
 mod incoming;
+mod newest;
 mod old;
+mod reader;
 mod restore;
 mod scan;
 mod segments;
@@ -17,19 +21,25 @@ mod survivors;
 #[cfg(test)]
 mod tests;
 mod volumes;
+mod whole;
 
 pub use crate::backup::{
     Backup, BackupError, Contents, Continuation, end_part, skip, slots_part, snapshot_part,
     values_part,
 };
+pub(crate) use aside::outvoted_folders;
 pub use checkpoint::read_checkpoint;
-pub use directory::{Directory, Identity};
+pub use directory::Directory;
 pub use error::DiskError;
+pub(crate) use error::is_full;
+pub use identity::Identity;
 pub(crate) use incoming::Incoming;
+pub use reader::Reader;
 pub use restore::{RestoreError, check_target, restore_directory};
 #[expect(deprecated, reason = "the former names stay")]
 pub use restore::{fill, restore};
 pub use scan::{PartsLeft, scan};
-pub use segments::{Reader, Segments};
+pub use segments::Segments;
+pub(crate) use segments::free_bytes;
 pub use snapshots::{Snapshot, Snapshots};
 pub use survivors::{Survivors, SurvivorsError};

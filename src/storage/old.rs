@@ -6,14 +6,17 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::directory::{data_in, lock_to_read, newest_checkpoint, stored_identity};
+use super::aside::damaged_folders;
+use super::directory::{lock_to_read, newest_checkpoint};
+use super::identity::{data_in, stored_identity};
 use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, volumes};
-use crate::paxos::acceptor::AcceptorConfig;
+use crate::paxos::acceptor::{Acceptor, AcceptorConfig};
 use crate::paxos::durable::Durable;
 use crate::paxos::journal::{
     Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
 };
-use crate::paxos::log_file::{Cut, LogFile, LogStart, Mark};
+use crate::paxos::log_file::{Cut, LogFile, Mark, Volume};
+use crate::paxos::scrub::sound_records;
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{AcceptorId, Epoch, Index, Slot, StorageId};
 
@@ -144,8 +147,8 @@ impl OldLearner {
 
     /// Where the values before its first slot are: marks, each with the slot before which to stop.
     pub(super) fn old_values(&self) -> Vec<(Mark, Slot)> {
-        let (LogStart { cut, volumes }, end) = (self.store.start(), self.begin_slot().next());
-        let mut parts: Vec<_> = volumes.iter().map(|volume| (volume.mark(), end)).collect();
+        let (cut, end) = (self.store.deleted(), self.begin_slot().next());
+        let mut parts: Vec<_> = self.volumes().iter().map(|volume| (volume.mark(), end)).collect();
         // If the snapshot at the start is damaged, more values lie between it and the next one.
         let slot = cut.slot.next();
         if slot < end && !parts.is_empty() {
@@ -158,7 +161,12 @@ impl OldLearner {
     /// The lowest index that it has not deleted.
     pub(super) fn oldest(&self) -> Index {
         let after_cut = self.begin.map_or(Index::FIRST, |cut| cut.index.next());
-        self.store.start().volumes.first().map_or(after_cut, |volume| volume.first)
+        self.volumes().first().map_or(after_cut, |volume| volume.first)
+    }
+
+    /// Its volumes after the last values that it has lost. A backup has no holes.
+    fn volumes(&self) -> &[Volume] {
+        self.store.start().volumes.rsplit(Volume::is_hole).next().unwrap_or_default()
     }
 
     /// The last slot that it does not have any more.
@@ -173,7 +181,9 @@ pub(super) struct OldAcceptor {
     pub(super) id: AcceptorId,
     pub(super) path: PathBuf,
     pub(super) storage: StorageId,
-    pub(super) durable: Durable<OldSegments>,
+    durable: Durable<OldSegments>,
+    /// What is sound in the damaged journals that it has set aside.
+    salvaged: Vec<Acceptor>,
     /// The end of its journal, if that cannot be read.
     pub(super) torn: Option<Torn>,
 }
@@ -184,8 +194,27 @@ impl OldAcceptor {
         let id = AcceptorId(identity.node);
         let (durable, recovery) =
             open_votes(identity, storage, segments).map_err(SurvivorsError::unreadable(&path))?;
-        Ok(Self { id, path, storage, durable, torn: recovery.torn })
+        let salvaged =
+            damaged_folders(&path)?.into_iter().filter_map(|it| salvage(&it).transpose());
+        let salvaged = salvaged.collect::<Result<_, _>>()?;
+        Ok(Self { id, path, storage, durable, salvaged, torn: recovery.torn })
     }
+
+    /// Its state, and those in its damaged journals.
+    pub(super) fn states(&self) -> impl Iterator<Item = &Acceptor> {
+        self.salvaged.iter().chain([self.durable.acceptor()])
+    }
+}
+
+/// The sound votes in a `folder` with a damaged journal.
+fn salvage(folder: &Path) -> Result<Option<Acceptor>, DiskError> {
+    let Some((identity, storage)) = stored_identity(folder)? else { return Ok(None) };
+    let damaged = |reason| DiskError::Damaged { path: folder.to_owned(), reason };
+    let (reader, segments) = Reader::of(folder)?;
+    let records =
+        sound_records(&reader, &Vec::from_iter(segments)).map_err(|it| damaged(it.to_string()))?;
+    // Without the record of their epoch, the votes mean nothing.
+    Ok(Acceptor::salvaged(config_of(identity, storage), records).ok())
 }
 
 /// Opens the journal of an acceptor.
@@ -194,8 +223,12 @@ pub(super) fn open_votes<S: Storage>(
     storage: StorageId,
     segments: S,
 ) -> Result<(Durable<S>, Recovery), JournalError> {
+    Durable::open(config_of(identity, storage), segments)
+}
+
+fn config_of(identity: Identity, storage: StorageId) -> AcceptorConfig {
     // It answers nobody, so the limits mean nothing.
-    let config = AcceptorConfig {
+    AcceptorConfig {
         me: AcceptorId(identity.node),
         cluster: identity.cluster,
         storage,
@@ -203,6 +236,5 @@ pub(super) fn open_votes<S: Storage>(
         accept_window_slots: 0,
         trim_slots: 0,
         asks_to_vote: false,
-    };
-    Durable::open(config, segments)
+    }
 }

@@ -1,11 +1,17 @@
 //! Creates the directory of a learner from a backup. A new cluster begins with it.
+//!
+//! The directory may be a mount point. So the files are written into a folder inside it, and then
+//! move up, the identity file last. Until then, no node starts there.
 
-use std::fs::{self, DirBuilder};
-use std::io::{self, Read};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::{self, Permissions};
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use super::aside::{move_into, remove_folder};
 use super::checkpoint::sync_directory;
+use super::identity::IDENTITY;
+use super::segments::names;
 use super::{Directory, DiskError, Identity};
 use crate::backup::{Backup, BackupError, Continuation, LoadError, load};
 use crate::kv::Store;
@@ -13,7 +19,16 @@ use crate::paxos::journal::{JournalError, Storage, StorageError};
 use crate::paxos::log_file::{Files, LogFile};
 use crate::types::Index;
 
-/// Why a backup was not restored. The directory is as it was.
+const RESTORING: &str = "restoring";
+
+/// What an empty directory may contain.
+const IGNORED: [&str; 2] = [RESTORING, "lost+found"];
+
+/// How the names begin that move up before the identity file.
+const RESTORED: [&str; 7] =
+    ["checkpoint", "lock", "newest-segment-", "segments", "snapshots", "start", "values"];
+
+/// Why a backup was not restored. The directory has none of it.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// There is something in the directory.
@@ -87,19 +102,50 @@ pub fn restore_directory<R: Read>(
 ) -> Result<Store, RestoreError> {
     let continuation = continuation.into();
     check_target(path, backup.contents().index, continuation.skip_to)?;
-    // Until everything is there, it has another name, so that no node starts with a part of it.
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let beside = path.with_file_name(format!("{name}.restoring"));
-    remove(&beside)?;
-    let created = create(&beside, identity, backup, continuation, settings);
-    if created.is_err() {
-        remove(&beside)?;
+    let (is_new, inside) = (!path.exists(), path.join(RESTORING));
+    begin(path)?;
+    let created = create(&inside, identity, backup, continuation, settings);
+    match &created {
+        Ok(_) => {
+            let mut files = names(&inside)?;
+            files.sort_by_key(|name| name == IDENTITY);
+            move_into(&inside, &files, path)?;
+            remove_folder(&inside)?;
+        }
+        Err(RestoreError::Backup(_)) => remove_folder(if is_new { path } else { &inside })?,
+        Err(_) => clear(&inside)?,
     }
-    let keys = created?;
-    // This also replaces an empty directory.
-    fs::rename(&beside, path).map_err(DiskError::io("rename", &beside))?;
-    sync_directory(path.parent().unwrap_or(path))?;
-    Ok(keys)
+    created
+}
+
+/// Refuses a directory into which a restore has not finished. The nodes would form an empty cluster.
+pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
+    let remains = [path.join(RESTORING), beside(path)].into_iter().find(|it| it.exists());
+    remains.filter(|_| !path.join(IDENTITY).exists()).map_or(Ok(()), |remains| {
+        let reason = format!(
+            "a restore into it has not finished; run it again, or delete {} to begin without data",
+            remains.display()
+        );
+        Err(DiskError::Damaged { path: path.to_owned(), reason })
+    })
+}
+
+/// Leaves nothing in `path` but the empty folder of a restore.
+fn begin(path: &Path) -> Result<(), DiskError> {
+    let inside = path.join(RESTORING);
+    fs::create_dir_all(&inside).map_err(DiskError::io("create the directory", &inside))?;
+    // A mount point may belong to another user, who has chosen its rights then.
+    drop(fs::set_permissions(path, Permissions::from_mode(0o700)));
+    sync_directory(path)?;
+    clear(path)?;
+    clear(&inside)?;
+    remove_folder(&beside(path))
+}
+
+/// Where released programs restore.
+fn beside(path: &Path) -> PathBuf {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.with_file_name(format!("{name}.{RESTORING}"))
 }
 
 /// Writes everything into the new directory `path`. The settings are the size of a segment and the
@@ -111,9 +157,6 @@ fn create<R: Read>(
     continuation: Continuation,
     (segment_bytes, now_ms): (u64, u64),
 ) -> Result<Store, RestoreError> {
-    let failed = || DiskError::io("create the directory", path);
-    fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
-    DirBuilder::new().mode(0o700).create(path).map_err(failed())?;
     let mut directory = Directory::open(path, identity)?;
     let segments = directory.segments(segment_bytes)?;
     let (store, _) = LogFile::open(directory.storage_id(), segments, None)?;
@@ -152,22 +195,22 @@ pub fn fill<S: Storage, R: Read>(
     Ok(())
 }
 
+/// Whether `path` has nothing, or only what an earlier attempt has left.
 fn is_empty(path: &Path) -> Result<bool, DiskError> {
-    match fs::read_dir(path) {
-        Ok(mut entries) => Ok(entries.next().is_none()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
-        Err(error) => Err(DiskError::io("list", path)(error)),
-    }
+    let is_unfinished = path.join(RESTORING).join(IDENTITY).exists();
+    let is_left = |name: &str| is_unfinished && RESTORED.iter().any(|it| name.starts_with(it));
+    Ok(names(path)?.iter().all(|name| IGNORED.contains(&name.as_str()) || is_left(name)))
 }
 
-/// Deletes what an earlier attempt left.
-fn remove(path: &Path) -> Result<(), DiskError> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(DiskError::io("delete", path)(error))
-        }
-        Ok(()) | Err(_) => Ok(()),
+/// Deletes what an earlier attempt has left in `dir`.
+fn clear(dir: &Path) -> Result<(), DiskError> {
+    for name in names(dir)?.iter().filter(|name| !IGNORED.contains(&name.as_str())) {
+        let path = dir.join(name);
+        let removed =
+            if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        removed.map_err(DiskError::io("delete", &path))?;
     }
+    Ok(())
 }
 
 #[cfg(test)]

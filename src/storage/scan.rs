@@ -3,18 +3,12 @@
 use std::collections::VecDeque;
 
 use super::{Reader, Snapshot, slots_part, snapshot_part, values_part};
-use crate::paxos::journal::{Frame, JournalError, Position, StorageError};
+use crate::paxos::journal::{JournalError, StorageError};
 use crate::paxos::log_file::{LogReader, Mark, StoredEntry};
 use crate::types::Slot;
 
 /// Bytes that are read at once for a backup.
 const PIECE_BYTES: usize = 4 << 20;
-
-impl LogReader for Reader {
-    fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
-        self.find(position)
-    }
-}
 
 /// The same as [`LogReader::scan`].
 ///

@@ -6,12 +6,12 @@
 //! mark, so paxosd notices if it was cut short. A separate thread prepares spare files, and deletes
 //! or reuses old segments, the oldest first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,21 +19,16 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
-use rustix::io::{pread, retry_on_intr};
 
-use super::checkpoint::sync_directory;
+use super::checkpoint::{remove, sync_directory};
 use super::direct::{Route, Writer};
-use super::{DiskError, volumes};
-use crate::paxos::journal::{
-    Extent, Frame, Generation, JournalError, Position, Storage, StorageError, find_batch,
-    read_batch,
-};
-use crate::paxos::log_file::Volume;
+use super::newest::Newest;
+use super::{DiskError, Reader};
+use crate::paxos::journal::{Extent, Generation, Storage, StorageError};
 
 /// The mark at the end of each file, after the segment.
-const END: [u8; 8] = *b"PXSEGEND";
+pub(super) const END: [u8; 8] = *b"PXSEGEND";
 const END_BYTES: u64 = 8;
 pub(super) const DIRECTORY: &str = "segments";
 pub(super) const SPARE: &str = "spare-";
@@ -41,8 +36,6 @@ pub(super) const SPARE: &str = "spare-";
 pub(super) const SPARES_MAX: usize = 2;
 /// Maximum number of orders that wait for the recycler.
 const ORDERS_MAX: usize = 64;
-/// Maximum number of files that a reader keeps open.
-const OPEN_FILES_MAX: usize = 16;
 /// How many zeros to write at once.
 const ZEROS: usize = 256 << 10;
 
@@ -51,6 +44,7 @@ const ZEROS: usize = 256 << 10;
 pub struct Segments {
     shelf: Arc<Shelf>,
     live: BTreeSet<Generation>,
+    newest: Newest,
     /// The segment that is being written.
     current: Option<(Generation, Writer)>,
     reader: Reader,
@@ -68,21 +62,6 @@ impl fmt::Debug for SyncObserver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SyncObserver")
     }
-}
-
-/// Reads batches while another thread writes. It can read everything that was committed before.
-#[derive(Debug, Clone)]
-pub struct Reader {
-    dir: Arc<Path>,
-    files: Arc<Mutex<BTreeMap<Generation, Arc<Open>>>>,
-}
-
-/// An open file.
-#[derive(Debug)]
-struct Open {
-    file: File,
-    path: PathBuf,
-    extent: Extent,
 }
 
 /// The directory of the segments, with its spare files.
@@ -114,13 +93,14 @@ struct SegmentRecycler {
 enum Order {
     /// Prepare a spare file, if there is none.
     Prepare,
-    Retire(Generation),
+    /// Delete a segment. If the flag is set, its file may become a spare one instead.
+    Retire(Generation, bool),
 }
 
 impl Segments {
     /// Opens the segments in `parent`, and keeps its `lock`.
     pub(super) fn open(
-        parent: &Path,
+        (parent, reader): (&Path, Reader),
         segment_bytes: u64,
         route: Route,
         lock: Arc<File>,
@@ -128,7 +108,7 @@ impl Segments {
         let dir = parent.join(DIRECTORY);
         fs::create_dir_all(&dir).map_err(DiskError::io("create the directory", &dir))?;
         sync_directory(parent)?;
-        let live = list(&dir)?;
+        let mut live = list(&dir)?;
         // A killed process may have left a batch in the cache that is not on the disk yet.
         forget_cached(&dir, &live, live.last())?;
         let spares = tidy_spares(&dir, segment_bytes, !live.is_empty())?;
@@ -143,8 +123,22 @@ impl Segments {
         });
         let recycler = SegmentRecycler::start(&shelf)?;
         recycler.order(&shelf, Order::Prepare)?;
-        let reader = Reader { dir: dir.into(), files: Arc::default() };
-        Ok(Self { shelf, live, current: None, reader, recycler, observer: None, _lock: lock })
+        reader.close(|_| true);
+        let mut newest = Newest::find(parent)?;
+        live.extend(newest.segment().filter(|newest| Some(newest) > live.last()));
+        if let Some(last) = live.last() {
+            newest.set(*last);
+        }
+        Ok(Self {
+            shelf,
+            live,
+            newest,
+            current: None,
+            reader,
+            recycler,
+            observer: None,
+            _lock: lock,
+        })
     }
 
     /// Calls `observer` after each sync, with its duration.
@@ -159,14 +153,20 @@ impl Segments {
         self.reader.clone()
     }
 
+    fn release(&mut self, generation: Generation, may_reuse: bool) -> Result<(), StorageError> {
+        self.shelf.check()?;
+        self.live.remove(&generation);
+        self.reader.close(|other| other == generation);
+        Ok(self.recycler.order(&self.shelf, Order::Retire(generation, may_reuse))?)
+    }
+
     /// Opens the file of a segment for writing.
     fn file(&mut self, generation: Generation) -> Result<&mut Writer, DiskError> {
         let file = match self.current.take() {
             Some((current, file)) if current == generation => file,
             Some(_) | None => {
-                let open = self.reader.file(generation)?;
-                let (Extent::Whole(end) | Extent::Cut(end)) = open.extent;
-                let path = &open.path;
+                let (Extent::Whole(end) | Extent::Cut(end)) = self.reader.extent(generation)?;
+                let path = &path_of(&self.shelf.dir, generation);
                 Writer::open(path, end, self.shelf.route).map_err(DiskError::io("open", path))?
             }
         };
@@ -198,8 +198,7 @@ impl Storage for Segments {
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {
         self.shelf.check()?;
-        let ready = self.shelf.lock_spares().ready.pop();
-        let spare = match ready {
+        let spare = match self.shelf.take_spare() {
             Some(spare) => spare,
             None => self.shelf.write_spare()?,
         };
@@ -207,6 +206,7 @@ impl Storage for Segments {
         fs::rename(&spare, &path).map_err(DiskError::io("rename", &spare))?;
         sync_directory(&self.shelf.dir)?;
         self.live.insert(generation);
+        self.newest.set(generation);
         self.recycler.order(&self.shelf, Order::Prepare)?;
         Ok(())
     }
@@ -233,83 +233,21 @@ impl Storage for Segments {
     }
 
     fn retire(&mut self, generation: Generation) -> Result<(), StorageError> {
-        self.shelf.check()?;
-        self.live.remove(&generation);
-        self.reader.lock_files().remove(&generation);
-        Ok(self.recycler.order(&self.shelf, Order::Retire(generation))?)
-    }
-}
-
-impl Reader {
-    /// Finds the segments in `parent`, and changes nothing there. There may be none.
-    pub(super) fn of(parent: &Path) -> Result<(Self, BTreeSet<Generation>), DiskError> {
-        let dir = parent.join(DIRECTORY);
-        let live = if holds_segments(parent)? { list(&dir)? } else { BTreeSet::new() };
-        forget_cached(&dir, &live, None)?;
-        Ok((Self { dir: dir.into(), files: Arc::default() }, live))
+        self.release(generation, true)
     }
 
-    /// Reads and checks the batch at `position`.
-    ///
-    /// # Errors
-    /// When the batch cannot be read or is damaged, or when its segment has been released.
-    pub fn read(&self, position: Position) -> Result<Frame, JournalError> {
-        read_batch(position, |offset, length| {
-            Ok(self.bytes(position.generation, offset, length)?)
-        })
+    fn discard(&mut self, generation: Generation) -> Result<(), StorageError> {
+        self.release(generation, false)
     }
 
-    /// Reads and checks the batch at `position`. Returns `None` if the segment has no more batches
-    /// there.
-    ///
-    /// # Errors
-    /// The same as for [`Reader::read`].
-    pub fn find(&self, position: Position) -> Result<Option<Frame>, JournalError> {
-        find_batch(position, |offset, length| {
-            Ok(self.bytes(position.generation, offset, length)?)
-        })
+    fn reserve(&mut self, segments: usize) -> bool {
+        // The commit that needs the segment reports any other error.
+        !matches!(self.shelf.prepare(segments), Err(DiskError::Full { .. }))
     }
 
-    pub(super) fn extent(&self, generation: Generation) -> Result<Extent, DiskError> {
-        Ok(self.file(generation)?.extent)
-    }
-
-    pub(super) fn bytes(
-        &self,
-        generation: Generation,
-        offset: u64,
-        length: usize,
-    ) -> Result<Bytes, DiskError> {
-        let open = self.file(generation)?;
-        read_at(&open, offset, length).map_err(DiskError::io("read", &open.path))
-    }
-
-    fn file(&self, generation: Generation) -> Result<Arc<Open>, DiskError> {
-        if let Some(number) = Volume::number_of(generation) {
-            // It is not kept open, because it is deleted without the journal's knowledge.
-            let path = volumes::path_of(self.dir.parent().unwrap_or(&self.dir), number);
-            let file = File::open(&path).map_err(DiskError::io("open", &path))?;
-            let bytes = file.metadata().map_err(DiskError::io("inspect", &path))?.len();
-            return Ok(Arc::new(Open { file, path, extent: Extent::Whole(bytes) }));
-        }
-        let mut files = self.lock_files();
-        if let Some(open) = files.get(&generation) {
-            return Ok(Arc::clone(open));
-        }
-        let path = path_of(&self.dir, generation);
-        let file = File::open(&path).map_err(DiskError::io("open", &path))?;
-        let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
-        let open = Arc::new(Open { file, path, extent });
-        if files.len() >= OPEN_FILES_MAX {
-            files.pop_first();
-        }
-        files.insert(generation, Arc::clone(&open));
-        Ok(open)
-    }
-
-    fn lock_files(&self) -> MutexGuard<'_, BTreeMap<Generation, Arc<Open>>> {
-        // The map stays usable even if another thread panicked.
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    fn draw_salt(&mut self) -> Option<u64> {
+        let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+        Some(high ^ low)
     }
 }
 
@@ -322,6 +260,18 @@ impl Shelf {
     fn check(&self) -> Result<(), DiskError> {
         let failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
         failure.map_or(Ok(()), Err)
+    }
+
+    /// A spare file that is still complete.
+    fn take_spare(&self) -> Option<PathBuf> {
+        loop {
+            let spare = self.lock_spares().ready.pop()?;
+            if is_whole(&spare, self.segment_bytes) {
+                return Some(spare);
+            }
+            // The next start deletes it otherwise.
+            drop(fs::remove_file(&spare));
+        }
     }
 
     /// Creates a spare file.
@@ -341,6 +291,10 @@ impl Shelf {
 
     fn write_zeros(&self, path: &Path) -> Result<(), DiskError> {
         let bytes = self.segment_bytes + END_BYTES;
+        if free_bytes(&self.dir) < bytes {
+            // An attempt would take the last bytes from others for a moment.
+            return Err(DiskError::writing("reserve", path, bytes)(rustix::io::Errno::NOSPC));
+        }
         let file = File::create(path).map_err(DiskError::writing("create", path, bytes))?;
         let is_reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => true,
@@ -377,8 +331,9 @@ impl Shelf {
         spares.next
     }
 
-    fn prepare(&self) -> Result<(), DiskError> {
-        if self.lock_spares().ready.is_empty() {
+    /// Makes so many spare files ready.
+    fn prepare(&self, count: usize) -> Result<(), DiskError> {
+        while self.lock_spares().ready.len() < count {
             let spare = self.write_spare()?;
             self.lock_spares().ready.push(spare);
         }
@@ -387,10 +342,12 @@ impl Shelf {
 
     /// Reuses a segment as a spare file, or deletes it. Its old name is durably gone before the
     /// next segment is released.
-    fn retire(&self, generation: Generation) -> Result<(), DiskError> {
+    fn retire(&self, generation: Generation, may_reuse: bool) -> Result<(), DiskError> {
         let path = path_of(&self.dir, generation);
-        let length = fs::metadata(&path).map_err(DiskError::io("inspect", &path))?.len();
-        let is_spare = length == self.segment_bytes + END_BYTES;
+        // A file with a second name is set aside, or part of somebody's copy.
+        let is_spare = may_reuse
+            && fs::metadata(&path).is_ok_and(|it| it.nlink() == 1)
+            && is_whole(&path, self.segment_bytes);
         if self.lock_spares().ready.len() < SPARES_MAX && is_spare {
             let spare = self.dir.join(format!("{SPARE}{}", self.take_number()));
             fs::rename(&path, &spare).map_err(DiskError::io("rename", &path))?;
@@ -398,7 +355,7 @@ impl Shelf {
             self.lock_spares().ready.push(spare);
             return Ok(());
         }
-        fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
+        remove(&path).map_err(DiskError::io("delete", &path))?;
         sync_directory(&self.dir)
     }
 }
@@ -413,14 +370,14 @@ impl SegmentRecycler {
                     Order::Prepare => {
                         // The next commit that needs a spare file creates it, and reports the error
                         // if there is one.
-                        if let Err(error) = kept.prepare() {
+                        if let Err(error) = kept.prepare(1) {
                             let cause = error.source().map(tracing::field::display);
                             tracing::warn!(%error, cause, "cannot prepare a spare segment file");
                         }
                     }
-                    Order::Retire(generation) => {
+                    Order::Retire(generation, may_reuse) => {
                         // Stop here. Otherwise a segment in the middle could be missing.
-                        if let Err(error) = kept.retire(generation) {
+                        if let Err(error) = kept.retire(generation, may_reuse) {
                             let mut failure =
                                 kept.failure.lock().unwrap_or_else(PoisonError::into_inner);
                             *failure = Some(error);
@@ -457,20 +414,19 @@ impl Drop for SegmentRecycler {
 
 /// Whether the directory `parent` contains segments.
 pub(super) fn holds_segments(parent: &Path) -> Result<bool, DiskError> {
-    let dir = parent.join(DIRECTORY);
-    match fs::exists(&dir) {
-        Ok(true) => Ok(!list(&dir)?.is_empty()),
-        Ok(false) => Ok(false),
-        Err(error) => Err(DiskError::io("inspect", &dir)(error)),
-    }
+    Ok(!list(&parent.join(DIRECTORY))?.is_empty())
 }
 
-fn path_of(dir: &Path, generation: Generation) -> PathBuf {
+pub(super) fn path_of(dir: &Path, generation: Generation) -> PathBuf {
     dir.join(format!("{:020}.seg", generation.get()))
 }
 
+/// The names in `dir`. A missing directory has none.
 pub(super) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
-    let entries = fs::read_dir(dir).map_err(DiskError::io("list", dir))?;
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(DiskError::io("list", dir))?,
+    };
     entries
         .map(|entry| Ok(entry.map_err(DiskError::io("list", dir))?.file_name()))
         .filter_map(|name| name.map(|name| name.into_string().ok()).transpose())
@@ -478,7 +434,7 @@ pub(super) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
 }
 
 /// The segments in `dir`.
-fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
+pub(super) fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
     let names = names(dir)?;
     let numbers = names.iter().filter_map(|name| name.strip_suffix(".seg"));
     let numbers = numbers.filter(|digits| digits.len() == 20);
@@ -490,7 +446,7 @@ fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
 /// failed sync, the kernel treats it as written, so the next sync succeeds without writing it.
 ///
 /// Writes the segment `unsynced` first. Older ones were synced before it began.
-fn forget_cached(
+pub(super) fn forget_cached(
     dir: &Path,
     live: &BTreeSet<Generation>,
     unsynced: Option<&Generation>,
@@ -515,10 +471,8 @@ fn tidy_spares(dir: &Path, segment_bytes: u64, usable: bool) -> Result<Spares, D
     for name in names(dir)? {
         let Some(number) = name.strip_prefix(SPARE) else { continue };
         let path = dir.join(&name);
-        let file = File::open(&path).map_err(DiskError::io("open", &path))?;
-        let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
         match number.parse() {
-            Ok(number) if usable && extent == Extent::Whole(segment_bytes) => {
+            Ok(number) if usable && is_whole(&path, segment_bytes) => {
                 spares.next = spares.next.max(number);
                 spares.ready.push(path);
             }
@@ -528,8 +482,21 @@ fn tidy_spares(dir: &Path, segment_bytes: u64, usable: bool) -> Result<Spares, D
     Ok(spares)
 }
 
+/// The bytes that can still be written into `dir`. If that is not known, there is no limit.
+pub(crate) fn free_bytes(dir: &Path) -> u64 {
+    let found = rustix::fs::statvfs(dir).ok().filter(|found| found.f_blocks > 0);
+    found.map_or(u64::MAX, |found| found.f_bavail.saturating_mul(found.f_frsize))
+}
+
+/// Whether `path` is a complete segment of this size.
+fn is_whole(path: &Path, segment_bytes: u64) -> bool {
+    File::open(path)
+        .and_then(|file| extent(&file))
+        .is_ok_and(|it| it == Extent::Whole(segment_bytes))
+}
+
 /// The size of the segment in `file`, and whether it is complete.
-fn extent(file: &File) -> io::Result<Extent> {
+pub(super) fn extent(file: &File) -> io::Result<Extent> {
     let length = file.metadata()?.len();
     let Some(bytes) = length.checked_sub(END_BYTES) else { return Ok(Extent::Cut(length)) };
     let mut end = [0; END.len()];
@@ -537,25 +504,9 @@ fn extent(file: &File) -> io::Result<Extent> {
     Ok(if end == END { Extent::Whole(bytes) } else { Extent::Cut(length) })
 }
 
-/// Reads up to `length` bytes from `offset`, and fewer only at the end of the segment.
-fn read_at(Open { file, extent, .. }: &Open, offset: u64, length: usize) -> io::Result<Bytes> {
-    let (Extent::Whole(end) | Extent::Cut(end)) = *extent;
-    let left = end.saturating_sub(offset);
-    let length = usize::try_from(left).map_or(length, |left| left.min(length));
-    let mut bytes = Vec::with_capacity(length);
-    while bytes.len() < length {
-        let at = offset + u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-        if retry_on_intr(|| pread(file, spare_capacity(&mut bytes), at))? == 0 {
-            break;
-        }
-    }
-    // The memory may have room for more than `length` bytes.
-    bytes.truncate(length);
-    Ok(bytes.into())
-}
-
 #[cfg(test)]
 mod tests {
+    use crate::paxos::journal::{JournalError, Position};
     use rustix::fs::{Mode, OFlags};
 
     use super::*;

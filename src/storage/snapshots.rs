@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::checkpoint::{Draft, READ_BYTES, state_offset, sync_directory};
-use super::{Directory, DiskError, Reader, volumes};
-use crate::paxos::journal::StorageError;
+use super::checkpoint::{Draft, READ_BYTES, make_directory, state_offset};
+use super::{Directory, DiskError, Reader, aside, volumes};
+use crate::paxos::journal::{Generation, StorageError};
 use crate::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogStart, TransferSource};
 use crate::types::{Index, Slot};
 
-const DIRECTORY: &str = "snapshots";
+pub(super) const DIRECTORY: &str = "snapshots";
 
 /// Reads snapshots. It can be used on any thread, while others are written and deleted.
 #[derive(Debug, Clone)]
@@ -111,9 +111,7 @@ impl Snapshots {
 
     fn open_if_there(&self, cut: Cut) -> Result<Option<Snapshot>, DiskError> {
         match self.open(cut) {
-            Err(DiskError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                Ok(None)
-            }
+            Err(error) if error.is_missing() => Ok(None),
             opened => opened.map(Some),
         }
     }
@@ -157,6 +155,7 @@ impl Snapshot {
 
 impl Files for Directory {
     fn begin_checkpoint(&mut self) -> Result<(), StorageError> {
+        self.drop_draft();
         self.draft = Some(Draft::begin(self.path())?);
         Ok(())
     }
@@ -167,9 +166,8 @@ impl Files for Directory {
 
     fn finish_checkpoint(&mut self, cut: Option<Cut>) -> Result<(), StorageError> {
         let Snapshots { dir } = self.snapshots();
-        if cut.is_some() && !dir.exists() {
-            fs::create_dir(&dir).map_err(DiskError::io("create the directory", &dir))?;
-            sync_directory(self.path())?;
+        if cut.is_some() {
+            make_directory(&dir)?;
         }
         let snapshot = cut.map(|cut| dir.join(name_of(cut)));
         let draft = self.draft.take().expect("a checkpoint was begun");
@@ -198,9 +196,17 @@ impl Files for Directory {
     fn write_start(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         Ok(volumes::write_start(self.path(), bytes)?)
     }
+
+    fn keep_aside(&mut self, file: Generation) -> Result<(), StorageError> {
+        Ok(aside::keep(self.path(), file)?)
+    }
+
+    fn release_aside(&mut self) -> Result<(), StorageError> {
+        Ok(aside::release(self.path())?)
+    }
 }
 
-fn name_of(Cut { slot, index, segment, at_ms }: Cut) -> String {
+pub(super) fn name_of(Cut { slot, index, segment, at_ms }: Cut) -> String {
     format!("{:020}-{:020}-{segment:020}-{at_ms:020}", slot.get(), index.get())
 }
 

@@ -163,7 +163,7 @@ impl Survivors {
         if let Some(to) = skip_to.filter(|to| *to <= delivered) {
             return Err(SurvivorsError::Behind { newest: delivered, to });
         }
-        let voters = acceptors.iter().map(|it| it.durable.acceptor());
+        let voters = acceptors.iter().flat_map(OldAcceptor::states);
         // Nothing that was accepted in an earlier epoch can still be chosen.
         let voters = voters.filter(|it| it.epoch() == Some(epoch.id()));
         let voters: Vec<&Acceptor> = voters.collect();
@@ -259,8 +259,9 @@ fn common_epoch(
     acceptors: &[OldAcceptor],
 ) -> Result<Epoch, SurvivorsError> {
     let learned = learners.iter().map(|it| (&it.path, &it.epoch));
-    let joined =
-        acceptors.iter().filter_map(|it| Some((&it.path, it.durable.acceptor().formed()?)));
+    let joined = acceptors
+        .iter()
+        .flat_map(|it| it.states().filter_map(|state| Some((&it.path, state.formed()?))));
     let known: Vec<(&PathBuf, &Epoch)> = learned.chain(joined).collect();
     let newest = known.iter().max_by_key(|(_, epoch)| epoch.number());
     let &(one, newest) = newest.ok_or(SurvivorsError::Nothing)?;

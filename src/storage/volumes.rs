@@ -2,18 +2,19 @@
 //!
 //! `values/00000000000000000007.vol` is volume 7. `start` names the volumes that count.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::DiskError;
-use super::checkpoint::{replace, sync_directory};
+use super::checkpoint::{make_directory, replace};
 use super::segments::names;
 use crate::paxos::journal::Storage;
 use crate::paxos::log_file::{LogFile, LogStart};
 
-const DIRECTORY: &str = "values";
-const START: &str = "start";
+pub(super) const DIRECTORY: &str = "values";
+pub(super) const START: &str = "start";
 
 /// The file of a volume in the node's directory `dir`.
 pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
@@ -26,19 +27,23 @@ fn name_of(number: u64) -> String {
 
 pub(super) fn write_volume(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
-    if !values.exists() {
-        fs::create_dir(&values).map_err(DiskError::io("create the directory", &values))?;
-        sync_directory(dir)?;
-    }
+    make_directory(&values)?;
     replace(&values, &name_of(number), &[bytes])
+}
+
+/// The length of each volume in `dir`, by its number.
+pub(super) fn lengths(dir: &Path) -> Result<BTreeMap<u64, u64>, DiskError> {
+    let numbers = names(&dir.join(DIRECTORY))?
+        .into_iter()
+        .filter_map(|it| it.strip_suffix(".vol")?.parse().ok());
+    Ok(numbers
+        .filter_map(|number| Some((number, fs::metadata(path_of(dir, number)).ok()?.len())))
+        .collect())
 }
 
 /// Deletes the other volumes, and those that were not written to their end.
 pub(super) fn keep_volumes(dir: &Path, numbers: &[u64]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
-    if !values.exists() {
-        return Ok(());
-    }
     for name in names(&values)? {
         let Some((digits, ending)) = name.split_once('.') else { continue };
         let is_needless = |number| ending != "vol" || numbers.binary_search(&number).is_err();
@@ -58,7 +63,7 @@ pub(super) fn write_start(dir: &Path, bytes: &[u8]) -> Result<(), DiskError> {
 pub(super) fn take_over<S: Storage>(dir: &Path, log: LogFile<S>) -> Result<LogFile<S>, DiskError> {
     let cuts = super::Snapshots::of(dir).all()?;
     let log = log.with_start(read_start(dir)?).with_snapshots(&cuts);
-    for volume in log.start().volumes.iter() {
+    for volume in log.start().volumes.iter().filter(|volume| !volume.is_hole()) {
         let path = path_of(dir, volume.number);
         let bytes = fs::metadata(&path).map_err(DiskError::io("inspect", &path))?.len();
         if bytes != volume.bytes {

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::capacity::Capacity;
 use super::cluster::{Node, Value};
+use super::files::FileReport;
 use super::findings::Credentials;
 use super::measured::Measured;
 use super::{TIMEOUT, Target};
@@ -57,6 +58,7 @@ pub(super) struct Report {
 /// The fields of `/view-logs` that a survey uses, for all roles.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the answer")]
 pub(super) struct State {
     pub(super) is_leader: bool,
     pub(super) in_election: bool,
@@ -88,6 +90,9 @@ pub(super) struct State {
     pub(super) format_version_max: Option<u32>,
     pub(super) credentials: Credentials,
     pub(super) capacity: Capacity,
+    pub(super) files: FileReport,
+    /// Whether a learner lacks slots that only other learners have, and none sends them.
+    pub(super) is_stranded: bool,
     /// The second processes that the node refuses.
     pub(super) twins: Vec<Twin>,
     /// The health checks and the metrics. Older nodes do not send them here.

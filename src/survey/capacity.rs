@@ -129,7 +129,7 @@ impl Disk {
                 "The disk of {name} is {value}% full: {} are free.",
                 size(self.free_bytes)
             ),
-            advice: "A node stops when its disk is full. Enlarge the disk, or delete other files.",
+            advice: "Full disks refuse writes. Enlarge the disk, or delete other files.",
             value,
         })
     }

@@ -19,6 +19,7 @@ pub mod capacity;
 pub mod cluster;
 mod events;
 mod feed;
+pub(crate) mod files;
 mod findings;
 #[cfg(test)]
 mod fixture;

@@ -96,6 +96,18 @@ const WRONG: &[Wrong] = &[
         value: "85%",
     },
     Wrong {
+        alert: "PaxosdDiskFull",
+        changes: &[("paxosd_disk_full", "learner1", "0x10 1x50")],
+        name: Some("learner1"),
+        value: "",
+    },
+    Wrong {
+        alert: "PaxosdFilesDamaged",
+        changes: &[("paxosd_files_damaged", "learner2", "0x10 3x50")],
+        name: Some("learner2"),
+        value: "3",
+    },
+    Wrong {
         alert: "PaxosdDiskSlow",
         changes: &[("paxosd_disk_sync_duration_seconds_sum", "acceptor3", "0+6x10 60+1500x50")],
         name: Some("acceptor3"),
@@ -209,6 +221,8 @@ impl Series {
             ("keys_bytes", "", has(node.role == Role::Learner, "790x60")),
             ("keys_bytes_max", "", has(node.role == Role::Learner, "1000x60")),
             ("keys_full", "", "0x60"),
+            ("disk_full", "", "0x60"),
+            ("files_damaged", "", "0x60"),
             ("disk_free_bytes", "", has(has_disk, "210x60")),
             ("disk_size_bytes", "", has(has_disk, "1000x60")),
             ("disk_sync_duration_seconds_sum", "", has(has_disk, "0+6x60")),

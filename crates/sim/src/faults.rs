@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::journal::{JournalError, StorageError};
 use paxosd_core::paxos::proposer::Members;
-use paxosd_core::types::{AcceptorId, LearnerId, NodeId, Role, StorageId};
+use paxosd_core::types::{AcceptorId, FormatVersion, LearnerId, NodeId, Role, StorageId};
 use rand::RngExt;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, SimStorage};
 use crate::host::{Arrival, Host};
 use crate::kv::KvCallers;
 use crate::network::Route;
@@ -334,16 +334,27 @@ impl World {
         if !self.budget.is_formed || !self.spend(id) {
             return false;
         }
-        self.crash(id);
-        let node = self.nodes.get(&id);
-        let has_rotted = node.is_some_and(|node| node.disk.borrow_mut().rot(rng));
-        self.trace.note(self.now, Some(id), (Kind::Rots, &[]), || format!("rots: {has_rotted}"));
+        let Some(files) = self.nodes.get(&id).map(|node| SimStorage(Rc::clone(&node.disk))) else {
+            return false;
+        };
+        if files.0.borrow().is_busy() || rng.random_bool(0.5) {
+            self.crash_and_return(id, rng);
+        }
+        let harms: Vec<_> =
+            (0..rng.random_range(1..=3)).filter_map(|_| files.harm_any(rng)).collect();
+        self.trace.note(self.now, Some(id), (Kind::Rots, &[]), || format!("rots: {harms:?}"));
         self.budget.rotten.insert(id);
         if role == Role::Learner {
             self.oracle.on_learner_wiped(LearnerId(id));
         }
-        self.schedule(rng.millis(5..=2_000), Happening::Start(id));
-        has_rotted
+        self.schedule(rng.millis(0..=3_000), Happening::Scrub(id));
+        !harms.is_empty()
+    }
+
+    /// A node checks all its files, now or after its next start.
+    pub(crate) fn scrub(&mut self, id: NodeId) {
+        self.with_disk(id, |disk| disk.is_scrub_due = true);
+        self.give(id, Arrival::Timer);
     }
 
     fn wipe(&mut self, rng: &mut SimRng) -> bool {
@@ -378,28 +389,19 @@ impl World {
     }
 
     /// A node did not start: its disk still fails, or its directory is damaged as it was to be.
-    pub(crate) fn on_failed_start(&mut self, id: NodeId, error: &JournalError) {
+    pub(crate) fn on_failed_start(&mut self, id: NodeId, error: &StorageError) {
         self.trace.note(self.now, Some(id), (Kind::DoesNotStart, &[]), || {
             format!("does not start: {error}")
         });
-        let is_damage = match error {
-            JournalError::Damaged { .. }
-            | JournalError::Missing { .. }
-            | JournalError::Refused { .. } => true,
-            JournalError::Storage { .. }
-            | JournalError::TooLarge { .. }
-            | JournalError::SegmentSize { .. } => false,
-        };
-        if is_damage && !self.budget.rotten.remove(&id) {
+        let is_damage = error.cause().is_some_and(JournalError::is_damage);
+        // A learner starts in spite of any damage.
+        if is_damage && (self.role(id) == Role::Learner || !self.budget.rotten.remove(&id)) {
             self.oracle.accuse("an undamaged directory can be read", format!("node {id}: {error}"));
-            return;
-        }
-        if is_damage && self.role(id) == Role::Acceptor {
-            self.lose(id);
             return;
         }
         if is_damage {
             self.renew_disk(id);
+            self.with_disk(id, |disk| disk.has_old_journal = true);
         } else {
             self.crash(id);
         }
@@ -463,6 +465,11 @@ impl World {
             self.oracle.accuse("a stopping proposer ends in time", detail);
         }
         self.is_healed = true;
+        for id in
+            self.nodes.keys().copied().filter(|id| has_disk(self.role(*id))).collect::<Vec<_>>()
+        {
+            self.scrub(id);
+        }
         for gateway in self.clients() {
             self.probe_write(gateway);
         }
@@ -507,13 +514,18 @@ impl World {
                 if index < answered {
                     return Some(format!("has delivered {index} of {answered}"));
                 }
-                host.wants_checkpoint().then(|| "keeps slots that it should delete".to_owned())
+                let unrepaired =
+                    host.unrepaired().filter(|_| self.format >= FormatVersion::REPAIRS);
+                unrepaired.or_else(|| {
+                    host.wants_checkpoint().then(|| "keeps slots that it should delete".to_owned())
+                })
             }
             Host::Client(host) => {
                 let open = host.gateway().status().in_flight;
                 (open > 0).then(|| format!("has {open} commands with an unknown outcome"))
             }
-            Host::Proposer(_) | Host::Acceptor(_) => None,
+            Host::Acceptor(host) => (!host.is_sound()).then(|| "is not repaired".to_owned()),
+            Host::Proposer(_) => None,
         }
     }
 }

@@ -15,7 +15,9 @@ use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::gateway::{self, Gateway};
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::learner::{self, Verdict};
-use paxosd_core::paxos::message::{Envelope, Message, Outbound, ToAcceptor, ToWitness};
+use paxosd_core::paxos::message::{
+    Envelope, Message, Outbound, Space, ToAcceptor, ToProposer, ToWitness,
+};
 use paxosd_core::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
 use paxosd_core::paxos::state_machine::{Delivered, UnreadableSlot};
 use paxosd_core::paxos::witness::{Voter, Witness};
@@ -64,6 +66,30 @@ impl Known {
     pub(crate) fn for_learner(self) -> learner::Input {
         let Self { acceptors, proposers, learners, .. } = self;
         learner::Input::Peers { learners, proposers, acceptors }
+    }
+}
+
+/// Tells the proposers what a disk can take.
+#[derive(Debug)]
+pub(crate) struct SpaceReports {
+    proposers: BTreeSet<ProposerId>,
+    last: (Space, Instant),
+}
+
+impl SpaceReports {
+    pub(crate) fn to(known: &Known) -> Self {
+        Self { proposers: known.proposers.clone(), last: (Space::Enough, Instant::default()) }
+    }
+
+    /// Reports a change at once, and a shortage again and again.
+    pub(crate) fn report(&mut self, now: Instant, space: Space) -> Vec<Output> {
+        let (told, at) = self.last;
+        if space == told && (space == Space::Enough || now.since(at) < Duration::from_millis(250)) {
+            return Vec::new();
+        }
+        self.last = (space, now);
+        let send = |&to| Output::Send(None, Outbound::Proposer(to, ToProposer::Space(space)));
+        self.proposers.iter().map(send).collect()
     }
 }
 
@@ -139,6 +165,12 @@ pub(crate) enum Output {
     ValuesLost,
     /// The learner answers stale reads from now on. It has the values through this index.
     Serves(Index),
+    /// A node finds this damage on a disk that has none.
+    FalseDamage(String),
+    /// An acceptor deletes its damaged journal before it votes again.
+    DropsJournal,
+    /// The learner gives up its state for that of a majority.
+    Outvoted,
     /// Learners disagree.
     Diverged(LearnerId, Index),
     /// The learner's backup is not that of its cluster.
@@ -167,7 +199,7 @@ impl Host {
     pub(crate) fn turn(&mut self, now: Instant, arrivals: Vec<Arrival>) -> Vec<Output> {
         match self {
             Self::Proposer(proposer) => proposer.turn(now, arrivals),
-            Self::Acceptor(acceptor) => acceptor.turn(arrivals),
+            Self::Acceptor(acceptor) => acceptor.turn(now, arrivals),
             Self::Learner(learner) => learner.turn(now, arrivals),
             Self::Client(client) => client.turn(now, arrivals),
         }
@@ -291,6 +323,7 @@ pub(crate) struct AcceptorHost {
     disk: SharedDisk,
     learners: BTreeSet<LearnerId>,
     journal_bytes_max: u64,
+    space: SpaceReports,
     is_writing: bool,
     /// Replies of the turn whose sync is under way.
     held: Vec<(NodeId, EpochReply)>,
@@ -306,7 +339,10 @@ impl AcceptorHost {
         (now, timeout): (Instant, Duration),
     ) -> Result<Self, JournalError> {
         let me = config.me;
-        let (durable, _) = Durable::open(config, SimStorage(Rc::clone(&disk)))?;
+        let (mut durable, _) = Durable::open(config, SimStorage(Rc::clone(&disk)))?;
+        if disk.borrow().has_old_journal {
+            durable.after_damage();
+        }
         let witness = Witness::new(now, timeout);
         let voter = durable.voter(journal_bytes_max);
         // What recovery cleared and synced is done before the node takes part.
@@ -318,6 +354,7 @@ impl AcceptorHost {
             voter,
             witness,
             disk,
+            space: SpaceReports::to(&known),
             learners: known.learners,
             journal_bytes_max,
             is_writing: false,
@@ -328,6 +365,11 @@ impl AcceptorHost {
     /// The acceptor, to look at.
     pub(crate) fn durable(&self) -> Option<&Durable<SimStorage>> {
         self.durable.as_ref()
+    }
+
+    /// Whether its journal waits for no check and no repair.
+    pub(crate) fn is_sound(&self) -> bool {
+        !self.disk.borrow().needs_check() && self.durable().is_none_or(|it| it.damaged().is_empty())
     }
 
     /// Whether the acceptor votes in `epoch`.
@@ -346,7 +388,7 @@ impl AcceptorHost {
         Some(Output::Send(self.voter.membership.as_ref().map(Membership::id), answer))
     }
 
-    fn turn(&mut self, arrivals: Vec<Arrival>) -> Vec<Output> {
+    fn turn(&mut self, now: Instant, arrivals: Vec<Arrival>) -> Vec<Output> {
         let mut requests = Vec::new();
         for arrival in arrivals {
             match arrival {
@@ -354,7 +396,9 @@ impl AcceptorHost {
                     requests.push((from, Request { from, epoch, message }));
                 }
                 Arrival::LinkDown(node) => self.witness.on_link_down(node),
-                Arrival::Known(known) => self.learners = known.learners,
+                Arrival::Known(known) => {
+                    (self.space, self.learners) = (SpaceReports::to(&known), known.learners);
+                }
                 Arrival::Message(_)
                 | Arrival::Detour(_)
                 | Arrival::LinkUp(_)
@@ -369,23 +413,32 @@ impl AcceptorHost {
                 | Arrival::Timer => {}
             }
         }
-        if requests.is_empty() {
+        let is_sound = self.is_sound();
+        if requests.is_empty() && is_sound {
             return Vec::new();
         }
         if let [(from, request)] = &requests[..]
+            && is_sound
             && let Some(reply) = self.idle.answer(request)
         {
             return self.release(*from, EpochReply { epoch: request.epoch, reply });
         }
-        let Some(durable) = self.durable.take() else { return Vec::new() };
-        match durable.turn(requests) {
+        let Some(mut durable) = self.durable.take() else { return Vec::new() };
+        for file in SimStorage(Rc::clone(&self.disk)).scrub(|| durable.checks()) {
+            if durable.on_damage(file) && !self.disk.borrow().has_rotted {
+                return vec![Output::FalseDamage(file.to_string())];
+            }
+        }
+        let free_bytes = self.disk.borrow().free_bytes();
+        let reports = self.space.report(now, durable.space(free_bytes, self.journal_bytes_max));
+        match durable.repair().and_then(|durable| durable.turn(requests)) {
             Err(error) => vec![Output::Failed(error)],
             Ok((durable, answers)) => {
                 self.durable = Some(durable);
                 self.held = answers;
                 self.is_writing = true;
                 let early = self.disk.borrow().is_dirty().then_some(Output::Early);
-                early.into_iter().chain([Output::DiskStarted]).collect()
+                early.into_iter().chain(reports).chain([Output::DiskStarted]).collect()
             }
         }
     }
@@ -401,6 +454,12 @@ impl AcceptorHost {
         let mut out = Vec::new();
         if matches!(standing, Some(Standing::Outdated(_))) {
             out.push(Output::Forgetful);
+        }
+        if self.durable().is_some_and(|it| !it.acceptor().needs_old_journal())
+            && std::mem::take(&mut self.disk.borrow_mut().has_old_journal)
+            && !matches!(standing, Some(Standing::Member(_)))
+        {
+            out.push(Output::DropsJournal);
         }
         for (to, answer) in std::mem::take(&mut self.held) {
             out.extend(self.release(to, answer));

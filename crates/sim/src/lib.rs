@@ -11,7 +11,7 @@
 //! - `gossip`: how nodes learn of one another.
 //! - `detours`: how nodes pass messages on for one another.
 //! - `member_file`: edits of the members in the configuration file, and the rules for these.
-//! - `world`, `queue`: the events in their order, and the nodes with their starts and stops.
+//! - `world`, `happening`, `queue`: the events in their order, and the starts and stops of nodes.
 //! - `machines`: nodes that share a process.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
 //! - `split`: partitions that last, and what must work meanwhile.
@@ -29,6 +29,7 @@ mod detours;
 pub mod disk;
 mod faults;
 mod gossip;
+mod happening;
 mod host;
 mod kv;
 mod learner_host;

@@ -16,7 +16,9 @@ use crate::story::{self, Story};
 
 /// Which seeds a bug may live through.
 #[derive(Debug, Clone, Copy)]
-pub struct Seeds {
+pub struct Seeds<'t> {
+    /// The table of an earlier visit, or nothing. The seed that killed a bug there is tried first.
+    pub earlier: &'t str,
     /// The first.
     pub from: u64,
     /// How many at most.
@@ -65,7 +67,7 @@ pub struct NotPlanted;
 /// When the core was built without planted bugs.
 pub fn visit(
     bugs: &[Bug],
-    seeds: Seeds,
+    seeds: Seeds<'_>,
     mut on_exhibit: impl FnMut(&Exhibit),
 ) -> Result<Vec<Exhibit>, NotPlanted> {
     if !plant(None) {
@@ -120,7 +122,7 @@ pub fn story(bug: Bug, seed: u64) -> Result<Story, NotPlanted> {
 
 /// Plays the bug's case, or runs seeds with it until one breaks a rule, and the same again without
 /// it.
-fn hunt(bug: Bug, seeds: Seeds) -> Exhibit {
+fn hunt(bug: Bug, seeds: Seeds<'_>) -> Exhibit {
     let mut kill = None;
     if let Some(case) = CASES.iter().find(|case| case.bug == bug)
         && let Some(violation) = play(Some(bug), case)
@@ -128,7 +130,10 @@ fn hunt(bug: Bug, seeds: Seeds) -> Exhibit {
         let kill = Kill { seed: None, seeds: 0, violation, otherwise: play(None, case) };
         return Exhibit { bug, kill: Some(kill) };
     }
-    for nth in 0..seeds.most {
+    let row = seeds.earlier.lines().find(|row| row.starts_with(&format!("| `{}` |", bug.name())));
+    let known =
+        row.and_then(|row| row.rsplit('|').nth(1)?.trim().parse::<u64>().ok()?.checked_sub(1));
+    for nth in known.into_iter().chain(0..seeds.most) {
         let seed = seeds.from.wrapping_add(nth);
         if let Some(violation) = judge(Some(bug), seed) {
             let otherwise = judge(None, seed);
@@ -157,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_build_without_planted_bugs_says_so() {
-        let seeds = Seeds { from: 0, most: 1 };
+        let seeds = Seeds { earlier: "", from: 0, most: 1 };
         assert_eq!(visit(Bug::ALL, seeds, |_| {}).err(), Some(NotPlanted));
         assert_eq!(tell(Bug::ForgetPromise, 0), Err(NotPlanted));
     }

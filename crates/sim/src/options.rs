@@ -30,11 +30,11 @@ pub(crate) enum FaultKind {
     TornWrite,
     /// The next sync fails.
     SyncError,
-    /// No segment can be created for a while.
+    /// No file can be created for a while.
     DiskFull,
     /// A disk is slow for a while.
     SlowDisk,
-    /// A bit of an older batch flips on the disk of a node that is then restarted.
+    /// Up to three files of a node are damaged or lost, while it runs or before it restarts.
     BitRot,
     /// A node's directory is deleted.
     Wipe,
@@ -56,7 +56,7 @@ impl FaultKind {
             Self::SyncError => "sync error",
             Self::DiskFull => "disk full",
             Self::SlowDisk => "slow disk",
-            Self::BitRot => "bit rot",
+            Self::BitRot => "damage",
             Self::Wipe => "wipe",
             Self::ChangeMembers => "change of members",
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use paxosd_core::paxos::acceptor::AcceptorConfig;
 use paxosd_core::paxos::gateway::{GatewayConfig, GatewaySettings};
+use paxosd_core::paxos::journal::StorageError;
 use paxosd_core::paxos::learner::{LearnerConfig, LearnerSettings};
 use paxosd_core::paxos::proposer::{Proposer, ProposerConfig, ProposerSettings};
 use paxosd_core::types::{AcceptorId, Incarnation, LearnerId, NodeId, ProposerId};
@@ -64,7 +65,7 @@ impl World {
         &mut self,
         me: AcceptorId,
         disk: SharedDisk,
-    ) -> Result<Host, paxosd_core::paxos::journal::JournalError> {
+    ) -> Result<Host, StorageError> {
         let storage = disk.borrow().id;
         let config = AcceptorConfig {
             me,
@@ -78,7 +79,8 @@ impl World {
         let known = self.known_to(me.node());
         let clock = (self.now, self.options.timeout);
         let most = self.options.journal_bytes_max;
-        let host = AcceptorHost::start(config, disk, known, most, clock)?;
+        let host =
+            AcceptorHost::start(config, disk, known, most, clock).map_err(StorageError::new)?;
         if let Some(durable) = host.durable() {
             self.oracle.on_acceptor_start((me, storage), durable.acceptor());
         }
@@ -89,7 +91,7 @@ impl World {
         &mut self,
         me: LearnerId,
         disk: SharedDisk,
-    ) -> Result<Host, paxosd_core::paxos::journal::JournalError> {
+    ) -> Result<Host, StorageError> {
         let storage = disk.borrow().id;
         let nonce = self.rngs.node(me.node()).random_range(0..=u64::MAX / 2);
         let options = &self.options;
@@ -112,10 +114,14 @@ impl World {
             },
         };
         let known = self.known_to(me.node());
+        let has_rotted = disk.borrow().has_rotted;
         let disk_use = (self.options.entries_bytes, self.options.retention);
         let host = LearnerHost::start(config, disk, known, disk_use, self.now)?;
         let slot = host.learner().status().delivered_slot;
         let hash = host.learner().log().map_or(0, hash_of);
+        if has_rotted {
+            self.oracle.on_learner_wiped(me);
+        }
         self.oracle.on_learner_start(me, slot, hash);
         Ok(Host::Learner(Box::new(host)))
     }

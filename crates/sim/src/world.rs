@@ -7,23 +7,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use paxosd_core::gossip::Gossip;
-use paxosd_core::kv::{LookupResult, Store};
 use paxosd_core::paxos::acceptor::{EpochReply, Reply};
 use paxosd_core::paxos::detours::Detours;
 use paxosd_core::paxos::event::Event as CoreEvent;
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::message::{Envelope, Message, ToWitness};
 use paxosd_core::types::{
-    AcceptorId, EpochId, FormatVersion, Index, Instant, LearnerId, NodeId, ProposerId, Role, Slot,
+    AcceptorId, EpochId, FormatVersion, Instant, LearnerId, NodeId, ProposerId, Role, Slot,
     StorageId,
 };
 use rand::RngExt;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Full};
 use crate::faults::Budget;
-use crate::gossip::Word;
+pub(crate) use crate::happening::Happening;
 use crate::host::{Arrival, Host, Output, SharedDisk, ids};
-use crate::kv::{KvCallers, WatchStep};
+use crate::kv::KvCallers;
 use crate::links::speaks_to;
 use crate::machines::shares_processes;
 use crate::member_file::MemberFiles;
@@ -43,75 +42,6 @@ use crate::workload::Workload;
 
 /// Events of one run at most: more mean that something turns in a circle.
 const EVENTS_MAX: u64 = 3_000_000;
-
-/// What happens at a moment.
-#[derive(Debug)]
-pub(crate) enum Happening {
-    /// A message arrives.
-    Arrive(Box<Flight>),
-    /// A node takes what has arrived.
-    Turn(NodeId, u64),
-    /// A node's timer rings.
-    Ring(NodeId, u64),
-    /// A node's disk is done.
-    DiskDone(NodeId, u64),
-    /// A node learns that a connection broke.
-    Broken { node: NodeId, peer: NodeId },
-    /// A connection is tried.
-    Connect(Route),
-    /// A connection breaks.
-    Break(Route),
-    /// A node starts.
-    Start(NodeId),
-    /// A node runs on.
-    Resume(NodeId),
-    /// A partition ends.
-    Unblock(BTreeSet<Route>),
-    /// A disk has room again.
-    RoomAgain(NodeId),
-    /// A disk is fast again.
-    FastAgain(NodeId),
-    /// A node dies in the middle of what its disk is doing.
-    Die(NodeId, u64),
-    /// A node that has handed over ends.
-    Exit(NodeId, u64),
-    /// Something goes wrong.
-    Strike,
-    /// A caller does something at a gateway.
-    Think(NodeId),
-    /// A node's gossip may be due.
-    GossipDue(NodeId, u64),
-    /// Something may be due for a node's detours.
-    DetoursDue(NodeId, u64),
-    /// What a node says in gossip arrives.
-    Word(Route, Word),
-    /// A caller's read reaches a learner.
-    Read { learner: NodeId, token: u64 },
-    /// A learner's answer reaches the caller.
-    ReadAnswered { learner: NodeId, token: u64, index: Index, keys: Option<Box<Store>> },
-    /// The caller of a read stops waiting.
-    ReadForgotten { learner: NodeId, token: u64 },
-    /// The watcher of a gateway looks for changes of keys.
-    Look(NodeId),
-    /// It gets events.
-    Watched { gateway: NodeId, found: Box<LookupResult> },
-    /// The newest configuration file reaches a proposer.
-    FileArrives(NodeId),
-    /// The proposers compare their files.
-    CompareFiles,
-    /// Something happens to a hub, a channel or a caller of the watches.
-    Watch(WatchStep),
-    /// Faults end.
-    Heal,
-    /// The cluster has had time to recover.
-    Probe,
-    /// A caller whose probe was not applied tries again.
-    ProbeAgain(NodeId),
-    /// All must be well by now.
-    Judge,
-    /// A lasting partition may be due for its next stage.
-    LookAtSplit,
-}
 
 /// Whether a node runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -190,7 +120,7 @@ pub(crate) struct World {
     /// The format version that the program of each node reads.
     pub(crate) programs: BTreeMap<NodeId, FormatVersion>,
     /// The format version in force.
-    format: FormatVersion,
+    pub(crate) format: FormatVersion,
 }
 
 impl World {
@@ -391,6 +321,7 @@ impl World {
                 self.launch(flights);
             }
             Happening::RoomAgain(id) => self.with_disk(id, |disk| disk.is_full = false),
+            Happening::Scrub(id) => self.scrub(id),
             Happening::FastAgain(id) => self.set_slowness(id, 1),
             Happening::Die(id, life) => self.on_die(id, life),
             Happening::Exit(id, life) => self.on_exit(id, life),
@@ -566,6 +497,20 @@ impl World {
                 Output::Failed(error @ JournalError::TooLarge { .. }) => {
                     self.oracle.accuse("no command ends a node", format!("node {id}: {error}"));
                 }
+                Output::Failed(JournalError::Storage { source, .. })
+                    if source.cause::<Full>().is_some() =>
+                {
+                    self.oracle.accuse("a full disk ends no node", format!("node {id}"));
+                }
+                Output::FalseDamage(what) => {
+                    self.oracle
+                        .accuse("an undamaged directory can be read", format!("node {id}: {what}"));
+                }
+                Output::DropsJournal => {
+                    self.oracle
+                        .accuse("a damaged journal stays until a seal", format!("node {id}"));
+                }
+                Output::Outvoted => self.oracle.accuse("learners agree", format!("learner {id}")),
                 Output::Failed(error) => {
                     self.trace
                         .note(self.now, Some(id), (Kind::Fails, &[]), || format!("fails: {error}"));

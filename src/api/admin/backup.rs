@@ -21,7 +21,8 @@ use crate::node::Shared;
 use crate::node::client::LocalLearner;
 use crate::node::learner::{Call, LearnerHandle, Missing, Start};
 use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::log_file::snapshot_parts;
+use crate::paxos::log_file::{LogReader as _, snapshot_parts};
+use crate::paxos::scrub::FileId;
 use crate::storage::{Contents, PartsLeft, end_part, snapshot_part, values_part};
 use crate::types::{Index, Slot};
 
@@ -54,6 +55,9 @@ pub(in crate::api) async fn backup(
     let (reading, timeout) = read_query(shared, Query::of(request.uri()))?;
     local.plan(reading, timeout).await?;
     let learner = local.serving()?;
+    if shared.disk.report().missing_count > 0 {
+        return Err(not_now("it has lost values; `paxosd why` says which"));
+    }
     let permit = learner.backups.clone().try_acquire_owned();
     let permit = permit.map_err(|_| not_now("it is making another one"))?;
     let (contents, source) = match learner.ask(Call::Copy).await.ok_or_else(stopping)? {
@@ -85,6 +89,8 @@ async fn find_log(learner: &LearnerHandle) -> Result<(Contents, Source), Problem
     if deleted.slot > last || mark.is_none() && deleted.slot < last {
         return Err(not_now("its log has just changed"));
     }
+    // Only the caller would notice damage in these bytes.
+    learner.reader.suspect(FileId::Snapshot(deleted));
     let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
     let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
     let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);

@@ -76,6 +76,7 @@ impl AdminService {
             let state = state.with("credentials", &self.shared.access.report());
             let state = state.with("twins", &self.shared.links.twins().all());
             let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);
+            let state = state.with("files", &*self.shared.disk.report());
             let ends_s = self.shared.access.certificate_ends_s();
             self.shared.metrics.gauges().certificate_ends.set(ends_s);
             state.with("metrics", &self.shared.metrics.brief())
@@ -188,6 +189,7 @@ impl AdminService {
                     "delivered_index": status.delivered_index.get(),
                     "oldest_index": status.oldest_index.get(),
                     "not_serving_because": *learner.fault.borrow(),
+                    "is_stranded": *learner.stranded.borrow(),
                 }));
                 state.with("recent_learned_values", &self.cut_values(status.delivered_index).await)
             }

@@ -17,6 +17,9 @@ use crate::types::{FormatVersion, Role};
 const NOT_YET_A_MEMBER: &str = "its directory is empty, and no proposer has made it a voting \
                                 member yet";
 
+/// Why a learner cannot catch up.
+const STRANDED: &str = "it lacks writes that only other learners have, and none sends them";
+
 /// One condition that a healthy node meets.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Check {
@@ -155,6 +158,8 @@ impl AdminService {
             Check::failed("epoch", "the cluster is not formed, or no acceptor answers")
         } else if learner.is_loading() {
             Check::failed("caught-up", LOADING)
+        } else if *learner.stranded.borrow() {
+            Check::failed("caught-up", STRANDED)
         } else if status.is_far_behind {
             Check::failed("caught-up", format!("{behind} slots behind"))
         } else if !learner.has_caught_up() {

@@ -12,6 +12,7 @@ impl AdminService {
     pub(in crate::api) async fn metrics(&self) -> Response<Body> {
         let metrics = &self.shared.metrics;
         let gauges = metrics.gauges();
+        metrics.files().set(&self.shared.disk.report());
         let leader = self.shared.leader_node();
         gauges.has_leader.set(i64::from(leader.is_some()));
         gauges.leader_id.set(leader.map_or(0, |leader| i64::from(leader.get())));

@@ -8,6 +8,7 @@ mod health;
 mod logs;
 mod members;
 mod metrics;
+mod scrub;
 mod state;
 
 use std::sync::Arc;

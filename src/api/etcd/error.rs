@@ -8,12 +8,14 @@ use crate::api::revocation::REVOKED;
 use crate::etcd::{Code, Error};
 use crate::http::access::Denial;
 use crate::http::{Body, Problem};
+use crate::kv::Refusal;
 use crate::node::client::{CallError, Rejection};
 
 impl From<CallError> for Error {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Refused(refusal) => refusal.into(),
+            CallError::NotApplied { why: Rejection::NoSpace, .. } => Refusal::NoSpace.into(),
             CallError::TooLarge { .. }
             | CallError::NotApplied { why: Rejection::TooLarge(_), .. } => Self::too_large(),
             CallError::TooManyInFlight(_)

@@ -159,7 +159,35 @@ export const FINDINGS = {
     ],
     disk_filling: (nodes, value) => [
         `O disco de ${all(nodes)} está ${value}% cheio.`,
-        "Um nó para quando o disco enche. Aumente o disco, ou apague outros arquivos.",
+        "Discos cheios recusam gravações. Aumente o disco, ou apague outros arquivos.",
+    ],
+    disk_full: (nodes) => [
+        `Disco cheio: ${all(nodes)}. Sem espaço na maioria, gravações de novos dados são recusadas.`,
+        "Aumente o disco, ou apague arquivos de outros programas. Nunca apague os arquivos dos nós.",
+    ],
+    values_lost: (_, value) => [
+        `Nenhum learner que responde tem uma cópia íntegra de alguns valores até o índice ${value}.`,
+        "`paxosd why` diz quais são e o que fazer. Os outros valores e as chaves funcionam.",
+    ],
+    files_damaged: (nodes) => [
+        `${all(nodes)} encontrou arquivos danificados.`,
+        "O nó se repara sozinho. Se isto durar, `paxosd why` diz o que fazer.",
+    ],
+    files_repaired: (nodes, value) => [
+        `${all(nodes)} reparou arquivos danificados desde que iniciou: ${value}.`,
+        "Se isto acontecer de novo, troque o disco.",
+    ],
+    learner_outvoted: (nodes) => [
+        `${all(nodes)} tinha um estado diferente do da maioria dos learners, e adotou o deles.`,
+        "Teste a memória da máquina. `paxosd why` diz onde está o estado antigo.",
+    ],
+    one_copy: (nodes) => [
+        `Só o learner ${all(nodes)} conta. As gravações antigas se perdem com o disco dele.`,
+        "Rode um learner em outra máquina, e use `paxosd members add`.",
+    ],
+    learner_not_counted: (nodes) => [
+        `Learners que não contam como cópia: ${all(nodes)}.`,
+        "`paxosd members add` muda isso. Um learner que só atende leituras não precisa contar.",
     ],
     memory_too_small: (nodes, value) => [
         `Com o armazenamento cheio, ${all(nodes)} pode precisar de ${value} MiB de memória, e tem menos.`,

@@ -1,4 +1,4 @@
-//! The options of `backup`, `restore`, `recover` and `keys import`.
+//! The options of `backup`, `restore`, `recover`, `scrub` and `keys import`.
 
 use std::path::PathBuf;
 
@@ -44,6 +44,21 @@ pub struct BackupArgs {
     /// The learner does not ask the acceptors, so this works without a quorum.
     #[arg(long, conflicts_with = "check")]
     pub stale: bool,
+}
+
+/// The nodes whose files to check.
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct ScrubArgs {
+    /// Nodes or machines. Default: all acceptors and learners.
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    /// The cluster to ask.
+    #[command(flatten)]
+    pub at: UrlArgs,
+    /// The configuration file. Default: see --url.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
 }
 
 /// The backup to restore, and the learner that gets it.

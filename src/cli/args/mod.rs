@@ -245,6 +245,15 @@ pub enum Verb {
         "paxosd recover /var/lib/paxosd/old --config new.yaml --name learner1"
     ))]
     Recover(RecoverArgs),
+    /// Check all files of the cluster for damage now, and wait for their repair.
+    ///
+    /// The nodes do this by themselves after a start and once a day, more slowly. The exit code is
+    /// 0 if all files are sound in the end, 1 if damage is left, and 3 if a node does not answer.
+    #[command(after_help = example!(
+        "paxosd scrub            # all acceptors and learners"
+        "paxosd scrub learner2   # one node, or one machine"
+    ))]
+    Scrub(ScrubArgs),
     /// Load-test a cluster and report throughput and latency.
     #[command(after_help = example!(
         "paxosd bench write --clients 64"

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 pub(super) use self::replacement::Replacement;
 use super::args::BackupArgs;
 use super::ask::{self, Received};
-use super::endpoint::Nodes;
+use super::endpoint::{Node, Nodes};
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
@@ -38,22 +38,46 @@ pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
         return output::line(&check(&args.file)?);
     }
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let mut stream = Stream::open(&nodes, &args).await?;
+    let mut learners = match &args.name {
+        Some(name) => vec![nodes.named(name)?],
+        None => nodes.with_role(Role::Learner).collect(),
+    };
+    let mut stream = Stream::open(&nodes, &mut learners, args.stale).await?;
     if args.file == Path::new(STANDARD) {
         while let Some(bytes) = stream.next().await? {
             output::data(&bytes)?;
         }
         return Ok(());
     }
-    // An older backup stays until the new one is complete and checked.
-    let failed = |error: io::Error| Failure::io(format!("write {}", args.file.display()), &error);
-    let mut new = Replacement::of(&args.file).map_err(failed)?;
-    while let Some(bytes) = stream.next().await? {
-        new.file.write_all(&bytes).map_err(failed)?;
+    loop {
+        let failure = match save(stream, &args.file).await? {
+            Ok(found) => return output::line(&found),
+            Err(failure) => failure,
+        };
+        let Ok(next) = Stream::open(&nodes, &mut learners, args.stale).await else {
+            return Err(failure);
+        };
+        output::complain(&format!("{}; asking {}", failure.message, next.learner));
+        stream = next;
     }
-    let found = check(new.path())?;
-    new.finish().map_err(failed)?;
-    output::line(&found)
+}
+
+/// Writes `stream` into `file`, and says what it contains. The inner failure is the learner's.
+async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>, Failure> {
+    // An older backup stays until the new one is complete and checked.
+    let failed = |error: io::Error| Failure::io(format!("write {}", file.display()), &error);
+    let mut new = Replacement::of(file).map_err(failed)?;
+    let found = loop {
+        match stream.next().await {
+            Ok(Some(bytes)) => new.file.write_all(&bytes).map_err(failed)?,
+            Ok(None) => break check(new.path()),
+            Err(failure) => break Err(failure),
+        }
+    };
+    if found.is_ok() {
+        new.finish().map_err(failed)?;
+    }
+    Ok(found)
 }
 
 /// Reads the whole backup, and says what it contains.
@@ -110,20 +134,20 @@ struct Stream {
 }
 
 impl Stream {
-    /// Asks the learners in turn until one sends a backup.
-    async fn open(nodes: &Nodes, args: &BackupArgs) -> Result<Self, Failure> {
-        let learners = match &args.name {
-            Some(name) => vec![nodes.named(name)?],
-            None => nodes.with_role(Role::Learner).collect(),
-        };
-        let path = if args.stale { "/backup?consistency=stale" } else { "/backup" };
+    /// Asks the `learners` in turn until one sends a backup, and removes that one from them.
+    async fn open(
+        nodes: &Nodes,
+        learners: &mut Vec<&Node>,
+        is_stale: bool,
+    ) -> Result<Self, Failure> {
+        let path = if is_stale { "/backup?consistency=stale" } else { "/backup" };
         let endpoints: Vec<_> = learners.iter().map(|node| node.api.clone()).collect();
         if endpoints.is_empty() {
             return Err(Failure::new(Exit::Error, "the cluster has no learner"));
         }
         let asked = ask::get_any(&nodes.client, &endpoints, path, TIMEOUT).await;
         let (position, answer) = asked.map_err(|failure| failure.offering(&[ask::hints::STALE]))?;
-        let learner = learners.get(position).map(|node| node.name.clone()).unwrap_or_default();
+        let learner = learners.remove(position).name.clone();
         match answer {
             Received::Events(body) => Ok(Self { learner, body }),
             Received::Whole(_) => {

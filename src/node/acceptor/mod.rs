@@ -2,6 +2,7 @@
 //! takes all requests that wait, handles them, syncs the journal once, and only then replies.
 
 mod idle;
+mod upkeep;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,19 +13,20 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{Span, error, info, warn};
 
 use self::idle::Idle;
-use super::Shared;
+use self::upkeep::Upkeep;
 use super::inbox::{Input, Received};
+use super::{Shared, disk};
 use crate::budget::{Budgets, MemoryBudget, OwnedPermit};
 pub use crate::former::handlers::*;
-use crate::paxos::acceptor::{AcceptorConfig, IdleAcceptor, Reply, Request, Standing};
+use crate::paxos::acceptor::{IdleAcceptor, Reply, Request, Standing};
 use crate::paxos::durable::Durable;
 use crate::paxos::event::Event;
 use crate::paxos::journal::JournalError;
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToProposer, ToWitness};
 use crate::paxos::witness::{Voter, Witness};
-use crate::storage::{Directory, Identity, Segments};
+use crate::storage::{Directory, Segments};
 use crate::types::{
-    AcceptorId, Ballot, Epoch, EpochId, FormatVersion, LearnerId, Membership, NodeId, Role, Slot,
+    AcceptorId, Ballot, Epoch, EpochId, FormatVersion, LearnerId, Membership, NodeId, Slot,
 };
 
 /// Who waits for a reply.
@@ -122,7 +124,7 @@ pub enum AcceptorState {
     Stranger(EpochId),
     /// It does not vote in this epoch, because its directory is an old copy.
     Outdated(EpochId),
-    /// Its journal is damaged.
+    /// Its journal is that of another directory or of a newer program.
     Damaged(String),
 }
 
@@ -180,7 +182,7 @@ impl AcceptorHandle {
 }
 
 /// Opens the directory and starts the thread and the witness. A node with a damaged journal starts
-/// too. It does not vote, and says why.
+/// too. It does not vote until a seal lets it, and says why.
 ///
 /// # Errors
 /// When the directory cannot be used: it is locked, belongs to another node, or cannot be read.
@@ -189,32 +191,12 @@ pub fn start(
     witness_inbox: mpsc::Receiver<Input<ToWitness, ()>>,
 ) -> anyhow::Result<AcceptorHandle> {
     let me = AcceptorId(shared.me.id);
-    let path = shared.config().node_dir(&shared.me);
-    let identity = Identity {
-        cluster: shared.config().cluster.name.clone(),
-        node: shared.me.id,
-        role: Role::Acceptor,
-    };
-    let directory = Directory::open(&path, &identity).context("open the acceptor's directory")?;
-    let settings = shared.config().acceptor.clone();
-    let config = AcceptorConfig {
-        me,
-        cluster: shared.config().cluster.name.clone(),
-        storage: directory.storage_id(),
-        page_bytes: settings.promise_page_bytes,
-        accept_window_slots: settings.accept_window_slots,
-        trim_slots: super::TRIM_SLOTS,
-        asks_to_vote: settings.replace_on_root_disk || !directory.is_on_root_disk(),
-    };
+    let mut directory = disk::open_directory(shared)?;
     if directory.is_new() {
         info!(storage = %directory.storage_id(), "new directory");
     }
     let (inbox, turns) = AcceptorInbox::new();
-    let opened = directory
-        .segments(shared.config().journal.segment_bytes)
-        .context("open the acceptor's journal")
-        .map(|segments| segments.observed_by(shared.metrics.sync_observer()))
-        .map(|segments| Durable::open(config, segments))?;
+    let opened = upkeep::open_journal(shared, &mut directory)?;
     let mut kept = None;
     let status = match opened {
         Ok((durable, recovery)) => {
@@ -234,13 +216,13 @@ pub fn start(
             }
             let (sender, status) =
                 watch::channel(status_of(&durable, shared.config().journal.max_bytes));
-            let permits = Vec::new();
-            let worker = Worker { shared: shared.clone(), me, turns, permits, status: sender };
+            let (permits, upkeep) = (Vec::new(), Upkeep::start(shared, directory, &inbox));
+            let worker =
+                Worker { shared: shared.clone(), me, turns, permits, status: sender, upkeep };
             let (failed, span) = (shared.failed.clone(), Span::current());
             std::thread::Builder::new()
                 .name("acceptor".to_owned())
                 .spawn(move || {
-                    let _directory = directory;
                     let _speaker = span.entered();
                     let _guard = failed.on_panic("acceptor");
                     if let Err(error) = worker.run(durable) {
@@ -328,6 +310,7 @@ struct Worker {
     /// `turns`, so that it is dropped later: see [`AcceptorInbox::is_idle`].
     permits: Vec<OwnedPermit>,
     status: watch::Sender<AcceptorStatus>,
+    upkeep: Upkeep,
 }
 
 impl Worker {
@@ -351,6 +334,11 @@ impl Worker {
                 && warned.replace(slot) != Some(slot)
             {
                 warn!(%slot, bytes, "{TOO_LARGE}");
+            }
+            durable = self.upkeep.look(&self.shared, durable, config.journal.max_bytes)?;
+            if turn.is_empty() {
+                self.permits.clear();
+                continue;
             }
             let was = durable.acceptor().standing();
             let started = std::time::Instant::now();

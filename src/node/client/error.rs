@@ -143,6 +143,9 @@ pub enum Rejection {
     /// No proposer could be reached.
     #[error("no proposer could be reached")]
     NoProposer,
+    /// The disks of too many members are full.
+    #[error("too many acceptors or learners have no space left")]
+    NoSpace,
 }
 
 impl CallError {
@@ -176,6 +179,7 @@ impl Rejection {
     fn of(shared: &Shared, reason: Option<RejectReason>) -> Self {
         match reason {
             Some(RejectReason::Busy) => Self::Busy,
+            Some(RejectReason::NoSpace) => Self::NoSpace,
             Some(RejectReason::OldPrograms) => Self::OldPrograms,
             Some(RejectReason::JournalFull { lagging }) => {
                 Self::JournalFull(lagging.iter().map(|it| shared.name_of(it.node())).collect())

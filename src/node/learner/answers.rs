@@ -9,7 +9,7 @@ use super::read::{SHORT_BYTES_MAX, short};
 use super::{Asker, Task, TooManyReads};
 use crate::kv::{Lookup, Store};
 use crate::node::answer;
-use crate::paxos::learner::{Known, ReadKind, ReadToken, Readiness};
+use crate::paxos::learner::{Known, ReadKind, ReadQueue, ReadToken, Readiness};
 use crate::paxos::message::{Outbound, Question, ReadPage, Reading, Subject, ToGateway};
 use crate::types::{CommandId, Index, Instant, LearnerId, NodeId};
 use crate::watch::hub;
@@ -146,6 +146,11 @@ impl Task {
         for input in self.reads.forget(|waiting| waiting.is_abandoned(now)) {
             self.learner.step(now, input, &mut self.out);
         }
+    }
+
+    /// Drops all reads that wait. Their callers turn to other learners.
+    pub(super) fn decline_waiting(&mut self) {
+        self.reads = ReadQueue::default();
     }
 
     /// Whether the learner takes reads that gateways send over their links.

@@ -20,9 +20,13 @@ pub(super) struct Marker(PathBuf);
 impl Marker {
     /// Tells `learner` whether its directory is marked, and marks it if the learner must catch up.
     /// Call this before the learner writes to its log.
-    pub(super) fn restore(directory: &Path, learner: &mut Learner) -> io::Result<Option<Self>> {
+    pub(super) fn restore(
+        directory: &Path,
+        learner: &mut Learner,
+        may_lack_slots: bool,
+    ) -> io::Result<Option<Self>> {
         let path = directory.join(NAME);
-        learner.begin_catching_up(path.try_exists()?);
+        learner.begin_catching_up(may_lack_slots || path.try_exists()?);
         if learner.has_stored_catch_up() {
             return Ok(None);
         }

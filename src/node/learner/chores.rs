@@ -4,13 +4,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 
-use super::start::IF_DAMAGED;
 use crate::paxos::journal::StorageError;
 use crate::paxos::log_file::Chore;
 use crate::storage::{Directory, Reader};
+
+/// After a chore has failed, there is a pause of so many times as long as it took, and at least
+/// this long. Each attempt on a full disk takes the last space from others.
+const PAUSE_FACTOR: u32 = 9;
+const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 /// The learner's directory, which one chore at a time borrows.
 #[derive(Debug)]
@@ -19,6 +24,8 @@ pub(super) struct Chores {
     directory: Option<Directory>,
     reader: Reader,
     running: Option<Running>,
+    /// After a chore has failed, the next one waits until then.
+    pause_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -27,15 +34,21 @@ struct Running {
     thread: JoinHandle<(Directory, Result<Option<Chore>, StorageError>)>,
     /// The thread sets it when it is done. The owner sets it to cancel the chore.
     is_over: Arc<AtomicBool>,
+    begun: Instant,
 }
 
 impl Chores {
     pub(super) const fn new(directory: Directory, reader: Reader) -> Self {
-        Self { directory: Some(directory), reader, running: None }
+        Self { directory: Some(directory), reader, running: None, pause_until: None }
     }
 
     pub(super) const fn is_idle(&self) -> bool {
         self.running.is_none()
+    }
+
+    /// Whether the next chore may begin.
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_idle() && self.pause_until.is_none_or(|until| until <= Instant::now())
     }
 
     /// Begins `chore`, and calls `wake` when it is done. No other one may be running.
@@ -57,19 +70,23 @@ impl Chores {
             (directory, is_left.map(|is_left| (!is_left).then_some(chore)))
         };
         let thread = thread::Builder::new().name("chores".to_owned()).spawn(work);
-        self.running = Some(Running { thread: thread.context("start a thread")?, is_over });
+        self.running = Some(Running {
+            thread: thread.context("start a thread")?,
+            is_over,
+            begun: Instant::now(),
+        });
         Ok(())
     }
 
     /// The chore that is done, if one is.
-    pub(super) fn take_done(&mut self) -> anyhow::Result<Option<Chore>> {
+    pub(super) fn take_done(&mut self) -> Result<Option<Chore>, StorageError> {
         let is_over =
             |it: &mut Running| it.is_over.load(Ordering::Acquire) || it.thread.is_finished();
         self.running.take_if(is_over).map_or(Ok(None), |running| self.join(running))
     }
 
     /// Cancels the chore that runs. Returns it if it was done already: its files count then.
-    pub(super) fn cancel(&mut self) -> anyhow::Result<Option<Chore>> {
+    pub(super) fn cancel(&mut self) -> Result<Option<Chore>, StorageError> {
         let Some(running) = self.running.take() else { return Ok(None) };
         running.is_over.store(true, Ordering::Release);
         self.join(running)
@@ -80,10 +97,13 @@ impl Chores {
         self.directory.as_mut().expect("no chore runs")
     }
 
-    fn join(&mut self, running: Running) -> anyhow::Result<Option<Chore>> {
-        let (directory, chore) = running.thread.join().map_err(|_| anyhow!("a chore panicked"))?;
-        self.directory = Some(directory);
-        chore.with_context(|| format!("maintain the learner's log; {IF_DAMAGED}"))
+    fn join(&mut self, running: Running) -> Result<Option<Chore>, StorageError> {
+        let (directory, chore) =
+            running.thread.join().map_err(|_| StorageError::new("a chore panicked"))?;
+        self.directory.insert(directory).drop_draft();
+        let pause = (running.begun.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN);
+        self.pause_until = chore.is_err().then(|| Instant::now() + pause);
+        chore
     }
 }
 

@@ -111,8 +111,10 @@ pub struct LearnerHandle {
     pub fault: watch::Receiver<Option<String>>,
     /// Limits the memory of answers that callers have not read yet.
     pub room: PieceBudget,
-    /// Whether the learner has caught up once. It never becomes false again.
+    /// Whether the learner has caught up once. Only a rebuild makes it false again.
     pub(super) caught_up: watch::Receiver<bool>,
+    /// Whether it lacks slots that only other learners have, and none sends them.
+    pub(crate) stranded: watch::Receiver<bool>,
     /// Whether the learner loads a snapshot now.
     pub(super) loading: watch::Receiver<bool>,
     /// What the log's thread has written and deleted.

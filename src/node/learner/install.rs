@@ -8,7 +8,7 @@ use std::pin::pin;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use super::log_writer::LogWrite;
+use super::log_writer::{Checked, LogWrite, Reopening};
 use super::read::Tail;
 use super::{Call, Task, TooManyReads};
 use crate::node::answer;
@@ -17,7 +17,7 @@ use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::learner::{Arrived, LearnerStatus};
 use crate::paxos::message::ToLearner;
 
-type Inbox = mpsc::Receiver<Input<ToLearner, Call>>;
+pub(super) type Inbox = mpsc::Receiver<Input<ToLearner, Call>>;
 
 impl Task {
     /// Checks the snapshot that has arrived, drops the old state, and loads the new one. Returns
@@ -33,16 +33,29 @@ impl Task {
         let (Arrived { from, slot }, status) = (arrived, self.learner.status());
         let learner = self.shared.name_of(from.node());
         let check = self.log_writer.clone().ask(|reply| LogWrite::Check(slot, reply));
-        let Some(transfer) = self.meanwhile(check, status, inbox).await? else {
-            warn!(%slot, %learner, "the snapshot is damaged; fetching it again");
-            return Some(());
+        let transfer = match self.meanwhile(check, status, inbox).await? {
+            Checked::Sound(transfer) => transfer,
+            Checked::Damaged => {
+                warn!(%slot, %learner, "the snapshot is damaged; fetching another one");
+                self.learner.refuse_arrived(self.shared.clock.now(), arrived, &mut self.out);
+                return Some(());
+            }
+            Checked::NoSpace => {
+                warn!(%slot, %learner, "the disk has no space for the snapshot");
+                self.learner.put_off_arrived(self.shared.clock.now(), arrived);
+                return Some(());
+            }
         };
         info!(%slot, %learner, "loading a snapshot; reads go to other learners meanwhile");
         self.keys.send_replace(None);
         let old_keys = self.learner.begin_install();
         let unpack =
             self.log_writer.clone().ask(|reply| LogWrite::Unpack(transfer, old_keys, reply));
-        let unpacked = self.meanwhile(unpack, status, inbox).await?;
+        let Some(unpacked) = self.meanwhile(unpack, status, inbox).await? else {
+            self.reopen(Reopening::FailedTransfer, inbox).await?;
+            self.learner.put_off_arrived(self.shared.clock.now(), arrived);
+            return Some(());
+        };
         self.learner.finish_install(self.shared.clock.now(), from, unpacked, &mut self.out);
         self.perform().await;
         // No entry can be written before the snapshot is.
@@ -66,7 +79,7 @@ impl Task {
     }
 
     /// Waits for `work`, and empties the inbox meanwhile.
-    async fn meanwhile<T>(
+    pub(super) async fn meanwhile<T>(
         &mut self,
         work: impl Future<Output = Option<T>>,
         status: LearnerStatus,

@@ -4,17 +4,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
+use anyhow::Context as _;
 use tokio::sync::mpsc;
+use tracing::{debug, warn};
 
 use super::chores::Chores;
-use super::log_writer::{Backlog, LogWrite, Progress};
+use super::log_writer::{Backlog, Checked, Kept, LogWrite, Progress, Reopening, Waker};
+use super::opening::{Loaded, open};
+use super::unwritten::Unwritten;
 use crate::budget::OwnedPermit;
 use crate::node::clock::Jumps;
+use crate::node::disk::{self, Order, Owner as _, SpaceReporter};
 use crate::node::{Shared, answer};
 use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::journal::StorageError;
-use crate::paxos::log_file::{Entry, LogFile, ReadAt, Retention, Transfer};
-use crate::storage::{Directory, Incoming, Reader, Segments};
+use crate::paxos::journal::{JournalError, StorageError};
+use crate::paxos::log_file::{
+    Chore, Condition, LogFile, ReadAt, Retention, Transfer, Unpacked, WrongMemory,
+};
+use crate::storage::{Directory, DiskError, Incoming, Segments, free_bytes, is_full};
+use crate::survey::files::NAMED_MAX;
+use crate::types::Slot;
 
 type Log = LogFile<Segments>;
 
@@ -22,45 +31,54 @@ type Log = LogFile<Segments>;
 pub(super) struct LogThread {
     shared: Arc<Shared>,
     progress: Arc<Progress>,
-    /// With this, a chore wakes the thread.
-    wake: mpsc::WeakSender<LogWrite>,
+    waker: Waker,
+    orders: mpsc::Receiver<Order>,
     path: PathBuf,
+    space: SpaceReporter,
     chores: Chores,
-    /// The entries of this turn, with the permits for their memory.
-    entries: Vec<Entry>,
+    unwritten: Unwritten,
+    /// The permits for the memory of this turn's writes.
     permits: Vec<OwnedPermit>,
-    /// A checkpoint that waits for another chore.
+    /// A checkpoint that waits for another chore, or for its slots.
     checkpoint: Option<Snapshot>,
     /// How many checkpoints were asked for, and how many of them are written or dropped.
     checkpoints: (u64, u64),
+    /// Absent during a transfer if the disk has no space for it.
     incoming: Option<Incoming>,
+    /// The state of the files that the node has reported.
+    reported: Condition,
     jumps: Jumps,
 }
 
 impl LogThread {
     pub(super) fn new(
         shared: Arc<Shared>,
-        (directory, reader): (Directory, Reader),
+        directory: Directory,
         progress: Arc<Progress>,
-        wake: mpsc::WeakSender<LogWrite>,
+        waker: Waker,
     ) -> Self {
+        let (path, reader) = (directory.path().to_owned(), directory.reader());
         Self {
+            orders: disk::start_scrubber(&shared, &directory, waker.clone()),
             shared,
             progress,
-            wake,
-            path: directory.path().to_owned(),
+            waker,
+            space: SpaceReporter::new(path.clone()),
+            path,
             chores: Chores::new(directory, reader),
-            entries: Vec::new(),
+            unwritten: Unwritten::default(),
             permits: Vec::new(),
             checkpoint: None,
             checkpoints: (0, 0),
             incoming: None,
+            reported: Condition::default(),
             jumps: Jumps::default(),
         }
     }
 
     /// Writes what arrives, with one sync for each turn, until the learner's task has ended.
     pub(super) fn run(mut self, mut log: Log, mut backlog: Backlog) -> anyhow::Result<()> {
+        self.report(&log);
         while let Some(first) = backlog.first() {
             let (mut next, mut bytes) = (Some(first), 0);
             while let Some(write) = next {
@@ -69,8 +87,11 @@ impl LogThread {
                 bytes += self.permits.iter().skip(known).map(OwnedPermit::bytes).sum::<usize>();
                 next = backlog.next(bytes);
             }
-            log = self.append(log)?;
-            self.do_chores(&mut log)?;
+            let done = self.chores.take_done();
+            self.end_chore(&mut log, done)?;
+            self.serve_scrubber(&mut log);
+            log = self.append(log)?.settle()?;
+            self.begin_chore(&mut log)?;
         }
         Ok(())
     }
@@ -78,44 +99,35 @@ impl LogThread {
     fn take(&mut self, mut log: Log, write: LogWrite) -> anyhow::Result<Log> {
         match write {
             LogWrite::Entries(entries, permit) => {
-                self.entries.extend(entries);
+                self.unwritten.entries.extend(entries);
                 self.permits.push(permit);
             }
-            LogWrite::Epoch(epoch) => log = log.keep_epoch(epoch)?,
+            LogWrite::Epoch(epoch) => {
+                self.unwritten.epoch = Some(epoch);
+                log = self.unwritten.write_epoch(log)?;
+            }
             LogWrite::Checkpoint(snapshot) => {
                 let (asked, done) = self.checkpoints;
                 assert!(asked == done, "the learner waits until a checkpoint is written");
                 (self.checkpoint, self.checkpoints) = (Some(snapshot), (asked + 1, done));
             }
             LogWrite::Part(offset, bytes, permit) => {
-                if offset == 0 {
-                    self.incoming = Some(Incoming::begin(&self.path)?);
+                match self.keep_part(offset, &bytes) {
+                    Err(DiskError::Full { .. }) => self.incoming = None,
+                    kept => kept?,
                 }
-                self.incoming.as_mut().expect("a transfer has a first part").add(&bytes)?;
                 self.permits.push(permit);
             }
             LogWrite::DropParts => self.incoming = None,
-            LogWrite::Check(slot, reply) => {
-                let transfer =
-                    self.incoming.as_ref().and_then(|it| Transfer::check(slot, &read(it)));
-                self.incoming.take_if(|_| transfer.is_none());
-                answer(reply, transfer);
-            }
+            LogWrite::Check(slot, reply) => answer(reply, self.check(&mut log, slot)),
             LogWrite::Unpack(transfer, old_keys, reply) => {
-                let incoming = self.incoming.take().expect("the transfer was checked");
-                // A checkpoint would keep the old keys in memory.
-                if let Some(chore) = self.chores.cancel()? {
-                    log.finish_chore(chore);
-                }
-                (self.checkpoint, self.checkpoints.1) = (None, self.checkpoints.0);
+                self.cancel_chore(&mut log)?;
                 drop(old_keys);
-                let unpacked = log.unpack(self.chores.directory(), &transfer, &read(&incoming))?;
-                self.progress.update(|kept| kept.begin_at(&unpacked.start));
-                answer(reply, unpacked);
+                answer(reply, self.unpack(&mut log, &transfer));
             }
             LogWrite::Restore(snapshot) => {
                 // It covers all entries before it.
-                self.entries.clear();
+                self.unwritten.entries.clear();
                 log =
                     log.restore(self.chores.directory(), &snapshot, self.shared.clock.unix_ms())?;
                 self.progress.update(|kept| {
@@ -124,59 +136,192 @@ impl LogThread {
                     kept.begin_at(log.start());
                 });
             }
+            LogWrite::Supply(supply, permit) => {
+                log.supply(supply);
+                self.permits.push(permit);
+            }
+            LogWrite::Reopen(why, old_keys, reply) => {
+                self.cancel_chore(&mut log)?;
+                drop((self.append(log)?, old_keys));
+                let loaded;
+                (log, loaded) = self.reopen(why)?;
+                answer(reply, Box::new(loaded));
+            }
             LogWrite::Tell(reply) => answer(reply, ()),
             LogWrite::Look => {}
         }
         Ok(log)
     }
 
-    fn append(&mut self, mut log: Log) -> anyhow::Result<Log> {
-        if !self.entries.is_empty() {
-            let started = Instant::now();
+    fn keep_part(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        if offset == 0 {
+            self.incoming = Some(Incoming::begin(&self.path)?);
+        }
+        self.incoming.as_mut().map_or(Ok(()), |incoming| incoming.add(bytes))
+    }
+
+    /// Checks the transfer with the snapshot at `slot`, and drops it unless it can be loaded.
+    fn check(&mut self, log: &mut Log, slot: Slot) -> Checked {
+        let has_log = self.unwritten.epoch.is_none() && log.has_space_to_restore();
+        let fits = |incoming: &Incoming| has_log && incoming.bytes() < free_bytes(&self.path);
+        let Some(incoming) = self.incoming.take().filter(fits) else { return Checked::NoSpace };
+        let Some(transfer) = Transfer::check(slot, &read(&incoming)) else {
+            return Checked::Damaged;
+        };
+        self.incoming = Some(incoming);
+        Checked::Sound(transfer)
+    }
+
+    fn unpack(&mut self, log: &mut Log, transfer: &Transfer) -> Option<Unpacked> {
+        let incoming = self.incoming.take()?;
+        let unpacked = log.unpack(self.chores.directory(), transfer, &read(&incoming));
+        let unpacked =
+            unpacked.inspect_err(|error| warn!(%error, "cannot load the snapshot")).ok()?;
+        self.progress.update(|kept| kept.begin_at(&unpacked.start));
+        Some(unpacked)
+    }
+
+    fn reopen(&mut self, why: Reopening) -> anyhow::Result<(Log, Loaded)> {
+        let (shared, directory) = (&self.shared, self.chores.directory());
+        match why {
+            Reopening::FailedTransfer => {}
+            Reopening::WrongMemory => {
+                disk::note_damage(
+                    shared,
+                    format!("{}; loading them again", WrongMemory::default()),
+                );
+            }
+            Reopening::Outvoted => {
+                let folder = disk::until_space(|| directory.set_outvoted_aside())?;
+                let text = format!(
+                    "most learners have another state; taking theirs, and keeping this one in {}",
+                    folder.display()
+                );
+                disk::note_damage(shared, text);
+            }
+        }
+        let (log, loaded) = open(shared, directory)?;
+        (self.unwritten, self.incoming) = (Unwritten::default(), None);
+        (self.checkpoints, self.reported.repaired) = ((0, 0), 0);
+        self.progress.update(|kept| *kept = Kept::of(&log));
+        Ok((log, loaded))
+    }
+
+    fn append(&mut self, mut log: Log) -> Result<Log, JournalError> {
+        // The reserve belongs to the chore that runs.
+        if self.chores.is_idle() || !self.space.is_full() {
+            let (started, waiting) = (Instant::now(), self.unwritten.entries.len());
             let marks;
-            (log, marks) = log.append(&self.entries)?;
-            self.shared.metrics.journal_turn(started.elapsed(), self.entries.len());
-            self.entries.clear();
-            self.progress.update(|kept| {
-                kept.slot = log.slot();
-                kept.marks.extend(marks);
-            });
+            (log, marks) = self.unwritten.write(log)?;
+            if let written @ 1.. = waiting - self.unwritten.entries.len() {
+                self.shared.metrics.journal_turn(started.elapsed(), written);
+                self.progress.update(|kept| {
+                    kept.slot = log.slot();
+                    kept.marks.extend(marks);
+                });
+            }
         }
         self.permits.clear();
         Ok(log)
     }
 
-    /// Takes over the result of a chore that is done, and begins the next one.
-    fn do_chores(&mut self, log: &mut Log) -> anyhow::Result<()> {
-        if let Some(chore) = self.chores.take_done()? {
-            self.checkpoints.1 += u64::from(chore.is_checkpoint());
-            log.finish_chore(chore);
+    fn serve_scrubber(&mut self, log: &mut Log) {
+        while let Ok(order) = self.orders.try_recv() {
+            match order {
+                Order::Checks(reply) => answer(reply, log.checks()),
+                Order::Damage(file, reply) => {
+                    let is_news = log.on_damage(file);
+                    self.report(log);
+                    answer(reply, is_news);
+                }
+            }
         }
-        log.hold(self.progress.held());
+    }
+
+    /// Shows the state of the files to the learner and to operators, if it has changed.
+    fn report(&mut self, log: &Log) {
+        let condition = log.condition();
+        if condition == self.reported {
+            return;
+        }
+        disk::note_repaired(
+            &self.shared,
+            condition.repaired.saturating_sub(self.reported.repaired),
+        );
+        self.progress.update(|kept| kept.condition = condition.clone());
+        let holes = condition.holes.iter().map(|hole| [hole.start().get(), hole.end().get()]);
+        let mut report = self.shared.disk.report();
+        report.set_damaged(condition.damaged.iter());
+        report.missing = holes.clone().take(NAMED_MAX).collect();
+        report.missing_count = holes.map(|[first, last]| last + 1 - first).sum();
+        report.has_aside = condition.has_aside;
+        self.reported = condition;
+    }
+
+    /// Ends all chores. A checkpoint would keep the old keys in memory.
+    fn cancel_chore(&mut self, log: &mut Log) -> anyhow::Result<()> {
+        let done = self.chores.cancel();
+        self.checkpoint = None;
+        self.end_chore(log, done)
+    }
+
+    /// Takes over the result of a chore, if one has ended.
+    fn end_chore(
+        &mut self,
+        log: &mut Log,
+        done: Result<Option<Chore>, StorageError>,
+    ) -> anyhow::Result<()> {
+        if self.chores.is_idle() && self.checkpoint.is_none() {
+            self.checkpoints.1 = self.checkpoints.0;
+        }
+        match done.inspect_err(|_| log.abandon_chore()) {
+            Ok(None) => {}
+            Ok(Some(chore)) => {
+                log.finish_chore(chore);
+                // The next write or chore deletes files, and readers must know why before that.
+                self.progress.update(|kept| {
+                    kept.begin_at(log.start());
+                    kept.salvaged.extend(log.take_salvaged());
+                });
+            }
+            Err(error) if is_full(&error) => debug!(%error, "a chore waits for space"),
+            Err(error) if error.cause::<WrongMemory>().is_some() => {
+                self.progress.update(|kept| kept.is_memory_wrong = true);
+            }
+            Err(error) if error.cause::<JournalError>().is_some() => {
+                warn!(%error, "cannot move old values; checking all files");
+                self.shared.disk.scrub_now();
+            }
+            Err(error) => return Err(error).context("maintain the learner's log"),
+        }
+        Ok(())
+    }
+
+    /// Begins the next chore, if one is due.
+    fn begin_chore(&mut self, log: &mut Log) -> anyhow::Result<()> {
+        let (held, keys_bytes) = self.progress.needs();
+        log.hold(held);
+        self.space.look(&self.shared, log.bytes_in_use(), |free| log.space(free, keys_bytes));
         let (retention, now_ms) = self.retention_now();
         let mut next = None;
-        if self.chores.is_idle() {
+        if self.chores.is_ready() {
             // Files that can go should go before a checkpoint needs the space.
             next = log.next_chore(retention, now_ms);
-            if let Some(snapshot) = self.checkpoint.take_if(|_| next.is_none()) {
+            if let Some(snapshot) =
+                self.checkpoint.take_if(|it| next.is_none() && it.slot() <= log.slot())
+            {
                 next = log.checkpoint_chore(&snapshot, retention, now_ms);
                 self.checkpoints.1 += u64::from(next.is_none());
             }
         }
-        // The next write or chore deletes files, and readers must know why before that.
+        self.report(log);
         self.progress.update(|kept| {
-            kept.begin_at(log.start());
             kept.is_save_due = log.is_save_due(retention, now_ms);
+            kept.is_paused = self.unwritten.is_too_much();
             kept.checkpoints = self.checkpoints.1;
         });
-        let wake = self.wake.clone();
-        // If the queue is full, the thread is awake anyway.
-        let wake = move || {
-            if let Some(queue) = wake.upgrade() {
-                drop(queue.try_send(LogWrite::Look));
-            }
-        };
-        next.map_or(Ok(()), |chore| self.chores.begin(chore, wake))
+        let waker = self.waker.clone();
+        next.map_or(Ok(()), |chore| self.chores.begin(chore, move || waker.wake()))
     }
 
     /// How much this learner keeps, and the time of day. Nothing is too old while that time may be

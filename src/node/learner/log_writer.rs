@@ -6,15 +6,22 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tracing::error;
+use tracing::{Span, error};
 
+use super::Call;
 use super::log_thread::LogThread;
+use super::opening::Loaded;
 use crate::budget::{Budgets, MemoryBudget, OwnedPermit};
 use crate::kv::Store;
 use crate::node::Shared;
+use crate::node::disk::Owner;
+use crate::node::inbox::Input;
 use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::log_file::{Entry, LogFile, LogStart, Mark, Transfer, Unpacked};
-use crate::storage::{Directory, Reader, Segments};
+use crate::paxos::log_file::{
+    Condition, Entry, LogFile, LogStart, Mark, StoredEntry, Supply, Transfer, Unpacked,
+};
+use crate::paxos::message::ToLearner;
+use crate::storage::{Directory, Segments};
 use crate::types::{Epoch, Slot};
 
 /// Batches of entries that may wait for the disk.
@@ -22,7 +29,7 @@ const KEEPS_WAITING_MAX: usize = 1024;
 
 /// Bytes that are enough for one sync. The entries of one turn of the learner stay together. Data
 /// that is written together has one checksum, so a reader of a part must read all of it.
-const TURN_BYTES: usize = 512 << 10;
+pub(super) const TURN_BYTES: usize = 512 << 10;
 
 /// Memory that an entry takes besides its batch and its deliveries.
 const ENTRY_BYTES: usize = size_of::<Entry>();
@@ -43,15 +50,38 @@ pub(super) enum LogWrite {
     Part(u64, Bytes, OwnedPermit),
     DropParts,
     /// Check the parts, which should have the snapshot at this slot.
-    Check(Slot, oneshot::Sender<Option<Transfer>>),
+    Check(Slot, oneshot::Sender<Checked>),
     /// Free these keys, and then load the parts.
-    Unpack(Transfer, Option<Store>, oneshot::Sender<Unpacked>),
+    Unpack(Transfer, Option<Store>, oneshot::Sender<Option<Unpacked>>),
     /// The snapshot that was loaded, after which the log continues.
     Restore(Snapshot),
     /// Tell when the thread has got so far.
     Tell(oneshot::Sender<()>),
     /// Some time has passed or a chore is done, so there may be something to do.
     Look,
+    /// Something for the repair of the log, with the permit for its memory.
+    Supply(Supply, OwnedPermit),
+    /// Free these keys, close the log, and open it again.
+    Reopen(Reopening, Option<Store>, oneshot::Sender<Box<Loaded>>),
+}
+
+/// What became of the parts of a transfer.
+#[derive(Debug)]
+pub(super) enum Checked {
+    Sound(Transfer),
+    Damaged,
+    NoSpace,
+}
+
+/// Why a learner drops the state in its memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reopening {
+    /// It has dropped its keys for those of another learner, and could not load these.
+    FailedTransfer,
+    /// The keys do not match their checksum. The files are right.
+    WrongMemory,
+    /// Most learners have another state, so the files are wrong too.
+    Outvoted,
 }
 
 /// How far the thread has written.
@@ -60,8 +90,8 @@ pub(super) struct Progress {
     /// Locked only to add or take marks, never across an await.
     kept: Mutex<Kept>,
     changed: Notify,
-    /// The slot after which other learners need the log.
-    held: Mutex<Option<Slot>>,
+    /// The slot after which other learners need the log, and the size of a checkpoint.
+    needs: Mutex<(Option<Slot>, u64)>,
 }
 
 /// What is on disk.
@@ -76,9 +106,25 @@ pub(super) struct Kept {
     pub(super) checkpoints: u64,
     /// Whether another checkpoint is needed now, because there is something to delete.
     pub(super) is_save_due: bool,
+    pub(super) condition: Condition,
+    /// The slots that were found in damaged files since the last [`Progress::take`].
+    pub(super) salvaged: Vec<StoredEntry>,
+    /// Whether so many entries wait for space that the learner must deliver no more.
+    pub(super) is_paused: bool,
+    pub(super) is_memory_wrong: bool,
 }
 
 impl Kept {
+    /// What a log has that was just opened.
+    pub(super) fn of(log: &LogFile<Segments>) -> Self {
+        Self {
+            slot: log.slot(),
+            start: log.start().clone(),
+            condition: log.condition(),
+            ..Self::default()
+        }
+    }
+
     /// The log begins at `start`, unless a later start is known.
     pub(super) fn begin_at(&mut self, start: &LogStart) {
         if !start.is_before(&self.start) {
@@ -90,8 +136,7 @@ impl Kept {
 impl Progress {
     /// The progress of a thread that has written nothing yet: what the disk had before.
     fn of(store: &LogFile<Segments>) -> Self {
-        let kept = Kept { slot: store.slot(), start: store.start().clone(), ..Kept::default() };
-        Self { kept: Mutex::new(kept), ..Self::default() }
+        Self { kept: Mutex::new(Kept::of(store)), ..Self::default() }
     }
 
     /// Completes when more was written since the last [`Progress::take`].
@@ -102,7 +147,13 @@ impl Progress {
     /// What is on disk, with the new marks.
     pub(super) fn take(&self) -> Kept {
         let mut kept = lock(&self.kept);
-        Kept { marks: std::mem::take(&mut kept.marks), start: kept.start.clone(), ..*kept }
+        Kept {
+            marks: std::mem::take(&mut kept.marks),
+            salvaged: std::mem::take(&mut kept.salvaged),
+            start: kept.start.clone(),
+            condition: kept.condition.clone(),
+            ..*kept
+        }
     }
 
     /// Whether the log is deleted at `mark`. This is true before the files disappear, so an error
@@ -122,8 +173,8 @@ impl Progress {
         self.changed.notify_one();
     }
 
-    pub(super) fn held(&self) -> Option<Slot> {
-        *lock(&self.held)
+    pub(super) fn needs(&self) -> (Option<Slot>, u64) {
+        *lock(&self.needs)
     }
 }
 
@@ -145,16 +196,19 @@ impl LogWriter {
     /// Starts the thread. It owns the directory and the log in it.
     pub(super) fn start(
         shared: &Arc<Shared>,
-        files: (Directory, Reader),
+        directory: Directory,
         store: LogFile<Segments>,
+        task: mpsc::WeakSender<Input<ToLearner, Call>>,
     ) -> anyhow::Result<Self> {
         let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
         let budget = Budgets::of_process().log_queue.create();
         let backlog = Backlog { keeps, budget: budget.clone() };
         let progress = Arc::new(Progress::of(&store));
-        let thread = LogThread::new(shared.clone(), files, progress.clone(), sender.downgrade());
-        let shared = shared.clone();
+        let waker = Waker { keeps: sender.downgrade(), task, progress: progress.clone() };
+        let thread = LogThread::new(shared.clone(), directory, progress.clone(), waker);
+        let (shared, span) = (shared.clone(), Span::current());
         let spawned = std::thread::Builder::new().name("log".to_owned()).spawn(move || {
+            let _speaker = span.entered();
             let _guard = shared.failed.on_panic("log");
             if let Err(error) = thread.run(store, backlog) {
                 error!(%error, "the learner's disk failed");
@@ -169,9 +223,9 @@ impl LogWriter {
         self.progress.clone()
     }
 
-    /// Keeps the slots after `slot` for other learners.
-    pub(super) fn hold(&self, slot: Option<Slot>) {
-        *lock(&self.progress.held) = slot;
+    /// Keeps the slots after `slot` for other learners, and the space for a checkpoint.
+    pub(super) fn set_needs(&self, slot: Option<Slot>, keys_bytes: u64) {
+        *lock(&self.progress.needs) = (slot, keys_bytes);
     }
 
     pub(super) async fn part(&self, offset: u64, bytes: Bytes) {
@@ -189,11 +243,10 @@ impl LogWriter {
         answer.await.ok()
     }
 
-    /// Looks for something to delete, unless the disk is behind.
-    pub(super) fn look(&self) {
-        if self.keeps.try_send(LogWrite::Look).is_err() {
-            tracing::debug!("the log's thread is busy");
-        }
+    pub(super) async fn supply(&self, supply: Supply) {
+        let entries = if let Supply::Values(entries) = &supply { &entries[..] } else { &[] };
+        let permit = self.budget.take_owned(entries.iter().map(|it| it.batch.len()).sum()).await;
+        self.keep(LogWrite::Supply(supply, permit)).await;
     }
 
     pub(super) async fn entries(&self, entries: Vec<Entry>) {
@@ -208,8 +261,37 @@ impl LogWriter {
     }
 }
 
+/// How the scrubber and the chores reach the learner. It does not keep the learner running.
+#[derive(Debug, Clone)]
+pub(super) struct Waker {
+    keeps: mpsc::WeakSender<LogWrite>,
+    task: mpsc::WeakSender<Input<ToLearner, Call>>,
+    progress: Arc<Progress>,
+}
+
+impl Owner for Waker {
+    fn wake(&self) {
+        // If the queue is full, the thread is awake anyway.
+        if let Some(keeps) = self.keeps.upgrade() {
+            drop(keeps.try_send(LogWrite::Look));
+        }
+    }
+
+    async fn check_memory(&self) -> bool {
+        let checked = async {
+            let (reply, keys) = oneshot::channel();
+            self.task.upgrade()?.send(Input::Call(Call::Keys(false, reply))).await.ok()?;
+            let keys = keys.await.ok()?.ok()?;
+            tokio::task::spawn_blocking(move || keys.is_intact()).await.ok()
+        };
+        let is_wrong = checked.await == Some(false);
+        self.progress.update(|kept| kept.is_memory_wrong |= is_wrong);
+        !is_wrong
+    }
+}
+
 /// The memory that `entries` take.
-fn bytes_of(entries: &[Entry]) -> usize {
+pub(super) fn bytes_of(entries: &[Entry]) -> usize {
     let bytes = |Entry { delivered, .. }: &Entry| {
         ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.deliveries[..])
     };

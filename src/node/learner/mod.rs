@@ -1,7 +1,8 @@
 //! The task that runs the learner. It delivers values, and passes new entries to the log writer.
 //!
 //! `start` creates the task. `answers` is its part that serves reads, `watches` serves watches,
-//! `transfer` serves other learners, and `install` takes their snapshots.
+//! `transfer` serves other learners, and `install` takes their snapshots. `repair` does its part
+//! in the repair of damage.
 
 mod answers;
 mod catching_up;
@@ -11,23 +12,25 @@ mod install;
 mod log_thread;
 mod log_writer;
 mod notices;
+mod opening;
 mod read;
+mod repair;
 mod start;
 mod transfer;
+mod unwritten;
 mod watches;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::{error, info};
 
 use self::answers::Waiting;
 use self::catching_up::Marker;
 pub(crate) use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
-use self::log_writer::{LogWrite, LogWriter};
+use self::log_writer::{LogWrite, LogWriter, Reopening};
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
 use self::read::{Pages, Tail};
 use self::start::settings_of;
@@ -49,6 +52,7 @@ pub use crate::paxos::log_file::{FoundCommand, Search};
 use crate::paxos::message::{Outbound, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::storage::{Contents, Reader, Snapshots};
+use crate::survey::files::FileReport;
 use crate::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
 use crate::watch::hub;
 
@@ -60,9 +64,6 @@ const READING_MAX: usize = 4;
 
 /// Bytes of delivered slots in one message to another learner, if frames may be that long.
 const ENTRIES_BYTES_MAX: usize = 1 << 20;
-
-/// How often to look for values that are too old.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 struct Task {
     shared: Arc<Shared>,
@@ -92,8 +93,11 @@ struct Task {
     snapshots: Snapshots,
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
     checkpoints: CheckpointSchedule,
-    /// When to look for something to delete, even if nobody writes.
-    look_at: Instant,
+    /// Why the state must be loaded again, if it must.
+    reopening: Option<Reopening>,
+    stranded: watch::Sender<bool>,
+    /// Limits the reads of the log that run at the same time.
+    reading: Arc<Semaphore>,
     /// Learners for whom the log is being read. One that asks again meanwhile gets no second
     /// answer.
     reading_for: BTreeSet<LearnerId>,
@@ -134,20 +138,20 @@ impl Task {
             loop {
                 self.learner.flush(now, &mut self.out);
                 self.perform().await;
-                if let Some(arrived) = self.learner.take_arrived() {
+                self.do_duties().await;
+                if let Some(why) = self.reopening.take() {
+                    let Some(()) = Box::pin(self.reopen(why, &mut inbox)).await else { return };
+                    now = self.shared.clock.now();
+                } else if let Some(arrived) = self.learner.take_arrived() {
                     let Some(()) = self.install(arrived, &mut inbox).await else { return };
                     now = self.shared.clock.now();
                 } else if !self.serve_watches(now) {
                     break;
                 }
             }
-            self.log_writer.hold(self.learner.held_slot(now));
+            self.log_writer.set_needs(self.learner.held_slot(now), self.keys_bytes());
             self.show_caught_up();
             self.show_keys();
-            if now >= self.look_at {
-                self.look_at = now + LOOK_EVERY;
-                self.log_writer.look();
-            }
             self.write_checkpoint().await;
         }
     }
@@ -215,14 +219,7 @@ impl Task {
             Call::Find(from, until, reply) => {
                 super::answer(reply, self.tail.find(self.marks.all(), from, until));
             }
-            Call::Search(from, reply) => super::answer(
-                reply,
-                Search {
-                    marks: self.marks.from(from).to_vec(),
-                    durable: self.durable,
-                    tail: self.tail.from(from).cloned().collect(),
-                },
-            ),
+            Call::Search(from, reply) => super::answer(reply, self.search(from)),
             Call::Entries(to, entries) => {
                 self.reading_for.remove(&to);
                 self.send_entries(to, entries);
@@ -232,6 +229,8 @@ impl Task {
                 let message = self.learner.snapshot_message(part, length, bytes);
                 self.shared.send(self.learner.epoch(), Outbound::Learner(to, message));
             }
+            // They may be those of the log before a rebuild.
+            Call::Passed(_) if !self.learner.has_caught_up() => {}
             Call::Passed(marks) => self.add_marks(marks),
             Call::Contents(reply) => super::answer(reply, self.contents()),
             Call::Copy(reply) => super::answer(reply, self.copy()),
@@ -244,6 +243,12 @@ impl Task {
         }
     }
 
+    /// Where everything is that was delivered from this index on.
+    fn search(&self, from: Index) -> Search {
+        let tail = self.tail.from(from).cloned().collect();
+        Search { marks: self.marks.from(from).to_vec(), durable: self.durable, tail }
+    }
+
     /// What a backup contains that is made now. Absent until the cluster is formed.
     fn contents(&self) -> Option<Contents> {
         let (log, epoch) = (self.learner.log()?, self.learner.formed()?.clone());
@@ -254,7 +259,12 @@ impl Task {
     /// The same with a copy of the state, unless a backup should have the slots instead. Older
     /// programs need them, and without keys they have nothing that is gone.
     fn copy(&self) -> Option<(Contents, Snapshot)> {
-        let log = self.learner.log().filter(|log| log.has_requests())?;
+        // A disk that is full or damaged may not have all slots.
+        let has_slots = |files: &FileReport| !files.is_full && files.damaged_count == 0;
+        let log = self
+            .learner
+            .log()
+            .filter(|log| log.has_requests() || !has_slots(&self.shared.disk.report()))?;
         let contents = self.contents().filter(|it| it.format >= FormatVersion::JUMPS)?;
         Some((contents, log.snapshot()))
     }
@@ -294,8 +304,12 @@ impl Task {
         self.begin_at(&kept.start);
         self.checkpoints.on_written(kept.checkpoints, kept.is_save_due);
         self.tail.trim(self.durable);
-        let durable = learner::Input::Durable(kept.slot);
-        self.learner.step(self.shared.clock.now(), durable, &mut self.out);
+        let now = self.shared.clock.now();
+        self.learner.on_condition(kept.condition);
+        self.learner.pause(kept.is_paused);
+        self.learner.step(now, learner::Input::Durable(kept.slot), &mut self.out);
+        self.learner.on_salvaged(now, kept.salvaged, &mut self.out);
+        self.reopening = self.reopening.or(kept.is_memory_wrong.then_some(Reopening::WrongMemory));
     }
 
     /// The log begins at `start`.
@@ -354,8 +368,9 @@ impl Task {
                     let learner = self.shared.name_of(learner.node());
                     let why = format!(
                         "the state at index {index} differs from that of {learner}: one of the \
-                         two is wrong; compare their state_hash and keys_hash, delete the \
-                         directory of the wrong one and restart it"
+                         two is wrong; unless a majority of the learners decides this, compare \
+                         their state_hash and keys_hash, move the directory of the wrong one away \
+                         and restart it"
                     );
                     error!("{why}");
                     self.fault.send_replace(Some(why));
@@ -389,12 +404,15 @@ impl Task {
     async fn write_checkpoint(&mut self) {
         let Some(log) = self.learner.log() else { return };
         let every = self.shared.config().learner.checkpoint_slots;
-        // A checkpoint contains the history too, which can be far larger than the keys.
-        let bytes = log.store().bytes() + log.store().history_bytes();
-        if self.checkpoints.begins(log.slot(), every, bytes) {
+        if self.checkpoints.begins(log.slot(), every, self.keys_bytes()) {
             let snapshot = log.snapshot();
             self.log_writer.keep(LogWrite::Checkpoint(snapshot)).await;
         }
+    }
+
+    /// The size of a checkpoint. It contains the history too, which can be far larger than the keys.
+    fn keys_bytes(&self) -> u64 {
+        self.learner.log().map_or(0, |log| log.store().bytes() + log.store().history_bytes())
     }
 
     /// The most bytes of values in one message.

@@ -4,30 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use tokio::sync::{Semaphore, mpsc, watch};
-use tracing::info;
 
-use super::catching_up::Marker;
 use super::log_writer::LogWriter;
+use super::opening::{Loaded, open};
 use super::read::{Pages, PieceBudget, Tail};
 use super::{Call, LearnerHandle, READING_MAX, Task, WATCHES_MAX, Watches};
 use crate::config::Config;
-use crate::node::Shared;
 use crate::node::inbox::Input;
-use crate::paxos::learner::{Learner, LearnerConfig, LearnerSettings, ReadQueue};
-use crate::paxos::log_file::{LogFile, Marks};
+use crate::node::{Shared, disk};
+use crate::paxos::learner::{LearnerSettings, ReadQueue};
+use crate::paxos::log_file::{Mark, Marks};
 use crate::paxos::message::ToLearner;
-use crate::storage::{Directory, Identity};
-use crate::types::{LearnerId, Role};
+use crate::types::{Index, Slot};
 
 /// Bytes of another learner's log that are fetched without a pause. A busy cluster writes that much
 /// in seconds, and it takes some tenths of a second to fetch.
 const PROMPT_BYTES: usize = 32 << 20;
-
-/// What to do about a log that cannot be read.
-pub(super) const IF_DAMAGED: &str = "if it is damaged, delete this node's directory: it then \
-                                     fetches everything from the other learners";
 
 /// Opens the directory, and starts the task and the thread that writes the log.
 ///
@@ -39,58 +32,28 @@ pub fn start(
     inbox: mpsc::Receiver<Input<ToLearner, Call>>,
 ) -> anyhow::Result<LearnerHandle> {
     let config = shared.config();
-    let path = config.node_dir(&shared.me);
-    let identity =
-        Identity { cluster: config.cluster.name.clone(), node: shared.me.id, role: Role::Learner };
-    let directory = Directory::open(&path, &identity).context("open the learner's directory")?;
-    let snapshots = directory.snapshots();
-    let checkpoint = directory.newest_checkpoint().context("find a checkpoint")?;
-    let segments = directory.segments(config.journal.segment_bytes).context("open the log")?;
-    let segments = segments.observed_by(shared.metrics.sync_observer());
-    let reader = segments.reader();
-    let (store, kept) = LogFile::open(directory.storage_id(), segments, checkpoint)
-        .with_context(|| format!("replay the learner's log; {IF_DAMAGED}"))?;
-    let store = directory.take_over(store);
-    let store = store.with_context(|| format!("find the learner's old values; {IF_DAMAGED}"))?;
-    let (start, checkpoints) = (store.start().clone(), store.schedule());
-    info!(slot = %store.slot(), records = kept.recovery.records, "log replayed");
-    let learner_config = LearnerConfig {
-        me: LearnerId(shared.me.id),
-        cluster: config.cluster.name.clone(),
-        storage: directory.storage_id(),
-        acceptors: config.acceptors(),
-        first_nonce: shared.random_u64() >> 16 << 16,
-        clock: shared.random_u64(),
-        settings: settings_of(&config),
-    };
-    let now = shared.clock.now();
-    let durable = store.slot();
-    if let Some((epoch, _)) = kept.state.as_ref().filter(|(epoch, _)| epoch.has_members()) {
-        shared.compare_with_file(epoch);
-    }
-    let mut learner = Learner::new(learner_config, now, kept.state);
-    learner.keep_parts_on_disk();
-    let marker = Marker::restore(&path, &mut learner).context("mark the directory as new")?;
-    let log_writer = LogWriter::start(shared, (directory, reader.clone()), store)?;
-    let tail = Tail::after(learner.status().delivered_index);
+    let mut directory = disk::open_directory(shared)?;
+    let (snapshots, reader) = (directory.snapshots(), directory.reader());
+    let (log, Loaded { learner, marker, marks, checkpoints }) = open(shared, &mut directory)?;
+    let log_writer = LogWriter::start(shared, directory, log, sender.downgrade())?;
     let mut task = Task {
         shared: shared.clone(),
-        epoch: learner.epoch(),
-        caught_up: watch::Sender::new(learner.has_caught_up()),
+        epoch: None,
+        caught_up: watch::Sender::new(false),
         marker,
         learner,
         out: Vec::new(),
         log_writer,
         marks: Marks::default(),
-        delivered: watch::Sender::new(tail.delivered()),
-        oldest: watch::Sender::new(tail.oldest()),
-        tail,
-        durable,
+        delivered: watch::Sender::new(Index::ZERO),
+        oldest: watch::Sender::new(Index::FIRST),
+        tail: Tail::after(Index::ZERO),
+        durable: Slot::ZERO,
         reads: ReadQueue::default(),
         pages: Pages::default(),
         watches: Watches::new(),
         notices_bytes_max: config.command_bytes_max(),
-        deleted_slot: watch::Sender::new(start.cut.slot),
+        deleted_slot: watch::Sender::new(Slot::ZERO),
         fault: watch::Sender::new(None),
         keys: watch::Sender::new(None),
         loading: watch::Sender::new(false),
@@ -98,14 +61,12 @@ pub fn start(
         snapshots,
         inbox: sender.downgrade(),
         checkpoints,
-        look_at: now,
+        reopening: None,
+        stranded: watch::Sender::new(false),
+        reading: Arc::new(Semaphore::new(READING_MAX)),
         reading_for: BTreeSet::new(),
     };
-    task.add_marks(kept.marks);
-    task.begin_at(&start);
-    if let Some(log) = task.learner.log() {
-        task.tail.set_gaps(log.gaps().clone());
-    }
+    task.begin(marks);
     let handle = task.handle(sender.clone());
     shared.tracker.spawn(task.run(inbox));
     Ok(handle)
@@ -126,6 +87,22 @@ pub(super) fn settings_of(config: &Config) -> LearnerSettings {
 }
 
 impl Task {
+    /// Shows the readers a learner that was just loaded, and whose log has these `marks`.
+    pub(super) fn begin(&mut self, marks: Vec<Mark>) {
+        self.epoch = self.learner.epoch();
+        (self.marks, self.tail) =
+            (Marks::default(), Tail::after(self.learner.status().delivered_index));
+        if let Some(log) = self.learner.log() {
+            self.tail.set_gaps(log.gaps().clone());
+        }
+        self.caught_up.send_replace(self.learner.has_caught_up());
+        self.delivered.send_replace(self.tail.delivered());
+        self.oldest.send_replace(self.tail.oldest());
+        self.deleted_slot.send_replace(Slot::ZERO);
+        self.add_marks(marks);
+        self.on_kept();
+    }
+
     fn handle(&self, inbox: mpsc::Sender<Input<ToLearner, Call>>) -> LearnerHandle {
         LearnerHandle {
             inbox,
@@ -140,7 +117,8 @@ impl Task {
             caught_up: self.caught_up.subscribe(),
             progress: self.log_writer.progress(),
             searching: Arc::new(Semaphore::new(1)),
-            reading: Arc::new(Semaphore::new(READING_MAX)),
+            reading: self.reading.clone(),
+            stranded: self.stranded.subscribe(),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             page_counts: Arc::default(),
             backups: Arc::new(Semaphore::new(1)),

@@ -5,6 +5,7 @@ use tracing::error;
 use super::{Call, Task};
 use crate::node::inbox::Input;
 use crate::paxos::learner::EntriesSource;
+use crate::paxos::log_file::LogReader as _;
 use crate::paxos::message::{Accepted, Outbound, SnapshotPart};
 use crate::types::{LearnerId, Slot};
 
@@ -55,6 +56,9 @@ impl Task {
                 error!(%error, "cannot read the snapshot");
                 None
             });
+            if part.slot == start.cut.slot && found.as_ref().is_none_or(|(_, it)| it.is_empty()) {
+                start.files_at(part.offset).for_each(|file| reader.suspect(file));
+            }
             // The other learner asks again if it gets nothing.
             let call = match found {
                 Some((length, bytes)) => Call::Part(to, part, length, bytes),

@@ -64,6 +64,11 @@ impl Watches {
         Some(HubChannel { id, messages })
     }
 
+    /// Closes all channels, and forgets their watches.
+    pub(super) fn close_all(&mut self) {
+        *self = Self { last_id: self.last_id, ..Self::new() };
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.hub.deadline()
     }
@@ -103,7 +108,7 @@ impl Task {
         let watches = &mut self.watches;
         if self.fault.borrow().is_some() {
             // Its events may be wrong. The client nodes continue at another learner.
-            *watches = Watches { last_id: watches.last_id, ..Watches::new() };
+            watches.close_all();
             return false;
         }
         watches.hub.tick(now);

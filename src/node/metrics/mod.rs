@@ -3,6 +3,7 @@
 
 mod brief;
 mod capacity;
+mod files;
 mod process;
 mod watches;
 
@@ -21,6 +22,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
 use self::capacity::CapacityGauges;
+use self::files::FileMetrics;
 pub use self::watches::WatchMetrics;
 use crate::config::NodeConfig;
 use crate::paxos::state_machine::Outcome;
@@ -78,6 +80,7 @@ pub struct Metrics {
     config: Following,
     gauges: Gauges,
     capacity: CapacityGauges,
+    files: FileMetrics,
 }
 
 /// The name of a metric for surveys too.
@@ -158,6 +161,7 @@ impl Metrics {
             config: Following::default(),
             gauges: Gauges::default(),
             capacity: CapacityGauges::default(),
+            files: FileMetrics::default(),
             registry: Arc::default(),
         };
         let info = Info::new(vec![
@@ -219,6 +223,7 @@ impl Metrics {
         metrics.config.register(&mut registry);
         metrics.gauges.register(&mut registry);
         metrics.capacity.register(&mut registry);
+        metrics.files.register(&mut registry);
         LazyLock::force(&process::STARTED_S);
         Self { registry: Arc::new(registry), ..metrics }
     }
@@ -338,6 +343,11 @@ impl Metrics {
     /// The gauges of the store, the disk and the memory.
     pub(crate) const fn capacity(&self) -> &CapacityGauges {
         &self.capacity
+    }
+
+    /// The metrics of damaged files.
+    pub(crate) const fn files(&self) -> &FileMetrics {
+        &self.files
     }
 
     /// The text of `/metrics`.

@@ -2,12 +2,15 @@
 //!
 //! - `writes`: problems that stop writes or reads, or soon will.
 //! - `directories`: lost data, and data of two clusters.
+//! - `damage`: damaged files and lost values. `copies`: too few learners count.
 //! - `nodes`: problems of single nodes. `machines`: all nodes of a machine are down.
 //! - `setup`: configuration files, versions, restarts. `space`: the store and the disks.
 //! - `credentials`: tokens, keys and certificates. `twins`: two processes with one id.
 //! - `words`: names and reasons as parts of sentences.
 
+mod copies;
 mod credentials;
+mod damage;
 mod directories;
 mod machines;
 mod nodes;
@@ -37,7 +40,7 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            /// All kinds, the worst first.
+            /// All kinds.
             pub const ALL: &[Self] = &[$(Self::$kind),+];
 
             /// Its word in the document.
@@ -134,6 +137,20 @@ kinds! {
     ConfigDiffers = "config_differs", Info;
     /// Nodes run different versions of the program.
     VersionsDiffer = "versions_differ", Info;
+    /// Only the reserve of some disks is left. It is a warning while writes work.
+    DiskFull = "disk_full", Error;
+    /// No learner that answers has a sound copy of some values.
+    ValuesLost = "values_lost", Error;
+    /// A node has damaged files that it has not repaired yet.
+    FilesDamaged = "files_damaged", Warning;
+    /// A learner keeps a state that most learners have contradicted.
+    LearnerOutvoted = "learner_outvoted", Warning;
+    /// Several acceptors vote, but only one learner counts.
+    OneCopy = "one_copy", Warning;
+    /// The configuration lists learners that do not count.
+    LearnerNotCounted = "learner_not_counted", Info;
+    /// A node has repaired damaged files since it started.
+    FilesRepaired = "files_repaired", Info;
 }
 
 /// The findings of a survey.
@@ -165,6 +182,8 @@ impl Picture<'_> {
         self.ill_nodes(&mut found);
         self.slow_nodes(&mut found);
         self.space(&mut found);
+        self.damage(&mut found);
+        self.copies(&mut found);
         self.setup(&mut found);
         self.credentials(&mut found);
         self.twins(&mut found);

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::directories::is_of_a_namesake;
-use super::words::{all_of, argument, because, start, verb};
+use super::words::{all_of, argument, arguments, because, start, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::survey::ask::{ACCESS, CAUGHT_UP, EPOCH, Seen, Silence};
 use crate::survey::cluster::Finding;
@@ -70,8 +70,9 @@ impl Picture<'_> {
         if state.not_serving_because.is_some() {
             let text =
                 format!("{name} has stopped serving: its values differ from another learner's.");
-            let advice = "Compare `state_hash` and `keys_hash` in /view-logs of the learners, \
-                          delete the directory of the wrong one and start it again.";
+            let advice = "A majority of the learners decides this, so start those that are down. \
+                          Without one, compare `state_hash` and `keys_hash` in their /view-logs, \
+                          move the directory of the wrong one away, and start it again.";
             return Some(finding(Kind::LearnerDiverged, &[seen], text, advice));
         }
         if seen.fails(ACCESS) {
@@ -89,6 +90,10 @@ impl Picture<'_> {
                  remove it from the configuration."
             );
             return Some(finding(Kind::AcceptorNotVoting, &[seen], text, advice));
+        }
+        if seen.target.role == Role::Acceptor && state.files.has_aside {
+            // The finding about its damage says what to do.
+            return None;
         }
         if seen.target.role == Role::Acceptor {
             let why = state.not_voting_because.clone().or(reason)?;
@@ -165,10 +170,12 @@ impl Picture<'_> {
             ),
             self.risk_for_journals(&nodes),
         );
-        let ids: Vec<String> = nodes.iter().map(|seen| argument(seen)).collect();
         let again = format!("List {them} in the configuration again, and start {them}.");
         let advice = if self.has_quorum() {
-            format!("{again} Or remove {them} for good: `paxosd members remove {}`.", ids.join(" "))
+            format!(
+                "{again} Or remove {them} for good: `paxosd members remove {}`.",
+                arguments(&nodes)
+            )
         } else {
             again
         };
@@ -293,8 +300,13 @@ impl Picture<'_> {
             }
             _ => format!("{name} is {} values behind.", grouped(behind)),
         };
-        let advice = "It catches up by itself. If the number does not fall, look at its disk, its \
-                      processor and its network.";
+        let advice = if seen.state().is_some_and(|state| state.is_stranded) {
+            "The acceptors have deleted these writes. Start a learner that has them, and check the \
+             network to it. If all are lost, `paxosd restore FILE` begins a new cluster."
+        } else {
+            "It catches up by itself. If the number does not fall, look at its disk, its processor \
+             and its network."
+        };
         finding(Kind::LearnerBehind, &[seen], text, advice).with_value(behind)
     }
 }

@@ -1,11 +1,15 @@
-//! A store or a disk that is nearly full, and machines that are too small for the store.
+//! A store or a disk that is full or nearly so, and machines that are too small for the store.
 
-use super::{Findings, Picture, finding};
+use super::words::{all_of, verb};
+use super::{Findings, Kind, Picture, finding};
 use crate::survey::ask::Seen;
 use crate::survey::capacity::{KeyStore, Shortage};
+use crate::survey::cluster::{Finding, Severity};
+use crate::types::Role;
 
 impl Picture<'_> {
     pub(super) fn space(&self, found: &mut Findings) {
+        found.certain.extend(self.disks_full());
         let mut add = |nodes: &[&Seen], Shortage { kind, text, advice, value }| {
             found.certain.push(finding(kind, nodes, text, advice).with_value(value));
         };
@@ -15,9 +19,40 @@ impl Picture<'_> {
         for seen in self.nodes {
             let Some(state) = seen.state() else { continue };
             for shortage in state.capacity.machine_shortages(&seen.target.name) {
-                add(&[seen], shortage);
+                if shortage.kind != Kind::DiskFilling || !state.files.is_full {
+                    add(&[seen], shortage);
+                }
             }
         }
+    }
+
+    /// Whether the leader refuses writes that add data. This is the same rule as that of the leader.
+    pub(super) fn are_disks_full(&self) -> bool {
+        [Role::Acceptor, Role::Learner].into_iter().any(|role| {
+            let members = || self.with_role(role).filter(|seen| seen.target.votes);
+            let open = members().filter(|seen| seen.state().is_some() && !is_full(seen)).count();
+            members().any(is_full) && open <= members().count() / 2
+        })
+    }
+
+    fn disks_full(&self) -> Option<Finding> {
+        let full: Vec<&Seen> = self.nodes.iter().filter(|seen| is_full(seen)).collect();
+        let (severity, consequence) = if self.are_disks_full() {
+            (Severity::Error, "Writes that add data are refused. Reads and backups work.")
+        } else {
+            (Severity::Warning, "Writes go on, because enough other nodes have space.")
+        };
+        let text = format!(
+            "The {} of {} {} full. {consequence}",
+            verb(&full, "disk", "disks"),
+            all_of(&full),
+            verb(&full, "is", "are")
+        );
+        let advice = "Enlarge the disk, delete files of other programs, delete keys, or lower \
+                      `learner.retain_bytes`. The nodes then continue by themselves. Never delete \
+                      their files.";
+        (!full.is_empty())
+            .then(|| Finding { severity, ..finding(Kind::DiskFull, &full, text, advice) })
     }
 
     /// The store of the learner that is furthest ahead.
@@ -26,4 +61,8 @@ impl Picture<'_> {
         let stores = states.filter_map(|it| Some((it.delivered_slot, it.capacity.keys?)));
         stores.max_by_key(|(slot, _)| *slot).map(|(_, keys)| keys)
     }
+}
+
+fn is_full(seen: &Seen) -> bool {
+    seen.state().is_some_and(|state| state.files.is_full)
 }

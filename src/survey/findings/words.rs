@@ -28,6 +28,11 @@ pub(super) fn argument(seen: &Seen) -> String {
     if target.name.contains(' ') { target.id.to_string() } else { target.name.clone() }
 }
 
+/// The same for several nodes.
+pub(super) fn arguments(nodes: &[&Seen]) -> String {
+    nodes.iter().map(|seen| argument(seen)).collect::<Vec<_>>().join(" ")
+}
+
 /// `a, b and c`.
 pub(super) fn all_of(nodes: &[&Seen]) -> String {
     list(&names(nodes), "and")

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::words::{all_of, because, start, verb};
+use super::words::{all_of, arguments, because, start, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::survey::ask::{ACCESS, Seen, Silence};
 use crate::survey::cluster::Finding;
@@ -21,7 +21,11 @@ impl Picture<'_> {
     /// Whether a write would succeed.
     pub(in crate::survey) fn can_write(&self) -> bool {
         let is_learned = self.with_role(Role::Learner).any(Seen::is_healthy);
-        self.leader.is_some() && self.has_quorum() && !self.are_journals_full() && is_learned
+        self.leader.is_some()
+            && self.has_quorum()
+            && !self.are_journals_full()
+            && !self.are_disks_full()
+            && is_learned
     }
 
     pub(super) fn has_quorum(&self) -> bool {
@@ -178,7 +182,13 @@ impl Picture<'_> {
             return "Wait until the learners have caught up. If they do not, look at their disks."
                 .to_owned();
         }
-        start(&silent, usize::MAX)
+        format!(
+            "{} If {} lost for good, start {} empty, or run `paxosd members remove {}`.",
+            start(&silent, usize::MAX),
+            verb(&silent, "its disk is", "their disks are"),
+            verb(&silent, "it", "them"),
+            arguments(&silent)
+        )
     }
 
     /// The finding for a role without any healthy node.

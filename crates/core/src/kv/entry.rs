@@ -6,6 +6,7 @@ use std::fmt;
 use std::num::NonZeroI64;
 
 use triomphe::ThinArc;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::types::Revision;
 
@@ -153,6 +154,15 @@ impl Entry {
     #[must_use]
     pub fn without_value(&self) -> Self {
         Self::new(self.key().clone(), *self.head(), &[])
+    }
+
+    /// A digest of everything in it.
+    pub(super) fn digest(&self) -> u64 {
+        let Head { created, modified, version, lease } = *self.head();
+        let lease = lease.map_or(0, LeaseId::get).cast_unsigned();
+        let (key, value) = (xxh3_64(self.key().as_bytes()), xxh3_64(self.value()));
+        let fields = [created.get(), modified.get(), version, lease, key, value];
+        xxh3_64(fields.map(u64::to_le_bytes).as_flattened())
     }
 
     /// The memory that it takes, in bytes. All learners must agree on it.

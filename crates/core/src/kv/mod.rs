@@ -159,6 +159,17 @@ impl Store {
         self.versions.history_bytes()
     }
 
+    /// The sum of the digests of all keys with their values. Each change updates it.
+    pub(crate) const fn sum(&self) -> u64 {
+        self.versions.sum()
+    }
+
+    /// Whether all keys and values are in memory as they were written. It reads all of them.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        self.versions.newest().map(Entry::digest).fold(0, u64::wrapping_add) == self.sum()
+    }
+
     /// How large the store may become.
     #[must_use]
     pub const fn limits(&self) -> Limits {

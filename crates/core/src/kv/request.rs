@@ -52,6 +52,31 @@ impl Request {
     pub const fn has_session(&self) -> bool {
         !matches!(self, Self::Tick(_) | Self::Skip(_) | Self::Resize { .. } | Self::Expire(_))
     }
+
+    /// Whether it can add keys, values or leases.
+    pub(crate) fn adds_data(&self) -> bool {
+        fn puts(txn: &Txn) -> bool {
+            txn.then.iter().chain(&txn.or_else).any(|op| match op {
+                Op::Put(_) => true,
+                Op::Txn(inner) => puts(inner),
+                Op::Range(_) | Op::Delete(_) => false,
+            })
+        }
+        match self {
+            Self::Txn(txn) => puts(txn),
+            Self::Within(_, request) => request.adds_data(),
+            Self::Grant(_) => true,
+            Self::Compact(_)
+            | Self::Renew(_)
+            | Self::Revoke(_)
+            | Self::Tick(_)
+            | Self::Limit(_)
+            | Self::Skip(_)
+            | Self::Raise(_)
+            | Self::Resize { .. }
+            | Self::Expire(_) => false,
+        }
+    }
 }
 
 /// The operations of one branch are applied together, in one revision.

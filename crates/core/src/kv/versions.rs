@@ -30,6 +30,8 @@ pub(super) struct Versions {
     freed_steps: usize,
     /// Memory that `newest` takes, in bytes.
     bytes: u64,
+    /// The sum of the digests in `newest`.
+    sum: u64,
     dropped: Dropped,
 }
 
@@ -62,6 +64,7 @@ impl Default for Versions {
             changes: History::default(),
             freed_steps: 0,
             bytes: 0,
+            sum: 0,
             dropped: Dropped::default(),
         }
     }
@@ -81,6 +84,11 @@ impl Versions {
     /// Memory that the keys take, in bytes, without their history.
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The sum of the digests of all keys.
+    pub(super) const fn sum(&self) -> u64 {
+        self.sum
     }
 
     /// Memory that the history takes, in bytes.
@@ -226,9 +234,11 @@ impl Versions {
             self.newest.remove(&key)
         } else {
             self.bytes += bytes_of(&entry);
+            self.sum = self.sum.wrapping_add(entry.digest());
             self.newest.insert(key.clone(), entry)
         }?;
         self.bytes -= bytes_of(&before);
+        self.sum = self.sum.wrapping_sub(before.digest());
         self.keep((key, before.modified()), before.clone());
         Some(before)
     }

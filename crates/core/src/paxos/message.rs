@@ -12,6 +12,7 @@ use crate::types::{
 };
 
 use super::codec::command::is_for_keys;
+use super::log_file::StoredEntry;
 use super::state_machine::Outcome;
 
 /// A message with its sender and its epoch, as nodes send it.
@@ -357,6 +358,46 @@ pub enum ToProposer {
     AskEpoch,
     /// The epoch that the sender is in, if it knows one. It has begun.
     Epoch(Option<Epoch>),
+    /// What the disk of the sender can still take. It repeats this until it has enough space.
+    Space(Space),
+}
+
+/// What the disk of an acceptor or a learner can still take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[non_exhaustive]
+pub enum Space {
+    /// Any command.
+    #[default]
+    Enough,
+    /// Only commands that add no data, such as deletions and renewals.
+    Short,
+    /// No command, because the journal of an acceptor is far beyond its limit.
+    JournalFull,
+    /// No command, because the disk is full.
+    Exhausted,
+}
+
+/// Messages with which learners find and repair damage.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Repair {
+    /// Asks for the receiver's hash of its state after this slot.
+    AskHash(Slot),
+    /// The answer. The hash covers the list, the changes of the keys, and their contents.
+    Hash(Slot, u128),
+    /// Asks for the values of the list from the first index through the second.
+    FetchValues(Index, Index),
+    /// The first of these values that the sender can read.
+    Values {
+        /// The first index that was asked for.
+        from: Index,
+        /// The sender has deleted the values through this index.
+        deleted: Index,
+        /// Their entries in order, without other commands. Some may be missing between them.
+        entries: Vec<StoredEntry>,
+    },
+    /// The snapshot that the receiver has sent is damaged.
+    BadSnapshot,
 }
 
 /// An acceptor's answer to `Identify` and `Form`.
@@ -491,6 +532,8 @@ pub enum ToLearner {
         /// The reads.
         questions: Vec<Question>,
     },
+    /// Another learner looks for damage, or repairs it.
+    Repair(Repair),
 }
 
 impl ToProposer {
@@ -509,7 +552,7 @@ impl ToProposer {
             Self::ResolveSlots { .. } | Self::Delivered { .. } | Self::Stored { .. } => {
                 Some(Role::Learner)
             }
-            Self::Submit { .. } | Self::AskEpoch | Self::Epoch(_) => None,
+            Self::Submit { .. } | Self::AskEpoch | Self::Epoch(_) | Self::Space(_) => None,
         }
     }
 }
@@ -530,7 +573,8 @@ impl ToLearner {
             Self::FetchEntries { .. }
             | Self::Entries { .. }
             | Self::Snapshot { .. }
-            | Self::Checkpoint { .. } => Some(Role::Learner),
+            | Self::Checkpoint { .. }
+            | Self::Repair(_) => Some(Role::Learner),
             Self::AskEpoch | Self::Epoch(_) | Self::Questions { .. } => None,
         }
     }
@@ -584,6 +628,9 @@ impl Message {
                 ToLearner::AwaitStored { .. } | ToLearner::AskEpoch | ToLearner::Epoch(_),
             ) => FormatVersion::MEMBERS,
             Self::Learner(ToLearner::Snapshot { .. }) => FormatVersion::SNAPSHOTS,
+            Self::Learner(ToLearner::Repair(_)) | Self::Proposer(ToProposer::Space(_)) => {
+                FormatVersion::REPAIRS
+            }
             // An older program would form another cluster, without what was restored.
             Self::Acceptor(ToAcceptor::Form { epoch }) if is_later(epoch) => {
                 FormatVersion::SNAPSHOTS
@@ -722,6 +769,8 @@ pub enum RejectReason {
         /// The learners that are far behind.
         lagging: BTreeSet<LearnerId>,
     },
+    /// The disks of too many members are full.
+    NoSpace,
 }
 
 /// Messages to a gateway.

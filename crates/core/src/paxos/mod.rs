@@ -38,5 +38,6 @@ pub mod log_file;
 pub mod message;
 pub mod proposer;
 mod reminders;
+pub mod scrub;
 pub mod state_machine;
 pub mod witness;

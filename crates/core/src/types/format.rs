@@ -30,8 +30,11 @@ impl FormatVersion {
     /// The version in which the revision of the keys can jump, and messages can take detours.
     pub const JUMPS: Self = Self(7);
 
+    /// The version in which journals have a salt, and learners repair each other.
+    pub const REPAIRS: Self = Self(8);
+
     /// The highest version that this program reads and writes.
-    pub const NEWEST: Self = Self::JUMPS;
+    pub const NEWEST: Self = Self::REPAIRS;
 
     /// The version that has this number. Programs of the first release name none, which reads as 0.
     #[must_use]

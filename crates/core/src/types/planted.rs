@@ -297,6 +297,26 @@ bugs! {
     ProposeTooLarge,
     /// A leader fills a batch beyond what a message or a segment can take.
     OverfillBatch,
+    /// A journal takes the bytes of a value for one of its batches.
+    FrameInValue,
+    /// A reader takes zeros for the end of a segment, and goes on with the next one.
+    ZerosEndSegment,
+    /// A learner that has lost the start of its log deletes its volumes.
+    TidyWithoutStart,
+    /// A learner that got a damaged snapshot tells nobody, and asks for the same one again.
+    RetrySameSender,
+    /// A learner drops a damaged file with its sound parts, before it has another copy.
+    DeleteBeforeRepair,
+    /// A learner reports slots as durable although it could not restart with them.
+    DurableWhileDamaged,
+    /// A learner gives up its state because one other learner differs.
+    MinorityWins,
+    /// An acceptor deletes its damaged journal before a seal has replaced it.
+    DropJournalBeforeSeal,
+    /// A node writes without checking that its disk has space.
+    NoReserve,
+    /// An acceptor that writes its journal again leaves out its votes.
+    RewriteWithoutVotes,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

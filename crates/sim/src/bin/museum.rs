@@ -33,6 +33,9 @@ struct Arguments {
     /// So many seeds are run without any bug first, and must hold.
     #[arg(long, default_value_t = 200)]
     controls: u64,
+    /// Tries first the seed that has killed each bug according to crates/sim/README.md.
+    #[arg(long, conflicts_with_all = ["write", "from"])]
+    quick: bool,
     /// Tells everything that happens in the seed that kills the one bug.
     #[arg(long, requires = "bugs")]
     trace: bool,
@@ -72,7 +75,8 @@ fn main() -> ExitCode {
 /// Whether everything that was planted was killed, and by nothing but itself.
 fn show(arguments: &Arguments) -> Result<bool, Error> {
     let bugs = if arguments.bugs.is_empty() { Bug::ALL } else { arguments.bugs.as_slice() };
-    let seeds = Seeds { from: arguments.from, most: arguments.seeds };
+    let earlier = if arguments.quick { include_str!("../../README.md") } else { "" };
+    let seeds = Seeds { earlier, from: arguments.from, most: arguments.seeds };
     let began = Instant::now();
     let exhibits = museum::visit(bugs, seeds, tell)?;
     let controls = runner::run_many(arguments.from, arguments.controls, |seed, violation| {
@@ -165,7 +169,7 @@ fn rule(violation: &sim::Violation) -> String {
     format!("an assertion: {words}")
 }
 
-fn document(exhibits: &[Exhibit], seeds: Seeds, took: Duration) -> String {
+fn document(exhibits: &[Exhibit], seeds: Seeds<'_>, took: Duration) -> String {
     let most = exhibits.iter().filter_map(|it| it.kill.as_ref()).map(|kill| kill.seeds).max();
     format!(
         "{}\n{} bugs, each planted alone, seeds from {} on; the hardest took {} seeds, all of them \

@@ -27,6 +27,7 @@ use self::quotas::QuotaFiles;
 pub(crate) use self::watches::WatchStep;
 use self::watches::Watches;
 pub(crate) use self::watches::directed::progress_does_not_fall_at_a_failover;
+use crate::disk::journal_piece;
 use crate::host::{Arrival, Host};
 use crate::network::Route;
 use crate::oracle::OperationId;
@@ -352,8 +353,12 @@ fn transaction(number: u64, lease: Option<LeaseId>, newest: Revision, rng: &mut 
     let lease = lease.filter(|_| rng.random_bool(0.3)).map_or(Attach::None, Attach::To);
     // Some values are too long for one piece of a watch.
     let width = if rng.random_bool(0.4) { rng.random_range(0..=600) } else { 0 };
+    let mut value = format!("{number:.<width$}").into_bytes();
+    if (1..200).contains(&width) {
+        value.extend(journal_piece(2 + number / 100 % 30));
+    }
     let put = |key: &'static str| {
-        let put = Put::new(key, format!("{number:.<width$}"));
+        let put = Put::new(key, value.clone());
         Op::Put(Put { lease, returns_previous: true, ..put })
     };
     let all = Op::Range(Range::of(KeyRange::prefix("dir/".into())));

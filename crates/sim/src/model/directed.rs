@@ -28,6 +28,7 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
+use super::repairs;
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
@@ -59,6 +60,15 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::FormBesideRestored, play: a_restored_log_is_not_left_out },
     Case { bug: Bug::ReportReceived, play: a_snapshot_counts_when_it_is_on_disk },
     Case { bug: Bug::ProgressFalls, play: progress_does_not_fall_at_a_failover },
+    Case { bug: Bug::ZerosEndSegment, play: repairs::a_read_does_not_skip_a_lost_write },
+    Case { bug: Bug::TidyWithoutStart, play: repairs::volumes_survive_a_lost_start },
+    Case { bug: Bug::RetrySameSender, play: repairs::a_damaged_snapshot_is_written_again },
+    Case { bug: Bug::DeleteBeforeRepair, play: repairs::three_damaged_copies_repair_each_other },
+    Case {
+        bug: Bug::DurableWhileDamaged,
+        play: repairs::a_learner_without_its_checkpoint_is_no_copy,
+    },
+    Case { bug: Bug::MinorityWins, play: repairs::only_the_learner_that_differs_begins_again },
 ];
 
 /// The bytes of a segment in which two large values have no room together.
@@ -531,7 +541,7 @@ fn second(places: &[usize], seal: u64) -> Epoch {
     Epoch { acceptors: acceptors.collect(), succession: Some(succession), ..first }
 }
 
-fn ballot(round: u64) -> Ballot {
+pub(super) fn ballot(round: u64) -> Ballot {
     Ballot { round, proposer: ground::proposer(1), incarnation: Incarnation(1) }
 }
 
@@ -551,7 +561,7 @@ fn accept(ballot: Ballot, slot: u64, batch: Batch) -> ToAcceptor {
     ToAcceptor::Accept { ballot, slot: Slot::new(slot), first_unchosen, learner: None, batch }
 }
 
-fn learner_config() -> LearnerConfig {
+pub(super) fn learner_config() -> LearnerConfig {
     let acceptors: Vec<AcceptorId> = (0..ground::ACCEPTORS).map(ground::acceptor).collect();
     LearnerConfig {
         me: ground::learner(),

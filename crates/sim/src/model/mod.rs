@@ -20,6 +20,7 @@ pub mod directed;
 mod ground;
 mod lexicon;
 mod proposer;
+mod repairs;
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -111,6 +111,7 @@ fn label_to_proposer(cast: &Cast, focus: &Focus, message: &ToProposer) -> String
         }
         ToProposer::Delivered { slot, .. } => format!("Delivered through slot {slot}"),
         ToProposer::Stored { .. } => "I have it on disk".to_owned(),
+        ToProposer::Space(space) => format!("Space on my disk: {space:?}"),
         ToProposer::AskEpoch => "Which epoch is it?".to_owned(),
         ToProposer::Epoch(epoch) => label_epoch(epoch.as_ref()),
     }
@@ -131,6 +132,7 @@ fn label_to_learner(cast: &Cast, focus: &Focus, message: &ToLearner) -> String {
         ToLearner::Checkpoint { index, .. } => format!("My state at {index}"),
         ToLearner::Questions { .. } => "Which values are there?".to_owned(),
         ToLearner::AwaitStored { slot, .. } => format!("Tell me when slot {slot} is on disk"),
+        ToLearner::Repair(_) => "Check or repair".to_owned(),
         ToLearner::AskEpoch => "Which epoch is it?".to_owned(),
         ToLearner::Epoch(epoch) => label_epoch(epoch.as_ref()),
     }

@@ -335,6 +335,7 @@ mod tests {
             fault: watch::channel(None).1,
             room: PieceBudget::default(),
             caught_up: watch::channel(true).1,
+            stranded: watch::channel(false).1,
             loading: watch::channel(false).1,
             progress: Arc::default(),
             searching: Arc::new(Semaphore::new(1)),

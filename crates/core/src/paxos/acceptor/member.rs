@@ -104,7 +104,7 @@ impl Acceptor {
     }
 
     pub(super) fn on_form(&mut self, epoch: &Epoch) -> Pending<Reply> {
-        if epoch.cluster != self.config.cluster || !self.is_named_by(epoch) {
+        if epoch.cluster != self.config.cluster || !self.is_named_by(epoch) || self.has_lost_votes {
             self.stranger_to = Some(epoch.id());
             return Pending::in_order(Reply::Identity(self.identity(0)));
         }
@@ -157,6 +157,7 @@ impl Acceptor {
         self.membership = Some(membership);
         self.active = active;
         self.stranger_to = None;
+        self.has_lost_votes = false;
         self.outdated = None;
         if seal > Slot::ZERO {
             self.format = self.format.max(FormatVersion::MEMBERS);

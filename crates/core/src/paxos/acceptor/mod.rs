@@ -2,11 +2,12 @@
 //! request gets one reply, which leaves only after its record is on disk.
 //!
 //! `member` decides in which epoch it votes, and `answer` turns a reply into messages. `idle`
-//! answers reads while the acceptor has nothing else to do.
+//! answers reads while the acceptor has nothing else to do. `repair` deals with a damaged journal.
 
 mod answer;
 mod idle;
 mod member;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -147,6 +148,8 @@ pub struct Acceptor {
     format: FormatVersion,
     /// Whether the journal is so long that trimming can free whole segments.
     is_long: bool,
+    /// Whether it has set a damaged journal aside, and has not joined an epoch since.
+    has_lost_votes: bool,
 }
 
 /// With this many segments or more, the acceptor trims whenever it can, even if only one slot.
@@ -170,6 +173,7 @@ impl Acceptor {
             durable: BTreeMap::new(),
             format: FormatVersion::FIRST,
             is_long: false,
+            has_lost_votes: false,
         }
     }
 

@@ -31,6 +31,9 @@ pub(in crate::paxos) struct CheckpointBytes {
     /// The volumes with the values of deleted slots. From format version 7 on.
     #[prost(message, repeated, tag = "8")]
     pub(in crate::paxos) volumes: Vec<VolumeBytes>,
+    /// The sum of the digests of the keys. Older programs neither write nor read it.
+    #[prost(uint64, optional, tag = "9")]
+    pub(in crate::paxos) keys_sum: Option<u64>,
 }
 
 /// A [`LogStart`](crate::paxos::log_file::LogStart).

@@ -861,7 +861,7 @@ impl Gateway {
 
 /// Whether `reason` concerns only the refused commands, and lasts longer than any caller waits.
 const fn is_lasting(reason: &RejectReason) -> bool {
-    matches!(reason, RejectReason::OldPrograms | RejectReason::TooLarge)
+    matches!(reason, RejectReason::OldPrograms | RejectReason::TooLarge | RejectReason::NoSpace)
 }
 
 /// When to check a request again.

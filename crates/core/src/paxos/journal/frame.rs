@@ -8,6 +8,11 @@
 //! All numbers are little-endian. The checksum covers everything after itself, to the end of the
 //! payload. The payload contains the records, each after its length (4 bytes).
 //!
+//! A value can contain any bytes, also those of a frame. So from format version 8 on, all frames of
+//! a journal carry its *salt*, 63 random bits that no caller knows. The version then has its
+//! highest bit set, and the upper bits of the salt. The floor has the lower 32 bits of the salt,
+//! above its distance from the generation.
+//!
 //! A frame starts at a multiple of eight bytes. Zeros with the size of a header are written after
 //! it. In a reused file, they separate the last batch from old data.
 
@@ -21,12 +26,15 @@ use crate::types::{Bug, planted};
 pub(super) const HEADER: usize = 40;
 /// Frames start at multiples of this many bytes.
 pub(super) const ALIGNMENT: usize = 8;
-/// These bytes are not valid UTF-8. Values are JSON, so no value can look like a frame.
+/// The first bytes of a frame. They are not valid UTF-8, so no value of the list contains them.
 pub(super) const MAGIC: [u8; 4] = [0xFF, b'P', b'X', 0xFE];
 /// Bytes to read at once.
 pub(super) const WINDOW: usize = 1 << 20;
 
 const VERSION: u32 = 1;
+/// The bit that is set in every salt.
+const SALTED: u64 = 1 << 63;
+const LOWER_HALF: u64 = 0xffff_ffff;
 /// The offset in the header from which the checksum covers the frame.
 const CHECKED: usize = 8;
 
@@ -37,6 +45,37 @@ pub(super) struct Stamp {
     pub(super) sequence: u64,
     /// The oldest segment that is still needed.
     pub(super) floor: Generation,
+    pub(super) salt: Option<Salt>,
+}
+
+/// The random number by which a journal tells its own frames from the bytes of values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Salt(u64);
+
+impl Salt {
+    pub(super) const fn new(random: u64) -> Self {
+        Self(random | SALTED)
+    }
+}
+
+/// What is known of the batch that should be at some offset.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Due {
+    pub(super) generation: Generation,
+    pub(super) sequence: Option<u64>,
+    pub(super) salt: Option<Salt>,
+}
+
+impl Due {
+    /// Whether this journal can have written a frame with `stamp` so many bytes further on.
+    pub(super) fn admits(self, stamp: Stamp, distance: u64) -> bool {
+        let batches_max = distance / u64::try_from(HEADER).unwrap_or(1);
+        let follows = |due| stamp.sequence.checked_sub(due).is_some_and(|it| it <= batches_max);
+        stamp.generation == self.generation
+            && self.sequence.is_none_or(follows)
+            && (self.salt.is_none() || stamp.salt == self.salt)
+            || planted(Bug::FrameInValue) && stamp.generation >= self.generation
+    }
 }
 
 /// A complete frame with a correct checksum.
@@ -108,10 +147,13 @@ pub(super) fn seal(frame: &mut BytesMut, stamp: Stamp) {
     let payload = u32::try_from(frame.len() - HEADER).expect("a segment is below 4 GiB");
     let mut header = frame.get_mut(CHECKED..HEADER).expect("the header's room is there");
     header.put_u32_le(payload);
-    header.put_u32_le(VERSION);
+    let (version, floor) = stamp.salt.map_or((VERSION.into(), stamp.floor.get()), |Salt(salt)| {
+        (salt >> 32, salt << 32 | (stamp.generation.get() - stamp.floor.get()))
+    });
+    header.put_uint_le(version, 4);
     header.put_u64_le(stamp.generation.get());
     header.put_u64_le(stamp.sequence);
-    header.put_u64_le(stamp.floor.get());
+    header.put_u64_le(floor);
     let crc = crc32c::crc32c(frame.get(CHECKED..).expect("the header's room is there"));
     let mut front = frame.get_mut(..CHECKED).expect("the header's room is there");
     front.put_slice(&MAGIC);
@@ -119,10 +161,30 @@ pub(super) fn seal(frame: &mut BytesMut, stamp: Stamp) {
     frame.put_bytes(0, frame.len().next_multiple_of(ALIGNMENT) - frame.len());
 }
 
+/// A header whose checksum is not checked yet.
+struct Header {
+    crc: u32,
+    length: u32,
+    version: u32,
+    stamp: Stamp,
+}
+
+impl Header {
+    /// Decodes `bytes`, of which there are enough.
+    fn of(mut bytes: &[u8]) -> Self {
+        let [_magic, crc, length, version] = [(); 4].map(|()| bytes.get_u32_le());
+        let [generation, sequence, floor] = [(); 3].map(|()| bytes.get_u64_le());
+        let salt = Some(Salt(u64::from(version) << 32 | floor >> 32)).filter(|it| it.0 >= SALTED);
+        let floor = salt.map_or(floor, |_| generation.saturating_sub(floor & LOWER_HALF));
+        let [generation, floor] = [generation, floor].map(Generation::new);
+        Self { crc, length, version, stamp: Stamp { generation, sequence, floor, salt } }
+    }
+}
+
 impl Sealed {
     /// Decodes the records, which share the memory of the frame.
     pub(super) fn records(&self) -> Result<Vec<Record>, PayloadError> {
-        if self.version != VERSION {
+        if self.version != VERSION && self.stamp.salt.is_none() {
             return Err(PayloadError::Version(self.version));
         }
         let mut payload = self.payload.clone();
@@ -172,22 +234,14 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
 
     /// Checks what is at `offset`.
     pub(super) fn examine(&mut self, offset: u64) -> Result<Scanned, StorageError> {
-        let mut header = self.get(offset, HEADER)?;
+        let header = self.get(offset, HEADER)?;
         if header.len() < HEADER || header.iter().all(|byte| *byte == 0) {
             return Ok(Scanned::Blank);
         }
         if !header.starts_with(&MAGIC) {
             return Ok(Scanned::Bad { reason: "no batch header", stamp: None });
         }
-        header.advance(MAGIC.len());
-        let crc = header.get_u32_le();
-        let length = header.get_u32_le();
-        let version = header.get_u32_le();
-        let stamp = Stamp {
-            generation: Generation::new(header.get_u64_le()),
-            sequence: header.get_u64_le(),
-            floor: Generation::new(header.get_u64_le()),
-        };
+        let Header { crc, length, version, stamp } = Header::of(&header);
         let Ok(length) = usize::try_from(length) else {
             return Ok(Scanned::Bad { reason: "an impossible length", stamp: None });
         };
@@ -195,41 +249,47 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
         let is_whole = frame.len() == HEADER + length
             && (crc32c::crc32c(&frame.slice(CHECKED..)) == crc || planted(Bug::IgnoreChecksum));
         if !is_whole {
-            let stamp = (version == VERSION).then_some(stamp);
+            let stamp = (version == VERSION || stamp.salt.is_some()).then_some(stamp);
             return Ok(Scanned::Bad { reason: "a wrong checksum", stamp });
         }
         let end = offset + u64::try_from(frame_bytes(length)).unwrap_or(u64::MAX);
         Ok(Scanned::Sealed(Sealed { stamp, version, payload: frame.slice(HEADER..), end }))
     }
 
-    /// Searches from `offset` on for a frame that proves that a synced batch was at `offset`.
-    /// Returns it, and the offset of the end of the file.
+    /// The stamp that the header at `offset` claims, if there is a header.
+    pub(super) fn stamp_at(&mut self, offset: u64) -> Result<Option<Stamp>, StorageError> {
+        let header = self.get(offset, HEADER)?;
+        Ok((header.len() == HEADER && header.starts_with(&MAGIC))
+            .then(|| Header::of(&header).stamp))
+    }
+
+    /// Searches from `from` on for a frame that proves that the batch that is `due` there was
+    /// synced. Returns it, and the offset of the end of the file.
     ///
-    /// A complete frame of `generation` or a later one proves it. An incomplete frame proves it if
-    /// its number is higher than `expected`, the number of the batch that should be at `offset`:
-    /// that batch was synced before the incomplete one was started.
+    /// A complete frame of this journal proves it. An incomplete frame proves it if it has a later
+    /// number: the due batch was synced before the incomplete one was started.
     pub(super) fn search(
         &mut self,
-        mut offset: u64,
-        generation: Generation,
-        expected: Option<u64>,
+        from: u64,
+        due: Due,
     ) -> Result<(Option<Behind>, u64), StorageError> {
+        let mut offset = from;
         loop {
             let piece = self.get(offset, self.piece)?;
             for (offset, word) in (offset..).step_by(ALIGNMENT).zip(piece.chunks(ALIGNMENT)) {
-                if !word.starts_with(&MAGIC) {
+                // The checksum comes last: a value could make each false header cost megabytes.
+                let is_ours = |stamp| due.admits(stamp, offset - from);
+                if !word.starts_with(&MAGIC) || !self.stamp_at(offset)?.is_some_and(is_ours) {
                     continue;
                 }
                 let behind = match self.examine(offset)? {
-                    Scanned::Sealed(found) if found.stamp.generation >= generation => {
-                        Behind::Whole { offset }
-                    }
-                    Scanned::Bad {
-                        stamp: Some(Stamp { generation: its, sequence, .. }), ..
-                    } if its == generation && expected.is_some_and(|due| sequence > due) => {
+                    Scanned::Sealed(_) => Behind::Whole { offset },
+                    Scanned::Bad { stamp: Some(Stamp { sequence, .. }), .. }
+                        if due.sequence.is_some_and(|due| sequence > due) =>
+                    {
                         Behind::Torn { offset, sequence }
                     }
-                    Scanned::Sealed(_) | Scanned::Blank | Scanned::Bad { .. } => continue,
+                    Scanned::Blank | Scanned::Bad { .. } => continue,
                 };
                 return Ok((Some(behind), offset));
             }
@@ -248,8 +308,12 @@ mod tests {
 
     #[test]
     fn a_frame_reads_back_and_any_changed_byte_is_noticed() {
-        let stamp =
-            Stamp { generation: Generation::new(3), sequence: 9, floor: Generation::new(2) };
+        let stamp = Stamp {
+            generation: Generation::new(3),
+            sequence: 9,
+            floor: Generation::new(2),
+            salt: Some(Salt::new(0x1234_5678_9abc_def0)),
+        };
         let records =
             vec![Record::Trim { slot: Slot::new(4) }, Record::Trim { slot: Slot::new(5) }];
         let mut frame = BytesMut::new();

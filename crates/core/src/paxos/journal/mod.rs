@@ -15,15 +15,23 @@ mod frame;
 #[cfg(test)]
 pub(crate) mod memory;
 mod recovery;
+mod salvage;
+mod storage;
 #[cfg(test)]
 pub(crate) mod torture;
+mod upkeep;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub(crate) use self::frame::Salt;
 use self::frame::{ALIGNMENT, HEADER, Scanned, Stamp, Window};
 pub use self::recovery::{Recovery, Torn};
+pub(crate) use self::salvage::{Salvaged, SegmentEnd, is_whole_volume};
+pub use self::storage::{Extent, Storage, StorageError};
+use super::log_file::Volume;
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Ballot, Bug, Index, Slot, planted};
 
@@ -75,88 +83,9 @@ impl fmt::Display for Position {
     }
 }
 
-/// An error of the storage. Its text names the file.
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-pub struct StorageError(Box<dyn std::error::Error + Send + Sync>);
-
-impl StorageError {
-    /// Wraps the error `source`.
-    pub fn new(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self(source.into())
-    }
-}
-
-/// The size of a segment on disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extent {
-    /// The segment is complete, and has this many bytes.
-    Whole(u64),
-    /// The end of the segment is missing. Only this many bytes are left.
-    Cut(u64),
-}
-
-/// What the journal needs from a disk: numbered segments of the same size, with reads and writes at
-/// any position.
-pub trait Storage: fmt::Debug {
-    /// All segments, in ascending order.
-    fn segments(&self) -> Vec<Generation>;
-
-    /// The size of a new segment, in bytes.
-    fn segment_bytes(&self) -> u64;
-
-    /// Whether a segment is complete. If it was cut short, the journal is refused, because somebody
-    /// may have got an answer for the missing part.
-    ///
-    /// # Errors
-    /// When the segment does not exist or cannot be read.
-    fn extent(&self, generation: Generation) -> Result<Extent, StorageError>;
-
-    /// Reads up to `length` bytes from `offset`, and fewer only at the end of the segment. A torn
-    /// header may ask for 4 GiB, so never allocate more than the segment has.
-    ///
-    /// # Errors
-    /// When the segment does not exist or cannot be read.
-    fn read(
-        &self,
-        generation: Generation,
-        offset: u64,
-        length: usize,
-    ) -> Result<Bytes, StorageError>;
-
-    /// Creates a segment. It contains zeros, or the old data of a retired segment. When this
-    /// returns, the file's name is durable.
-    ///
-    /// # Errors
-    /// When the disk returns an error, for example because it is full.
-    fn create(&mut self, generation: Generation) -> Result<(), StorageError>;
-
-    /// Writes `bytes` at `offset`. They are durable only after [`Storage::sync`]. The rest of their
-    /// last block of 4096 bytes may then contain zeros.
-    ///
-    /// # Errors
-    /// When the disk returns an error.
-    fn write(
-        &mut self,
-        generation: Generation,
-        offset: u64,
-        bytes: &[u8],
-    ) -> Result<(), StorageError>;
-
-    /// Makes all writes to the segment durable.
-    ///
-    /// # Errors
-    /// When the disk returns an error. Nobody knows then which writes since the last sync are on
-    /// disk.
-    fn sync(&mut self, generation: Generation) -> Result<(), StorageError>;
-
-    /// Releases a segment that is no longer needed. It may be deleted later, but never before an
-    /// older one.
-    ///
-    /// # Errors
-    /// When the disk returns an error, or has returned one for an earlier segment.
-    fn retire(&mut self, generation: Generation) -> Result<(), StorageError>;
-}
+/// The acts of a start that only read.
+const READ: &str = "read a segment";
+const MEASURE: &str = "measure a segment";
 
 /// The reason why a journal cannot continue. The disk has everything up to the last successful
 /// commit, and perhaps a torn batch after it.
@@ -213,11 +142,23 @@ pub enum JournalError {
 }
 
 impl JournalError {
+    /// Whether the files are not as this program writes them. Trying again does not help then.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Damaged { .. } | Self::Missing { .. } | Self::Refused { .. } => true,
+            Self::Storage { act, source, .. } => {
+                [READ, MEASURE].contains(act) && source.is_bad_sector()
+            }
+            Self::TooLarge { .. } | Self::SegmentSize { .. } => false,
+        }
+    }
+
     fn storage(act: &'static str, position: Position) -> impl FnOnce(StorageError) -> Self {
         move |source| Self::Storage { act, position, source }
     }
 
-    fn damaged(position: Position, reason: impl fmt::Display) -> Self {
+    pub(crate) fn damaged(position: Position, reason: impl fmt::Display) -> Self {
         let Position { generation: segment, offset } = position;
         Self::Damaged { segment, offset, reason: reason.to_string() }
     }
@@ -332,6 +273,11 @@ pub struct Journal<S> {
     floor: Generation,
     /// The highest durable promise.
     promised: Option<Ballot>,
+    salt: Option<Salt>,
+    /// The number of the first batch in each segment.
+    first_batches: BTreeMap<Generation, u64>,
+    /// No later segment was found damaged.
+    damaged_through: Option<Generation>,
     body: BytesMut,
     opening: BytesMut,
     staged: Vec<Staged>,
@@ -544,7 +490,8 @@ impl<S: Storage> Journal<S> {
         if planted(Bug::RetireEarly) {
             self.retire_released()?;
         }
-        let stamp = Stamp { generation, sequence: self.sequence + 1, floor: self.floor };
+        let stamp =
+            Stamp { generation, sequence: self.sequence + 1, floor: self.floor, salt: self.salt };
         let whole = offset > 0 && from == 0 && until == self.staged.len();
         let mut frame =
             if whole { std::mem::take(&mut self.body) } else { self.assemble(offset, from, until) };
@@ -571,6 +518,7 @@ impl<S: Storage> Journal<S> {
             && let Opening::Called(summary) = summary
         {
             self.segments.push((generation, SegmentInfo::new(Summary::clone(summary))));
+            self.first_batches.insert(generation, self.sequence);
         }
         if let Some((_, info)) = self.segments.last_mut() {
             self.staged.iter().take(until).skip(from).for_each(|staged| info.note(*staged));
@@ -596,8 +544,11 @@ impl<S: Storage> Journal<S> {
         let released = self.segments.partition_point(|(generation, _)| *generation < self.floor);
         for (generation, _) in self.segments.drain(..released) {
             let position = Position { generation, offset: 0 };
-            self.storage
-                .retire(generation)
+            self.first_batches.remove(&generation);
+            // Without a salt, the old values in a reused file could pass for batches.
+            let may_reuse = self.salt.is_some() && Some(generation) > self.damaged_through;
+            let release = if may_reuse { S::retire } else { S::discard };
+            release(&mut self.storage, generation)
                 .map_err(JournalError::storage("retire a segment", position))?;
         }
         Ok(())
@@ -608,7 +559,7 @@ impl<S: Storage> Journal<S> {
         let generation = match self.tail {
             Some(tail) if tail.offset == 0 => return Ok(tail),
             Some(tail) => tail.generation.next(),
-            None => Generation::FIRST,
+            None => self.needed,
         };
         let position = Position { generation, offset: 0 };
         self.storage
@@ -685,7 +636,7 @@ pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
     for record in records {
         frame::push(&mut batch, record);
     }
-    frame::seal(&mut batch, Stamp { generation, sequence: 0, floor: generation });
+    frame::seal(&mut batch, Stamp { generation, sequence: 0, floor: generation, salt: None });
     batch
 }
 
@@ -710,13 +661,21 @@ pub fn read_batch(
 /// The same as for [`read_batch`].
 pub fn find_batch(
     position: Position,
-    read: impl FnMut(u64, usize) -> Result<Bytes, StorageError>,
+    mut read: impl FnMut(u64, usize) -> Result<Bytes, StorageError>,
 ) -> Result<Option<Frame>, JournalError> {
-    let found = Window::new(read, FIRST_READ)
+    let found = Window::new(&mut read, FIRST_READ)
         .examine(position.offset)
         .map_err(JournalError::storage("read a batch", position))?;
     let sealed = match found {
         Scanned::Sealed(sealed) => sealed,
+        // A volume has at least one batch, and no zeros after the last one.
+        Scanned::Blank
+            if Volume::number_of(position.generation).is_some()
+                && (position.offset == 0
+                    || !read(position.offset, 1).is_ok_and(|it| it.is_empty())) =>
+        {
+            return Err(JournalError::damaged(position, "a batch is missing"));
+        }
         Scanned::Blank => return Ok(None),
         Scanned::Bad { reason, .. } => return Err(JournalError::damaged(position, reason)),
     };

@@ -1,11 +1,13 @@
 //! Opens a journal: reads everything that was durable, removes a torn tail, and refuses damage.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 
-use super::frame::{Behind, Scanned, Sealed, WINDOW, Window};
+use super::frame::{Behind, Due, Salt, Scanned, Sealed, WINDOW, Window};
 use super::{
-    Extent, FIRST_READ, Generation, Journal, JournalError, Position, SegmentInfo, Staged, Storage,
-    StorageError,
+    Extent, FIRST_READ, Generation, Journal, JournalError, MEASURE, Position, READ, SegmentInfo,
+    Staged, Storage, StorageError,
 };
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Ballot, Bug, planted};
@@ -89,6 +91,9 @@ impl<S: Storage> Journal<S> {
             needed: floor,
             floor,
             promised: past.promised.max(past.summed),
+            salt: past.salt,
+            first_batches: past.first_batches,
+            damaged_through: None,
             body: BytesMut::new(),
             opening: BytesMut::new(),
             staged: Vec::new(),
@@ -122,9 +127,8 @@ fn check_whole<S: Storage>(storage: &S, generations: &[Generation]) -> Result<u6
     let mut last = 0;
     for &generation in generations {
         let position = Position { generation, offset: 0 };
-        let extent = storage
-            .extent(generation)
-            .map_err(JournalError::storage("measure a segment", position))?;
+        let extent =
+            storage.extent(generation).map_err(JournalError::storage(MEASURE, position))?;
         match extent {
             Extent::Whole(bytes) => last = bytes,
             Extent::Cut(offset) => {
@@ -144,6 +148,8 @@ struct Past {
     /// Whether the last read batch is followed by skipped ones.
     skipped: bool,
     floor: Option<Generation>,
+    salt: Option<Salt>,
+    first_batches: BTreeMap<Generation, u64>,
     /// The highest promise in a record.
     promised: Option<Ballot>,
     /// The highest promise in a summary. It can be higher than in the records of the same commit.
@@ -177,7 +183,14 @@ impl Past {
         self.sequence = Some(stamp.sequence);
         self.skipped = skipping;
         self.floor = Some(stamp.floor);
+        self.salt = stamp.salt;
+        self.first_batches.entry(stamp.generation).or_insert(stamp.sequence);
         Ok(())
+    }
+
+    /// Whether a frame can only be a part of a value. No value lies at the beginning of a file.
+    fn is_foreign(&self, Position { generation, offset }: Position, sealed: &Sealed) -> bool {
+        offset > 0 && !Due { generation, sequence: None, salt: self.salt }.admits(sealed.stamp, 0)
     }
 
     /// The number that the batch at `position` must have, or its minimum if batches were skipped.
@@ -243,7 +256,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         let position = Position { generation, offset: 0 };
         let found = Window::new(reader(storage, generation), FIRST_READ)
             .examine(0)
-            .map_err(JournalError::storage("read a segment", position))?;
+            .map_err(JournalError::storage(READ, position))?;
         match found {
             Scanned::Sealed(sealed) => self.take(position, &sealed, true),
             Scanned::Blank => Err(JournalError::damaged(position, "the segment is empty")),
@@ -305,11 +318,14 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         let mut position = Position { generation, offset: 0 };
         let mut window = Window::new(reader(storage, generation), WINDOW);
         let bad = loop {
-            let found = window
-                .examine(position.offset)
-                .map_err(JournalError::storage("read a segment", position))?;
+            let found =
+                window.examine(position.offset).map_err(JournalError::storage(READ, position))?;
             match found {
                 Scanned::Sealed(sealed) if sealed.stamp.generation < generation => break None,
+                // A crash has lost the zeros after the last batch, and old bytes show through.
+                Scanned::Sealed(sealed) if self.past.is_foreign(position, &sealed) => {
+                    break Some("a batch of another journal");
+                }
                 Scanned::Sealed(sealed) => {
                     self.take(position, &sealed, false)?;
                     position.offset = sealed.end;
@@ -320,8 +336,8 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         };
         let expected = self.past.expected(position).filter(|_| !self.past.skipped);
         let (behind, file_end) = window
-            .search(position.offset, generation, expected)
-            .map_err(JournalError::storage("read a segment", position))?;
+            .search(position.offset, Due { generation, sequence: expected, salt: self.past.salt })
+            .map_err(JournalError::storage(READ, position))?;
         if let Some(behind) = behind
             && !planted(Bug::CutTheMiddle)
         {

@@ -45,7 +45,7 @@ impl Learner {
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         Readiness {
-            is_faulty: self.diverged,
+            is_faulty: self.is_faulty(),
             has_caught_up: self.has_caught_up(),
             is_far_behind: self.is_far_behind(),
         }

@@ -22,6 +22,9 @@ const PAUSE_FACTOR: u32 = 15;
 /// Maximum total length of all pauses while catching up.
 const PAUSED_MAX: Duration = Duration::from_secs(60);
 
+/// After so many questions without an answer, a learner that needs another one is not ready.
+const STRANDED_RESENDS: u32 = 8;
+
 /// The slots that are missing, and the plan to get them.
 #[derive(Debug)]
 pub(super) struct CatchUp {
@@ -46,6 +49,8 @@ pub(super) struct CatchUp {
     /// How many times the leader was asked to decide a slot since the last progress.
     fills: u32,
     pace: Pace,
+    /// Whether the next slot is trimmed, and no learner has sent it for a while.
+    is_stranded: bool,
 }
 
 /// Limits how fast the learner fetches from another one, so that writes stay fast.
@@ -153,6 +158,7 @@ impl CatchUp {
             offers: BTreeSet::new(),
             fills: 0,
             pace: Pace::new(now),
+            is_stranded: false,
         }
     }
 
@@ -204,6 +210,7 @@ impl CatchUp {
     pub(super) fn on_progress(&mut self, now: Instant) {
         self.stuck_since = now;
         self.attempts = 0;
+        self.is_stranded = false;
         self.offers.clear();
         self.fills = 0;
         self.fill_at = self.fill_at.min(now);
@@ -211,11 +218,17 @@ impl CatchUp {
 }
 
 impl Learner {
-    /// The highest known slot, if it is not delivered yet.
+    /// The highest known slot, if it is not delivered yet and the learner has space for it.
     pub(super) fn lag_through(&self) -> Option<Slot> {
-        self.membership.as_ref()?;
+        self.membership.as_ref().filter(|_| !self.mending.is_paused)?;
         let target = self.catch_up.target;
         (target > self.delivered_slot()).then_some(target)
+    }
+
+    /// Whether the learner lacks slots that the acceptors have trimmed, and no learner sends them.
+    #[must_use]
+    pub const fn is_stranded(&self) -> bool {
+        self.catch_up.is_stranded
     }
 
     pub(super) fn tick_catch_up(&mut self, now: Instant, out: &mut Vec<Effect>) {
@@ -226,6 +239,8 @@ impl Learner {
             self.fetch_entries(now, learner, out);
         }
         let stuck = now.since(self.catch_up.stuck_since);
+        self.catch_up.is_stranded = self.catch_up.trimmed > self.delivered_slot()
+            && stuck >= self.config.settings.resend * STRANDED_RESENDS;
         if now >= self.catch_up.fetch_at {
             self.catch_up.fetch_at = now + self.config.settings.gap;
             if stuck >= self.config.settings.gap {
@@ -323,7 +338,7 @@ impl Learner {
             self.catch_up.aim(more);
         }
         let before = self.delivered_slot();
-        let window_end = before.next().plus(self.config.settings.window_slots);
+        let window_end = before.next().plus(self.window_slots());
         let mut has_more = next_slot.is_some();
         for accepted in votes {
             has_more |= accepted.slot >= window_end;
@@ -351,6 +366,9 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) {
         self.catch_up.aim(delivered_slot);
+        if self.mending.is_paused && learner != self.config.me {
+            return;
+        }
         let (before, index_before) = (self.delivered_slot(), self.delivered_index());
         let bytes = entries.iter().map(|entry| entry.batch.len()).sum();
         let mut notices = BTreeMap::new();

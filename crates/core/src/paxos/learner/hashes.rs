@@ -1,4 +1,4 @@
-//! Compares the state hash of a learner with those of the other learners.
+//! Compares the state hash of a learner with those of the other learners, before format version 8.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +42,7 @@ impl Learner {
         if let Some(&(index, mine)) = self.checkpoints.get(&position)
             && mine != hash
             && !self.diverged
+            && !self.audits()
         {
             self.diverged = true;
             out.push(Effect::Event(Event::Diverged { learner, index }));

@@ -4,13 +4,15 @@
 //! `tally` counts votes. `catch_up` fetches missing slots, and `snapshots` takes the place of those
 //! that were deleted; `holds` keeps them for other learners meanwhile.
 //! `reads` asks a quorum for each linearizable read. `ticks` lets the time of
-//! the log pass, which ends leases. `hashes` compares the state with that of other learners.
+//! the log pass, which ends leases. `audit` compares the state with that of other learners,
+//! and `hashes` does so before format version 8. `repair` fetches values that were lost to damage.
 //! `history` compacts old history of the keys.
 //!
 //! The host asks `admission` and `read_queue` which reads it may answer and when, `verdict` what
 //! became of a write, and `entries` what to send to a learner that catches up.
 
 mod admission;
+mod audit;
 mod catch_up;
 mod entries;
 mod hashes;
@@ -18,6 +20,8 @@ mod history;
 mod holds;
 mod read_queue;
 mod reads;
+mod repair;
+mod reports;
 mod snapshots;
 mod tally;
 #[cfg(test)]
@@ -36,11 +40,14 @@ use crate::types::{
     Membership, NodeId, ProposerId, Relation, Revision, Role, Slot, StorageId, planted,
 };
 
+use self::audit::Audit;
 use self::catch_up::CatchUp;
 use self::hashes::note_checkpoint;
 use self::history::History;
 use self::holds::Holds;
 use self::reads::Reads;
+use self::repair::Mending;
+use self::reports::REPORTS_A_REPEAT;
 use self::snapshots::Arriving;
 use self::tally::Votes;
 use self::ticks::Ticks;
@@ -58,6 +65,7 @@ pub use self::admission::{ReadKind, ReadRefusal, Readiness};
 pub use self::entries::{DiskEntries, EntriesSource};
 pub use self::read_queue::ReadQueue;
 pub use self::reads::ReadToken;
+pub use self::repair::Duty;
 pub use self::snapshots::Arrived;
 pub use self::ticks::DueTick;
 pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
@@ -260,6 +268,8 @@ pub struct Learner {
     foreign: BTreeMap<Index, (LearnerId, u128)>,
     diverged: bool,
     leader: Option<Ballot>,
+    audit: Audit,
+    mending: Mending,
 }
 
 /// The state of a learner, for status pages and metrics.
@@ -303,9 +313,6 @@ const NOTICES_PER_MESSAGE: usize = 4096;
 /// Maximum bytes of answers in one message, if it has more than one notice.
 const ANSWERS_PER_MESSAGE_BYTES: usize = 1 << 20;
 
-/// After this many reports without progress, tell the acceptors again what is on disk.
-const REPORTS_A_REPEAT: u32 = 10;
-
 impl Learner {
     /// Starts a learner with the epoch and log that it had on disk, if any.
     #[must_use]
@@ -341,6 +348,8 @@ impl Learner {
             foreign: BTreeMap::new(),
             diverged: false,
             leader: None,
+            audit: Audit::default(),
+            mending: Mending::default(),
         };
         if let Some((epoch, log)) = kept {
             learner.durable = log.slot();
@@ -393,6 +402,8 @@ impl Learner {
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.deliver(now, out);
         self.drop_overtaken(out);
+        self.answer_audits(out);
+        self.note_caught_up();
         self.start_round(now, out);
         if let Some(log) = &self.log {
             self.ticks.follow(now, log.store());
@@ -407,6 +418,8 @@ impl Learner {
             self.report_at = now + self.config.settings.report;
             self.report(out);
             self.expire_history(now, out);
+            self.tick_audit(now, out);
+            self.tick_repair(now, out);
         }
         self.free_history(now);
         if self.membership.is_some() {
@@ -450,11 +463,16 @@ impl Learner {
         self.log.as_ref()
     }
 
-    /// Whether so many slots are missing that the learner does not count new votes yet.
+    /// Whether so many slots are missing that the learner does not count new votes yet, or it
+    /// cannot get or keep the next ones.
     #[must_use]
     pub fn is_far_behind(&self) -> bool {
         let window = self.config.settings.window_slots;
-        self.lag_through().is_some_and(|target| target.beyond(self.delivered_slot()) > window)
+        self.mending.is_paused
+            || self.is_stranded()
+            || self
+                .lag_through()
+                .is_some_and(|target| target.beyond(self.delivered_slot()) > window)
     }
 
     /// The current state, for status pages and metrics.
@@ -472,7 +490,7 @@ impl Learner {
             keys_hash: self.log.as_ref().map_or(0, StateMachine::keys_hash),
             keys_usage: self.log.as_ref().map(StateMachine::store).map(Store::usage),
             is_far_behind: self.is_far_behind(),
-            diverged: self.diverged,
+            diverged: self.is_faulty(),
             leader: self.leader,
             reads_waiting: self.reads.waiting(),
             format: self.format(),
@@ -541,7 +559,7 @@ impl Learner {
             return;
         }
         let next = self.delivered_slot().next();
-        let window_end = next.plus(self.config.settings.window_slots);
+        let window_end = next.plus(self.window_slots());
         match message {
             ToLearner::Identity(_)
             | ToLearner::Epoch(_)
@@ -593,6 +611,7 @@ impl Learner {
             ToLearner::Snapshot { learner, part, length, bytes } => {
                 self.on_snapshot(now, (learner, part, length), bytes, out);
             }
+            ToLearner::Repair(repair) => self.on_repair(now, LearnerId(from), repair, out),
             ToLearner::Checkpoint { learner, index, requests, hash } => {
                 self.catch_up.aim_index(index);
                 self.compare(learner, index.plus(requests), hash, out);
@@ -656,6 +675,10 @@ impl Learner {
             return;
         }
         let epoch = epoch.or_else(|| self.restored.clone());
+        if epoch.is_none() && self.mending.condition.has_aside {
+            // It had data. Without its answer, no empty cluster is formed.
+            return;
+        }
         out.push(Effect::Send(if self.learners.contains(&LearnerId(from)) {
             Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
         } else {
@@ -679,18 +702,6 @@ impl Learner {
         self.memory = Memory::default();
         self.reported = Slot::ZERO;
         self.membership = Some(next);
-    }
-
-    /// Tells the leaders that asked for it that a slot is on disk.
-    fn report_stored(&mut self, out: &mut Vec<Effect>) {
-        let (learner, durable) = (self.config.me, self.durable);
-        self.awaited.retain(|&proposer, &mut (nonce, slot)| {
-            if slot <= durable {
-                let stored = ToProposer::Stored { learner, nonce };
-                out.push(Effect::Send(Outbound::Proposer(proposer, stored)));
-            }
-            slot > durable
-        });
     }
 
     fn on_link_up(&mut self, node: NodeId, out: &mut Vec<Effect>) {
@@ -779,6 +790,7 @@ impl Learner {
         }
         let every = self.config.settings.checkpoint_indices;
         note_checkpoint(&mut self.checkpoints, every, before, log);
+        self.audit.note(log);
         for delivery in &mut delivered.deliveries {
             let keys = delivery.answer.take().map_or_else(Bytes::new, |it| it.to_bytes());
             let (id, outcome) = (delivery.id, delivery.outcome);
@@ -802,54 +814,6 @@ impl Learner {
     fn acceptors_to_ask(&self) -> BTreeSet<AcceptorId> {
         let known = self.config.acceptors.iter().chain(&self.acceptors);
         known.chain(self.discovery.hinted()).copied().collect()
-    }
-
-    fn durable_report(&self) -> ToAcceptor {
-        ToAcceptor::Durable {
-            learner: self.config.me,
-            storage: self.config.storage,
-            slot: if planted(Bug::ReportUndurable) { self.delivered_slot() } else { self.durable },
-            format: self.format(),
-        }
-    }
-
-    fn delivered_report(&self) -> ToProposer {
-        let (learner, slot) = (self.config.me, self.delivered_slot());
-        let quota = self.log.as_ref().and_then(|log| log.store().quota());
-        ToProposer::Delivered { learner, slot, format: Some(self.format()), quota }
-    }
-
-    /// The format version in force.
-    fn format(&self) -> FormatVersion {
-        self.log.as_ref().map_or(FormatVersion::FIRST, StateMachine::format)
-    }
-
-    /// Tells the acceptors what is on disk, and the proposers what is delivered. Before the epoch
-    /// is known, asks for it instead.
-    fn report(&mut self, out: &mut Vec<Effect>) {
-        if self.membership.is_none() {
-            let acceptors = self.acceptors_to_ask();
-            let acceptors = acceptors.iter().map(|it| (Role::Acceptor, it.node()));
-            // They may know acceptors that neither the configuration nor gossip names.
-            let learners = self.learners.iter().map(|it| (Role::Learner, it.node()));
-            out.extend(
-                acceptors.chain(learners).filter_map(|(role, it)| ask(role, it)).map(Effect::Send),
-            );
-            return;
-        }
-        // Repeat the report sometimes, even without progress. An acceptor whose journal has grown
-        // may then be able to trim it.
-        self.reports_until_repeat = self.reports_until_repeat.saturating_sub(1);
-        if self.durable > self.reported || self.reports_until_repeat == 0 {
-            self.reported = self.durable;
-            self.reports_until_repeat = REPORTS_A_REPEAT;
-            for acceptor in self.acceptors() {
-                out.push(Effect::Send(Outbound::Acceptor(acceptor, self.durable_report())));
-            }
-        }
-        for &proposer in &self.proposers {
-            out.push(Effect::Send(Outbound::Proposer(proposer, self.delivered_report())));
-        }
     }
 }
 

@@ -9,7 +9,7 @@
 //! three steps after the last part:
 //!
 //! 1. [`Learner::take_arrived`] says so, and the host checks the parts. If they are damaged, it
-//!    does nothing more, and the learner begins again.
+//!    calls [`Learner::refuse_arrived`], and the learner tries another one.
 //! 2. [`Learner::begin_install`] drops the old keys, and the host loads the new state.
 //! 3. [`Learner::finish_install`] continues with it.
 //!
@@ -114,6 +114,9 @@ impl Learner {
         if slot <= self.delivered_slot() && !planted(Bug::RestoreOldSnapshot) {
             return;
         }
+        if self.mending.shuns(now, from) {
+            return;
+        }
         let is_same = |it: &Arriving| it.from == from && it.slot == slot && it.length == length;
         if !self.arriving.as_ref().is_some_and(is_same) {
             // The learner has deleted the snapshot that was arriving, or this is the first one.
@@ -166,6 +169,7 @@ impl Learner {
         let (slot, index) = (log.slot(), log.index());
         out.push(Effect::Event(Event::Restores { slot, learner: from }));
         out.push(Effect::Restore(Box::new(log.snapshot())));
+        self.audit.note(&log);
         self.log = Some(log);
         // The old slots are of no use, even if they are still on disk.
         self.deleted = self.deleted.max((slot, start.deleted_index()));

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::{
     Cut, Files, LogFile, LogReader, LogStart, Mark, Packer, Retention, Volume, first_entry,
 };
-use crate::paxos::journal::{Position, Storage, StorageError};
+use crate::paxos::journal::{JournalError, Position, Storage, StorageError};
 use crate::paxos::state_machine::ListCheck;
 use crate::types::{FormatVersion, Slot};
 
@@ -40,16 +40,20 @@ impl<S: Storage> LogFile<S> {
     /// The next advance, if one is due. The log is at `here`.
     pub(super) fn plan_advance(&self, here: Cut, retention: Retention) -> Option<Advance> {
         let old = self.cuts.deleted();
-        if !self.advances() || self.held.is_some_and(|held| held <= old.slot) {
+        if !self.advances()
+            || self.repairs.has_damaged_log()
+            || self.held.is_some_and(|held| held <= old.slot)
+        {
             return None;
         }
         let segment_bytes = self.journal.segment_bytes();
         let volumes = self.cuts.volumes_to_keep(here, (segment_bytes, &self.gaps), retention);
+        let volumes = self.without_forgotten_hole(volumes, retention);
         // A crash can leave a cut without its checkpoint. A restart then needs older slots.
         let last = self.held.map_or(self.checkpointed, |held| held.min(self.checkpointed));
         let is_due = |cut: &&Cut| {
             (old.slot.next()..=last).contains(&cut.slot)
-                && here.segment.saturating_sub(cut.segment) >= self.key_segments
+                && here.segment.saturating_sub(cut.segment) >= self.kept_segments()
                 && self.is_worth_moving(**cut)
         };
         let cut = self.cuts.all().iter().rev().find(is_due).copied().unwrap_or(old);
@@ -61,7 +65,8 @@ impl<S: Storage> LogFile<S> {
         if !self.cuts.is_empty_before(cut, &self.gaps) {
             // A limit deletes whole volumes. One that keeps getting new values would never go.
             let may_join = retention.values.is_none() && retention.age_ms.is_none();
-            let is_small = |last: &mut Volume| last.bytes < segment_bytes / SMALL_PART;
+            let is_small =
+                |last: &mut Volume| !last.is_hole() && last.bytes < segment_bytes / SMALL_PART;
             if let Some(small) = volumes.pop_if(|last| may_join && is_small(last)) {
                 parts.push_back((small.mark(), old.slot.next()));
                 first = small.first;
@@ -73,7 +78,7 @@ impl<S: Storage> LogFile<S> {
     }
 
     /// The parts of the log between two cuts that may have values.
-    fn segments_with_values(&self, after: Cut, through: Cut) -> Vec<(Mark, Slot)> {
+    pub(super) fn segments_with_values(&self, after: Cut, through: Cut) -> Vec<(Mark, Slot)> {
         let firsts = self.journal.segments().iter().filter_map(|(generation, info)| {
             let (slot, index) = first_entry(info)?;
             Some(Mark { slot, index, position: Position { generation: *generation, offset: 0 } })
@@ -102,7 +107,8 @@ impl Advance {
         let Some((mark, end)) = self.parts.pop_front() else {
             if !self.check.ends_at(self.cut.index) {
                 let reason = format!("the log lacks values through index {}", self.cut.index);
-                return Err(StorageError::new(reason));
+                let position = Position { generation: self.cut.segment(), offset: 0 };
+                return Err(StorageError::new(JournalError::damaged(position, reason)));
             }
             self.volumes.extend(self.packer.finish(files)?);
             files.write_start(&self.start().to_bytes())?;

@@ -40,8 +40,9 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    pub(super) fn new(head: &CheckpointBytes, log: &Snapshot) -> Self {
+    pub(super) fn new(mut head: CheckpointBytes, log: &Snapshot) -> Self {
         let has_keys = log.store != kv::Store::default();
+        head.keys_sum = has_keys.then(|| log.store.sum());
         Self {
             head: Some(head.encode_to_vec()),
             keys: has_keys.then(|| log.store.pieces()),
@@ -82,7 +83,7 @@ pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec
     .encode(&mut summary);
     let (summary, state) = (summary.freeze(), Some(log.log.clone()));
     let head = CheckpointBytes { generation: 1, summary, log: state, ..CheckpointBytes::default() };
-    Encoder::new(&head, log)
+    Encoder::new(head, log)
 }
 
 /// The digest of what was written or read so far.
@@ -120,7 +121,8 @@ pub struct Decoder {
 
 impl Decoder {
     /// A decoder that checks the digest, and returns a state without keys.
-    pub(super) fn without_keys() -> Self {
+    #[must_use]
+    pub fn without_keys() -> Self {
         Self { skips_keys: true, ..Self::default() }
     }
 
@@ -155,6 +157,9 @@ impl Decoder {
             (None, Some(store)) => kv::Store::decode_whole(store.whole.clone()).ok()?,
             (None, None) => kv::Store::default(),
         };
+        if !self.skips_keys && head.keys_sum.is_some_and(|sum| sum != store.sum()) {
+            return None;
+        }
         let Ok(Record::Summary(Summary::Learner { epoch: Some(epoch), .. })) =
             Record::decode(head.summary)
         else {

@@ -1,23 +1,29 @@
-//! The slow work beside a log: checkpoints, moving old values, and deleting files.
+//! The slow work beside a log: checkpoints, moving old values, repairs, and deleting files.
 //!
 //! A chore needs nothing of the log while it runs. So the host can run it on another thread, and
 //! goes on appending. There is one chore at a time.
 
 use super::advance::Advance;
-use super::{Cut, Files, LogFile, LogReader, Retention, Saving};
+use super::mend::Mend;
+use super::{Cut, Files, LogFile, LogReader, LogStart, Retention, Saving};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Storage, StorageError};
 
 /// Some slow work. Call [`Chore::step`] until it is done, and then [`LogFile::finish_chore`]. A
 /// chore can be dropped at any step, as by a crash; only [`LogFile::restore`] may follow then.
 #[derive(Debug)]
-pub struct Chore(Work);
+pub struct Chore(pub(super) Work);
 
 #[derive(Debug)]
-enum Work {
+pub(super) enum Work {
     Save(Box<Saving>),
     Advance(Box<Advance>),
     Tidy(Needed),
+    Mend(Box<Mend>),
+    /// Writes the start again.
+    Start(LogStart),
+    /// Deletes what was set aside.
+    Release,
 }
 
 /// The snapshots and volumes that a log still needs.
@@ -31,6 +37,9 @@ impl<S: Storage> LogFile<S> {
     /// The chore that does what [`LogFile::save`] does. `None` if there is nothing to do.
     #[must_use]
     pub fn checkpoint_chore(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Chore> {
+        if let Some(mend) = self.plan_new_start(log, now_ms) {
+            return Some(Chore(Work::Mend(Box::new(mend))));
+        }
         Some(Chore(Work::Save(Box::new(self.plan_save(log, keep, now_ms)?))))
     }
 
@@ -40,8 +49,8 @@ impl<S: Storage> LogFile<S> {
         if self.arrived.is_some() {
             return None;
         }
-        let work = match self.take_untidy() {
-            Some(needed) => Work::Tidy(needed),
+        let work = match self.take_untidy().map(Work::Tidy).or_else(|| self.plan_repair()) {
+            Some(work) => work,
             None => Work::Advance(Box::new(self.plan_advance(self.here(now_ms)?, retention)?)),
         };
         Some(Chore(work))
@@ -51,22 +60,35 @@ impl<S: Storage> LogFile<S> {
     pub fn finish_chore(&mut self, Chore(work): Chore) {
         match work {
             Work::Save(saving) => self.finish_save(*saving),
-            Work::Advance(advance) => {
-                let start = advance.start();
-                self.journal.release_before(start.cut.segment());
-                self.count_volumes(&start.volumes);
-                self.cuts.advance(start);
-                self.is_untidy = true;
-            }
+            Work::Advance(advance) => self.begin_at(advance.start()),
             Work::Tidy(_) => {}
+            Work::Mend(mend) => self.finish_mend(*mend),
+            Work::Start(_) => self.repairs.on_start(),
+            Work::Release => self.repairs.on_release(),
         }
+        self.forget_repaired();
+    }
+
+    /// Gives up a chore that has met damage or a full disk before anything of it counted.
+    pub const fn abandon_chore(&mut self) {
+        self.is_untidy = true;
+    }
+
+    /// The file `start` has this start now.
+    pub(super) fn begin_at(&mut self, start: LogStart) {
+        self.journal.release_before(start.cut.segment());
+        self.count_volumes(&start.volumes);
+        self.cuts.advance(start);
+        self.repairs.on_start();
+        self.is_untidy = true;
     }
 
     /// What is needed, if there may be other files too.
     pub(super) fn take_untidy(&mut self) -> Option<Needed> {
-        std::mem::take(&mut self.is_untidy).then(|| Needed {
-            cuts: self.cuts.all().to_vec(),
-            volumes: self.cuts.start().volumes.iter().map(|volume| volume.number).collect(),
+        std::mem::take(&mut self.is_untidy).then(|| {
+            let mut volumes: Vec<u64> = self.start().volumes.iter().map(|it| it.number).collect();
+            volumes.sort_unstable();
+            Needed { cuts: self.cuts.all().to_vec(), volumes }
         })
     }
 }
@@ -75,7 +97,11 @@ impl Chore {
     /// Whether it writes a checkpoint.
     #[must_use]
     pub const fn is_checkpoint(&self) -> bool {
-        matches!(self.0, Work::Save(_))
+        match &self.0 {
+            Work::Save(_) => true,
+            Work::Mend(mend) => mend.is_checkpoint(),
+            Work::Advance(_) | Work::Tidy(_) | Work::Start(_) | Work::Release => false,
+        }
     }
 
     /// Does the next part of the work. Returns whether more is left.
@@ -91,6 +117,9 @@ impl Chore {
             Work::Save(saving) => saving.step(files),
             Work::Advance(advance) => advance.step(files, reader),
             Work::Tidy(needed) => needed.delete_others(files).map(|()| false),
+            Work::Mend(mend) => mend.step(files, reader),
+            Work::Start(start) => files.write_start(&start.to_bytes()).map(|()| false),
+            Work::Release => files.release_aside().map(|()| false),
         }
     }
 }

@@ -4,16 +4,23 @@
 //!
 //! Old slots are deleted before a [`Cut`], at which there is a snapshot. Their values move into
 //! volumes, unless the learner's retention lets them go too.
+//!
+//! `opening` and `repairs` decide what to do about damage, and `mend` does it. `space` lets the use
+//! of the disk follow the size of the data.
 
 mod advance;
 mod checkpoint;
 mod chore;
 mod marks;
+mod mend;
+mod opening;
+mod repairs;
 mod retention;
 mod save;
 mod scan;
 mod schedule;
 mod search;
+mod space;
 mod start;
 #[cfg(test)]
 pub(super) mod tests;
@@ -36,12 +43,16 @@ use super::state_machine::{Delivered, Gaps, StateMachine};
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
 pub use self::chore::Chore;
 pub use self::marks::Marks;
+pub use self::opening::{Inventory, LogDirectory, Opened, SetAside};
+use self::repairs::Repairs;
+pub use self::repairs::{Condition, Supply};
 pub use self::retention::{Cut, Files, Retention};
 use self::retention::{Cuts, EMPTY_SEGMENTS};
-pub use self::save::Saving;
+pub use self::save::{Saving, WrongMemory};
 pub use self::scan::LogReader;
 pub use self::schedule::CheckpointSchedule;
 pub use self::search::{FoundCommand, Search};
+use self::space::Usage;
 pub use self::start::LogStart;
 pub use self::transfer::{ReadAt, Transfer, TransferSource, Unpacked};
 pub use self::volume::{Packer, Volume};
@@ -94,7 +105,7 @@ pub struct LogFile<S> {
     replayed: CheckpointSchedule,
     /// No later slot has a request to the keys.
     last_request: Slot,
-    /// How many segments old the writes of keys get before they are deleted.
+    /// How many segments old the writes of keys get at most before they are deleted.
     key_segments: u64,
     /// Another learner needs the slots after this one.
     held: Option<Slot>,
@@ -104,6 +115,10 @@ pub struct LogFile<S> {
     arrived: Option<Vec<Volume>>,
     /// Whether there may be snapshots or volumes that are not needed.
     is_untidy: bool,
+    /// The last slot that the segments had when the log was opened.
+    last_found: Slot,
+    repairs: Repairs,
+    usage: Usage,
 }
 
 impl<S: Storage> LogFile<S> {
@@ -123,7 +138,11 @@ impl<S: Storage> LogFile<S> {
         let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.log));
         let mut marks: Vec<Mark> = Vec::new();
         let mut replayed = CheckpointSchedule::after(checkpointed);
+        let mut last_entry = None;
         let (journal, recovery) = Journal::open(storage, from, |position, record| {
+            if let Record::Entry { slot, .. } = &record {
+                last_entry = Some(*slot);
+            }
             replay(storage_id, &mut state, (&mut marks, &mut replayed), position, record)
         })?;
         let slot = state.as_ref().map_or(Slot::ZERO, |(_, log)| log.slot());
@@ -139,7 +158,13 @@ impl<S: Storage> LogFile<S> {
         marks.sort_by_key(|mark| (mark.slot, Reverse(mark.position)));
         marks.dedup_by_key(|mark| mark.slot);
         let has_requests = state.as_ref().is_some_and(|(_, log)| log.has_requests());
+        let newest = journal.segments().last().and_then(|(_, info)| first_entry(info));
         let store = Self {
+            last_found: last_entry
+                .or(newest.map(|(first, _)| first.previous()))
+                .unwrap_or_default(),
+            repairs: Repairs::default(),
+            usage: Usage::default(),
             journal,
             storage: storage_id,
             epoch: state.as_ref().map(|(epoch, _)| epoch.clone()),
@@ -295,7 +320,7 @@ impl<S: Storage> LogFile<S> {
     }
 
     fn count_volumes(&mut self, volumes: &[Volume]) {
-        self.next_volume = self.next_volume.max(volumes.last().map_or(0, |last| last.number + 1));
+        self.next_volume = volumes.iter().map(|it| it.number + 1).fold(self.next_volume, u64::max);
     }
 
     /// The end of the log, as a cut. `None` if nothing was written yet.
@@ -323,7 +348,11 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    fn write(self, records: &[Record]) -> Result<(Self, Vec<Position>), JournalError> {
+    fn write(mut self, records: &[Record]) -> Result<(Self, Vec<Position>), JournalError> {
+        // An older program must be able to read the record that tells it to stop.
+        if !matches!(records, [Record::Format { .. }]) {
+            self.journal.use_format(self.format);
+        }
         let summary = self.summary();
         let (journal, positions) = self.journal.append(records, || summary)?;
         Ok((Self { journal, ..self }, positions))

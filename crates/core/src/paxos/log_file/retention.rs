@@ -15,9 +15,9 @@ const CUTS_MAX: usize = 12;
 /// A learner makes a new cut after this part of what it keeps, so it keeps at most that much more.
 const CUTS_PER_LIMIT: u64 = 8;
 
-/// Commands that add no value are deleted when they are so many segments old: 1 GiB, unless
-/// segments have another size. They only have what the snapshots also have: the keys, for example.
-/// A learner that is away for less needs no snapshot.
+/// Commands that add no value are deleted when they are so many segments old, at the latest. That
+/// is 1 GiB, unless segments have another size. They only have what the snapshots also have: the
+/// keys, for example. A learner that is away for less needs no snapshot.
 pub(super) const EMPTY_SEGMENTS: u64 = 64;
 
 /// How much a learner keeps. It deletes what exceeds any of these limits. Without a limit, it keeps
@@ -94,6 +94,23 @@ pub trait Files {
     /// When the disk returns an error, or these files cannot have a start.
     fn write_start(&mut self, _bytes: &[u8]) -> Result<(), StorageError> {
         Err(StorageError::new("these files cannot have a start"))
+    }
+
+    /// Keeps a segment or a volume under a second name, which deleting it does not remove. That is
+    /// durable when this returns. Does nothing if the file is missing.
+    ///
+    /// # Errors
+    /// When the disk returns an error, or these files cannot be kept.
+    fn keep_aside(&mut self, _file: Generation) -> Result<(), StorageError> {
+        Err(StorageError::new("these files cannot be set aside"))
+    }
+
+    /// Deletes all files that were set aside because of damage.
+    ///
+    /// # Errors
+    /// When the disk returns an error.
+    fn release_aside(&mut self) -> Result<(), StorageError> {
+        Ok(())
     }
 }
 
@@ -241,6 +258,11 @@ impl Cuts {
         assert!(self.start.is_before(&start), "what is deleted does not come back");
         self.all.retain(|other| other.slot >= start.cut.slot);
         self.start = start;
+    }
+
+    /// Forgets a cut whose snapshot is damaged.
+    pub(super) fn remove(&mut self, cut: Cut) {
+        self.all.retain(|other| *other != cut);
     }
 
     /// The log begins at `start`, whatever there was before.

@@ -3,7 +3,8 @@
 use super::checkpoint::Encoder;
 use super::retention::{Cuts, EMPTY_SEGMENTS};
 use super::{Cut, Files, LogFile, LogStart, Retention, Volume, first_entry};
-use crate::paxos::codec::record::Record;
+use crate::kv::Store;
+use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::{Generation, JournalError, Position, Storage, StorageError};
 use crate::types::{Bug, FormatVersion, Slot, planted};
@@ -13,7 +14,8 @@ use crate::types::{Bug, FormatVersion, Slot, planted};
 #[derive(Debug)]
 pub struct Saving {
     slot: Slot,
-    has_begun: bool,
+    /// The keys, until the first step has checked them.
+    unchecked: Option<Store>,
     bytes: Encoder,
     /// The cuts that there will be.
     cuts: Cuts,
@@ -23,10 +25,28 @@ pub struct Saving {
     needed: Option<Generation>,
 }
 
+/// The keys in memory are not as they were written. The learner must load them from its disk again.
+#[derive(Debug, Clone, Copy, Default, thiserror::Error)]
+#[error("the keys in memory do not match their checksum")]
+#[non_exhaustive]
+pub struct WrongMemory;
+
 impl Saving {
+    /// A checkpoint of `log` that is also the snapshot with which the log begins.
+    pub(super) fn as_start(log: &Snapshot, summary: Summary, start: LogStart) -> Self {
+        let (cut, mut cuts) = (start.cut, Cuts::default());
+        cuts.begin_at(start);
+        let (bytes, unchecked) =
+            (encoder(summary, cut.segment(), log, &cuts), Some(log.store.clone()));
+        Self { slot: cut.slot, unchecked, bytes, cuts, cut: Some(cut), needed: Some(cut.segment()) }
+    }
+
     /// Writes the next part. Returns whether more is left.
     pub(super) fn step(&mut self, files: &mut impl Files) -> Result<bool, StorageError> {
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if let Some(keys) = self.unchecked.take() {
+            if !keys.is_intact() {
+                return Err(StorageError::new(WrongMemory));
+            }
             return files.begin_checkpoint().map(|()| true);
         }
         match self.bytes.next() {
@@ -37,11 +57,14 @@ impl Saving {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Whether a checkpoint is needed now, to delete something or to make a new cut for that.
+    /// Whether a checkpoint is needed now, to delete something, to make a new cut for that, or to
+    /// repair damage.
     #[must_use]
     pub fn is_save_due(&self, retention: Retention, now_ms: u64) -> bool {
         self.here(now_ms).is_some_and(|here| {
-            self.needs_cut(here, retention) || self.exceeded(&self.cuts, here, retention).is_some()
+            self.needs_checkpoint_for_repair()
+                || self.needs_cut(here, retention)
+                || self.exceeded(&self.cuts, here, retention).is_some()
         })
     }
 
@@ -104,7 +127,7 @@ impl<S: Storage> LogFile<S> {
         let mut cuts = self.cuts.clone();
         // Old writes of keys force no checkpoint: it could be far larger than they are.
         let is_for_keys = self.advances()
-            && cuts.segments_since_last(here) >= self.key_segments
+            && cuts.segments_since_last(here) >= self.kept_segments().max(1)
             && here.slot > cuts.last().slot
             && self.is_worth_moving(here);
         let cut = Some(here).filter(|_| is_for_keys || self.needs_cut(here, keep));
@@ -117,13 +140,21 @@ impl<S: Storage> LogFile<S> {
         }
         let needed = exceeded
             .map(|cut| if planted(Bug::DeleteNeeded) { generation.next() } else { cut.segment() });
-        let bytes = self.encoder(generation, log, &cuts);
-        Some(Saving { slot: here.slot, has_begun: false, bytes, cuts, cut, needed })
+        let bytes = encoder(self.summary(), generation, log, &cuts);
+        Some(Saving {
+            slot: here.slot,
+            unchecked: Some(log.store.clone()),
+            bytes,
+            cuts,
+            cut,
+            needed,
+        })
     }
 
     /// The checkpoint is on disk.
     pub(super) fn finish_save(&mut self, Saving { slot, cuts, cut, needed, .. }: Saving) {
         (self.checkpointed, self.cuts) = (slot, cuts);
+        self.repairs.on_checkpoint();
         // Only now, because a restart from the old checkpoint needs what is deleted here.
         if let Some(needed) = needed {
             self.journal.release_before(needed);
@@ -138,7 +169,10 @@ impl<S: Storage> LogFile<S> {
             && here.slot > self.cuts.last().slot
             && self.cuts.is_empty_before(here, &self.gaps);
         let extent = (self.journal.segment_bytes(), &self.gaps);
-        self.deletes() && (is_empty || self.cuts.is_due(here, extent, retention))
+        self.deletes()
+            && (is_empty
+                || self.needs_cut_for_space(here)
+                || self.cuts.is_due(here, extent, retention))
     }
 
     /// The cut before which a checkpoint `here` deletes everything.
@@ -171,23 +205,31 @@ impl<S: Storage> LogFile<S> {
         self.journal.begin_segment()?;
         (self, _) = self.write(&[Record::Epoch { epoch, active: true }])?;
         (self.slot, self.index, self.gaps) = (log.slot(), log.index(), log.gaps());
-        let (newest, _) = self.journal.segments().last().expect("the epoch is on disk");
-        let newest = *newest;
-        let cut = Cut::of(log, newest, now_ms);
-        self.cuts
-            .begin_at(LogStart { cut, volumes: self.arrived.take().unwrap_or_default().into() });
-        (self.checkpointed, self.held, self.is_untidy) = (cut.slot, None, true);
-        let position = Position { generation: newest, offset: 0 };
-        let failed = |source| JournalError::Storage { act: "keep a snapshot", position, source };
-        // With the checkpoint, the snapshot counts. A crash before that leaves the old state.
-        files.begin_checkpoint().map_err(failed)?;
-        for bytes in self.encoder(newest, log, &self.cuts) {
-            files.add_to_checkpoint(&bytes).map_err(failed)?;
-        }
-        files.finish_checkpoint(Some(cut)).map_err(failed)?;
-        self.journal.release_before(newest);
-        self.take_untidy().map_or(Ok(()), |needed| needed.delete_others(files)).map_err(failed)?;
+        self.begin_after(files, log, now_ms).map_err(|source| {
+            let generation = self.here(now_ms).unwrap_or_default().segment();
+            let position = Position { generation, offset: 0 };
+            JournalError::Storage { act: "keep a snapshot", position, source }
+        })?;
         Ok(self)
+    }
+
+    /// Lets the log begin with `log` in its newest segment, after the volumes that have arrived.
+    pub(super) fn begin_after(
+        &mut self,
+        files: &mut impl Files,
+        log: &Snapshot,
+        now_ms: u64,
+    ) -> Result<(), StorageError> {
+        let cut = self.here(now_ms).unwrap_or_default();
+        let start = LogStart { cut, volumes: self.arrived.take().unwrap_or_default().into() };
+        self.keep_what_is_lacking(files, &start)?;
+        // With the checkpoint, the snapshot counts. A crash before that leaves the old state.
+        let mut saving = Saving::as_start(log, self.summary(), start);
+        while saving.step(files)? {}
+        self.finish_save(saving);
+        self.held = None;
+        self.forget_repaired();
+        self.take_untidy().map_or(Ok(()), |needed| needed.delete_others(files))
     }
 
     /// Whether this learner may delete slots. All others must be able to take a snapshot then.
@@ -197,7 +239,7 @@ impl<S: Storage> LogFile<S> {
 
     /// The segment from which to replay after a checkpoint of `log`: it must be no later than the
     /// one with the next entry. `None` if some slots of `log` are not durable yet.
-    fn replay_from(&self, log: &Snapshot) -> Option<Generation> {
+    pub(super) fn replay_from(&self, log: &Snapshot) -> Option<Generation> {
         if log.slot() > self.slot {
             return None;
         }
@@ -206,20 +248,21 @@ impl<S: Storage> LogFile<S> {
         })?;
         Some(*generation)
     }
+}
 
-    fn encoder(&self, generation: Generation, log: &Snapshot, cuts: &Cuts) -> Encoder {
-        let mut summary = bytes::BytesMut::new();
-        Record::Summary(self.summary()).encode(&mut summary);
-        let LogStart { cut: Cut { slot, index, .. }, volumes } = cuts.start();
-        let volumes = volumes.iter().filter(|_| !planted(Bug::ForgetVolumes));
-        let head = CheckpointBytes {
-            generation: generation.get(),
-            summary: summary.freeze(),
-            log: Some(log.log.clone()),
-            deleted_slot: slot.get(),
-            deleted_index: index.get(),
-            volumes: volumes.map(Volume::encoded).collect(),
-        };
-        Encoder::new(&head, log)
-    }
+fn encoder(of_log: Summary, generation: Generation, log: &Snapshot, cuts: &Cuts) -> Encoder {
+    let mut summary = bytes::BytesMut::new();
+    Record::Summary(of_log).encode(&mut summary);
+    let LogStart { cut: Cut { slot, index, .. }, volumes } = cuts.start();
+    let volumes = volumes.iter().filter(|_| !planted(Bug::ForgetVolumes));
+    let head = CheckpointBytes {
+        generation: generation.get(),
+        summary: summary.freeze(),
+        log: Some(log.log.clone()),
+        deleted_slot: slot.get(),
+        deleted_index: index.get(),
+        volumes: volumes.map(Volume::encoded).collect(),
+        keys_sum: None,
+    };
+    Encoder::new(head, log)
 }

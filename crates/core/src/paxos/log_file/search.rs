@@ -1,11 +1,12 @@
-//! Searches a learner's log for a command, the newest slots first.
+//! Searches a learner's log for a command, or for the values that another learner lacks.
 
 use std::sync::Arc;
 
+use super::volume::ENTRY_BYTES;
 use super::{LogReader, Mark, StoredEntry};
 use crate::paxos::journal::JournalError;
 use crate::paxos::state_machine::Outcome;
-use crate::types::{Ballot, CommandId, Slot};
+use crate::types::{Ballot, CommandId, Index, Slot};
 
 /// Where the delivered slots are, from some index on.
 #[derive(Debug, Clone)]
@@ -31,6 +32,43 @@ pub struct FoundCommand {
 }
 
 impl Search {
+    /// The first entries with values from `from` through `last`, without their other commands, for
+    /// another learner. They take about `bytes_max` bytes. What cannot be read is left out.
+    #[must_use]
+    pub fn values(
+        &self,
+        (from, last): (Index, Index),
+        bytes_max: usize,
+        reader: &impl LogReader,
+    ) -> Vec<StoredEntry> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut add = |entry: &StoredEntry| {
+            let is_wanted = (from..=last).contains(&entry.first_index);
+            if let Some((entry, _)) = is_wanted.then(|| entry.list_only()).flatten() {
+                bytes += entry.batch.len() + ENTRY_BYTES;
+                if bytes <= bytes_max || entries.is_empty() {
+                    entries.push(entry);
+                }
+            }
+            bytes < bytes_max && entry.first_index <= last
+        };
+        let (disk_end, mut wants_more) = (self.disk_end(), true);
+        let ends = self.marks.iter().skip(1).map(|next| next.slot.min(disk_end)).chain([disk_end]);
+        for (&mark, end) in self.marks.iter().zip(ends) {
+            if wants_more && mark.slot < end && mark.index <= last {
+                // The reader has noted the damage, and the next mark may be sound.
+                drop(reader.scan_before(mark, end, |entry| {
+                    wants_more = add(&entry);
+                    wants_more
+                }));
+            }
+        }
+        for entry in &self.tail {
+            wants_more = wants_more && add(entry);
+        }
+        entries
+    }
+
     /// The slot before which a scan of the disk must stop. It is in memory, or not written yet.
     #[must_use]
     pub fn disk_end(&self) -> Slot {

@@ -20,7 +20,7 @@ pub(super) const HEADER_BYTES: usize = 16;
 pub struct LogStart {
     /// Its slot is 0 if the log has all slots.
     pub cut: Cut,
-    /// In ascending order. They have every value from their first one through the cut.
+    /// In ascending order. With the holes, they cover all values from the first one to the cut.
     pub volumes: Arc<[Volume]>,
 }
 
@@ -34,14 +34,29 @@ impl LogStart {
     /// Whether the log began here before it began at `other`.
     #[must_use]
     pub fn is_before(&self, other: &Self) -> bool {
-        (self.cut.slot, self.deleted_index()) < (other.cut.slot, other.deleted_index())
+        let place = |it: &Self| (it.cut.slot, it.deleted_index());
+        // A repair changes only the volumes, and gives them new numbers.
+        let newest = |it: &Self| it.volumes.iter().map(|volume| volume.number).max();
+        place(self) < place(other)
+            || place(self) == place(other)
+                && !Arc::ptr_eq(&self.volumes, &other.volumes)
+                && newest(self) < newest(other)
+    }
+
+    /// The holes among its volumes.
+    pub fn holes(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.iter().filter(|volume| volume.is_hole())
     }
 
     /// Whether the log can still be read at `mark`.
     #[must_use]
     pub fn has(&self, mark: Mark) -> bool {
         match Volume::number_of(mark.position.generation) {
-            Some(number) => self.volumes.binary_search_by_key(&number, |it| it.number).is_ok(),
+            Some(number) => {
+                let (before, _) =
+                    self.volumes.split_at(self.volumes.partition_point(|it| it.slot <= mark.slot));
+                before.last().is_some_and(|volume| volume.number == number)
+            }
             None => mark.slot > self.cut.slot,
         }
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::start::HEADER_BYTES;
 use super::{Checkpoint, Cut, Decoder, Files, LogFile, LogStart, StoredEntry, Volume};
 use crate::paxos::journal::{Generation, Storage, StorageError, find_batch};
+use crate::paxos::scrub::FileId;
 use crate::paxos::state_machine::{ListCheck, StateMachine};
 use crate::types::{Epoch, Slot};
 
@@ -26,6 +27,15 @@ pub enum TransferSource {
 }
 
 impl LogStart {
+    /// The files that the sender needs for the part of a transfer at `offset`.
+    pub fn files_at(&self, offset: u64) -> impl Iterator<Item = FileId> + use<> {
+        let volume = match self.source_of(offset).0 {
+            TransferSource::Volume(volume, _) => Some(FileId::Log(volume)),
+            TransferSource::Start(_) | TransferSource::Snapshot(_) => None,
+        };
+        volume.into_iter().chain([FileId::Snapshot(self.cut)])
+    }
+
     /// Where the transfer has the byte `offset`, and how many bytes come before the snapshot.
     #[must_use]
     pub fn source_of(&self, offset: u64) -> (TransferSource, u64) {
@@ -35,7 +45,7 @@ impl LogStart {
         let mut begin = u64::try_from(head.len()).unwrap_or(u64::MAX);
         for volume in self.volumes.iter() {
             if (begin..begin + volume.bytes).contains(&offset) {
-                let generation = volume.mark().position.generation;
+                let generation = volume.generation();
                 source = Some(TransferSource::Volume(generation, offset - begin));
             }
             begin += volume.bytes;
@@ -57,6 +67,13 @@ pub struct Transfer {
     volumes: Vec<(u64, Volume)>,
     /// The offset at which the snapshot begins.
     snapshot_at: u64,
+}
+
+/// A part of the list in a transfer.
+#[derive(Clone, Copy)]
+enum Piece<'a> {
+    Entry(&'a StoredEntry),
+    Hole(Volume),
 }
 
 /// What a learner continues with after a transfer.
@@ -101,8 +118,11 @@ impl Transfer {
         }
         let log = transfer.snapshot(Decoder::without_keys(), read).ok()?.log;
         let mut values = ListCheck::before(&log);
-        let checked = transfer.visit(read, |entry| {
-            values.add(entry);
+        let checked = transfer.visit(read, |piece| {
+            match piece {
+                Piece::Entry(entry) => values.add(entry),
+                Piece::Hole(hole) => values.skip(hole.first, hole.last),
+            }
             Ok(())
         });
         // A snapshot of another slot than announced could take the learner back.
@@ -121,13 +141,17 @@ impl Transfer {
         }
     }
 
-    /// Passes the entries of all volumes to `visit`.
+    /// Passes the entries of all volumes, and the holes between them, to `visit`.
     fn visit(
         &self,
         read: &impl ReadAt,
-        mut visit: impl FnMut(&StoredEntry) -> Result<(), StorageError>,
+        mut visit: impl FnMut(Piece<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         for (begin, volume) in &self.volumes {
+            if volume.is_hole() {
+                visit(Piece::Hole(*volume))?;
+                continue;
+            }
             let inside = |offset: u64, length: usize| {
                 let left = usize::try_from(volume.bytes.saturating_sub(offset));
                 read(begin + offset, left.map_or(length, |left| left.min(length)))
@@ -136,7 +160,7 @@ impl Transfer {
             while let Some(frame) = find_batch(position, inside).map_err(StorageError::new)? {
                 position = frame.next;
                 let mut entries = frame.records.into_iter().filter_map(StoredEntry::from_record);
-                entries.try_for_each(|entry| visit(&entry))?;
+                entries.try_for_each(|entry| visit(Piece::Entry(&entry)))?;
             }
         }
         Ok(())
@@ -156,7 +180,10 @@ impl<S: Storage> LogFile<S> {
         read: &impl ReadAt,
     ) -> Result<Unpacked, StorageError> {
         let mut packer = self.packer();
-        transfer.visit(read, |entry| packer.add(files, entry))?;
+        transfer.visit(read, |piece| match piece {
+            Piece::Entry(entry) => packer.add(files, entry),
+            Piece::Hole(hole) => packer.skip(files, Some(hole)),
+        })?;
         let volumes = packer.finish(files)?;
         let unpacked = Unpacked::of(transfer.snapshot(Decoder::default(), read)?, &volumes);
         self.expect_restore(volumes);

@@ -2,12 +2,15 @@
 //!
 //! A volume has batches of entries, as a segment has, so readers treat both alike. But it lacks the
 //! writes of keys. So its entries are no slots, and must never be delivered.
+//!
+//! A *hole* stands in the list of volumes for values that were lost to damage. It has no file.
 
 use super::{Files, Mark, StoredEntry};
 use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::VolumeBytes;
 use crate::paxos::journal::{Generation, Position, StorageError, batch_of};
+use crate::paxos::state_machine::Gaps;
 use crate::types::{Bug, Index, Slot, planted};
 
 /// In a position, this bit tells a volume from a segment.
@@ -16,13 +19,16 @@ const VOLUME: u64 = 1 << 63;
 /// A batch ends when its entries have so many bytes. A reader of one value reads its whole batch.
 const BATCH_BYTES: usize = 64 << 10;
 
+/// A full volume has at least so many batches, so one bad sector does not take all of it.
+const BATCHES_MIN: usize = 4;
+
 /// Bytes of an entry besides its commands, roughly.
-const ENTRY_BYTES: usize = 64;
+pub(super) const ENTRY_BYTES: usize = 64;
 
 /// A file with old values. It has at least one, and never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Volume {
-    /// The number of its file. Later volumes have higher numbers.
+    /// The number of its file. A volume that was written later has a higher number.
     pub number: u64,
     /// The slot of its first value.
     pub slot: Slot,
@@ -30,7 +36,7 @@ pub struct Volume {
     pub first: Index,
     /// The index of its last value.
     pub last: Index,
-    /// The length of its file.
+    /// The length of its file; 0 for a hole.
     pub bytes: u64,
     /// When its last value was delivered, in milliseconds since 1970.
     pub at_ms: u64,
@@ -46,8 +52,43 @@ impl Volume {
     /// The mark of its first value.
     #[must_use]
     pub const fn mark(&self) -> Mark {
-        let position = Position { generation: Generation::new(VOLUME | self.number), offset: 0 };
+        let position = Position { generation: self.generation(), offset: 0 };
         Mark { slot: self.slot, index: self.first, position }
+    }
+
+    /// The generation that stands for the volume with this number.
+    #[must_use]
+    pub const fn generation_of(number: u64) -> Generation {
+        Generation::new(VOLUME | number)
+    }
+
+    /// Whether its values are missing, until another learner sends them.
+    #[must_use]
+    pub const fn is_hole(&self) -> bool {
+        self.bytes == 0
+    }
+
+    pub(in crate::paxos) const fn generation(&self) -> Generation {
+        Self::generation_of(self.number)
+    }
+
+    /// The hole for the values after the index `after`, through `last`. They are in later slots than
+    /// `slot`, and not newer than `at_ms`. `None` if there is no such value.
+    pub(super) fn hole(
+        (slot, after): (Slot, Index),
+        last: Index,
+        at_ms: u64,
+        gaps: &Gaps,
+    ) -> Option<Self> {
+        let first = gaps.next_value(after.next());
+        (first <= last).then_some(Self {
+            number: 0,
+            slot: slot.next(),
+            first,
+            last,
+            bytes: 0,
+            at_ms,
+        })
     }
 
     pub(super) fn encoded(&self) -> VolumeBytes {
@@ -125,10 +166,29 @@ impl Packer {
         self.batch.push(entry.into_record());
         if self.bytes.len() + self.batch_bytes >= self.volume_bytes {
             self.end_volume(files)?;
-        } else if self.batch_bytes >= BATCH_BYTES {
+        } else if self.batch_bytes >= BATCH_BYTES.min(self.volume_bytes / BATCHES_MIN) {
             self.end_batch();
         }
         Ok(())
+    }
+
+    /// Adds a hole, if there is one.
+    pub(super) fn skip(
+        &mut self,
+        files: &mut impl Files,
+        hole: Option<Volume>,
+    ) -> Result<(), StorageError> {
+        let Some(hole) = hole else { return Ok(()) };
+        self.end_volume(files)?;
+        let hole = self.numbered(hole);
+        self.written.push(hole);
+        Ok(())
+    }
+
+    /// A hole in the place of `volume`, with a new number.
+    pub(super) const fn numbered(&mut self, volume: Volume) -> Volume {
+        self.next_number += 1;
+        Volume { number: self.next_number - 1, bytes: 0, ..volume }
     }
 
     /// Writes the last volume, and returns all of them.
@@ -142,7 +202,7 @@ impl Packer {
 
     fn end_batch(&mut self) {
         if let Some(volume) = self.open.filter(|_| !self.batch.is_empty()) {
-            self.bytes.extend_from_slice(&batch_of(volume.mark().position.generation, &self.batch));
+            self.bytes.extend_from_slice(&batch_of(volume.generation(), &self.batch));
             self.batch.clear();
             self.batch_bytes = 0;
         }

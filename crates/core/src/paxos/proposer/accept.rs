@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::paxos::message::Space;
 use crate::types::{
     AcceptorId, Ballot, Batch, BatchDigest, Bug, CommandId, Instant, LearnerId, NodeId, Quorum,
     Slot, Tally, planted,
@@ -10,6 +11,7 @@ use crate::types::{
 
 use super::change::Change;
 use super::queue::{Owner, Source, by_source};
+use super::space::adds_data;
 use super::spares::{CHOSEN_DELAYS, Delays, Spares};
 use super::{Current, Effect, Event, Phase, Proposer, StepDown};
 use crate::paxos::codec::command::{BatchBuilder, is_for_keys};
@@ -258,7 +260,7 @@ impl Leading {
 
     /// If too many acceptors have full journals for a quorum, returns the learners that prevent
     /// them from being trimmed.
-    fn full_because_of(&self, quorum: &Quorum) -> Option<BTreeSet<LearnerId>> {
+    pub(super) fn full_because_of(&self, quorum: &Quorum) -> Option<BTreeSet<LearnerId>> {
         let open: Tally = self
             .acceptors
             .iter()
@@ -334,7 +336,12 @@ impl Proposer {
         }
         let (reads_keys, is_soon) = (self.reads_keys(), self.reads_keys_soon());
         let (mut busy, mut unreadable, mut too_large) = (Vec::new(), Vec::new(), Vec::new());
+        let (shortage, mut adding) = (self.lacks_space(now, Space::Short), Vec::new());
         for Submission { id, command } in commands {
+            if shortage.is_some() && adds_data(&command) {
+                adding.push(id);
+                continue;
+            }
             // An acceptor could not store it, and would end.
             if command.len() > self.command_bytes_max && !planted(Bug::ProposeTooLarge) {
                 too_large.push(id);
@@ -366,7 +373,11 @@ impl Proposer {
             (unreadable, RejectReason::OldPrograms),
             (too_large, RejectReason::TooLarge),
         ];
-        for (ids, reason) in refusals.into_iter().filter(|(ids, _)| !ids.is_empty()) {
+        for (ids, reason) in refusals
+            .into_iter()
+            .chain(shortage.map(|it| (adding, it)))
+            .filter(|(ids, _)| !ids.is_empty())
+        {
             self.refuse(source, ids, reason, out);
         }
     }
@@ -407,12 +418,7 @@ impl Proposer {
         }
         match &self.phase {
             Phase::Preparing(_) => None,
-            Phase::Leading(leading) => {
-                let membership = self.membership.as_ref()?;
-                leading
-                    .full_because_of(membership.quorum())
-                    .map(|lagging| RejectReason::JournalFull { lagging })
-            }
+            Phase::Leading(_) => self.lacks_space(now, Space::JournalFull),
             Phase::Forming(_) | Phase::Following { .. } | Phase::Asking { .. } | Phase::Left => {
                 Some(self.reject_reason(now))
             }

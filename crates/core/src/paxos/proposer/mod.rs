@@ -13,6 +13,7 @@ mod formation;
 mod prepare;
 mod queue;
 mod quota;
+mod space;
 mod spares;
 mod stuck;
 #[cfg(test)]
@@ -38,6 +39,7 @@ use self::formation::Formation;
 use self::prepare::Preparing;
 use self::queue::Queue;
 use self::quota::Quotas;
+use self::space::Spaces;
 use self::stuck::StuckLearners;
 use super::epochs::{Herald, tell};
 use super::event::{Event, StepDown};
@@ -241,6 +243,7 @@ pub struct Proposer {
     leaving: bool,
     formats: Formats,
     quotas: Quotas,
+    spaces: Spaces,
     phase: Phase,
 }
 
@@ -339,6 +342,7 @@ impl Proposer {
             leaving: false,
             formats: Formats::default(),
             quotas: Quotas::default(),
+            spaces: Spaces::default(),
             phase: Phase::Forming(formation),
         }
     }
@@ -474,6 +478,9 @@ impl Proposer {
         if let ToProposer::Epoch(epoch) = message {
             return self.on_told_epoch(now, from, epoch, out);
         }
+        if let ToProposer::Space(space) = message {
+            return self.spaces.on_report(now, from, space);
+        }
         if matches!(message, ToProposer::AskEpoch) {
             return self.on_ask_epoch(from, out);
         }
@@ -492,6 +499,7 @@ impl Proposer {
             ToProposer::Identity(_)
             | ToProposer::Submit { .. }
             | ToProposer::Epoch(_)
+            | ToProposer::Space(_)
             | ToProposer::AskEpoch => {}
             ToProposer::Stored { learner, nonce } => self.on_stored(learner, nonce),
             ToProposer::Promise {

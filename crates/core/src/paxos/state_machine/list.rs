@@ -45,19 +45,26 @@ pub struct ListCheck {
     range: Option<(Index, Index)>,
     hash: u128,
     is_in_order: bool,
+    has_skipped: bool,
 }
 
 impl ListCheck {
     /// A check of the last values in the list of `log`, however many they are.
     #[must_use]
     pub fn before(log: &StateMachine) -> Self {
-        Self { gaps: log.gaps().clone(), range: None, hash: 0, is_in_order: true }
+        Self {
+            gaps: log.gaps().clone(),
+            range: None,
+            hash: 0,
+            is_in_order: true,
+            has_skipped: false,
+        }
     }
 
     /// A check of all values from the index `first` on.
     #[must_use]
     pub const fn starting_at(first: Index, gaps: Gaps) -> Self {
-        Self { gaps, range: Some((first, first)), hash: 0, is_in_order: true }
+        Self { gaps, range: Some((first, first)), hash: 0, is_in_order: true, has_skipped: false }
     }
 
     /// Takes the values of the next entry.
@@ -68,6 +75,13 @@ impl ListCheck {
             *next = value.index.next();
             self.hash = chain(self.hash, value.index, value.id, &value.value);
         }
+    }
+
+    /// Steps over the values from `first` through `last`, which are known to be missing.
+    pub fn skip(&mut self, first: Index, last: Index) {
+        let (_, next) = self.range.get_or_insert((first, first));
+        self.is_in_order &= first == self.gaps.next_value(*next) && first <= last;
+        (*next, self.has_skipped) = (last.next(), true);
     }
 
     /// The index of the first value, and how many there were. `None` if there was none.
@@ -90,7 +104,7 @@ impl ListCheck {
     #[must_use]
     pub fn leads_to(&self, log: &StateMachine) -> bool {
         let is_whole = self.found().is_some_and(|(_, count)| count == log.count());
-        self.ends_at(log.index()) && (!is_whole || self.hash == log.list_hash())
+        self.ends_at(log.index()) && (!is_whole || self.has_skipped || self.hash == log.list_hash())
     }
 }
 

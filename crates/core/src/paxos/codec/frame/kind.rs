@@ -34,8 +34,10 @@ pub(super) const DELIVERED: u8 = 0x3b;
 pub(super) const STORED: u8 = 0x3c;
 pub(super) const PROPOSER_ASK_EPOCH: u8 = 0x3d;
 pub(super) const PROPOSER_EPOCH: u8 = 0x3e;
+pub(super) const SPACE: u8 = 0x3f;
 
 pub(super) const LEARNER: u8 = 0x40;
+pub(super) const REPAIR: u8 = 0x40;
 pub(super) const LEARNER_VOTE: u8 = 0x41;
 pub(super) const PROPOSED: u8 = 0x42;
 pub(super) const LEARNER_HEARTBEAT: u8 = 0x43;

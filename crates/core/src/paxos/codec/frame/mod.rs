@@ -22,6 +22,7 @@
 mod body;
 mod kind;
 mod reader;
+mod repair;
 mod writer;
 
 use bytes::{Buf, Bytes, TryGetError};

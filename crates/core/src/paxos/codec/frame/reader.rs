@@ -15,6 +15,7 @@ use crate::types::{
 };
 
 use super::body::{self, all, node, present, uuid, wide};
+use super::repair::{RepairBody, SpaceBody};
 use super::{WireError, kind, take};
 
 /// Decodes the message of one frame, after its header.
@@ -262,6 +263,7 @@ impl Reader {
                 self.body::<()>()?;
                 ToProposer::AskEpoch
             }
+            kind::SPACE => ToProposer::Space(self.body::<SpaceBody>()?.into()),
             kind::PROPOSER_EPOCH => ToProposer::Epoch(self.epoch()?),
             other => return Err(WireError::Kind(other)),
         })
@@ -360,6 +362,7 @@ impl Reader {
                 self.body::<()>()?;
                 ToLearner::AskEpoch
             }
+            kind::REPAIR => ToLearner::Repair(self.body::<RepairBody>()?.try_into()?),
             kind::LEARNER_EPOCH => ToLearner::Epoch(self.epoch()?),
             other => return Err(WireError::Kind(other)),
         })

@@ -8,6 +8,7 @@ use crate::paxos::message::{
 use crate::types::{FormatVersion, Slot};
 
 use super::body::{self, length, node_number};
+use super::repair::{RepairBody, SpaceBody};
 use super::{EPOCH_PRESENT, FORMAT_VERSION, HEADER_BYTES, LATER_EPOCH, LATER_EPOCH_BYTES, kind};
 
 /// Writes the frame of one envelope.
@@ -214,6 +215,7 @@ impl Writer<'_> {
                 let body = body::Stored { learner: node_number(learner.node()), nonce: *nonce };
                 self.frame(kind::STORED, &body)
             }
+            ToProposer::Space(space) => self.frame(kind::SPACE, &SpaceBody::from(*space)),
             ToProposer::AskEpoch => self.frame(kind::PROPOSER_ASK_EPOCH, &()),
             ToProposer::Epoch(epoch) => {
                 let body = body::Form { epoch: epoch.as_ref().map(Into::into) };
@@ -297,6 +299,7 @@ impl Writer<'_> {
                 let body = body::AwaitStored { nonce: *nonce, slot: slot.get() };
                 self.frame(kind::AWAIT_STORED, &body)
             }
+            ToLearner::Repair(repair) => self.frame(kind::REPAIR, &RepairBody::from(repair)),
             ToLearner::AskEpoch => self.frame(kind::LEARNER_ASK_EPOCH, &()),
             ToLearner::Epoch(epoch) => {
                 let body = body::Form { epoch: epoch.as_ref().map(Into::into) };

@@ -467,6 +467,7 @@ impl Returned {
             names: names.iter().map(Into::into).collect(),
             reason: Some(reason.into()),
             is_too_large: *reason == message::RejectReason::TooLarge,
+            has_no_space: *reason == message::RejectReason::NoSpace,
         }
     }
 
@@ -475,6 +476,7 @@ impl Returned {
         &self,
     ) -> Result<message::RejectReason, WireError> {
         let reason = present(self.reason.clone(), "reason")?;
+        let reason = if self.has_no_space { message::RejectReason::NoSpace } else { reason };
         Ok(if self.is_too_large { message::RejectReason::TooLarge } else { reason })
     }
 }
@@ -491,7 +493,9 @@ impl From<&message::RejectReason> for RejectReason {
                 have: count_number(*have),
                 missing: missing.iter().map(|acceptor| node_number(acceptor.node())).collect(),
             }),
-            message::RejectReason::Busy | message::RejectReason::TooLarge => Self::Busy(()),
+            message::RejectReason::Busy
+            | message::RejectReason::TooLarge
+            | message::RejectReason::NoSpace => Self::Busy(()),
             message::RejectReason::OldPrograms => Self::OldPrograms(()),
             message::RejectReason::JournalFull { lagging } => {
                 Self::JournalFull(JournalFull { lagging: learner_numbers(lagging) })

@@ -593,6 +593,9 @@ pub(super) struct Returned {
     /// Replaces the reason. Older programs skip this field, and read that the leader is busy.
     #[prost(bool, tag = "9")]
     pub(super) is_too_large: bool,
+    /// Likewise.
+    #[prost(bool, tag = "10")]
+    pub(super) has_no_space: bool,
 }
 
 #[derive(Clone, PartialEq, Oneof)]

@@ -1,5 +1,7 @@
 //! The simulated disk of one node. A crash tears the write that it interrupts, and the disk fails
-//! when it is told to.
+//! when it is told to. `damage` harms what is durable.
+
+mod damage;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,10 +11,14 @@ use bytes::Bytes;
 use paxosd_core::paxos::journal::{
     Extent, Frame, Generation, JournalError, Position, Storage, StorageError, find_batch,
 };
-use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogReader, Volume};
-use paxosd_core::types::StorageId;
+use paxosd_core::paxos::log_file::{
+    Checkpoint, Cut, Decoder, Files, Inventory, LogDirectory, LogReader, SetAside, Volume,
+};
+use paxosd_core::paxos::scrub::{Check, FileId};
+use paxosd_core::types::{Index, StorageId};
 use rand::RngExt;
 
+pub(crate) use self::damage::{Harm, journal_piece};
 use crate::rng::SimRng;
 
 /// What a crash tears: a disk keeps or loses a sector as a whole.
@@ -34,6 +40,7 @@ enum Change {
     Retired {
         generation: Generation,
         bytes: Vec<u8>,
+        may_reuse: bool,
     },
     /// The checkpoint was replaced: this is the old one.
     Checkpoint(Option<Bytes>),
@@ -43,6 +50,8 @@ enum Change {
     Volumes(BTreeMap<u64, Bytes>),
     /// The start was replaced: this is the old one.
     Start(Option<Bytes>),
+    /// Files were set aside or released: these were there before.
+    Aside(BTreeMap<Generation, Bytes>),
 }
 
 /// A disk, as its process sees it, and what a crash would take back.
@@ -61,13 +70,25 @@ pub struct Disk {
     volumes: BTreeMap<u64, Bytes>,
     /// Where the learner's log starts.
     pub(crate) start: Option<Bytes>,
-    /// Whether a bit was ever flipped.
+    /// The segments and volumes that a learner has set aside.
+    aside: BTreeMap<Generation, Bytes>,
+    /// Whether an acceptor keeps a damaged journal.
+    pub(crate) has_old_journal: bool,
+    /// The newest segment that was lost. The real program knows of it by the name of another file.
+    lost: Option<Generation>,
+    /// The files in which reads have failed.
+    suspects: BTreeSet<FileId>,
+    /// Whether all files are checked next.
+    pub(crate) is_scrub_due: bool,
+    /// The first indices of the entries in volumes that damage has left sound.
+    pub(crate) sound_values: BTreeSet<Index>,
+    /// Whether a file was ever damaged.
     pub(crate) has_rotted: bool,
     /// The learner began with an empty directory, and has not stored all that it missed.
     pub(crate) is_catching_up: bool,
     /// The next sync fails.
     pub is_failing: bool,
-    /// No new segment can be had.
+    /// No new file can be written, except in the place of a spare segment.
     pub is_full: bool,
     segment_bytes: usize,
     segments: BTreeMap<Generation, Vec<u8>>,
@@ -89,6 +110,12 @@ impl Disk {
             snapshots: BTreeMap::new(),
             volumes: BTreeMap::new(),
             start: None,
+            aside: BTreeMap::new(),
+            has_old_journal: false,
+            lost: None,
+            suspects: BTreeSet::new(),
+            is_scrub_due: false,
+            sound_values: BTreeSet::new(),
             has_rotted: false,
             is_catching_up: false,
             is_failing: false,
@@ -127,7 +154,8 @@ impl Disk {
     pub fn settle(&mut self) {
         for change in std::mem::take(&mut self.unsettled) {
             // As on a real disk, what was retired is used again with all that it holds.
-            if let Change::Retired { bytes, .. } = change
+            if let Change::Retired { bytes, may_reuse: true, .. } = change
+                && bytes.len() == self.segment_bytes
                 && self.spares.len() < SPARES_MAX
             {
                 self.spares.push(bytes);
@@ -150,25 +178,45 @@ impl Disk {
         self.is_failing = false;
     }
 
-    /// Flips one bit of what was durable before the newest batch; whether there was any.
-    pub(crate) fn rot(&mut self, rng: &mut SimRng) -> bool {
-        let Some((newest, offset)) = self.newest else { return false };
-        let nth = rng.random_range(0..self.segments.len().max(1));
-        let Some((&generation, bytes)) = self.segments.iter_mut().nth(nth) else { return false };
-        let until = if generation < newest { bytes.len() } else { offset };
-        if generation > newest || until == 0 {
-            return false;
-        }
-        if let Some(byte) = bytes.get_mut(rng.random_range(0..until)) {
-            *byte ^= 1 << rng.random_range(0..8_u32);
-            self.has_rotted = true;
-        }
-        true
-    }
-
     /// The bytes of a segment, for one who means to harm them.
     pub fn bytes_of(&mut self, generation: Generation) -> Option<&mut Vec<u8>> {
         self.segments.get_mut(&generation)
+    }
+
+    /// Whether some files wait for a check.
+    pub(crate) fn needs_check(&self) -> bool {
+        self.is_scrub_due || !self.suspects.is_empty()
+    }
+
+    /// What the real program would measure.
+    pub(crate) const fn free_bytes(&self) -> u64 {
+        if self.is_full { 0 } else { u64::MAX }
+    }
+
+    fn check_space(&self) -> Result<(), StorageError> {
+        if self.is_full { Err(StorageError::new(Full)) } else { Ok(()) }
+    }
+
+    fn file(&self, file: FileId) -> Option<Bytes> {
+        match file {
+            FileId::Log(generation) => match Volume::number_of(generation) {
+                Some(number) => self.volumes.get(&number).cloned(),
+                None => self.segments.get(&generation).cloned().map(Bytes::from),
+            },
+            FileId::Aside(generation) => self.aside.get(&generation).cloned(),
+            FileId::Snapshot(cut) => self.snapshots.get(&cut).cloned(),
+            FileId::Checkpoint => self.checkpoint.clone(),
+            FileId::Start => self.start.clone(),
+        }
+    }
+
+    fn retire(&mut self, generation: Generation, may_reuse: bool) -> Result<(), StorageError> {
+        match self.segments.remove(&generation) {
+            Some(bytes) => self.unsettled.push(Change::Retired { generation, bytes, may_reuse }),
+            None if self.has_rotted => {}
+            None => return Err(gone(generation)),
+        }
+        Ok(())
     }
 
     fn undo(&mut self, change: Change, tear: Option<&mut SimRng>) {
@@ -178,7 +226,7 @@ impl Disk {
                     self.spares.extend(self.segments.remove(&generation));
                 }
             }
-            Change::Retired { generation, bytes } => {
+            Change::Retired { generation, bytes, .. } => {
                 if tear.is_none_or(|rng| rng.random_bool(0.5)) {
                     self.segments.insert(generation, bytes);
                 }
@@ -196,6 +244,11 @@ impl Disk {
             Change::Volumes(old) => {
                 if tear.is_none_or(|rng| rng.random_bool(0.5)) {
                     self.volumes = old;
+                }
+            }
+            Change::Aside(old) => {
+                if tear.is_none_or(|rng| rng.random_bool(0.5)) {
+                    self.aside = old;
                 }
             }
             Change::Start(old) => {
@@ -233,7 +286,7 @@ fn tear_write(written: &mut [u8], old: &[u8], rng: &mut SimRng) {
 }
 
 /// Reads a checkpoint or a snapshot.
-pub(crate) fn read_checkpoint(bytes: &[u8]) -> Option<Checkpoint> {
+fn read_checkpoint(bytes: &[u8]) -> Option<Checkpoint> {
     let mut decoder = Decoder::default();
     decoder.add(bytes).ok()?;
     decoder.finish()
@@ -243,10 +296,60 @@ pub(crate) fn read_checkpoint(bytes: &[u8]) -> Option<Checkpoint> {
 #[derive(Debug, Clone)]
 pub struct SimStorage(pub Rc<RefCell<Disk>>);
 
+/// The error of a write that needs space.
+#[derive(Debug, thiserror::Error)]
+#[error("no space left on the simulated disk")]
+pub(crate) struct Full;
+
+impl SimStorage {
+    /// Runs those of the `checks` that are due, and returns the damaged files.
+    pub(crate) fn scrub(&self, checks: impl FnOnce() -> Vec<Check>) -> Vec<FileId> {
+        if !self.0.borrow().needs_check() {
+            return Vec::new();
+        }
+        let is_all = std::mem::take(&mut self.0.borrow_mut().is_scrub_due);
+        let suspects = std::mem::take(&mut self.0.borrow_mut().suspects);
+        let due = checks().into_iter().filter(|check| is_all || suspects.contains(&check.file()));
+        due.filter(|check| !matches!(check.passes(self), Ok(true))).map(|it| it.file()).collect()
+    }
+}
+
+impl LogDirectory for SimStorage {
+    fn inventory(&self) -> Result<Inventory, StorageError> {
+        let (disk, mut files) = (self.0.borrow(), Inventory::default());
+        let length = |bytes: &Bytes| u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        files.segments.extend(disk.segments.keys());
+        files.volumes.extend(disk.volumes.iter().map(|(number, bytes)| (*number, length(bytes))));
+        files.cuts.extend(disk.snapshots.keys());
+        files.aside.extend(disk.aside.keys());
+        files.has_checkpoint = disk.checkpoint.is_some();
+        Ok(files)
+    }
+
+    fn load(&self, file: FileId) -> Result<Option<Checkpoint>, StorageError> {
+        Ok(self.0.borrow().file(file).as_deref().and_then(read_checkpoint))
+    }
+
+    fn set_aside(&mut self, files: SetAside) -> Result<(), StorageError> {
+        let disk = &mut *self.0.borrow_mut();
+        disk.settle();
+        let segments = std::mem::take(&mut disk.segments).into_iter();
+        disk.aside.extend(segments.map(|(generation, bytes)| (generation, bytes.into())));
+        (disk.lost, disk.newest, disk.spares) = (None, None, Vec::new());
+        if files == SetAside::Everything {
+            let volumes = std::mem::take(&mut disk.volumes).into_iter();
+            disk.aside
+                .extend(volumes.map(|(number, bytes)| (Volume::generation_of(number), bytes)));
+            (disk.checkpoint, disk.start, disk.snapshots) = (None, None, BTreeMap::new());
+        }
+        Ok(())
+    }
+}
+
 impl Files for SimStorage {
     fn begin_checkpoint(&mut self) -> Result<(), StorageError> {
         self.0.borrow_mut().draft.clear();
-        Ok(())
+        self.0.borrow().check_space()
     }
 
     fn add_to_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
@@ -277,6 +380,7 @@ impl Files for SimStorage {
 
     fn write_volume(&mut self, number: u64, bytes: &[u8]) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
+        disk.check_space()?;
         disk.unsettled.push(Change::Volumes(disk.volumes.clone()));
         disk.volumes.insert(number, Bytes::copy_from_slice(bytes));
         Ok(())
@@ -293,8 +397,22 @@ impl Files for SimStorage {
 
     fn write_start(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
+        disk.check_space()?;
         let old = disk.start.replace(Bytes::copy_from_slice(bytes));
         disk.unsettled.push(Change::Start(old));
+        Ok(())
+    }
+
+    fn keep_aside(&mut self, file: Generation) -> Result<(), StorageError> {
+        let disk = &mut *self.0.borrow_mut();
+        disk.unsettled.push(Change::Aside(disk.aside.clone()));
+        disk.aside.extend(disk.file(FileId::Log(file)).map(|bytes| (file, bytes)));
+        Ok(())
+    }
+
+    fn release_aside(&mut self) -> Result<(), StorageError> {
+        let disk = &mut *self.0.borrow_mut();
+        disk.unsettled.push(Change::Aside(std::mem::take(&mut disk.aside)));
         Ok(())
     }
 }
@@ -302,6 +420,21 @@ impl Files for SimStorage {
 impl LogReader for SimStorage {
     fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
         find_batch(position, |offset, length| self.read(position.generation, offset, length))
+    }
+
+    fn read_file(&self, file: FileId) -> Result<Option<Bytes>, StorageError> {
+        Ok(self.0.borrow().file(file))
+    }
+
+    fn is_complete(&self, file: FileId) -> Result<bool, StorageError> {
+        if let FileId::Log(segment) = file {
+            return Ok(matches!(self.extent(segment)?, Extent::Whole(_)));
+        }
+        Ok(self.load(file)?.is_some())
+    }
+
+    fn suspect(&self, file: FileId) {
+        self.0.borrow_mut().suspects.insert(file);
     }
 }
 
@@ -318,7 +451,9 @@ fn gone(generation: Generation) -> StorageError {
 
 impl Storage for SimStorage {
     fn segments(&self) -> Vec<Generation> {
-        self.0.borrow().segments.keys().copied().collect()
+        let disk = self.0.borrow();
+        let lost = disk.lost.filter(|lost| Some(lost) > disk.segments.keys().next_back());
+        disk.segments.keys().copied().chain(lost).collect()
     }
 
     fn segment_bytes(&self) -> u64 {
@@ -327,7 +462,7 @@ impl Storage for SimStorage {
 
     fn extent(&self, generation: Generation) -> Result<Extent, StorageError> {
         let disk = self.0.borrow();
-        let bytes = disk.segments.get(&generation).ok_or_else(|| gone(generation))?.len();
+        let bytes = disk.segments.get(&generation).map_or(0, Vec::len);
         let is_whole = bytes == disk.segment_bytes;
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         Ok(if is_whole { Extent::Whole(bytes) } else { Extent::Cut(bytes) })
@@ -349,8 +484,8 @@ impl Storage for SimStorage {
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
-        if disk.is_full {
-            return Err(StorageError::new("no space left on the simulated disk"));
+        if disk.spares.is_empty() {
+            disk.check_space()?;
         }
         let bytes = disk.spares.pop().unwrap_or_else(|| vec![0; disk.segment_bytes]);
         disk.segments.insert(generation, bytes);
@@ -392,9 +527,20 @@ impl Storage for SimStorage {
     }
 
     fn retire(&mut self, generation: Generation) -> Result<(), StorageError> {
-        let disk = &mut *self.0.borrow_mut();
-        let bytes = disk.segments.remove(&generation).ok_or_else(|| gone(generation))?;
-        disk.unsettled.push(Change::Retired { generation, bytes });
-        Ok(())
+        self.0.borrow_mut().retire(generation, true)
+    }
+
+    fn discard(&mut self, generation: Generation) -> Result<(), StorageError> {
+        self.0.borrow_mut().retire(generation, false)
+    }
+
+    fn reserve(&mut self, segments: usize) -> bool {
+        let disk = self.0.borrow();
+        !disk.is_full || disk.spares.len() >= segments
+    }
+
+    fn draw_salt(&mut self) -> Option<u64> {
+        let disk = self.0.borrow();
+        Some(disk.id.0.as_u64_pair().1 ^ u64::try_from(disk.aside.len()).ok()?)
     }
 }

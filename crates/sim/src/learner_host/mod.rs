@@ -1,33 +1,38 @@
 //! The host of a simulated learner: its log on disk, its reads, and what it sends to other
 //! learners. It asks the core for the same decisions as the learner's task in the real program.
 
+mod writes;
+
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use paxosd_core::paxos::codec::snapshot::Snapshot;
-use paxosd_core::paxos::journal::{JournalError, Storage as _};
+use paxosd_core::paxos::journal::{Storage as _, StorageError};
 use paxosd_core::paxos::learner::{
-    self, EntriesSource, Inquiry, Learner, LearnerConfig, ReadKind, ReadQueue, Verdict,
+    self, Duty, EntriesSource, Inquiry, Learner, LearnerConfig, ReadKind, ReadQueue, Verdict,
 };
 use paxosd_core::paxos::log_file::{
-    CheckpointSchedule, Cut, Entry, LogFile, LogReader as _, LogStart, Mark, Marks, Retention,
-    Search, StoredEntry, Transfer, TransferSource,
+    CheckpointSchedule, Condition, Entry, LogFile, LogReader as _, LogStart, Mark, Marks, Opened,
+    Retention, Search, StoredEntry, Transfer, TransferSource,
 };
-use paxosd_core::paxos::message::{Envelope, Message, Outbound, SnapshotPart};
+use paxosd_core::paxos::message::{Envelope, Message, Outbound, Repair, SnapshotPart, ToLearner};
 use paxosd_core::paxos::state_machine::{Delivered, ListCheck, StateMachine};
 use paxosd_core::types::{CommandId, Epoch, EpochId, Index, Instant, LearnerId, Revision, Slot};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::disk::{SimStorage, part_of, read_checkpoint};
-use crate::host::{Arrival, Known, Output, SharedDisk};
+use crate::disk::{SimStorage, part_of};
+use crate::host::{Arrival, Known, Output, SharedDisk, SpaceReports};
 
 /// How many entries stay in memory when they are on disk. They are few, so that the disk is read.
 const TAIL_ENTRIES_MAX: usize = 4;
 
 /// After how many segments the writes of keys are deleted. They are few, so that it happens often.
 const KEY_SEGMENTS: u64 = 1;
+
+/// When more entries wait for space, the learner pauses.
+const WAITING_ENTRIES_MAX: usize = 16;
 
 /// A caller's read.
 #[derive(Debug, Clone, Copy)]
@@ -73,6 +78,10 @@ struct Backlog {
     restored: Option<Snapshot>,
     entries: Vec<Entry>,
     checkpoint: Option<Snapshot>,
+    /// Whether the log may have a chore or a repair to do.
+    is_look_due: bool,
+    /// Whether the disk was full or damaged, so that the next attempt waits for the timer.
+    is_stalled: bool,
 }
 
 /// A learner with its log on disk.
@@ -106,6 +115,8 @@ pub(crate) struct LearnerHost {
     checkpoints: (u64, u64),
     /// Whether the log needs a checkpoint to delete old slots.
     wants_checkpoint: bool,
+    condition: Condition,
+    space: SpaceReports,
 }
 
 impl LearnerHost {
@@ -116,20 +127,27 @@ impl LearnerHost {
         known: Known,
         (entries_bytes, retention): (usize, Retention),
         now: Instant,
-    ) -> Result<Self, JournalError> {
-        let checkpoint = disk.borrow().checkpoint.as_deref().and_then(read_checkpoint);
-        let cuts: Vec<Cut> = disk.borrow().snapshots.keys().copied().collect();
-        let storage = SimStorage(Rc::clone(&disk));
-        let (store, kept) = LogFile::open(config.storage, storage, checkpoint)?;
-        let start = disk.borrow().start.as_deref().and_then(LogStart::decode);
-        let store = store.with_start(start).with_snapshots(&cuts).with_key_segments(KEY_SEGMENTS);
+    ) -> Result<Self, StorageError> {
+        let files = SimStorage(Rc::clone(&disk));
+        let Opened { log, kept, damage, .. } = LogFile::open_directory(
+            config.storage,
+            (&mut files.clone(), &files),
+            |it| Ok(it.clone()),
+            now_ms(now),
+        )?;
+        if let Some(damage) = damage.filter(|_| !disk.borrow().has_rotted) {
+            return Err(StorageError::new(damage));
+        }
+        let store = log.with_key_segments(KEY_SEGMENTS);
         disk.borrow_mut().settle();
         let (durable, start) = (store.slot(), store.start().clone());
         let (clock, schedule) = (SteadyClock::of(config.me), store.schedule());
         let checkpoint_slots = config.settings.checkpoint_indices;
         let mut learner = Learner::new(config, now, kept.state);
         learner.keep_parts_on_disk();
-        learner.begin_catching_up(disk.borrow().is_catching_up);
+        learner.begin_catching_up(disk.borrow().is_catching_up || store.may_lack_slots());
+        learner.on_condition(store.condition());
+        let space = SpaceReports::to(&known);
         disk.borrow_mut().is_catching_up = !learner.has_stored_catch_up();
         learner.step(now, known.for_learner(), &mut Vec::new());
         let mut host = Self {
@@ -141,9 +159,11 @@ impl LearnerHost {
             tail: VecDeque::new(),
             marks: Marks::default(),
             entries_bytes,
+            condition: store.condition(),
+            space,
             store: Some(store),
             disk,
-            backlog: Backlog::default(),
+            backlog: Backlog { is_look_due: true, ..Backlog::default() },
             incoming: Vec::new(),
             is_start_new: false,
             writing: None,
@@ -168,6 +188,16 @@ impl LearnerHost {
         self.wants_checkpoint
     }
 
+    /// What is not repaired yet, if anything.
+    pub(crate) fn unrepaired(&self) -> Option<String> {
+        let Condition { damaged, holes, has_aside, .. } = &self.condition;
+        let is_sound = damaged.is_empty()
+            && holes.is_empty()
+            && !has_aside
+            && !self.disk.borrow().is_scrub_due;
+        (!is_sound).then(|| format!("is not repaired: {:?}", self.condition))
+    }
+
     pub(crate) fn turn(&mut self, now: Instant, arrivals: Vec<Arrival>) -> Vec<Output> {
         let mut effects = Vec::new();
         for arrival in arrivals {
@@ -178,8 +208,12 @@ impl LearnerHost {
                 Arrival::LinkUp(node) => vec![learner::Input::LinkUp(node)],
                 Arrival::Read(read) => self.on_read(read).into_iter().collect(),
                 Arrival::Forget(token) => self.reads.forget(|read| read.token == token),
-                Arrival::Known(known) => vec![known.for_learner()],
+                Arrival::Known(known) => {
+                    self.space = SpaceReports::to(&known);
+                    vec![known.for_learner()]
+                }
                 Arrival::Timer => {
+                    self.backlog.is_look_due |= std::mem::take(&mut self.backlog.is_stalled);
                     self.learner.tick(now, &mut effects);
                     continue;
                 }
@@ -202,18 +236,24 @@ impl LearnerHost {
 
     pub(crate) fn on_disk_done(&mut self, now: Instant) -> Vec<Output> {
         self.disk.borrow_mut().settle();
-        let (Some(store), Some(marks)) = (&self.store, self.writing.take()) else {
+        let (Some(store), Some(marks)) = (&mut self.store, self.writing.take()) else {
             return Vec::new();
         };
         self.durable = store.slot();
         self.wants_checkpoint = store.is_save_due(self.retention, now_ms(now));
-        self.on_stored(now, marks, &store.start().clone());
+        let (start, salvaged) = (store.start().clone(), store.take_salvaged());
+        self.backlog.is_look_due |= store.is_unsettled();
+        self.learner.on_condition(self.condition.clone());
+        self.learner
+            .pause(self.backlog.is_stalled && self.backlog.entries.len() > WAITING_ENTRIES_MAX);
+        self.on_stored(now, marks, &start);
         let (begun, _) = self.checkpoints;
         let finished = begun - u64::from(self.backlog.checkpoint.is_some());
         self.checkpoints = (begun, finished);
         self.schedule.on_written(finished, self.wants_checkpoint);
         let mut effects = Vec::new();
         self.learner.step(now, learner::Input::Durable(self.durable), &mut effects);
+        self.learner.on_salvaged(now, salvaged, &mut effects);
         let mut out = vec![Output::Durable(self.durable)];
         out.extend(self.end_turn(now, effects));
         out
@@ -258,6 +298,7 @@ impl LearnerHost {
                 out.extend(self.carry_out(now, effect, &mut ready));
             }
         }
+        self.do_duties(now, &mut out);
         out.extend(self.check_values());
         if has_delivered && let Some(log) = self.learner.log() {
             out.push(Output::Hash(log.slot(), hash_of(log)));
@@ -282,15 +323,22 @@ impl LearnerHost {
     }
 
     /// Installs the snapshot that has arrived, if one has. Returns the effects of that.
-    #[expect(clippy::unwrap_in_result, reason = "a panic is a broken rule of the run")]
     fn install(&mut self, now: Instant) -> Option<Vec<learner::Effect>> {
         let arrived = self.learner.take_arrived()?;
         let (incoming, mut files) = (std::mem::take(&mut self.incoming), self.files());
         let read = |offset, length| Ok(part_of(&incoming, offset, length));
-        let transfer = Transfer::check(arrived.slot, &read).expect("the network damages nothing");
+        let mut effects = Vec::new();
+        if self.disk.borrow().is_full {
+            self.learner.put_off_arrived(now, arrived);
+            return None;
+        }
+        let Some(transfer) = Transfer::check(arrived.slot, &read) else {
+            self.learner.refuse_arrived(now, arrived, &mut effects);
+            return Some(effects);
+        };
         let unpacked = self.store.as_mut()?.unpack(&mut files, &transfer, &read);
         let unpacked = unpacked.expect("simulated files can be written");
-        let (start, mut effects) = (unpacked.start.clone(), Vec::new());
+        let start = unpacked.start.clone();
         self.learner.begin_install();
         self.learner.finish_install(now, arrived.from, unpacked, &mut effects);
         self.tail.clear();
@@ -298,15 +346,58 @@ impl LearnerHost {
         Some(effects)
     }
 
-    /// After the log has got a new start, reads all values as a caller would.
+    fn do_duties(&mut self, now: Instant, out: &mut Vec<Output>) {
+        for duty in self.learner.take_duties() {
+            match duty {
+                Duty::SendValues(to, from, last) => {
+                    let search = Search { marks: self.marks.from(from).to_vec(), ..self.search() };
+                    let entries = search.values((from, last), self.entries_bytes, &self.files());
+                    let values = Repair::Values {
+                        from,
+                        deleted: self.marks.start().deleted_index(),
+                        entries,
+                    };
+                    out.push(Output::Send(
+                        self.sends_in,
+                        Outbound::Learner(to, ToLearner::Repair(values)),
+                    ));
+                }
+                Duty::Supply(supply) => {
+                    self.backlog.is_look_due = true;
+                    if let Some(store) = &mut self.store {
+                        store.supply(supply);
+                    }
+                }
+                Duty::Scrub if self.disk.borrow().has_rotted => {
+                    self.disk.borrow_mut().is_scrub_due = true;
+                }
+                Duty::Scrub => out.push(Output::FalseDamage("its snapshot is refused".to_owned())),
+                Duty::BeginAgain => out.push(Output::Outvoted),
+            }
+        }
+        if let Some(store) = &mut self.store {
+            let free_bytes = self.disk.borrow().free_bytes();
+            out.extend(self.space.report(now, store.space(free_bytes, 0)));
+        }
+    }
+
+    /// After the log has got a new start, and before a scrub, reads all values as a caller would.
     fn check_values(&mut self) -> Option<Output> {
         // While a write is under way, the log may have a later start already.
         let is_writing = self.writing.is_some() || self.backlog.restored.is_some();
-        if is_writing || !std::mem::take(&mut self.is_start_new) {
+        if is_writing || !std::mem::take(&mut self.is_start_new) && !self.disk.borrow().is_scrub_due
+        {
             return None;
         }
         let (log, deleted) = (self.learner.log()?, self.marks.start().deleted_index());
         let may_delete = self.retention != Retention::default();
+        if self.marks.start().holes().next().is_some() {
+            let (Condition { holes, needs_others, .. }, disk) =
+                (&self.condition, self.disk.borrow());
+            let has_dropped =
+                holes.iter().any(|hole| disk.sound_values.range(hole.clone()).next().is_some());
+            return (has_dropped && *needs_others && !may_delete).then_some(Output::ValuesLost);
+        }
         let first = if may_delete { deleted.next() } else { Index::FIRST };
         let mut check = ListCheck::starting_at(first, log.gaps().clone());
         let (marks, disk_end) = (self.marks.all(), self.search().disk_end());
@@ -357,7 +448,13 @@ impl LearnerHost {
                 None
             }
             learner::Effect::SendEntries { to, from_slot } => self.entries(to, from_slot),
-            learner::Effect::SendSnapshot { to, part } => self.snapshot(to, part),
+            learner::Effect::SendSnapshot { to, part } => self.snapshot(to, part).or_else(|| {
+                self.marks
+                    .start()
+                    .files_at(part.offset)
+                    .for_each(|file| self.files().suspect(file));
+                None
+            }),
             learner::Effect::KeepPart { offset, bytes } => {
                 self.incoming.truncate(usize::try_from(offset).ok()?);
                 self.incoming.extend_from_slice(&bytes);
@@ -427,66 +524,6 @@ impl LearnerHost {
         (begun > finished).then_some(Output::SecondCheckpoint)
     }
 
-    /// Writes the backlog, unless a write is under way.
-    fn write(&mut self, now: Instant) -> Option<Output> {
-        let Backlog { epoch, restored, entries, checkpoint } = &self.backlog;
-        let has_work =
-            epoch.is_some() || restored.is_some() || !entries.is_empty() || checkpoint.is_some();
-        if self.writing.is_some() || !has_work {
-            return None;
-        }
-        let store = self.store.take()?;
-        Some(match self.write_to(store, now) {
-            Ok((store, marks)) => {
-                (self.store, self.writing) = (Some(store), Some(marks));
-                Output::DiskStarted
-            }
-            Err(error) => Output::Failed(error),
-        })
-    }
-
-    fn write_to(
-        &mut self,
-        mut store: LogFile<SimStorage>,
-        now: Instant,
-    ) -> Result<(LogFile<SimStorage>, Vec<Mark>), JournalError> {
-        let mut files = self.files();
-        if let Some(epoch) = self.backlog.epoch.take() {
-            store = store.keep_epoch(epoch)?;
-            if self.backlog.restored.is_some() {
-                // The snapshot gets a write of its own, and everything else comes after it.
-                return Ok((store, Vec::new()));
-            }
-        }
-        if let Some(snapshot) = self.backlog.restored.take() {
-            store = store.restore(&mut files, &snapshot, now_ms(now))?;
-        }
-        let (mut store, marks) = store.append(&std::mem::take(&mut self.backlog.entries))?;
-        store.hold(self.learner.held_slot(now));
-        self.do_chores(&mut store, now);
-        Ok((store, marks))
-    }
-
-    fn do_chores(&mut self, store: &mut LogFile<SimStorage>, now: Instant) {
-        let (retention, now_ms) = (self.retention, now_ms(now));
-        let mut checkpoint = self.backlog.checkpoint.take();
-        while let Some(mut chore) = checkpoint
-            .take()
-            .and_then(|snapshot| store.checkpoint_chore(&snapshot, retention, now_ms))
-            .or_else(|| store.next_chore(retention, now_ms))
-        {
-            loop {
-                match chore.step(&mut self.files(), &self.files()) {
-                    Ok(true) => {}
-                    Ok(false) => break store.finish_chore(chore),
-                    // The real program stops, and its directory is deleted.
-                    Err(_) if self.disk.borrow().has_rotted => return,
-                    Err(error) => panic!("a chore fails on a good disk: {error}"),
-                }
-            }
-        }
-    }
-
     /// A part of a transfer, read from the disk.
     fn snapshot(&self, to: LearnerId, part: SnapshotPart) -> Option<Output> {
         let (disk, start, most) = (self.disk.borrow(), self.marks.start(), self.entries_bytes);
@@ -499,6 +536,7 @@ impl LearnerHost {
             }
             TransferSource::Snapshot(offset) => part_of(whole, offset, most),
         };
+        bytes.first()?;
         let length = before + u64::try_from(whole.len()).ok()?;
         let message = self.learner.snapshot_message(part, length, bytes);
         Some(Output::Send(self.sends_in, Outbound::Learner(to, message)))

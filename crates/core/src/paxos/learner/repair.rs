@@ -1,0 +1,214 @@
+//! The learner's part in the repair of logs: it fetches lost values from the other learners by
+//! their indices, reports a damaged snapshot to its sender, and pauses while its disk is full.
+
+use std::collections::BTreeMap;
+
+use super::{Accepted, Arrived, Effect, Learner, Outbound, ToLearner};
+use crate::paxos::log_file::{Condition, StoredEntry, Supply};
+use crate::paxos::message::Repair;
+use crate::types::{Bug, Index, Instant, LearnerId, planted};
+
+/// So many bytes of fetched values go into one volume.
+const GATHERED_BYTES_MAX: usize = 16 << 20;
+
+/// After a damaged snapshot, its sender is passed over for so many repeated questions. It needs
+/// that time to write a new one.
+const SHUNNED_RESENDS: u32 = 10;
+
+/// The most duties that wait. A host that never takes them must not run out of memory.
+const DUTIES_MAX: usize = 256;
+
+/// What the host must do so that damage gets repaired.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Duty {
+    /// Read the values from the first index through the second, and send them to this learner in a
+    /// [`Repair::Values`].
+    SendValues(LearnerId, Index, Index),
+    /// Pass this on to the log.
+    Supply(Supply),
+    /// Check all files now: another learner has got damaged bytes.
+    Scrub,
+    /// A majority has another state. Keep the files for the operator, and start with none.
+    BeginAgain,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Mending {
+    pub(super) condition: Condition,
+    pub(super) duties: Vec<Duty>,
+    /// Whether the host cannot keep more slots.
+    pub(super) is_paused: bool,
+    has_told_caught_up: bool,
+    /// The learner that was asked last, and for which indices.
+    asked: Option<(LearnerId, Index, Index)>,
+    ask_at: Instant,
+    /// Counts the questions, so that each learner is asked for each hole in turn.
+    turn: usize,
+    gathered: Vec<StoredEntry>,
+    /// Through which index each learner has deleted its values.
+    deleted: BTreeMap<LearnerId, Index>,
+    /// Until when the snapshots of some learners are ignored.
+    shunned: BTreeMap<LearnerId, Instant>,
+}
+
+impl Mending {
+    pub(super) fn shuns(&self, now: Instant, learner: LearnerId) -> bool {
+        self.is_paused || self.shunned.get(&learner).is_some_and(|until| now < *until)
+    }
+
+    fn hand_over(&mut self) {
+        if !self.gathered.is_empty() {
+            self.duties.push(Duty::Supply(Supply::Values(std::mem::take(&mut self.gathered))));
+        }
+    }
+}
+
+impl Repair {
+    pub(super) const fn to(self, learner: LearnerId) -> Effect {
+        Effect::Send(Outbound::Learner(learner, ToLearner::Repair(self)))
+    }
+}
+
+impl Learner {
+    /// The state of the files has changed.
+    pub fn on_condition(&mut self, condition: Condition) {
+        self.mending.condition = condition;
+    }
+
+    /// What the host must do for repairs. Call this after [`Learner::flush`].
+    pub fn take_duties(&mut self) -> Vec<Duty> {
+        std::mem::take(&mut self.mending.duties)
+    }
+
+    /// Takes no more slots while the disk is full, and too many wait for it.
+    pub const fn pause(&mut self, is_paused: bool) {
+        self.mending.is_paused = is_paused;
+    }
+
+    /// Delivers slots that were found in the learner's own damaged files.
+    pub fn on_salvaged(&mut self, now: Instant, entries: Vec<StoredEntry>, out: &mut Vec<Effect>) {
+        let accepted = |StoredEntry { slot, ballot, batch, .. }| Accepted { slot, ballot, batch };
+        if let Some(last) = entries.last().map(|entry| entry.slot) {
+            self.on_entries(
+                now,
+                self.config.me,
+                entries.into_iter().map(accepted).collect(),
+                last,
+                out,
+            );
+        }
+    }
+
+    /// The snapshot that has arrived is damaged. Tells its sender, and turns to other learners.
+    pub fn refuse_arrived(&mut self, now: Instant, arrived: Arrived, out: &mut Vec<Effect>) {
+        if !planted(Bug::RetrySameSender) {
+            self.put_off_arrived(now, arrived);
+            out.push(Repair::BadSnapshot.to(arrived.from));
+        }
+    }
+
+    /// The disk has no space for the snapshot that has arrived. Asks for it again after a while.
+    pub fn put_off_arrived(&mut self, now: Instant, Arrived { from, .. }: Arrived) {
+        self.mending.shunned.insert(from, now + self.config.settings.resend * SHUNNED_RESENDS);
+    }
+
+    /// How many slots after the delivered ones the learner keeps.
+    pub(super) const fn window_slots(&self) -> u64 {
+        if self.mending.is_paused { 0 } else { self.config.settings.window_slots }
+    }
+
+    pub(super) fn on_repair(
+        &mut self,
+        now: Instant,
+        from: LearnerId,
+        repair: Repair,
+        out: &mut Vec<Effect>,
+    ) {
+        self.mending.duties.truncate(DUTIES_MAX);
+        match repair {
+            Repair::AskHash(slot) => self.audit.on_question(from, slot),
+            Repair::Hash(slot, hash) => self.on_hash(from, slot, hash, out),
+            Repair::FetchValues(..) if self.is_faulty() => {}
+            Repair::FetchValues(first, last) => {
+                self.mending.duties.push(Duty::SendValues(from, first, last));
+            }
+            Repair::Values { from: first, deleted, entries } => {
+                self.on_deleted_elsewhere(from, deleted);
+                self.on_values(now, (from, first), entries, out);
+            }
+            Repair::BadSnapshot => self.mending.duties.push(Duty::Scrub),
+        }
+    }
+
+    pub(super) fn note_caught_up(&mut self) {
+        if self.has_stored_catch_up()
+            && !std::mem::replace(&mut self.mending.has_told_caught_up, true)
+        {
+            self.mending.duties.push(Duty::Supply(Supply::CaughtUp));
+        }
+    }
+
+    /// Asks the next learner for the next hole, unless an answer may still come.
+    pub(super) fn tick_repair(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        if now < self.mending.ask_at {
+            return;
+        }
+        self.mending.hand_over();
+        let Mending { condition: Condition { holes, needs_others, .. }, turn, .. } =
+            &mut self.mending;
+        if holes.is_empty() || self.learners.is_empty() || !*needs_others {
+            return;
+        }
+        *turn = turn.wrapping_add(1);
+        let learner = self.learners.iter().nth(*turn % self.learners.len());
+        let hole = holes.get(*turn / self.learners.len() % holes.len());
+        if let (Some(&learner), Some(hole)) = (learner, hole.cloned()) {
+            self.ask_values(now, (learner, *hole.start(), *hole.end()), out);
+        }
+    }
+
+    fn ask_values(
+        &mut self,
+        now: Instant,
+        asked: (LearnerId, Index, Index),
+        out: &mut Vec<Effect>,
+    ) {
+        let (learner, from, last) = asked;
+        (self.mending.asked, self.mending.ask_at) =
+            (Some(asked), now + self.config.settings.resend);
+        out.push(Repair::FetchValues(from, last).to(learner));
+    }
+
+    fn on_values(
+        &mut self,
+        now: Instant,
+        answered: (LearnerId, Index),
+        entries: Vec<StoredEntry>,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else { return };
+        let mending = &mut self.mending;
+        let Some((learner, _, last)) =
+            mending.asked.take_if(|(to, from, _)| (*to, *from) == answered)
+        else {
+            // A late answer is as good. On a slow link, all are late.
+            return mending.duties.push(Duty::Supply(Supply::Values(entries)));
+        };
+        mending.gathered.extend(entries);
+        let bytes: usize = mending.gathered.iter().map(|entry| entry.batch.len()).sum();
+        if reached < last && bytes < GATHERED_BYTES_MAX {
+            self.ask_values(now, (learner, reached.next(), last), out);
+        } else {
+            mending.hand_over();
+        }
+    }
+
+    fn on_deleted_elsewhere(&mut self, learner: LearnerId, index: Index) {
+        let Mending { deleted, duties, .. } = &mut self.mending;
+        deleted.insert(learner, index);
+        let of_all = self.learners.iter().map(|it| deleted.get(it).copied()).min().flatten();
+        duties.extend(
+            of_all.filter(|it| *it > Index::ZERO).map(|it| Duty::Supply(Supply::Forgotten(it))),
+        );
+    }
+}

@@ -1,0 +1,81 @@
+//! Lets a learner's use of its disk follow the size of its data, and says when space is short.
+
+use super::{Cut, Entry, LogFile};
+use crate::paxos::codec::record::Record;
+use crate::paxos::journal::Storage;
+use crate::paxos::message::Space;
+use crate::types::Epoch;
+
+/// Bytes that an entry takes besides its batch and its skipped commands, at most.
+const ENTRY_BYTES: usize = 128;
+
+/// Segments in the reserve, for the writes that are on their way.
+const RESERVED_SEGMENTS: u64 = 2;
+
+/// When space is tight, a new cut is due after this part of the size of a checkpoint.
+const TIGHT_PART: u64 = 4;
+
+/// What the host has measured.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    /// What another learner needs in place of deleted slots: the keys and the volumes.
+    transfer_bytes: Option<u64>,
+    keys_bytes: u64,
+    /// Whether the reserve will soon be reached.
+    is_tight: bool,
+}
+
+impl<S: Storage> LogFile<S> {
+    /// What the learner can take, now that its disk has `free_bytes`, and its keys with their
+    /// history take `keys_bytes`. It keeps the space for one checkpoint and one move into volumes.
+    pub fn space(&mut self, free_bytes: u64, keys_bytes: u64) -> Space {
+        let volumes: u64 = self.start().volumes.iter().map(|volume| volume.bytes).sum();
+        self.usage =
+            Usage { transfer_bytes: Some(keys_bytes + volumes), keys_bytes, is_tight: false };
+        let here = self.here(0).filter(|here| self.advances() && self.is_worth_moving(*here));
+        let moved = here.map_or(0, |here| self.segments_with_values(self.deleted(), here).len());
+        let moved = u64::try_from(moved).unwrap_or(u64::MAX).min(self.kept_segments());
+        let reserve = keys_bytes + (moved + RESERVED_SEGMENTS) * self.journal.segment_bytes();
+        self.usage.is_tight = free_bytes < 2 * reserve;
+        if free_bytes < reserve { self.journal.space_in_reserve() } else { Space::Enough }
+    }
+
+    /// Whether the disk has space for `entries`. If not, the host keeps them and tries again later.
+    pub fn has_space_for(&mut self, entries: &[Entry]) -> bool {
+        let bytes = |Entry { delivered, .. }: &Entry| {
+            ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.skipped[..])
+        };
+        let bytes: usize = entries.iter().map(bytes).sum();
+        self.journal.has_space_for_commands(u64::try_from(bytes).unwrap_or(u64::MAX))
+    }
+
+    /// The same for [`LogFile::keep_epoch`].
+    pub fn has_space_for_epoch(&mut self, epoch: &Epoch) -> bool {
+        self.journal.has_space_for(&Record::Epoch { epoch: epoch.clone(), active: true })
+    }
+
+    /// Whether the disk has space for the new segment of [`LogFile::restore`].
+    pub fn has_space_to_restore(&mut self) -> bool {
+        self.journal.has_next_segment()
+    }
+
+    /// How many segments old the writes of keys get. To keep more of them than a transfer has bytes
+    /// would not help a learner that is behind.
+    pub(super) fn kept_segments(&self) -> u64 {
+        match self.usage.transfer_bytes {
+            _ if self.usage.is_tight => 0,
+            Some(bytes) => (bytes / self.journal.segment_bytes()).max(1).min(self.key_segments),
+            None => self.key_segments,
+        }
+    }
+
+    /// Whether old writes of keys must go before the next checkpoint is due.
+    pub(super) fn needs_cut_for_space(&self, here: Cut) -> bool {
+        let least = (self.usage.keys_bytes / TIGHT_PART / self.journal.segment_bytes()).max(1);
+        self.usage.is_tight
+            && self.advances()
+            && here.slot > self.cuts.last().slot
+            && self.cuts.segments_since_last(here) >= least
+            && self.is_worth_moving(here)
+    }
+}

@@ -1,0 +1,297 @@
+//! Directed cases about damage, with three learners that lose no message. Random runs damage only
+//! one learner, and never give one a wrong state.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use paxosd_core::kv::Request;
+use paxosd_core::paxos::learner::LearnerConfig;
+use paxosd_core::paxos::log_file::{LogFile, Retention};
+use paxosd_core::paxos::message::{Accepted, Envelope, Message, Outbound, ToAcceptor, ToLearner};
+use paxosd_core::paxos::scrub::FileId;
+use paxosd_core::types::{
+    Batch, Command, CommandId, Epoch, FormatVersion, Instant, LearnerId, NodeId, Operation,
+    Revision, Sequence, SessionId, Slot,
+};
+use uuid::Uuid;
+
+use super::directed::{ballot, learner_config};
+use super::ground;
+use crate::disk::{Disk, Harm, SimStorage};
+use crate::host::{Arrival, Known, Output, ids};
+use crate::learner_host::LearnerHost;
+use crate::report::LEARNERS;
+
+/// Each learner has lost another part of the same volume.
+pub(super) fn three_damaged_copies_repair_each_other() {
+    let mut three = Three::with_volumes(&learners());
+    for (place, id) in learners().into_iter().enumerate() {
+        let [_, volumes, ..] = three.files(id).files_by_kind();
+        let (volume, files) = (volumes.first().copied(), three.files(id));
+        volume
+            .and_then(|it| files.harm(it, Harm::FlippedBit, |length| (length - 20) * place / 2))
+            .expect("it has volumes");
+        files.0.borrow_mut().is_scrub_due = true;
+    }
+    three.assert_repaired();
+}
+
+/// The checkpoint is older than the lost start, so nothing names the newest volumes.
+pub(super) fn volumes_survive_a_lost_start() {
+    let ([first, ..], mut three) = (learners(), Three::with_volumes(&learners()));
+    for file in [FileId::Start, FileId::Checkpoint] {
+        three.files(first).harm(file, Harm::Missing, |_| 0).expect("it has the file");
+    }
+    three.start(first);
+    three.assert_repaired();
+}
+
+pub(super) fn a_read_does_not_skip_a_lost_write() {
+    let ([first, ..], mut three) = (learners(), Three::new(&learners()));
+    for _ in 0..60 {
+        three.choose(|_| value("a"));
+    }
+    let [segments, ..] = three.files(first).files_by_kind();
+    let harmed = segments
+        .get(1)
+        .and_then(|it| three.files(first).harm(*it, Harm::LostWrite, |length| length / 2));
+    harmed.expect("it has segments");
+    three.files(first).0.borrow_mut().is_scrub_due = true;
+    three.assert_repaired();
+}
+
+pub(super) fn a_damaged_snapshot_is_written_again() {
+    let [first, second, _] = learners();
+    let mut three = Three::with_volumes(&[first]);
+    let [_, _, snapshots, ..] = three.files(first).files_by_kind();
+    for snapshot in snapshots {
+        three.files(first).harm(snapshot, Harm::FlippedBit, |length| length / 2);
+    }
+    three.start(second);
+    three.choose(|_| value("a"));
+    three.assert_repaired();
+}
+
+/// Its disk is full, so the learner cannot write the checkpoint again.
+pub(super) fn a_learner_without_its_checkpoint_is_no_copy() {
+    let ([first, ..], mut three) = (learners(), Three::with_volumes(&learners()));
+    let files = three.files(first);
+    files.harm(FileId::Checkpoint, Harm::FlippedBit, |length| length / 2);
+    files.0.borrow_mut().is_scrub_due = true;
+    files.0.borrow_mut().is_full = true;
+    three.wait();
+    assert!(three.reported.get(&first) == Some(&Slot::ZERO), "a damaged learner counts as a copy");
+    files.0.borrow_mut().is_full = false;
+    three.assert_repaired();
+    assert_eq!(three.reported.get(&first), Some(&three.slot));
+}
+
+pub(super) fn only_the_learner_that_differs_begins_again() {
+    let ([first, ..], mut three) = (learners(), Three::new(&learners()));
+    three.choose(|id| value(if id == first { "b" } else { "a" }));
+    three.wait();
+    assert!(three.outvoted == [first].into(), "one learner outvotes two");
+}
+
+/// Three learners, with a leader that tells them what is chosen.
+struct Three {
+    now: Instant,
+    slot: Slot,
+    disks: BTreeMap<NodeId, SimStorage>,
+    running: BTreeMap<NodeId, LearnerHost>,
+    /// What each has told the acceptors.
+    reported: BTreeMap<NodeId, Slot>,
+    outvoted: BTreeSet<NodeId>,
+}
+
+impl Three {
+    fn new(running: &[NodeId]) -> Self {
+        let disk = |id| {
+            let files =
+                SimStorage(Rc::new(RefCell::new(Disk::new(ground::learner_directory(), 4096))));
+            let opened = LogFile::open(ground::learner_directory(), files.clone(), None);
+            opened.and_then(|(log, _)| log.keep_epoch(epoch())).expect("the disk works");
+            (id, files)
+        };
+        let mut three = Self {
+            now: ground::NOW,
+            slot: Slot::ZERO,
+            disks: learners().map(disk).into(),
+            running: BTreeMap::new(),
+            reported: BTreeMap::new(),
+            outvoted: BTreeSet::new(),
+        };
+        for id in running {
+            three.start(*id);
+        }
+        three.choose(|_| Operation::RaiseFormat { version: FormatVersion::NEWEST });
+        three.choose(|_| Operation::Open);
+        three
+    }
+
+    fn with_volumes(running: &[NodeId]) -> Self {
+        let mut three = Self::new(running);
+        for _ in 0..80 {
+            three.choose(|_| value("a"));
+            three.choose(|_| Operation::Keys {
+                request: Request::Compact(Revision::FIRST).to_bytes(),
+            });
+        }
+        three
+    }
+
+    fn files(&self, id: NodeId) -> SimStorage {
+        self.disks.get(&id).expect("it is a learner").clone()
+    }
+
+    fn start(&mut self, id: NodeId) {
+        let mut config = LearnerConfig { me: LearnerId(id), ..learner_config() };
+        config.settings.checkpoint_indices = 10;
+        let known = Known::of(learners().into_iter());
+        let host = LearnerHost::start(
+            config,
+            self.files(id).0,
+            known,
+            (1024, Retention::default()),
+            self.now,
+        );
+        self.running.insert(id, host.expect("a learner starts in spite of damage"));
+    }
+
+    /// Tells each learner that this is the next slot.
+    fn choose(&mut self, operation: impl Fn(NodeId) -> Operation) {
+        self.slot = self.slot.next();
+        let (slot, sequence) = (self.slot, Sequence(self.slot.get()));
+        let id = CommandId { session: SessionId(Uuid::from_u128(1 << 32)), sequence };
+        self.give_all(|to| {
+            let command = Command {
+                id,
+                lowest_open: sequence,
+                origin: ground::gateway(),
+                operation: operation(to),
+            };
+            let chosen = Accepted { slot, ballot: ballot(1), batch: Batch::of(&[command]) };
+            arrival(ballot(1).proposer.node(), ToLearner::Chosen(chosen))
+        });
+    }
+
+    /// Lets a minute pass.
+    fn wait(&mut self) {
+        for _ in 0..60 {
+            self.now = self.now + Duration::from_secs(1);
+            self.give_all(|_| Arrival::Timer);
+        }
+    }
+
+    fn assert_repaired(&mut self) {
+        self.wait();
+        for host in self.running.values() {
+            assert!(
+                host.learner().status().durable_slot == self.slot,
+                "a learner never catches up"
+            );
+            assert_eq!(host.unrepaired(), None, "a learner stays damaged");
+        }
+    }
+
+    /// Gives something to each learner, and lets all happen that follows from it.
+    fn give_all(&mut self, first: impl Fn(NodeId) -> Arrival) {
+        let mut waiting: VecDeque<_> = learners().map(|id| (id, Some(first(id)))).into();
+        for _ in 0..10_000 {
+            let Some((id, next)) = waiting.pop_front() else { return };
+            let Some(host) = self.running.get_mut(&id) else { continue };
+            let out = match next {
+                Some(next) => host.turn(self.now, vec![next]),
+                None => host.on_disk_done(self.now),
+            };
+            waiting.extend(out.into_iter().filter_map(|output| self.carry_out(id, output)));
+        }
+        panic!("the learners never come to rest");
+    }
+
+    /// Who acts next because of `output`: with an arrival, or because its disk is done.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the cases look at little")]
+    fn carry_out(&mut self, id: NodeId, output: Output) -> Option<(NodeId, Option<Arrival>)> {
+        match output {
+            Output::DiskStarted => return Some((id, None)),
+            Output::Send(_, Outbound::Learner(to, message)) => {
+                return Some((to.node(), Some(arrival(id, message))));
+            }
+            Output::Send(
+                _,
+                Outbound::Acceptor(acceptor, ToAcceptor::HighestVote { nonce, .. }),
+            ) => {
+                let answer = ToLearner::HighestVote { acceptor, nonce, slot: self.slot };
+                return Some((id, Some(arrival(acceptor.node(), answer))));
+            }
+            Output::Send(_, Outbound::Acceptor(acceptor, ToAcceptor::Fetch { from_slot }))
+                if from_slot < self.slot =>
+            {
+                let answer = ToLearner::Votes {
+                    acceptor,
+                    from_slot,
+                    votes: Vec::new(),
+                    next_slot: None,
+                    trimmed_slot: self.slot,
+                };
+                return Some((id, Some(arrival(acceptor.node(), answer))));
+            }
+            Output::Send(_, Outbound::Acceptor(_, ToAcceptor::Durable { slot, .. })) => {
+                self.reported.insert(id, slot);
+            }
+            Output::Outvoted => drop(self.outvoted.insert(id)),
+            Output::ValuesLost => panic!("a learner leaves out sound values"),
+            Output::Failed(_) | Output::FalseDamage(_) => panic!("{output:?}"),
+            _ => {}
+        }
+        None
+    }
+}
+
+fn learners() -> [NodeId; 3] {
+    Vec::from_iter(ids(LEARNERS, 3, |id| id)).try_into().expect("they are three")
+}
+
+fn epoch() -> Epoch {
+    Epoch { learners: learners().map(LearnerId).into(), ..ground::epoch() }
+}
+
+fn arrival(from: NodeId, message: ToLearner) -> Arrival {
+    Arrival::Message(Envelope::new(from, Some(epoch().id()), Message::Learner(message)))
+}
+
+fn value(letter: &str) -> Operation {
+    Operation::Write { key: None, values: vec![Bytes::from(format!("\"{}\"", letter.repeat(200)))] }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_harm_to_any_file_is_repaired_while_running_and_after_a_restart() {
+        let [first, ..] = learners();
+        let files = Three::with_volumes(&[first]).files(first).files_by_kind();
+        assert!(files.iter().all(|of_kind| !of_kind.is_empty()), "{files:?}");
+        for file in files.into_iter().flatten() {
+            for (harm, restarts) in Harm::ALL.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+                println!("{file}, {harm:?}, restart: {restarts}");
+                let mut three = Three::with_volumes(&learners());
+                three.files(first).harm(file, harm, |length| length / 2);
+                three.files(first).0.borrow_mut().is_scrub_due = true;
+                if restarts {
+                    three.start(first);
+                }
+                three.assert_repaired();
+                // Any damage that is left now counts as a false alarm.
+                three.files(first).0.borrow_mut().has_rotted = false;
+                three.files(first).0.borrow_mut().is_scrub_due = true;
+                three.start(first);
+                three.assert_repaired();
+            }
+        }
+    }
+}

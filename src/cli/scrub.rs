@@ -1,0 +1,131 @@
+//! `paxosd scrub`: lets one node after another check its files, and waits for their repair.
+
+use std::slice;
+use std::time::Duration;
+
+use hyper::{Method, Request};
+use tokio::time::{Instant, sleep};
+
+use super::args::ScrubArgs;
+use super::ask::{Effect, ask};
+use super::backup::counted;
+use super::endpoint::{Node, Nodes};
+use super::exit::{Exit, Failure};
+use super::output::{self, printable};
+use crate::config::Env;
+use crate::survey::files::{FileReport, ScrubReport};
+use crate::types::Role;
+
+/// How long a node may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How often to ask for the progress, and how often to print it.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PRINT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long to wait for a repair that makes no progress.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Prints one line for each node. One node reads at a time, so a majority stays fast.
+pub(super) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let (mut damaged, mut unchecked) = (Vec::new(), Vec::new());
+    for node in chosen(&nodes, &args.names)? {
+        let text = match check(&nodes, node).await {
+            Ok(files) => {
+                damaged.extend((!files.is_sound()).then_some(&*node.name));
+                unchecked.extend(files.scrub.error.is_some().then_some(&*node.name));
+                outcome(&files)
+            }
+            Err(failure) if matches!(failure.status(), Some(401 | 403)) => return Err(failure),
+            Err(failure) => {
+                unchecked.push(&node.name);
+                let is_old = failure.status() == Some(404);
+                format!(
+                    "not checked: {}",
+                    if is_old { "it runs an older version" } else { &failure.message }
+                )
+            }
+        };
+        output::line(&output::wrapped(
+            &printable(&format!("{}: {text}", node.name)),
+            output::width(),
+        ))?;
+    }
+    let (exit, what, names) = match (&damaged[..], &unchecked[..]) {
+        ([], []) => return Ok(()),
+        ([], names) => (Exit::Unavailable, "not checked", names),
+        (names, _) => (Exit::Error, "not repaired yet", names),
+    };
+    Err(Failure::new(exit, format!("{what}: {}", names.join(", ")))
+        .hint("`paxosd why` says what to do"))
+}
+
+/// The nodes with files that `names` mean.
+fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
+    let has_files = |node: &&Node| matches!(node.role, Role::Acceptor | Role::Learner);
+    let (machines, mut meant) = (nodes.machines(), Vec::new());
+    for name in names {
+        if let Some(machine) = machines.iter().find(|machine| machine.name == *name) {
+            meant.extend(&machine.nodes);
+            continue;
+        }
+        let node = Some(nodes.named(name)?).filter(has_files).ok_or_else(|| {
+            Failure::new(Exit::Usage, format!("{name} has no files"))
+                .hint("name an acceptor or a learner")
+        })?;
+        meant.push(&node.name);
+    }
+    Ok(nodes
+        .all
+        .iter()
+        .filter(has_files)
+        .filter(|it| names.is_empty() || meant.contains(&&it.name))
+        .collect())
+}
+
+/// Waits for a pass of `node`, and then for its repairs.
+async fn check(nodes: &Nodes, node: &Node) -> Result<FileReport, Failure> {
+    let mut files = call(nodes, node, Method::POST).await?;
+    let (wanted, mut printed, mut changed) = (files.scrub.wanted, Instant::now(), Instant::now());
+    while files.scrub.ended < wanted || !files.is_sound() && changed.elapsed() < REPAIR_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
+        let before = std::mem::replace(&mut files, call(nodes, node, Method::GET).await?);
+        if files.scrub.wanted < wanted {
+            return Err(Failure::new(Exit::Unavailable, "it has restarted meanwhile"));
+        }
+        if files != before {
+            changed = Instant::now();
+            if printed.elapsed() >= PRINT_INTERVAL {
+                let ScrubReport { checked, files, .. } = files.scrub;
+                output::complain(&format!("{}: {checked} of {files} files checked", node.name));
+                printed = changed;
+            }
+        }
+    }
+    Ok(files)
+}
+
+async fn call(nodes: &Nodes, node: &Node, method: Method) -> Result<FileReport, Failure> {
+    let request = |_| {
+        let mut request = Request::default();
+        *request.method_mut() = method.clone();
+        ("/scrub".to_owned(), request)
+    };
+    let reply =
+        ask(&nodes.client, slice::from_ref(&node.api), TIMEOUT, Effect::None, request).await?;
+    serde_json::from_slice(&reply.body)
+        .map_err(|error| Failure::new(Exit::Error, format!("its answer cannot be read: {error}")))
+}
+
+fn outcome(files: &FileReport) -> String {
+    let ScrubReport { files: count, found, error, .. } = &files.scrub;
+    let count = counted(u64::try_from(*count).unwrap_or(u64::MAX), "file");
+    let repair = if files.is_sound() { "repaired" } else { "not repaired yet" };
+    match (error, &found[..]) {
+        (Some(error), _) => format!("not checked: {error}"),
+        (None, []) if files.is_sound() => format!("{count} checked, no damage"),
+        (None, []) => format!("{count} checked; earlier damage is {repair}"),
+        (None, found) => format!("{count} checked; damage in {}; {repair}", found.join(", ")),
+    }
+}

@@ -1,0 +1,66 @@
+//! Measures the free space of a node's disk, and tells the proposers while it is short.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use crate::node::Shared;
+use crate::paxos::message::{Outbound, Space, ToProposer};
+use crate::storage::free_bytes;
+use crate::types::Instant;
+
+/// How long a measurement counts while there is enough space, and how often a report is repeated.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// Belongs to the thread that writes the files.
+#[derive(Debug)]
+pub(in crate::node) struct SpaceReporter {
+    path: PathBuf,
+    space: Space,
+    /// The size of the journal at the last measurement.
+    used_bytes: u64,
+    due_at: Instant,
+}
+
+impl SpaceReporter {
+    pub(in crate::node) fn new(path: PathBuf) -> Self {
+        Self { path, space: Space::Enough, used_bytes: 0, due_at: Instant::default() }
+    }
+
+    /// Whether the disk was short of space at the last measurement.
+    pub(in crate::node) const fn is_full(&self) -> bool {
+        matches!(self.space, Space::Short | Space::Exhausted)
+    }
+
+    /// Lets `judge` see the free bytes, unless little can have changed, and reports its answer.
+    pub(in crate::node) fn look(
+        &mut self,
+        shared: &Shared,
+        used_bytes: u64,
+        judge: impl FnOnce(u64) -> Space,
+    ) {
+        let (now, before, was_full) = (shared.clock.now(), self.space, self.is_full());
+        if before == Space::Enough && used_bytes == self.used_bytes && now < self.due_at {
+            return;
+        }
+        let free_bytes = free_bytes(&self.path);
+        (self.space, self.used_bytes) = (judge(free_bytes), used_bytes);
+        if self.space == before && now < self.due_at {
+            return;
+        }
+        self.due_at = now + PERIOD;
+        if self.space.max(before) > Space::Enough {
+            let proposers = shared.peers.known().proposers();
+            for proposer in proposers {
+                shared.send(None, Outbound::Proposer(proposer, ToProposer::Space(self.space)));
+            }
+        }
+        shared.disk.report().is_full = self.is_full();
+        match (was_full, self.is_full()) {
+            (false, true) => warn!(free_bytes, "the disk is full; only its reserve is left"),
+            (true, false) => info!(free_bytes, "the disk has space again"),
+            (false, false) | (true, true) => {}
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Opens a learner's log, at its start and when it has lost trust in its state.
+
+use anyhow::Context as _;
+use tracing::info;
+
+use super::catching_up::Marker;
+use super::start::settings_of;
+use crate::node::{Shared, disk};
+use crate::paxos::learner::{Learner, LearnerConfig};
+use crate::paxos::log_file::{CheckpointSchedule, LogFile, Mark, Opened};
+use crate::storage::{Directory, Segments};
+use crate::types::LearnerId;
+
+/// What the learner's task gets from a log that was opened.
+#[derive(Debug)]
+pub(super) struct Loaded {
+    pub(super) learner: Learner,
+    pub(super) marker: Option<Marker>,
+    pub(super) marks: Vec<Mark>,
+    pub(super) checkpoints: CheckpointSchedule,
+}
+
+/// Replays the log in `directory`, or as much of it as is sound. Blocks.
+pub(super) fn open(
+    shared: &Shared,
+    directory: &mut Directory,
+) -> anyhow::Result<(LogFile<Segments>, Loaded)> {
+    let (config, reader, storage) = (shared.config(), directory.reader(), directory.storage_id());
+    let segments = |directory: &Directory| {
+        Ok(directory
+            .segments(config.journal.segment_bytes)?
+            .observed_by(shared.metrics.sync_observer()))
+    };
+    let opened = disk::until_space(|| {
+        directory.drop_draft();
+        LogFile::open_directory(
+            storage,
+            (&mut *directory, &reader),
+            segments,
+            shared.clock.unix_ms(),
+        )
+    });
+    let Opened { log, kept, damage, .. } = opened.context("replay the learner's log")?;
+    info!(slot = %log.slot(), records = kept.recovery.records, "log replayed");
+    if let Some(damage) = damage {
+        disk::note_damage(shared, format!("{damage}; a new log begins with all that is sound"));
+        disk::note_repaired(shared, 1);
+    }
+    for file in log.condition().damaged {
+        disk::note_damage(shared, format!("{file} is damaged or missing"));
+    }
+    if let Some((epoch, _)) = kept.state.as_ref().filter(|(epoch, _)| epoch.has_members()) {
+        shared.compare_with_file(epoch);
+    }
+    let settings = LearnerConfig {
+        me: LearnerId(shared.me.id),
+        cluster: config.cluster.name.clone(),
+        storage,
+        acceptors: config.acceptors(),
+        first_nonce: shared.random_u64() >> 16 << 16,
+        clock: shared.random_u64(),
+        settings: settings_of(&config),
+    };
+    let mut learner = Learner::new(settings, shared.clock.now(), kept.state);
+    learner.keep_parts_on_disk();
+    let marker =
+        disk::until_space(|| Marker::restore(directory.path(), &mut learner, log.may_lack_slots()));
+    let marker = marker.context("mark the directory as new")?;
+    let checkpoints = log.schedule();
+    Ok((log, Loaded { learner, marker, marks: kept.marks, checkpoints }))
+}

@@ -1,0 +1,47 @@
+//! The metrics of damaged files, their repair, and a full disk.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use crate::survey::files::FileReport;
+
+/// The name and the help of a gauge, and its value.
+type OfReport = (&'static str, &'static str, fn(&FileReport) -> u64);
+
+const OF_REPORT: [OfReport; 4] = [
+    ("files_damaged", "Damaged files that wait for a repair", |it| {
+        it.damaged_count.max((!it.is_sound()).into())
+    }),
+    ("values_missing", "Values that this learner has lost", |it| it.missing_count),
+    ("disk_full", "Whether only the reserve of the disk is left", |it| it.is_full.into()),
+    ("scrub_timestamp_seconds", "When all files were last checked", |it| it.scrub.ended_s),
+];
+
+/// They show 0 on a node that has no files.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct FileMetrics {
+    gauges: [Gauge<u64, AtomicU64>; OF_REPORT.len()],
+    pub(crate) repaired: Counter,
+}
+
+impl FileMetrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "files_repaired",
+            "Damaged files that were replaced",
+            self.repaired.clone(),
+        );
+        for (gauge, (name, help, _)) in self.gauges.iter().zip(OF_REPORT) {
+            registry.register(name, help, gauge.clone());
+        }
+    }
+
+    pub(crate) fn set(&self, report: &FileReport) {
+        for (gauge, (_, _, value)) in self.gauges.iter().zip(OF_REPORT) {
+            gauge.set(value(report));
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Moves files out of the way that may still be needed.
+//!
+//! `damaged` has the files that a repair has not replaced yet, and the node deletes it afterwards.
+//! `outvoted-1` has a state that most learners contradict, and only an operator deletes it. Inside,
+//! both look like the directory of a node.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::checkpoint::{self, duplicate, make_directory, sync_directory};
+use super::identity::IDENTITY;
+use super::newest::Newest;
+use super::segments::{self, list, names};
+use super::whole::path_of;
+use super::{Directory, DiskError, snapshots, volumes};
+use crate::paxos::journal::{Generation, StorageError};
+use crate::paxos::log_file::{Checkpoint, Inventory, LogDirectory, SetAside, Volume};
+use crate::paxos::scrub::FileId;
+
+pub(super) const DAMAGED: &str = "damaged";
+const OUTVOTED: &str = "outvoted";
+
+impl Directory {
+    /// Whether files are set aside because of damage.
+    pub(crate) fn has_damaged(&self) -> Result<bool, DiskError> {
+        Ok(!damaged_folders(self.path())?.is_empty())
+    }
+
+    /// Sets the journal of an acceptor aside, and continues with a new storage id.
+    pub(crate) fn set_journal_aside(&mut self) -> Result<(), DiskError> {
+        let (dir, to) = (self.path(), self.path().join(DAMAGED));
+        // Without these two, an earlier attempt has stopped halfway.
+        if to.join(segments::DIRECTORY).exists() && dir.join(IDENTITY).exists() {
+            rename(&to, &unused_folder(dir, DAMAGED))?;
+        }
+        // The old id must never be seen with an empty journal, so it goes first.
+        move_into(dir, &[IDENTITY, segments::DIRECTORY], &to)?;
+        Newest::forget(dir)?;
+        self.renew_identity()
+    }
+
+    /// Keeps all that a learner has for the operator, and leaves it empty. Returns where it is.
+    pub(crate) fn set_outvoted_aside(&self) -> Result<PathBuf, DiskError> {
+        let (dir, to) = (self.path(), unused_folder(self.path(), OUTVOTED));
+        // The values go first: after a crash in between, a repair must not use them.
+        move_into(dir, &[DAMAGED, volumes::DIRECTORY, segments::DIRECTORY], &to)?;
+        Newest::forget(dir)?;
+        move_into(dir, &[volumes::START, snapshots::DIRECTORY, checkpoint::NAME], &to)?;
+        duplicate(&dir.join(IDENTITY), &to.join(IDENTITY))
+            .map_err(DiskError::io("copy into", &to))?;
+        Ok(to)
+    }
+}
+
+impl LogDirectory for Directory {
+    fn inventory(&self) -> Result<Inventory, StorageError> {
+        let (dir, aside) = (self.path(), self.path().join(DAMAGED));
+        let mut files = Inventory::default();
+        files.segments.extend(list(&dir.join(segments::DIRECTORY))?);
+        files.volumes = volumes::lengths(dir)?;
+        files.cuts = self.snapshots().all()?;
+        files.has_checkpoint = checkpoint::has_checkpoint(dir);
+        files.aside = list(&aside.join(segments::DIRECTORY))?;
+        files.aside.extend(volumes::lengths(&aside)?.into_keys().map(Volume::generation_of));
+        Ok(files)
+    }
+
+    fn load(&self, file: FileId) -> Result<Option<Checkpoint>, StorageError> {
+        let loaded = if let FileId::Snapshot(cut) = file {
+            self.snapshots().load(cut)
+        } else {
+            self.read_checkpoint()
+        };
+        match loaded {
+            Err(error) if error.is_damage() => Ok(None),
+            loaded => Ok(loaded?),
+        }
+    }
+
+    fn set_aside(&mut self, what: SetAside) -> Result<(), StorageError> {
+        let (dir, aside, found) = (self.path(), self.path().join(DAMAGED), self.inventory()?);
+        let mut files: Vec<FileId> = found.segments.into_iter().map(FileId::Log).collect();
+        if what == SetAside::Everything {
+            files.extend(found.volumes.into_keys().map(Volume::generation_of).map(FileId::Log));
+            files.extend(found.cuts.into_iter().map(FileId::Snapshot));
+            files.extend([FileId::Checkpoint, FileId::Start]);
+        }
+        for file in files {
+            let from = path_of(dir, file);
+            rename(&from, &path_of(&aside, file))?;
+            // If the file had both names already, it still has.
+            checkpoint::remove(&from).map_err(DiskError::io("delete", &from))?;
+        }
+        Ok(Newest::forget(dir)?)
+    }
+}
+
+/// Gives a segment or a volume in `dir` its second name, unless it is missing.
+pub(super) fn keep(dir: &Path, file: Generation) -> Result<(), DiskError> {
+    let (from, to) = (path_of(dir, FileId::Log(file)), path_of(dir, FileId::Aside(file)));
+    let Some(folder) = to.parent().filter(|_| from.exists()) else { return Ok(()) };
+    make_directory(folder)?;
+    duplicate(&from, &to).map_err(DiskError::writing("copy", &from, 0))?;
+    sync_directory(folder)
+}
+
+/// Deletes all that was set aside in `dir` because of damage.
+pub(super) fn release(dir: &Path) -> Result<(), DiskError> {
+    damaged_folders(dir)?.iter().try_for_each(|folder| remove_folder(folder))
+}
+
+/// Deletes a folder with all in it, if it exists.
+pub(super) fn remove_folder(path: &Path) -> Result<(), DiskError> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(DiskError::io("delete", path)),
+    }
+}
+
+/// The folders in `dir` with damaged files.
+pub(super) fn damaged_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
+    folders(dir, DAMAGED)
+}
+
+/// The folders in `dir` with outvoted states.
+pub(crate) fn outvoted_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
+    folders(dir, OUTVOTED)
+}
+
+/// Moves those of `names` that exist from `dir` into `to`, durably and in order.
+pub(super) fn move_into(
+    dir: &Path,
+    names: &[impl AsRef<Path>],
+    to: &Path,
+) -> Result<(), DiskError> {
+    names.iter().try_for_each(|name| rename(&dir.join(name), &to.join(name)))
+}
+
+fn folders(dir: &Path, kind: &str) -> Result<Vec<PathBuf>, DiskError> {
+    let is_numbered = |name: &str| {
+        name.split_once('-')
+            .is_some_and(|(its, number)| its == kind && number.parse::<u32>().is_ok())
+    };
+    let mut names = names(dir)?;
+    names.sort_unstable();
+    Ok(names
+        .iter()
+        .filter(|name| *name == kind || is_numbered(name))
+        .map(|name| dir.join(name))
+        .collect())
+}
+
+fn unused_folder(dir: &Path, kind: &str) -> PathBuf {
+    let mut all = (1..=u32::MAX).map(|number| dir.join(format!("{kind}-{number}")));
+    all.find(|path| !path.exists()).expect("no directory has billions of folders")
+}
+
+/// Moves `from` durably, unless it is missing.
+fn rename(from: &Path, to: &Path) -> Result<(), DiskError> {
+    let Some((old, new)) = from.parent().zip(to.parent()).filter(|_| from.exists()) else {
+        return Ok(());
+    };
+    make_directory(new)?;
+    fs::rename(from, to).map_err(DiskError::writing("move", from, 0))?;
+    sync_directory(new)?;
+    sync_directory(old)
+}

@@ -1,0 +1,170 @@
+//! Reads the segments and volumes of a directory, on any thread.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use rustix::buffer::spare_capacity;
+use rustix::io::{pread, retry_on_intr};
+use tokio::sync::watch;
+
+use super::segments::{DIRECTORY, extent, forget_cached, list};
+use super::{DiskError, whole};
+use crate::paxos::journal::{
+    Extent, Frame, Generation, JournalError, Position, StorageError, find_batch, read_batch,
+};
+use crate::paxos::log_file::{LogReader, Volume};
+use crate::paxos::scrub::FileId;
+
+/// Maximum number of files that a reader keeps open.
+const OPEN_FILES_MAX: usize = 16;
+
+/// Reads batches while another thread writes. It can read everything that was committed before.
+#[derive(Debug, Clone)]
+pub struct Reader {
+    /// The directory of the node.
+    dir: Arc<Path>,
+    files: Arc<Mutex<BTreeMap<Generation, Arc<Open>>>>,
+    /// The files in which reads have failed.
+    suspects: Arc<AssertUnwindSafe<watch::Sender<BTreeSet<FileId>>>>,
+}
+
+/// An open file.
+#[derive(Debug)]
+struct Open {
+    file: File,
+    path: PathBuf,
+    extent: Extent,
+}
+
+impl Reader {
+    /// A reader of the node's directory `dir`.
+    pub(super) fn new(dir: &Path) -> Self {
+        Self { dir: dir.into(), files: Arc::default(), suspects: Arc::default() }
+    }
+
+    /// Finds the segments in `parent`, and changes nothing there. There may be none.
+    pub(super) fn of(parent: &Path) -> Result<(Self, BTreeSet<Generation>), DiskError> {
+        let dir = parent.join(DIRECTORY);
+        let live = list(&dir)?;
+        forget_cached(&dir, &live, None)?;
+        Ok((Self::new(parent), live))
+    }
+
+    /// Reads and checks the batch at `position`.
+    ///
+    /// # Errors
+    /// When the batch cannot be read or is damaged, or when its segment has been released.
+    pub fn read(&self, position: Position) -> Result<Frame, JournalError> {
+        read_batch(position, |offset, length| {
+            Ok(self.bytes(position.generation, offset, length)?)
+        })
+    }
+
+    /// Reads and checks the batch at `position`. Returns `None` if the segment has no more batches
+    /// there.
+    ///
+    /// # Errors
+    /// The same as for [`Reader::read`].
+    pub fn find(&self, position: Position) -> Result<Option<Frame>, JournalError> {
+        find_batch(position, |offset, length| {
+            Ok(self.bytes(position.generation, offset, length)?)
+        })
+    }
+
+    /// Waits until reads have failed, and returns in which files. Cancel-safe.
+    pub(crate) async fn suspects(&self) -> BTreeSet<FileId> {
+        drop(self.suspects.subscribe().wait_for(|suspects| !suspects.is_empty()).await);
+        self.suspects.send_replace(BTreeSet::new())
+    }
+
+    /// Closes the files of the segments that `is_gone` names.
+    pub(super) fn close(&self, is_gone: impl Fn(Generation) -> bool) {
+        self.lock_files().retain(|generation, _| !is_gone(*generation));
+    }
+
+    /// Of a missing segment, no byte is left.
+    pub(super) fn extent(&self, generation: Generation) -> Result<Extent, DiskError> {
+        match self.file(generation) {
+            Err(error) if error.is_missing() => Ok(Extent::Cut(0)),
+            open => Ok(open?.extent),
+        }
+    }
+
+    pub(super) fn bytes(
+        &self,
+        generation: Generation,
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes, DiskError> {
+        let open = self.file(generation)?;
+        read_at(&open, offset, length).map_err(DiskError::io("read", &open.path))
+    }
+
+    fn file(&self, generation: Generation) -> Result<Arc<Open>, DiskError> {
+        if Volume::number_of(generation).is_some() {
+            // It is not kept open, because it is deleted without the journal's knowledge.
+            let path = whole::path_of(&self.dir, FileId::Log(generation));
+            let file = File::open(&path).map_err(DiskError::io("open", &path))?;
+            let bytes = file.metadata().map_err(DiskError::io("inspect", &path))?.len();
+            return Ok(Arc::new(Open { file, path, extent: Extent::Whole(bytes) }));
+        }
+        let mut files = self.lock_files();
+        if let Some(open) = files.get(&generation) {
+            return Ok(Arc::clone(open));
+        }
+        let path = whole::path_of(&self.dir, FileId::Log(generation));
+        let file = File::open(&path).map_err(DiskError::io("open", &path))?;
+        let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
+        let open = Arc::new(Open { file, path, extent });
+        if files.len() >= OPEN_FILES_MAX {
+            files.pop_first();
+        }
+        files.insert(generation, Arc::clone(&open));
+        Ok(open)
+    }
+
+    fn lock_files(&self) -> MutexGuard<'_, BTreeMap<Generation, Arc<Open>>> {
+        // The map stays usable even if another thread panicked.
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl LogReader for Reader {
+    fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
+        self.find(position)
+    }
+
+    fn read_file(&self, file: FileId) -> Result<Option<Bytes>, StorageError> {
+        Ok(whole::read(&self.dir, file)?)
+    }
+
+    fn is_complete(&self, file: FileId) -> Result<bool, StorageError> {
+        Ok(whole::is_complete(&self.dir, file)?)
+    }
+
+    fn suspect(&self, file: FileId) {
+        self.suspects.send_if_modified(|suspects| suspects.insert(file));
+    }
+}
+
+/// Reads up to `length` bytes from `offset`, and fewer only at the end of the segment.
+fn read_at(Open { file, extent, .. }: &Open, offset: u64, length: usize) -> io::Result<Bytes> {
+    let (Extent::Whole(end) | Extent::Cut(end)) = *extent;
+    let left = end.saturating_sub(offset);
+    let length = usize::try_from(left).map_or(length, |left| left.min(length));
+    let mut bytes = Vec::with_capacity(length);
+    while bytes.len() < length {
+        let at = offset + u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        if retry_on_intr(|| pread(file, spare_capacity(&mut bytes), at))? == 0 {
+            break;
+        }
+    }
+    // The memory may have room for more than `length` bytes.
+    bytes.truncate(length);
+    Ok(bytes.into())
+}

@@ -1,0 +1,38 @@
+//! Fewer copies than the configuration suggests. Once the acceptors have trimmed a write, only the
+//! learners that count are sure to have it.
+
+use super::words::{all_of, arguments, verb};
+use super::{Findings, Kind, Picture, finding};
+use crate::survey::ask::Seen;
+use crate::types::Role;
+
+impl Picture<'_> {
+    pub(super) fn copies(&self, found: &mut Findings) {
+        let (counted, others): (Vec<&Seen>, Vec<&Seen>) =
+            self.with_role(Role::Learner).partition(|seen| seen.target.votes);
+        let add = format!(
+            "`paxosd members add {}`",
+            if others.is_empty() { "NAME".to_owned() } else { arguments(&others) }
+        );
+        if let ([only], acceptors @ 2..) = (&counted[..], self.members().count()) {
+            let text = format!(
+                "{acceptors} acceptors vote, but only the learner {} counts. Acceptors delete old \
+                 writes, so these are lost with its disk.",
+                only.target.name
+            );
+            let advice = format!("Run a learner on another machine, and let it count: {add}.");
+            found.certain.push(finding(Kind::OneCopy, &counted, text, advice));
+        }
+        if !others.is_empty() {
+            let text = format!(
+                "{} {}: acceptors may delete a write before {} it.",
+                all_of(&others),
+                verb(&others, "does not count as a copy", "do not count as copies"),
+                verb(&others, "this learner has", "these learners have"),
+            );
+            let advice =
+                format!("{add} changes that. A learner that only serves reads need not count.");
+            found.certain.push(finding(Kind::LearnerNotCounted, &others, text, advice));
+        }
+    }
+}

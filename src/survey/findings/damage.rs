@@ -1,0 +1,117 @@
+//! Damaged files, values that no learner has any more, and states that were outvoted.
+
+use super::words::{argument, list, start};
+use super::{Findings, Kind, Picture, finding};
+use crate::survey::ask::Seen;
+use crate::survey::cluster::Finding;
+use crate::survey::files::FileReport;
+use crate::types::Role;
+
+impl Picture<'_> {
+    pub(super) fn damage(&self, found: &mut Findings) {
+        found.certain.extend(self.values_lost());
+        for seen in self.nodes {
+            let Some(files) = seen.state().map(|state| &state.files) else { continue };
+            let name = &seen.target.name;
+            if !files.is_sound() {
+                found.certain.push(self.damaged(seen, files));
+            } else if files.repaired > 0 {
+                let text = format!(
+                    "{name} has repaired damaged files since it started: {}.",
+                    files.repaired
+                );
+                let advice = format!(
+                    "`paxosd logs {}` names them. If this happens again, replace its disk.",
+                    argument(seen)
+                );
+                found.certain.push(
+                    finding(Kind::FilesRepaired, &[seen], text, advice).with_value(files.repaired),
+                );
+            }
+            if !files.outvoted.is_empty() {
+                let text = format!(
+                    "{name} had another state than most learners, and has dropped it for theirs."
+                );
+                let advice = format!(
+                    "Test the memory of its machine. If your data is right, delete {} there. If \
+                     not, `paxosd recover` can read the old state in it.",
+                    list(&files.outvoted, "and")
+                );
+                found.certain.push(finding(Kind::LearnerOutvoted, &[seen], text, advice));
+            }
+        }
+    }
+
+    fn damaged(&self, seen: &Seen, files: &FileReport) -> Finding {
+        let (name, is_acceptor) = (&seen.target.name, seen.target.role == Role::Acceptor);
+        let text = if !files.damaged.is_empty() {
+            format!("{name} has found damage in {}.", list(&files.damaged, "and"))
+        } else if files.missing.is_empty() {
+            format!("{name} has found damage, and keeps its old files in the folder `damaged`.")
+        } else {
+            format!("{name} has lost the values {} to damage.", indices(&files.missing))
+        };
+        let advice = if files.is_full {
+            "Free space on its disk. It then repairs itself.".to_owned()
+        } else if is_acceptor && !self.has_quorum() {
+            "It can vote again only with a majority of the acceptors. If that is lost, `paxosd \
+             recover DIR` reads the damaged files too."
+                .to_owned()
+        } else if is_acceptor {
+            format!(
+                "It repairs itself. If this lasts, run `paxosd members replace {}`.",
+                argument(seen)
+            )
+        } else if files.damaged.is_empty() {
+            "It fetches what it lacks from the other nodes. Keep them running, and delete nothing."
+                .to_owned()
+        } else {
+            "It repairs itself. If this lasts, upgrade all nodes and remove `cluster.format_max`."
+                .to_owned()
+        };
+        finding(Kind::FilesDamaged, &[seen], text, advice)
+    }
+
+    /// The finding for values that each learner that answers has lost or deleted.
+    fn values_lost(&self) -> Option<Finding> {
+        let (silent, answering): (Vec<&Seen>, Vec<&Seen>) =
+            self.with_role(Role::Learner).partition(|seen| seen.state().is_none());
+        let states = || answering.iter().filter_map(|seen| seen.state());
+        let mut gone: Vec<[u64; 2]> = states().flat_map(|it| it.files.missing.clone()).collect();
+        for state in states() {
+            let deleted = [0, state.oldest_index.unwrap_or(1).saturating_sub(1)];
+            let lacking = || state.files.missing.iter().copied().chain([deleted]);
+            let common = |&[first, last]: &[u64; 2]| {
+                lacking().map(move |[from, to]| [first.max(from), last.min(to)])
+            };
+            gone = gone.iter().flat_map(common).filter(|[first, last]| first <= last).collect();
+        }
+        gone.sort_unstable();
+        gone.dedup();
+        let &[_, last] = gone.last()?;
+        let text = format!(
+            "No learner that answers has a sound copy of the values {}. Reads of them and backups \
+             fail. Other values and the keys work.",
+            indices(&gone)
+        );
+        let advice = if silent.is_empty() {
+            let later = states().filter_map(|it| it.delivered_index).min()?.saturating_sub(last);
+            format!(
+                "`paxosd restore FILE` brings them back from a backup, in a new cluster. To give \
+                 up all values through index {last} instead, set `learner.retain_values: {}` until \
+                 this finding ends.",
+                later.max(1)
+            )
+        } else {
+            start(&silent, usize::MAX)
+        };
+        Some(finding(Kind::ValuesLost, &answering, text, advice).with_value(last))
+    }
+}
+
+/// `from index 5 to 9 and 12 to 20`.
+fn indices(ranges: &[[u64; 2]]) -> String {
+    let ranges: Vec<String> =
+        ranges.iter().map(|[first, last]| format!("{first} to {last}")).collect();
+    format!("from index {}", list(&ranges, "and"))
+}
