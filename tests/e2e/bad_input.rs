@@ -13,6 +13,7 @@ use testkit::secured::without_tls;
 use super::raw;
 use super::segment::written;
 use crate::Cluster;
+use crate::disks::SmallDisk;
 
 /// Settings under which segments are small, so that little data fills them.
 const SEGMENT_BYTES: u64 = 2 << 20;
@@ -338,7 +339,7 @@ fn a_directory_serves_one_process_and_only_the_node_it_belongs_to() {
 
 #[test]
 #[ignore = "needs root, to mount a small disk"]
-fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
+fn a_full_disk_pauses_its_acceptor_and_nothing_is_lost() {
     let mut cluster = Cluster::prepare(|config| {
         config.limits.value_bytes = 256 << 10;
         config.limits.request_bytes = 1 << 20;
@@ -348,53 +349,21 @@ fn a_full_disk_ends_its_acceptor_with_the_path_and_nothing_is_lost() {
         config.journal.max_bytes = 32 * SEGMENT_BYTES;
     });
     let home = cluster.data_dir().join("acceptor1");
-    fs::create_dir(&home).unwrap();
-    let disk = SmallDisk::mount(&home);
+    let disk = SmallDisk::mount(&home, 5);
     cluster.start_all();
     let value = "x".repeat(100 << 10);
     for number in 0..100 {
         let answer = cluster.client(1).send(&format!("{number} {value}")).unwrap();
         assert_eq!(answer.status, 200, "{}", answer.json);
     }
-    let end = cluster.wait_ended("acceptor1");
-    assert_eq!(end.code(), Some(1));
-    let log = cluster.log("acceptor1");
-    let last = log.lines().last().unwrap();
-    assert!(last.contains("the disk is full") && last.contains(home.to_str().unwrap()), "{last}");
+    cluster.wait_logged("acceptor1", "the disk is full");
     send_ten(&cluster, "without it");
-    // It does not start either while the disk is full, and says the same.
     disk.enlarge();
-    cluster.start_node("acceptor1");
-    cluster.wait_healthy("acceptor1");
+    cluster.wait_logged("acceptor1", "the disk has space again");
     // Its vote counts again.
     cluster.kill9("acceptor2");
     send_ten(&cluster, "with it");
     assert_eq!(cluster.agreed_values(&["learner1", "learner2"]).len(), 120);
     cluster.kill9("acceptor1");
     drop(disk);
-}
-
-/// A file system with little space, mounted until it is dropped.
-struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    fn mount(at: &Path) -> Self {
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=5m", "tmpfs"]).arg(at);
-        assert!(mount.status().unwrap().success(), "only root can mount");
-        Self(at.to_owned())
-    }
-
-    fn enlarge(&self) {
-        let mut mount = Command::new("mount");
-        mount.args(["-o", "remount,size=64m"]).arg(&self.0);
-        assert!(mount.status().unwrap().success());
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Lazily, because a process that is being killed may still hold it.
-        Command::new("umount").arg("-l").arg(&self.0).status().ok();
-    }
 }

@@ -18,6 +18,7 @@ mod connections;
 mod crashes;
 mod credentials;
 mod diagnosis;
+mod disks;
 mod etcd;
 mod failover;
 mod from_etcd;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use testkit::http::Caller;
 
 use super::backup::{done, paxosd};
+use super::disks::wait_repaired;
 use super::segment::with_segments_of;
 use crate::Cluster;
 
@@ -17,7 +18,7 @@ const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 /// The first value of the key. It is overwritten at once.
 const SECRET: &str = "the first secret";
 
-fn small(config: &mut Config) {
+pub(crate) fn small(config: &mut Config) {
     with_segments_of(config, 128 << 10);
     config.limits.value_bytes = 32 << 10;
     config.limits.request_bytes = 48 << 10;
@@ -36,7 +37,6 @@ fn old_writes_of_keys_leave_the_disk_and_a_wiped_learner_still_gets_all_values()
     let mut values = vec![json!("first")];
     let has_secret = |cluster: &Cluster| contains(cluster.data_dir(), SECRET.as_bytes());
     cluster.poll("the secret is on disk", || has_secret(&cluster).then_some(()));
-    // The learners delete what is 8 MiB old, at a cut that is made every 8 MiB.
     for round in 0.. {
         assert!(round < 30, "the learners keep the first secret");
         values.extend(overwrite(&cluster, 5));
@@ -67,13 +67,13 @@ fn old_writes_of_keys_leave_the_disk_and_a_wiped_learner_still_gets_all_values()
     let said = done(&paxosd(&cluster, "backup", &file, &["--name", "learner2"]));
     assert!(said.contains(&format!("{0} values, from index 1 to {0}", values.len())), "{said}");
 
-    // A learner that lacks a volume does not begin to serve without those values.
+    // A learner that lacks a volume gets its values from the other one.
     cluster.kill9("learner2");
     let volume = fs::read_dir(cluster.data_dir().join("learner2/values")).unwrap().next();
     fs::write(volume.unwrap().unwrap().path(), "").unwrap();
     cluster.start_node("learner2");
-    assert!(!cluster.wait_ended("learner2").success());
-    assert!(cluster.log("learner2").contains("it has 0 bytes instead of"));
+    wait_repaired(&cluster, "learner2");
+    assert_eq!(caught_up_values(&cluster), values);
     drop(cluster);
 
     let mut cluster = Cluster::prepare(small);

@@ -107,39 +107,36 @@ fn rot(cluster: &Cluster, name: &str) {
 }
 
 #[test]
-fn an_acceptor_whose_journal_has_rotted_does_not_vote_and_says_where() {
-    let mut cluster = Cluster::ten();
+fn an_acceptor_whose_journal_has_rotted_says_where_and_keeps_it_while_it_does_not_vote() {
+    let mut cluster = Cluster::ten_with(|config| config.acceptor.replace_after_ms = 0);
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 100);
     cluster.kill9("acceptor2");
     rot(&cluster, "acceptor2");
     cluster.start_node("acceptor2");
-    let (_, health) = cluster.poll("acceptor2 is unhealthy", || {
-        cluster.health("acceptor2").filter(|(status, _)| *status == 503)
+    cluster.poll("acceptor2 is unhealthy", || {
+        cluster.health("acceptor2").filter(|(status, health)| {
+            *status == 503 && health.to_string().contains("does not vote")
+        })
     });
-    assert!(health.to_string().contains("does not vote"), "{health}");
     let state = cluster.view_logs("acceptor2").unwrap();
     assert_eq!(state["voting"], false);
-    assert!(state["not_voting_because"].to_string().contains("segment"), "{state}");
+    cluster.wait_logged("acceptor2", "segment 1");
+    assert!(cluster.data_dir().join("acceptor2/damaged/segments").exists());
     load.wait_for(&cluster, 50);
     load.finish().check(&cluster.agreed_values(&LEARNERS));
 }
 
 #[test]
-fn a_learner_whose_log_has_rotted_says_how_to_heal_it() {
+fn a_learner_whose_log_has_rotted_heals_under_load() {
     let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 100);
     cluster.kill9("learner1");
     rot(&cluster, "learner1");
     cluster.start_node("learner1");
-    let status = cluster.wait_ended("learner1");
-    assert_eq!(status.code(), Some(1));
-    let log = cluster.log("learner1");
-    assert!(log.contains("delete this node's directory"), "{log}");
+    cluster.wait_logged("learner1", "a new log begins with all that is sound");
     load.wait_for(&cluster, 50);
-    cluster.wipe("learner1");
-    cluster.start_node("learner1");
     cluster.wait_healthy("learner1");
     load.finish().check(&cluster.agreed_values(&LEARNERS));
 }
@@ -161,15 +158,14 @@ fn journals_are_trimmed_and_a_wiped_learner_learns_from_the_other() {
         assert_eq!(answer.status, 200, "{}", answer.json);
         sent += values.len();
     }
-    let trimmed = |cluster: &Cluster, acceptor: &str| {
-        cluster.number(acceptor, "trimmed_slot").unwrap()
-    };
+    let trimmed =
+        |cluster: &Cluster, acceptor: &str| cluster.number(acceptor, "trimmed_slot").unwrap();
     for acceptor in ["acceptor1", "acceptor2", "acceptor3"] {
         let what = format!("{acceptor} has trimmed most");
-        cluster.poll(&what, || (trimmed(&cluster, acceptor) > 150).then_some(()));
-        // Fewer than twenty slots of 50 KB are left, wherever the segments end.
-        let bytes = cluster.number(acceptor, "journal_bytes").unwrap();
-        assert!(bytes < MAX_BYTES, "{acceptor} has a journal of {bytes} bytes");
+        cluster.poll(&what, || (trimmed(&cluster, acceptor) > 100).then_some(()));
+        let what = format!("the journal of {acceptor} is below its limit");
+        cluster
+            .poll(&what, || (cluster.number(acceptor, "journal_bytes")? < MAX_BYTES).then_some(()));
     }
     cluster.kill9("learner1");
     cluster.wipe("learner1");

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use testkit::ports::address;
 use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -13,6 +12,7 @@ use paxosd::etcd::frame;
 use paxosd::http::Body;
 use paxosd::http::body::BodySender;
 use prost::Message;
+use testkit::ports::address;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;

@@ -20,7 +20,8 @@ use crate::Cluster;
 
 #[test]
 fn a_call_at_the_wrong_path_node_or_port_is_unimplemented() {
-    let (cluster, connection) = start_with(|_| {});
+    let cluster = Cluster::ten();
+    let connection = Connection::to(&cluster, "client1");
     let learner = Connection::to(&cluster, "learner1");
     let monitor = Connection::at(&cluster, cluster.node("client1").monitor_port);
     for (connection, path, text) in [

@@ -6,9 +6,9 @@ use std::process::{Child, Command, Output, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use testkit::ports::address;
 use testkit::etcd::server::{Etcd, Server};
 use testkit::http::TOKEN;
+use testkit::ports::address;
 use testkit::secured::{ask_for_tokens, without_tls};
 
 use crate::Cluster;

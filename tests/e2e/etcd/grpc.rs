@@ -1,6 +1,5 @@
 //! A client of gRPC that takes and returns the JSON forms of messages.
 
-use testkit::ports::address;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -17,6 +16,7 @@ use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use testkit::ports::address;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 

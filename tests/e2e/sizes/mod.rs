@@ -241,8 +241,10 @@ fn vote_by_hand(cluster: &Cluster) {
             assert!(promises.iter().all(|it| it["status"] == 413), "{promises:?}");
             return Some(());
         }
-        let is_free = |it: &Value| it["accepted"] == json!([]) && it["trimmed_slot"].as_u64() < Some(slot);
-        let vote = promises.iter().all(is_free).then(|| post("acceptor1", "/accept", &accept(longest)))?;
+        let is_free =
+            |it: &Value| it["accepted"] == json!([]) && it["trimmed_slot"].as_u64() < Some(slot);
+        let vote =
+            promises.iter().all(is_free).then(|| post("acceptor1", "/accept", &accept(longest)))?;
         assert!(vote["status"] == "accepted" || vote["status"] == "rejected", "{vote}");
         (vote["status"] == "accepted").then_some(())
     });

@@ -96,7 +96,9 @@ impl Request {
         let (port, path) = cluster.entrance(self.node, &self.path);
         cluster.poll("the journals have space", || {
             let verdict = match self.method {
-                Some(method) if self.effect == Effect::Stream => self.open_stream(method, port, &path),
+                Some(method) if self.effect == Effect::Stream => {
+                    self.open_stream(method, port, &path)
+                }
                 Some(method) => self.call(method, port, &path),
                 None => cluster.runtime().block_on(self.call_grpc(port)),
             };
@@ -107,8 +109,7 @@ impl Request {
 
     fn call(&self, method: &str, port: u16, path: &str) -> Verdict {
         let headers: Vec<&str> = self.headers.iter().map(String::as_str).collect();
-        let raw::Raw { status, body, .. } =
-            raw::call(port, method, path, &headers, &self.body);
+        let raw::Raw { status, body, .. } = raw::call(port, method, path, &headers, &self.body);
         let start: String = body.chars().take(400).collect();
         // A stream of lines begins with 200, and has the status of each line in its answer.
         let of_line =

@@ -1,0 +1,246 @@
+//! Damage that needs more than one node's own files to find or to repair.
+
+use std::fs;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use serde_json::json;
+use testkit::config::write_config;
+
+use super::{
+    LEARNERS, append, assert_has_all, done, files, fill_volumes, finding, flip, metric, overwrite,
+    put, restart, restart_all, run, small, value_at, wait_repaired,
+};
+use crate::Cluster;
+use crate::segment::like_batches;
+
+/// The field of a checkpoint with the sum of the keys. Released programs do not write it.
+const KEYS_SUM: u32 = 9;
+
+/// Three machines that check their files only on request, and where a read has failed.
+fn without_scrubs() -> Cluster {
+    Cluster::machines_with(|config| {
+        small(config);
+        config.journal.scrub_hours = Some(0);
+    })
+}
+
+#[test]
+fn a_value_that_looks_like_batches_is_no_damage() {
+    for format in [7, 8] {
+        let mut cluster = Cluster::machines_with(|config| {
+            small(config);
+            config.cluster.format_max = format;
+        });
+        put(&cluster, "first", "1");
+        let body = json!({ "key": "YQ==", "value": STANDARD.encode(like_batches().repeat(50)) });
+        cluster.poll("many files were released", || {
+            cluster.client(1).post("/v3/kv/put", &body).unwrap();
+            (cluster.number("acceptor1", "trimmed_slot")? > 60).then_some(())
+        });
+        restart_all(&mut cluster, |_| {});
+        put(&cluster, "after", "1");
+        assert_eq!(done(&cluster, "scrub").matches("no damage").count(), 6);
+        assert_eq!(metric(&cluster, "acceptor1", "files_repaired"), 0);
+    }
+}
+
+#[test]
+fn a_read_that_meets_a_lost_write_never_skips_values() {
+    let mut cluster = without_scrubs();
+    cluster.wait_for_format();
+    let last = append(&cluster, 0, 110);
+    restart(&mut cluster, "learner2", |cluster| {
+        // A start reads only the first batch of an old segment.
+        let is_second = |(at, it): &(usize, &[u8])| *at > 0 && *it == b"\xffPX\xfe";
+        let second =
+            |path| Some((fs::read(&path).ok()?.windows(4).enumerate().find(is_second)?.0, path));
+        let (at, path) = files(cluster, "learner2", "segments", ".seg")
+            .into_iter()
+            .skip(1)
+            .find_map(second)
+            .unwrap();
+        overwrite(&path, at, &[0; 512]);
+    });
+    cluster.wait_serving();
+    let read =
+        || cluster.client(2).get("/read?from=1&limit=2000").ok().filter(|it| it.status == 200);
+    let page = cluster.poll("the list is read", read);
+    assert!(page.json["values"].as_array().unwrap().iter().cloned().eq((1..=last).map(value_at)));
+    wait_repaired(&cluster, "learner2");
+    assert_has_all(&cluster, &LEARNERS, last);
+}
+
+#[test]
+fn a_scrub_finds_damage_that_nobody_has_read() {
+    let cluster = without_scrubs();
+    let last = fill_volumes(&cluster, &LEARNERS);
+    flip(&files(&cluster, "learner3", "values", ".vol")[0], 50_000);
+    assert_eq!(metric(&cluster, "learner3", "scrub_timestamp_seconds"), 0);
+
+    let said = done(&cluster, "scrub");
+
+    assert!(
+        said.contains("damage in volume 1; repaired") && said.matches("no damage").count() == 5,
+        "{said}"
+    );
+    assert_eq!(metric(&cluster, "learner3", "files_repaired"), 1);
+    assert!(metric(&cluster, "learner3", "scrub_timestamp_seconds") > 0);
+    assert!(finding(&cluster, "files_repaired").contains("learner3"));
+    assert_has_all(&cluster, &LEARNERS, last);
+    assert_eq!(run(&cluster, "scrub client1").0, 2);
+}
+
+#[test]
+fn a_backup_that_meets_damage_comes_from_another_learner() {
+    let mut cluster = without_scrubs();
+    fill_volumes(&cluster, &LEARNERS);
+    restart(&mut cluster, "learner1", |it| {
+        flip(&files(it, "learner1", "values", ".vol")[1], 50_000);
+    });
+    cluster.wait_serving();
+    assert!(done(&cluster, "backup file").contains("400 values, from index 1"));
+    wait_repaired(&cluster, "learner1");
+}
+
+#[test]
+fn three_learners_with_different_damaged_volumes_repair_each_other() {
+    let mut cluster = Cluster::machines_with(small);
+    let last = fill_volumes(&cluster, &LEARNERS);
+    restart_all(&mut cluster, |cluster| {
+        for (place, learner) in LEARNERS.into_iter().enumerate() {
+            flip(&files(cluster, learner, "values", ".vol")[place], 50_000);
+        }
+    });
+    for learner in LEARNERS {
+        wait_repaired(&cluster, learner);
+    }
+    assert_has_all(&cluster, &LEARNERS, last);
+}
+
+#[test]
+fn values_without_any_sound_copy_are_named_with_a_way_out() {
+    let mut cluster = Cluster::machines_with(small);
+    fill_volumes(&cluster, &LEARNERS);
+    restart_all(&mut cluster, |cluster| {
+        for learner in LEARNERS {
+            flip(&files(cluster, learner, "values", ".vol")[0], 50_000);
+        }
+    });
+    let found = finding(&cluster, "values_lost");
+    assert!(
+        found.contains("from index 41 to 80") && found.contains("retain_values: 320"),
+        "{found}"
+    );
+    assert!(finding(&cluster, "files_damaged").contains("41 to 80"));
+    assert_eq!(
+        ["values_missing", "files_damaged"].map(|it| metric(&cluster, "learner1", it)),
+        [40, 1]
+    );
+    let read = |from| cluster.client(1).get(&format!("/read?from={from}&limit=1")).unwrap().status;
+    assert_eq!([40, 41, 80, 81].map(read), [200, 503, 503, 200]);
+    put(&cluster, "after", "1");
+
+    cluster.config.learner.retain_values = 320;
+    write_config(&cluster.config, &cluster.config_file());
+    wait_repaired(&cluster, "learner1");
+    assert!(done(&cluster, "backup file").contains("320 values, from index 81"));
+}
+
+#[test]
+fn one_flipped_bit_on_the_only_other_learner_does_not_block_a_new_one() {
+    let mut cluster = Cluster::ten_with(|config| {
+        small(config);
+        config.journal.scrub_hours = Some(0);
+    });
+    let last = fill_volumes(&cluster, &LEARNERS[..2]);
+    for (folder, part, place) in [("snapshots", "-", 0), ("segments", ".seg", 1)] {
+        for _ in 0..40 {
+            put(&cluster, "churn", &"c".repeat(30_000));
+        }
+        cluster.kill9("learner2");
+        cluster.wipe("learner2");
+        restart(&mut cluster, "learner1", |it| {
+            flip(&files(it, "learner1", folder, part)[place], 70_000);
+        });
+        cluster.start_node("learner2");
+        cluster.wait_healthy("learner2");
+        wait_repaired(&cluster, "learner1");
+        assert_has_all(&cluster, &LEARNERS[..2], last);
+    }
+}
+
+#[test]
+fn a_learner_with_a_wrong_value_never_stops_the_two_that_agree() {
+    for has_sum in [true, false] {
+        let mut cluster = Cluster::machines_with(small);
+        cluster.wait_for_format();
+        put(&cluster, "balance", "amount=1000");
+        let path = cluster.data_dir().join("learner3/checkpoint");
+        while !path.exists() {
+            put(&cluster, "other", "1");
+        }
+        restart(&mut cluster, "learner3", |_| {
+            fs::write(&path, falsified(&fs::read(&path).unwrap(), has_sum)).unwrap();
+        });
+        if has_sum {
+            wait_repaired(&cluster, "learner3");
+        } else {
+            assert!(finding(&cluster, "learner_outvoted").contains("learner3/outvoted-1"));
+            assert!(cluster.data_dir().join("learner3/outvoted-1/checkpoint").exists());
+        }
+        cluster.wait_serving();
+        for learner in LEARNERS {
+            assert_eq!(
+                cluster.node_caller(learner).get("/keys/balance").unwrap().json["value"],
+                "amount=1000"
+            );
+        }
+        assert!(!cluster.log(&cluster.process_of("learner1")).contains("differs"));
+    }
+}
+
+#[test]
+fn recover_reads_the_journals_that_acceptors_have_set_aside() {
+    let mut cluster = Cluster::machines_with(small);
+    cluster.wait_for_format();
+    append(&cluster, 0, 5);
+    cluster.wait_for_spares();
+    let processes: Vec<String> = cluster.running.keys().cloned().collect();
+    cluster.kill9_all();
+    for (acceptor, offset) in [("acceptor1", 15_000), ("acceptor2", 25_000), ("acceptor3", 35_000)]
+    {
+        flip(&files(&cluster, acceptor, "segments", ".seg")[0], offset);
+    }
+    for process in &processes {
+        cluster.start_node(process);
+    }
+    assert!(finding(&cluster, "acceptors_lost").contains("paxosd recover"));
+    cluster.kill9_all();
+    cluster.wipe("learner1");
+
+    done(&cluster, "recover acceptor1 acceptor2 acceptor3 --name learner1 --yes");
+
+    for node in ["acceptor1", "acceptor2", "acceptor3", "learner2", "learner3"] {
+        cluster.wipe(node);
+    }
+    cluster.start_processes(&processes);
+    assert_has_all(&cluster, &LEARNERS, 50);
+}
+
+/// A checkpoint with another balance and a matching checksum, as bad memory would write it.
+fn falsified(checkpoint: &[u8], keeps_sum: bool) -> Vec<u8> {
+    let (mut rest, mut state) = (&checkpoint[12..], Vec::new());
+    while !rest.is_empty() {
+        let before = rest;
+        let (number, kind) = decode_key(&mut rest).unwrap();
+        skip_field(kind, number, &mut rest, DecodeContext::default()).unwrap();
+        if keeps_sum || number != KEYS_SUM {
+            state.extend(&before[..before.len() - rest.len()]);
+        }
+    }
+    let at = state.windows(11).position(|it| it == b"amount=1000").unwrap();
+    state[at + 7] = b'9';
+    [&checkpoint[..8], &crc32c::crc32c(&state).to_le_bytes(), &state].concat()
+}
