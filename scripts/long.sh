@@ -38,12 +38,15 @@ fuzz() {
     done
 }
 
-# All end-to-end tests with TLS, and all in three processes. Needs what `.ci/run tools` installs.
+# All end-to-end tests with TLS, with four threads, and in the other layouts.
+# Needs what `.ci/run tools` installs.
 suites() {
+    local variant
     tests/released.sh
     export PAXOSD_PYTHON=$PWD/target/python/bin/python3
-    PAXOSD_E2E_TLS=1 cargo test --test e2e -- --include-ignored --skip make_
-    PAXOSD_E2E_THREE=1 cargo test --test e2e -- --include-ignored --skip make_
+    for variant in TLS=1 THREADS=4 TEN=1 THREE=1; do
+        env "PAXOSD_E2E_$variant" cargo test --test e2e -- --include-ignored --skip make_
+    done
 }
 
 # A million random requests: half of them beside the installed etcd, and half beside etcd 3.5. Only

@@ -32,10 +32,10 @@ ROLES = ["proposer", "acceptor", "learner", "client"]
 #: Samples of the whole run.
 SAMPLES = 20
 
-#: How much larger the last quarter of the run may be than the two before it.
-GROWTH_MAX = 1.1
-#: Disks grow and shrink by whole files of this size.
-GROWTH_MAX_MIB = 16
+#: How much larger the last quarter of the run may be than the two before it: a factor, and MiB on
+#: top of that. Disks grow and shrink by whole files. In a run of one minute, this finds a leak of
+#: about 1 GiB an hour.
+GROWTH_MAX = {"memory": (1.05, 4), "disk": (1.1, 16)}
 
 #: How long the cluster may take to start.
 START_S = 60
@@ -134,11 +134,11 @@ def grown(samples: list[Sample]) -> list[str]:
     quarter = len(samples) // 4
     before, last = samples[quarter:-quarter], samples[-quarter:]
     found = []
-    for what in ("memory", "disk"):
+    for what, (factor, mib) in GROWTH_MAX.items():
         for role in ROLES:
             usual = statistics.median(getattr(it, what)[role] for it in before)
             now = statistics.median(getattr(it, what)[role] for it in last)
-            if now > GROWTH_MAX * usual + GROWTH_MAX_MIB:
+            if now > factor * usual + mib:
                 found.append(f"{what} of the {role}s: {usual:.0f} MiB, then {now:.0f} MiB")
     return found
 

@@ -30,6 +30,8 @@ pub(crate) struct Engine {
     pub(crate) bytes: u64,
     /// Of these, bytes that it takes over from its base.
     pub(crate) base_bytes: u64,
+    /// Of these, bytes of the program.
+    pub(crate) program_bytes: u64,
 }
 
 impl Engine {
@@ -70,7 +72,7 @@ impl Engine {
             context.path().to_str().unwrap(),
         ]);
         let (bytes, base_bytes) = (size_of(&image), size_of(BARE));
-        Self { image, bytes, base_bytes }
+        Self { image, bytes, base_bytes, program_bytes: fs::metadata(program).unwrap().len() }
     }
 }
 

@@ -7,9 +7,8 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::docker::{Engine, docker, say};
 
-/// What the image may add to its base. The program of the gate is hardly optimised, and far larger
-/// than the shipped one.
-const BYTES_MAX: u64 = if cfg!(debug_assertions) { 40_000_000 } else { 30_000_000 };
+/// What the image may add to its base.
+const BYTES_MAX: u64 = 30_000_000;
 
 /// The program in the image, by a path that needs no shell to find it.
 const PAXOSD: &str = "/usr/local/bin/paxosd";
@@ -21,8 +20,10 @@ const AWKWARD: &str = r#"--it's "quoted", $(whoami) {{.Size}} ü\n"#;
 #[ignore = "needs root and Docker"]
 fn the_image_is_small_and_says_what_it_is() {
     let engine = Engine::find();
-    let added = engine.bytes - engine.base_bytes;
-    say(&format!("the image is {} bytes, {added} over its base", engine.bytes));
+    // This image has the program of the tests, which is larger than the shipped one.
+    let shipped = fs::metadata("target/dist/paxosd").expect("run `cargo build --profile dist`");
+    let added = engine.bytes - engine.base_bytes - engine.program_bytes + shipped.len();
+    say(&format!("the shipped image adds {added} bytes to its base"));
     assert!(added < BYTES_MAX, "{added} bytes over its base");
     let config = docker(&["image", "inspect", "--format", "{{json .Config}}", &engine.image]);
     let config: Value = serde_json::from_str(&config).unwrap();

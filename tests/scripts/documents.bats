@@ -10,11 +10,11 @@ load blocks
 # shellcheck disable=SC2016 # The patterns are for commands as the documents show them.
 ELSEWHERE=(
     'cargo *' '.ci/run or scripts/long.sh runs them, or the whole that they are a part of'
-    'PAXOSD_E2E_*=1 cargo *' '.ci/run runs a part of it'
+    'PAXOSD_E2E_*=[14] cargo *' 'scripts/long.sh suites'
     'scripts/check.sh' '.ci/run runs its commands'
     '.ci/run*' 'this test is a part of it'
     'scripts/long.sh *' 'too long for the gate'
-    'scripts/package.sh deb' '.ci/run'
+    'scripts/package.sh deb' '.ci/run package'
     'rustup component add llvm-tools' 'scripts/long.sh packages'
     'scripts/optimize.sh' 'the same'
     'target/optimized/release/paxosd *' 'the same'

@@ -10,6 +10,7 @@ use clap::{ArgGroup, Parser, ValueEnum};
 #[command(group = ArgGroup::new("large").conflicts_with_all([
     "cells", "rounds", "seconds", "failover", "members", "grown", "keys", "three", "from"
 ]))]
+#[expect(clippy::struct_excessive_bools, reason = "each is an option")]
 pub(crate) struct Options {
     /// Measures only these.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]

@@ -27,7 +27,8 @@ const SET_ASIDE_MAX: usize = 20;
 pub(crate) fn measure(options: &Options) -> Result<Results> {
     let cells = chosen(&options.cells, &CELLS)?;
     // Only the ten nodes have learners with ports of their own.
-    let is_ten = options.ten || !options.cells.is_empty() && cells.iter().any(|it| it.work == Work::Learner);
+    let is_ten =
+        options.ten || !options.cells.is_empty() && cells.iter().any(|it| it.work == Work::Learner);
     let ours = if is_ten { System::Paxosd } else { System::Three };
     measure_these(options, &SYSTEMS.map(|it| if it == System::Paxosd { ours } else { it }), cells)
 }

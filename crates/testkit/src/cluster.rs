@@ -11,7 +11,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::config::{Node, Schema, edited, entries, has_machines, nodes, three_machines, write_config};
+use crate::config::{
+    Node, Schema, edited, entries, has_machines, nodes, three_machines, write_config,
+};
 use crate::http::{Caller, Http};
 use crate::layout::{self, has, processes};
 use crate::load::Target;

@@ -8,8 +8,8 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::{fmt, fs};
 use std::sync::Arc;
+use std::{fmt, fs};
 
 use hyper::Method;
 use paxosd_core::types::Role;
@@ -18,8 +18,8 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
 use crate::config::{Schema, document_of};
-use crate::ports::address;
 use crate::layout::{has, machines};
+use crate::ports::address;
 use crate::proxy::{Crossing, Way, listen};
 pub use crate::proxy::{Harm, Passage};
 
@@ -135,7 +135,8 @@ impl Network {
         let runtime = cluster.runtime();
         let mut document = document_of(&cluster.config);
         let has_machines = document.get("machines").is_some();
-        let (list, key) = if has_machines { ("machines", "peer_port") } else { ("nodes", "api_port") };
+        let (list, key) =
+            if has_machines { ("machines", "peer_port") } else { ("nodes", "api_port") };
         for entry in document[list].as_sequence_mut().unwrap() {
             let node = entry["name"].as_str().unwrap().replace("machine", "client");
             if has(from, &node) {

@@ -73,7 +73,10 @@ fn start_machines(cluster: &mut Cluster, programs: &Programs, settings: &str) ->
         )
     });
     let data = serde_json::to_string(&cluster.data())?;
-    write_config(cluster, &format!("data_dir: {data}\nmachines:\n{}{settings}", machines.concat()))?;
+    write_config(
+        cluster,
+        &format!("data_dir: {data}\nmachines:\n{}{settings}", machines.concat()),
+    )?;
     for number in 1..=3 {
         let server = launch_machine(cluster, programs, number.into())?;
         let address = SocketAddr::from(([127, 0, 0, number], port));
@@ -85,7 +88,11 @@ fn start_machines(cluster: &mut Cluster, programs: &Programs, settings: &str) ->
 }
 
 /// Starts the process of machine 1, 2 or 3.
-pub(super) fn launch_machine(cluster: &Cluster, programs: &Programs, number: usize) -> Result<Server> {
+pub(super) fn launch_machine(
+    cluster: &Cluster,
+    programs: &Programs,
+    number: usize,
+) -> Result<Server> {
     let (name, file) = (format!("machine{number}"), cluster.dir.join(CONFIG));
     let arguments = ["run", "--name", &name, "--config"].map(OsStr::new);
     let arguments = arguments.into_iter().chain([file.as_os_str()]);
@@ -278,7 +285,9 @@ impl Node {
 
 /// Whether the proposer or the machine at `address` leads.
 pub(super) async fn leads(address: SocketAddr, is_machine: bool) -> bool {
-    state(address, if is_machine { "/proposer" } else { "" }).await.is_ok_and(|state| state.is_leader)
+    state(address, if is_machine { "/proposer" } else { "" })
+        .await
+        .is_ok_and(|state| state.is_leader)
 }
 
 /// What a node tells of itself, as far as it is used.
