@@ -180,8 +180,40 @@ spec:
           annotations:
             summary: "The disk of {{ $labels.name }} is {{ $value | humanizePercentage }} full."
             description: >-
-              A node stops when its disk is full. Run `paxosd why` for the free space. Enlarge the
+              Full disks refuse writes. Run `paxosd why` for the free space. Enlarge the
               disk, or delete other files. Never delete files in the directory of a node.
+
+        - alert: PaxosdDiskFull
+          expr: |-
+            max by (cluster, namespace, name) (
+              paxosd_disk_full
+                * on (cluster, namespace, job, instance) group_left (name)
+              paxosd_build_info
+            ) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "The disk of {{ $labels.name }} is full."
+            description: >-
+              Writes are refused unless a majority has space. Run `paxosd why`. Enlarge the disk, or
+              delete other files. The node then continues by itself.
+
+        - alert: PaxosdFilesDamaged
+          expr: |-
+            max by (cluster, namespace, name) (
+              paxosd_files_damaged
+                * on (cluster, namespace, job, instance) group_left (name)
+              paxosd_build_info
+            ) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.name }} cannot repair its damaged files."
+            description: >-
+              Files that wait for a repair: {{ $value }}. Run `paxosd why` for what the node needs.
+              Do not delete its directory: it may have the last copy of other data.
 
         - alert: PaxosdDiskSlow
           expr: |-

@@ -101,11 +101,13 @@ fn rejected(why: Rejection) -> Problem {
             Problem::unavailable("The acceptors' journals are full", RETRY)
                 .hint("start these learners; the journals then shrink by themselves")
         }
-        Rejection::NoSpace => {
-            let title = "The disks are full";
-            Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disks-full", title, title)
-                .hint("free space on the disks that `paxosd why` names; writes then continue")
-        }
+        Rejection::NoSpace => Problem::new(
+            StatusCode::INSUFFICIENT_STORAGE,
+            "disks-full",
+            "The disks are full",
+            "The disks are full",
+        )
+        .hint("free space on the disks that `paxosd why` names; writes then continue"),
         Rejection::NoQuorum(quorum) => Problem::unavailable("No quorum of acceptors", RETRY)
             .quorum(quorum)
             .hint("start the missing acceptors; writes then continue by themselves"),

@@ -6,10 +6,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use super::DiskError;
+use super::{DiskError, free_bytes};
 use crate::paxos::log_file::{Checkpoint, Decoder};
 
 pub(super) const NAME: &str = "checkpoint";
@@ -24,6 +24,9 @@ pub(super) const READ_BYTES: usize = 1 << 20;
 /// After so many bytes, a new checkpoint is synced. So no sync takes long, and the log does not
 /// wait long for the disk.
 pub(super) const SYNC_BYTES: u64 = 8 << 20;
+
+/// The largest checkpoint that is stored twice while there is no other snapshot.
+const SEPARATE_BYTES_MAX: u64 = 256 << 20;
 
 /// A checkpoint that is being written.
 #[derive(Debug)]
@@ -118,6 +121,25 @@ pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
     fs::copy(from, &beside)?;
     File::open(&beside)?.sync_all()?;
     fs::rename(&beside, to)
+}
+
+/// Gives a `snapshot` in `dir` blocks of its own, if it shares them with the checkpoint, and if a
+/// copy costs little. Otherwise one bad sector would take both.
+pub(super) fn separate(dir: &Path, snapshot: &Path) -> io::Result<()> {
+    let (mut from, beside) = (File::open(snapshot)?, dir.join(format!("{NAME}.tmp")));
+    let found = from.metadata()?;
+    let is_cheap = found.len() <= SEPARATE_BYTES_MAX.min(free_bytes(dir) / 4);
+    if found.ino() != fs::metadata(dir.join(NAME))?.ino() || !is_cheap {
+        return Ok(());
+    }
+    remove(&beside)?;
+    let (mut to, mut part) = (File::create(&beside)?, Vec::new());
+    // A copy by the kernel could share the blocks again.
+    while (&mut from).take(SYNC_BYTES / 4).read_to_end(&mut part)? > 0 {
+        to.write_all(&part).and_then(|()| to.sync_data()).inspect_err(|_| drop(remove(&beside)))?;
+        part.clear();
+    }
+    fs::rename(&beside, snapshot)
 }
 
 /// Whether there is a checkpoint in `dir`.

@@ -118,7 +118,7 @@ pub fn restore_directory<R: Read>(
     created
 }
 
-/// Refuses a directory into which a restore has not finished. The nodes would form an empty cluster.
+/// Refuses a directory into which a restore has not finished. Nodes would form an empty cluster.
 pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
     let remains = [path.join(RESTORING), beside(path)].into_iter().find(|it| it.exists());
     remains.filter(|_| !path.join(IDENTITY).exists()).map_or(Ok(()), |remains| {

@@ -706,7 +706,9 @@ mod tests {
         for number in 1..=3 {
             segments.create(Generation::new(number)).unwrap();
         }
-        fs::remove_file(path_of(&temp.path().join(DIRECTORY), Generation::FIRST)).unwrap();
+        let first = path_of(&temp.path().join(DIRECTORY), Generation::FIRST);
+        fs::remove_file(&first).unwrap();
+        fs::create_dir(&first).unwrap();
         segments.retire(Generation::FIRST).unwrap();
         let refused = (0..1000).any(|_| {
             thread::sleep(Duration::from_millis(1));
@@ -717,6 +719,7 @@ mod tests {
         assert!(error.to_string().contains("00000000000000000001.seg"), "{error}");
         assert!(segments.create(Generation::new(4)).is_err());
         drop(segments);
+        fs::remove_dir(&first).unwrap();
         let left: Vec<_> = open(temp.path(), 4096).segments();
         assert_eq!(left.first(), Some(&Generation::new(2)));
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::checkpoint::{Draft, READ_BYTES, make_directory, state_offset};
+use super::checkpoint::{Draft, READ_BYTES, make_directory, separate, state_offset};
 use super::{Directory, DiskError, Reader, aside, volumes};
 use crate::paxos::journal::{Generation, StorageError};
 use crate::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogStart, TransferSource};
@@ -181,6 +181,11 @@ impl Files for Directory {
                 let path = snapshots.dir.join(name_of(cut));
                 fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
             }
+        }
+        if let [only] = cuts
+            && let Err(error) = separate(self.path(), &snapshots.dir.join(name_of(*only)))
+        {
+            tracing::debug!(%error, "the snapshot and the checkpoint stay one file");
         }
         Ok(())
     }

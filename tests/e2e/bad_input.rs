@@ -76,7 +76,7 @@ fn a_torn_tail_is_cut_and_its_acceptor_votes_again() {
 
 #[test]
 fn a_flipped_bit_in_the_middle_is_refused_with_its_place_and_that_acceptor_does_not_vote() {
-    let mut cluster = Cluster::ten();
+    let mut cluster = Cluster::ten_with(|config| config.acceptor.replace_after_ms = 0);
     send_ten(&cluster, "before");
     cluster.wait_for_spares();
     // A spare may have all ten in one batch, and damage in the last batch is a torn tail.
@@ -114,7 +114,7 @@ fn a_flipped_bit_in_the_middle_is_refused_with_its_place_and_that_acceptor_does_
         cluster.client(1).post("/send?timeout_ms=1000", &json!({ "value": "x" })).unwrap();
     assert!([503, 504].contains(&refused.status), "{}", refused.json);
     assert!(cluster.terminate("acceptor1").success());
-    assert_eq!(fs::read(segment(&cluster, "acceptor1")).unwrap(), before, "nothing is repaired");
+    assert_eq!(fs::read(segment(&cluster, "acceptor1/damaged")).unwrap(), before, "it is kept");
 }
 
 #[test]

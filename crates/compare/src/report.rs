@@ -80,8 +80,8 @@ fn conditions(results: &Results) -> String {
     let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
     let (rounds, seconds) = (results.rounds, results.seconds);
     let mut text = format!(
-        "Measured on {} by `cargo compare{ten}` in {rounds} round{}. In each round every system ran \
-         alone, on new nodes, and each load was measured for {seconds} s after 1 s of warm-up. \
+        "Measured on {} by `cargo compare{ten}` in {rounds} round{}. In each round every system \
+         ran alone, on new nodes, and each load was measured for {seconds} s after 1 s of warm-up. \
          Figures are medians of the rounds, with the lowest and the highest in brackets. A ratio \
          compares two systems in the same round.\n\n",
         results.date,

@@ -141,7 +141,10 @@ mod tests {
         let ports = free_ports(20).unwrap();
         let distinct: std::collections::BTreeSet<u16> = ports.iter().copied().collect();
         assert_eq!(distinct.len(), 20);
-        let held = TcpListener::bind(local(ports[0])).unwrap();
+        // A child that another test has just forked has the sockets too, until it runs its program.
+        let bind =
+            |_| TcpListener::bind(local(ports[0])).inspect_err(|_| std::thread::sleep(LOOK)).ok();
+        let held = (0..100).find_map(bind).unwrap();
         assert!(!free_ports(5).unwrap().contains(&ports[0]));
         drop(held);
     }

@@ -160,7 +160,7 @@ impl Lab {
         let kind = input.byte();
         let batch = Batch::from_bytes(match input.below(250) {
             count if kind > 127 => Bytes::from(vec![kind; count]),
-            // As values are UTF-8, none of them can hold the magic of a frame.
+            // This journal has no salt, so a value with its very next header would fool it.
             count => input.bytes(count).iter().map(|byte| byte & 0x7F).collect(),
         });
         match kind % 6 {

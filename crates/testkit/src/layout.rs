@@ -3,7 +3,7 @@
 //! The usual cluster has three `machines:`. A test that needs single nodes starts the ten of the
 //! shipped file. With `PAXOSD_E2E_TEN=1`, all tests do that.
 //!
-//! With `PAXOSD_E2E_THREE=1`, all tests run these ten in three processes: nodes whose names end with
+//! With `PAXOSD_E2E_THREE=1`, tests run these ten in three processes: nodes whose names end with
 //! the same digit share one. A test that kills a node kills the process, and the other nodes start
 //! again at once.
 

@@ -183,11 +183,11 @@ export const FINDINGS = {
     ],
     one_copy: (nodes) => [
         `Só o learner ${all(nodes)} conta. As gravações antigas se perdem com o disco dele.`,
-        "Rode um learner em outra máquina, e use `paxosd members add`.",
+        "Rode um learner em outra máquina, e use `paxosd members add NOME`.",
     ],
     learner_not_counted: (nodes) => [
         `Learners que não contam como cópia: ${all(nodes)}.`,
-        "`paxosd members add` muda isso. Um learner que só atende leituras não precisa contar.",
+        "`paxosd members add NOME` muda isso. Um learner que só atende leituras não precisa contar.",
     ],
     memory_too_small: (nodes, value) => [
         `Com o armazenamento cheio, ${all(nodes)} pode precisar de ${value} MiB de memória, e tem menos.`,

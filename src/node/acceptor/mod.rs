@@ -124,7 +124,7 @@ pub enum AcceptorState {
     Stranger(EpochId),
     /// It does not vote in this epoch, because its directory is an old copy.
     Outdated(EpochId),
-    /// Its journal is that of another directory or of a newer program.
+    /// Its journal is damaged.
     Damaged(String),
 }
 
@@ -196,7 +196,7 @@ pub fn start(
         info!(storage = %directory.storage_id(), "new directory");
     }
     let (inbox, turns) = AcceptorInbox::new();
-    let opened = upkeep::open_journal(shared, &mut directory)?;
+    let (opened, damage) = upkeep::open_journal(shared, &mut directory)?;
     let mut kept = None;
     let status = match opened {
         Ok((durable, recovery)) => {
@@ -214,9 +214,12 @@ pub fn start(
             if let Some(epoch) = durable.acceptor().formed() {
                 shared.compare_with_file(epoch);
             }
-            let (sender, status) =
-                watch::channel(status_of(&durable, shared.config().journal.max_bytes));
-            let (permits, upkeep) = (Vec::new(), Upkeep::start(shared, directory, &inbox));
+            let (sender, status) = watch::channel(status_of(
+                &durable,
+                shared.config().journal.max_bytes,
+                damage.as_ref(),
+            ));
+            let (permits, upkeep) = (Vec::new(), Upkeep::start(shared, directory, &inbox, damage));
             let worker =
                 Worker { shared: shared.clone(), me, turns, permits, status: sender, upkeep };
             let (failed, span) = (shared.failed.clone(), Span::current());
@@ -286,10 +289,15 @@ fn state_of(standing: Standing) -> AcceptorState {
     }
 }
 
-fn status_of(durable: &Durable<Segments>, journal_bytes_max: u64) -> AcceptorStatus {
+fn status_of(
+    durable: &Durable<Segments>,
+    journal_bytes_max: u64,
+    damage: Option<&String>,
+) -> AcceptorStatus {
     let acceptor = durable.acceptor();
+    let damage = damage.filter(|_| acceptor.needs_old_journal()).cloned();
     AcceptorStatus {
-        state: state_of(acceptor.standing()),
+        state: damage.map_or_else(|| state_of(acceptor.standing()), AcceptorState::Damaged),
         promised: acceptor.promised(),
         highest_voted: acceptor.highest_voted(),
         trimmed_slot: acceptor.trimmed_slot(),
@@ -352,7 +360,11 @@ impl Worker {
                 self.report_standing(is, durable.acceptor().formed());
             }
             // The witness must know of a promise before anybody can act on it.
-            self.status.send_replace(status_of(&durable, config.journal.max_bytes));
+            self.status.send_replace(status_of(
+                &durable,
+                config.journal.max_bytes,
+                self.upkeep.damage.as_ref(),
+            ));
             self.permits.clear();
             let mut out = Vec::new();
             let mut epoch = durable.acceptor().epoch();
@@ -379,6 +391,7 @@ impl Worker {
                     self.shared.compare_with_file(formed);
                 }
             }
+            Standing::Stranger(_) if self.upkeep.damage.is_some() => {}
             Standing::Stranger(_) | Standing::Outdated(_) => {
                 let state = state_of(standing);
                 let why = state.fault().unwrap_or_default();

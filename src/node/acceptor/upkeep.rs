@@ -19,6 +19,8 @@ use crate::paxos::scrub::may_repair;
 use crate::storage::{Directory, Segments};
 use crate::types::AcceptorId;
 
+const ASIDE: &str = "it stays in the folder `damaged` until this acceptor is readmitted";
+
 type Opened = Result<(Durable<Segments>, Recovery), JournalError>;
 
 /// Belongs to the acceptor's thread, and keeps its directory locked.
@@ -26,15 +28,21 @@ pub(super) struct Upkeep {
     directory: Directory,
     orders: mpsc::Receiver<Order>,
     space: SpaceReporter,
-    has_aside: bool,
+    /// Why a journal is set aside, while one is.
+    pub(super) damage: Option<String>,
 }
 
 impl Upkeep {
-    pub(super) fn start(shared: &Arc<Shared>, directory: Directory, inbox: &AcceptorInbox) -> Self {
+    pub(super) fn start(
+        shared: &Arc<Shared>,
+        directory: Directory,
+        inbox: &AcceptorInbox,
+        damage: Option<String>,
+    ) -> Self {
         let waker = Waker(inbox.turns.downgrade(), inbox.budget.clone());
         let orders = disk::start_scrubber(shared, &directory, waker);
         let space = SpaceReporter::new(directory.path().to_owned());
-        Self { directory, orders, space, has_aside: shared.disk.report().has_aside }
+        Self { directory, orders, space, damage }
     }
 
     /// Call this before each turn.
@@ -62,12 +70,12 @@ impl Upkeep {
             );
             shared.disk.report().set_damaged(durable.damaged().iter());
         }
-        if self.has_aside && !durable.acceptor().needs_old_journal() {
+        if self.damage.is_some() && !durable.acceptor().needs_old_journal() {
             if let Err(error) = self.directory.release_aside() {
                 warn!(%error, "cannot delete the damaged journal");
             }
             disk::note_repaired(shared, 1);
-            (self.has_aside, shared.disk.report().has_aside) = (false, false);
+            (self.damage, shared.disk.report().has_aside) = (None, false);
         }
         self.space
             .look(shared, durable.journal_bytes(), |free| durable.space(free, journal_bytes_max));
@@ -75,9 +83,13 @@ impl Upkeep {
     }
 }
 
-/// Opens the journal. If it is damaged, sets it aside and opens an empty one.
-pub(super) fn open_journal(shared: &Shared, directory: &mut Directory) -> anyhow::Result<Opened> {
-    let mut opened = replay(shared, directory)?;
+/// Opens the journal. If it is damaged, sets it aside and opens an empty one. Also returns why
+/// one is aside.
+pub(super) fn open_journal(
+    shared: &Shared,
+    directory: &mut Directory,
+) -> anyhow::Result<(Opened, Option<String>)> {
+    let (mut opened, mut damage) = (replay(shared, directory)?, None);
     if let Err(error) = &opened
         && error.is_damage()
         && may_repair(
@@ -86,10 +98,7 @@ pub(super) fn open_journal(shared: &Shared, directory: &mut Directory) -> anyhow
             directory.storage_id(),
         )?
     {
-        let text = format!(
-            "{error}; the journal moves into the folder `damaged`, and this acceptor asks to vote again"
-        );
-        disk::note_damage(shared, text);
+        disk::note_damage(shared, damage.insert(format!("{error}; {ASIDE}")).clone());
         disk::until_space(|| directory.set_journal_aside()).context("set the journal aside")?;
         opened = replay(shared, directory)?;
     }
@@ -98,8 +107,9 @@ pub(super) fn open_journal(shared: &Shared, directory: &mut Directory) -> anyhow
     {
         durable.after_damage();
         shared.disk.report().has_aside = true;
+        damage.get_or_insert_with(|| format!("the journal was damaged; {ASIDE}"));
     }
-    Ok(opened)
+    Ok((opened, damage))
 }
 
 fn replay(shared: &Shared, directory: &Directory) -> anyhow::Result<Opened> {

@@ -410,7 +410,7 @@ impl Task {
         }
     }
 
-    /// The size of a checkpoint. It contains the history too, which can be far larger than the keys.
+    /// The size of a checkpoint. It has the history too, which can be far larger than the keys.
     fn keys_bytes(&self) -> u64 {
         self.learner.log().map_or(0, |log| log.store().bytes() + log.store().history_bytes())
     }

@@ -26,7 +26,7 @@ impl Picture<'_> {
         }
     }
 
-    /// Whether the leader refuses writes that add data. This is the same rule as that of the leader.
+    /// Whether the leader refuses writes that add data. This is the rule of the leader.
     pub(super) fn are_disks_full(&self) -> bool {
         [Role::Acceptor, Role::Learner].into_iter().any(|role| {
             let members = || self.with_role(role).filter(|seen| seen.target.votes);

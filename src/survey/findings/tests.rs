@@ -262,7 +262,7 @@ fn a_learner_that_differs_is_no_learner_that_is_slow() {
         state.not_serving_because = Some("the state at index 3 differs".to_owned());
     });
     let text = "learner2 has stopped serving: its values differ from another learner's.";
-    assert_says(&only(&nodes), Kind::LearnerDiverged, text, "Compare `state_hash`");
+    assert_says(&only(&nodes), Kind::LearnerDiverged, text, "A majority of the learners decides");
 
     let behind = |by: u64| {
         with(healthy(), "learner1", |seen| {
@@ -420,7 +420,7 @@ fn the_store_and_the_disks_are_named_from_80_percent_on() {
         "The store is full, and refuses writes that do not fit: the keys take 99 MiB of 100 MiB.";
     assert_says(&only(&keys(99)), Kind::StoreFull, text, "Delete keys");
     let text = "The disk of learner2 is 80% full: 20 MiB are free.";
-    assert_says(&only(&disk(20)), Kind::DiskFilling, text, "A node stops");
+    assert_says(&only(&disk(20)), Kind::DiskFilling, text, "Full disks refuse");
 
     let machine = |memory_mib: u64, disk_mib: u64| {
         let disk = json!({"free_bytes": disk_mib << 20, "size_bytes": disk_mib << 20});

@@ -5,7 +5,7 @@ use crate::Cluster;
 
 #[test]
 fn one_copy_is_a_warning_and_a_stranded_learner_an_error() {
-    let mut cluster = Cluster::ten();
+    let mut cluster = Cluster::ten_with(|config| config.api.admin_calls = true);
     cluster.wait_for_format();
     put(&cluster, "key", "old");
     assert!(done(&cluster, "status").contains("2 of 3 acceptors at first, later 2 of 2 learners"));

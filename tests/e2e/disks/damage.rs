@@ -1,6 +1,7 @@
 //! Damage that needs more than one node's own files to find or to repair.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -161,14 +162,29 @@ fn one_flipped_bit_on_the_only_other_learner_does_not_block_a_new_one() {
         }
         cluster.kill9("learner2");
         cluster.wipe("learner2");
-        restart(&mut cluster, "learner1", |it| {
-            flip(&files(it, "learner1", folder, part)[place], 70_000);
-        });
+        // After a restart, it has no slots in memory.
+        restart(&mut cluster, "learner1", |_| {});
+        cluster.wait_healthy("learner1");
+        flip(&files(&cluster, "learner1", folder, part)[place], 1000);
         cluster.start_node("learner2");
         cluster.wait_healthy("learner2");
         wait_repaired(&cluster, "learner1");
         assert_has_all(&cluster, &LEARNERS[..2], last);
     }
+}
+
+#[test]
+fn the_only_learner_starts_with_a_damaged_checkpoint() {
+    let mut cluster = Cluster::ten_with(small);
+    let last = fill_volumes(&cluster, &LEARNERS[..1]);
+    cluster.kill9("learner2");
+    let path = cluster.data_dir().join("learner1/checkpoint");
+    cluster.poll("the checkpoint is a file of its own", || {
+        (fs::metadata(&path).ok()?.nlink() == 1).then_some(())
+    });
+    restart(&mut cluster, "learner1", |_| flip(&path, 100));
+    wait_repaired(&cluster, "learner1");
+    assert_has_all(&cluster, &LEARNERS[..1], last);
 }
 
 #[test]
@@ -220,6 +236,8 @@ fn recover_reads_the_journals_that_acceptors_have_set_aside() {
     cluster.kill9_all();
     cluster.wipe("learner1");
 
+    cluster.config.cluster.name = "recovered".to_owned();
+    write_config(&cluster.config, &cluster.config_file());
     done(&cluster, "recover acceptor1 acceptor2 acceptor3 --name learner1 --yes");
 
     for node in ["acceptor1", "acceptor2", "acceptor3", "learner2", "learner3"] {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxosd_core::kv::Request;
 use paxosd_core::paxos::learner::LearnerConfig;
-use paxosd_core::paxos::log_file::{LogFile, Retention};
+use paxosd_core::paxos::log_file::{LogFile, LogReader as _, Retention};
 use paxosd_core::paxos::message::{Accepted, Envelope, Message, Outbound, ToAcceptor, ToLearner};
 use paxosd_core::paxos::scrub::FileId;
 use paxosd_core::types::{
@@ -30,7 +30,12 @@ pub(super) fn three_damaged_copies_repair_each_other() {
     let mut three = Three::with_volumes(&learners());
     for (place, id) in learners().into_iter().enumerate() {
         let [_, volumes, ..] = three.files(id).files_by_kind();
-        let (volume, files) = (volumes.first().copied(), three.files(id));
+        let (volume, files) = (
+            volumes
+                .into_iter()
+                .max_by_key(|it| three.files(id).read_file(*it).ok().flatten().map(|it| it.len())),
+            three.files(id),
+        );
         volume
             .and_then(|it| files.harm(it, Harm::FlippedBit, |length| (length - 20) * place / 2))
             .expect("it has volumes");

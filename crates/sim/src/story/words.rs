@@ -564,6 +564,11 @@ const RULES: &[(&str, &str)] = &[
         "A learner must finish one checkpoint before it begins the next. Here it begins a second \
          one, which keeps old values in memory while it waits.",
     ),
+    ("a full disk ends no node", "A node must check for space before it writes. Here it did not."),
+    (
+        "a damaged journal stays until a seal",
+        "A recovery may need the votes in it. Here the acceptor deletes it earlier.",
+    ),
     (
         "moved values stay readable",
         "When a learner deletes old writes of keys, it must keep the values of the list. Here it \

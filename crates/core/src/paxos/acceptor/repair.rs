@@ -25,7 +25,7 @@ impl Acceptor {
         self.has_lost_votes && !planted(Bug::DropJournalBeforeSeal)
     }
 
-    /// A damaged journal lies beside this one. So the volume is mounted, and the cluster is not new.
+    /// A damaged journal is beside this one. So the volume is mounted, and the cluster is not new.
     pub(in crate::paxos) const fn after_damage(&mut self) {
         self.has_lost_votes = self.membership.is_none();
         self.config.asks_to_vote = true;

@@ -273,12 +273,13 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
         from: u64,
         due: Due,
     ) -> Result<(Option<Behind>, u64), StorageError> {
-        let mut offset = from;
+        // If the first batch of a file is lost, the last ones of the file before it may be too.
+        let (mut offset, before) = (from, if from == 0 { LOWER_HALF } else { 0 });
         loop {
             let piece = self.get(offset, self.piece)?;
             for (offset, word) in (offset..).step_by(ALIGNMENT).zip(piece.chunks(ALIGNMENT)) {
                 // The checksum comes last: a value could make each false header cost megabytes.
-                let is_ours = |stamp| due.admits(stamp, offset - from);
+                let is_ours = |stamp| due.admits(stamp, before + offset - from);
                 if !word.starts_with(&MAGIC) || !self.stamp_at(offset)?.is_some_and(is_ours) {
                     continue;
                 }

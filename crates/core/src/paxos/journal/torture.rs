@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::frame::HEADER;
+use super::frame::{self, HEADER, Salt, Stamp};
 use super::memory::MemoryStorage;
 use super::{Generation, Journal, JournalError, Pending, Position, Recovery, Storage};
 use crate::paxos::codec::record::{Record, Summary};
@@ -36,6 +36,21 @@ fn a_batch_needs_one_write_and_one_sync_and_keeps_the_order_of_replies() {
     assert_eq!((journal.storage.writes, journal.storage.syncs), (1, 1));
     let (journal, _) = journal.append(&[vote(3, 9)], || unreachable!("it is open")).unwrap();
     assert_eq!((journal.storage.writes, journal.storage.syncs), (2, 2));
+}
+
+#[test]
+fn a_frame_behind_the_end_counts_only_with_the_salt_of_the_journal() {
+    let own = Some(Salt::new(7));
+    let journal = Journal { salt: own, ..fresh(MemoryStorage::new(SEGMENT)) };
+    let (journal, _) = journal.append(&[vote(1, 9)], || summary(1)).unwrap();
+    for salt in [None, Some(Salt::new(8)), own] {
+        let (mut disk, mut forged) = (journal.storage.crashed(), bytes::BytesMut::new());
+        let (generation, floor) = (Generation::FIRST, Generation::FIRST);
+        frame::begin(&mut forged);
+        frame::seal(&mut forged, Stamp { generation, sequence: 3, floor, salt });
+        disk.bytes_of(1)[400..][..forged.len()].copy_from_slice(&forged);
+        assert_eq!(reopen(disk).is_err(), salt == own, "{salt:?}");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Compares the state of a learner with those of the learners that count, also while nobody writes.
 //!
-//! Each learner judges only itself. In a round, it asks the others for their hashes after its newest
+//! Each learner judges only itself. In a round, it asks others for their hashes after its newest
 //! slot. If a majority has its hash, all is well. If a majority has another one, it is *outvoted*,
 //! and begins again. If some differ and there is no majority, it stops serving until there is one.
 

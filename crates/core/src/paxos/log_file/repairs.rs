@@ -160,7 +160,7 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Whether the log may have had more slots before it was opened. Its learner must catch up then.
+    /// Whether the log may have had more slots before it was opened. Its learner must catch up.
     #[must_use]
     pub fn may_lack_slots(&self) -> bool {
         self.repairs.aside.keys().any(|file| Volume::number_of(*file).is_none())
@@ -199,7 +199,7 @@ impl<S: Storage> LogFile<S> {
         self.repairs.is_at_risk || self.needs_new_start() && !self.is_tail_damaged()
     }
 
-    /// The repair that lets the log begin at `log`, if it needs a new start and that is late enough.
+    /// The repair that lets the log begin at `log`, if it needs a new start and that will do.
     pub(super) fn plan_new_start(&self, log: &Snapshot, now_ms: u64) -> Option<Mend> {
         let is_sound = |segment: &Generation| Some(*segment) > self.repairs.segment();
         let segment = self.replay_from(log).filter(|it| self.needs_new_start() && is_sound(it))?;

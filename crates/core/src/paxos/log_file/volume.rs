@@ -72,7 +72,7 @@ impl Volume {
         Self::generation_of(self.number)
     }
 
-    /// The hole for the values after the index `after`, through `last`. They are in later slots than
+    /// The hole for the values after index `after`, through `last`. They are in later slots than
     /// `slot`, and not newer than `at_ms`. `None` if there is no such value.
     pub(super) fn hole(
         (slot, after): (Slot, Index),

@@ -12,7 +12,7 @@ use crate::paxos::durable::Durable;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::fixture::*;
 use crate::paxos::message::{
-    Accepted, Envelope, Identity, JournalPressure, Message, Outbound, Refusal, RejectReason,
+    Accepted, Envelope, Identity, JournalPressure, Message, Outbound, Refusal, RejectReason, Space,
     Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness, Vote,
 };
 use crate::paxos::witness::Witness;
@@ -1369,6 +1369,25 @@ fn with_full_journals_it_refuses_commands_and_names_the_learner() {
     assert_eq!(to_client(&told), [refused(2, vec![command_id(1, 2)], reason)]);
     lab.tell(heartbeat_ack(5, lab.ballot(), JournalPressure::default()));
     assert_eq!(to_client(&lab.submit(3, &[write(1, 3, &["c"])])), []);
+}
+
+#[test]
+fn full_disks_stop_new_data_first_and_other_commands_last() {
+    let mut lab = Lab::leading();
+    let commands =
+        |number| [write(1, 2 * number, &["a"]), cancel(1, 2 * number + 1, command_id(2, 1))];
+    let no_space = |number, count| {
+        let ids = commands(number).iter().take(count).map(|it| it.id).collect();
+        [refused(number, ids, RejectReason::NoSpace)]
+    };
+    lab.tell_from(4, ToProposer::Space(Space::Exhausted));
+    assert_eq!(to_client(&lab.submit(1, &commands(1))), []);
+    lab.tell_from(5, ToProposer::Space(Space::Short));
+    assert_eq!(to_client(&lab.submit(2, &commands(2))), no_space(2, 1));
+    lab.tell_from(5, ToProposer::Space(Space::Exhausted));
+    assert_eq!(to_client(&lab.submit(3, &commands(3))), no_space(3, 2));
+    lab.tell_from(4, ToProposer::Space(Space::Enough));
+    assert_eq!(to_client(&lab.submit(4, &commands(4))), []);
 }
 
 // Settings that change.

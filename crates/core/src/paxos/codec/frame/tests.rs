@@ -8,10 +8,11 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use crate::kv;
+use crate::paxos::log_file::StoredEntry;
 use crate::paxos::message::{
     Accepted, Identity, JournalPressure, Notice, Question, ReadPage, Reading, Refusal,
-    RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer,
-    ToRelay, ToWitness, Vote,
+    RejectReason, Repair, SnapshotPart, Space, Subject, Submission, ToAcceptor, ToGateway,
+    ToLearner, ToProposer, ToRelay, ToWitness, Vote,
 };
 use crate::paxos::state_machine::Outcome;
 use crate::types::{
@@ -24,7 +25,7 @@ use super::*;
 
 /// Every kind of message. A number that was removed from this list is never given to another
 /// message.
-const KINDS: [(u8, &str); 50] = [
+const KINDS: [(u8, &str); 52] = [
     (0x11, "Acceptor(Identify"),
     (0x12, "Acceptor(Form"),
     (0x13, "Acceptor(Prepare"),
@@ -51,6 +52,8 @@ const KINDS: [(u8, &str); 50] = [
     (0x3c, "Proposer(Stored"),
     (0x3d, "Proposer(AskEpoch"),
     (0x3e, "Proposer(Epoch"),
+    (0x3f, "Proposer(Space"),
+    (0x40, "Learner(Repair"),
     (0x41, "Learner(Vote"),
     (0x42, "Learner(Proposed"),
     (0x43, "Learner(Heartbeat"),
@@ -352,6 +355,30 @@ fn value() -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), 0..50).prop_map(Bytes::from)
 }
 
+fn repair() -> impl Strategy<Value = Repair> {
+    let entry = (slot(), ballot(), index(), any::<u64>(), batch()).prop_map(
+        |(slot, ballot, first_index, at_ms, batch)| StoredEntry {
+            slot,
+            ballot,
+            first_index,
+            skipped: Vec::new(),
+            at_ms,
+            batch,
+        },
+    );
+    prop_oneof![
+        slot().prop_map(Repair::AskHash),
+        (slot(), any::<u128>()).prop_map(|(slot, hash)| Repair::Hash(slot, hash)),
+        (index(), index()).prop_map(|(from, last)| Repair::FetchValues(from, last)),
+        (index(), index(), vec(entry, 0..3)).prop_map(|(from, deleted, entries)| Repair::Values {
+            from,
+            deleted,
+            entries
+        }),
+        Just(Repair::BadSnapshot),
+    ]
+}
+
 fn batch() -> impl Strategy<Value = Batch> {
     value().prop_map(Batch::from_bytes)
 }
@@ -460,6 +487,7 @@ fn reject_reason() -> impl Strategy<Value = RejectReason> {
         (any::<usize>(), any::<usize>(), btree_set(acceptor(), 0..5))
             .prop_map(|(need, have, missing)| RejectReason::NoQuorum { need, have, missing }),
         Just(RejectReason::Busy),
+        Just(RejectReason::NoSpace),
         Just(RejectReason::OldPrograms),
         Just(RejectReason::TooLarge),
         btree_set(learner(), 0..5).prop_map(|lagging| RejectReason::JournalFull { lagging }),
@@ -568,6 +596,8 @@ fn to_proposer() -> impl Strategy<Value = ToProposer> {
         (learner(), any::<u64>())
             .prop_map(|(learner, nonce)| ToProposer::Stored { learner, nonce }),
         Just(ToProposer::AskEpoch),
+        prop::sample::select(&[Space::Enough, Space::Short, Space::JournalFull, Space::Exhausted])
+            .prop_map(ToProposer::Space),
         option::of(epoch()).prop_map(ToProposer::Epoch),
     ]
 }
@@ -601,6 +631,7 @@ fn to_learner() -> impl Strategy<Value = ToLearner> {
         identity().prop_map(ToLearner::Identity),
         (any::<u64>(), slot()).prop_map(|(nonce, slot)| ToLearner::AwaitStored { nonce, slot }),
         Just(ToLearner::AskEpoch),
+        repair().prop_map(ToLearner::Repair),
         option::of(epoch()).prop_map(ToLearner::Epoch),
         (learner(), slot(), option::of(snapshot_part())).prop_map(|(learner, from_slot, part)| {
             ToLearner::FetchEntries { learner, from_slot, part }
