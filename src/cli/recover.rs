@@ -63,6 +63,13 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
     lines.extend(found.torn.iter().map(|(name, Torn { position, reason, .. })| {
         format!("The last batch of {name} is left out. It has {reason}, at {position}.")
     }));
+    if !found.damaged.is_empty() {
+        lines.push(format!(
+            "Damaged: {}. Such an acceptor counts as missing, but its sound votes are used. Such a \
+             learner gives only the values after the last one that it has lost.",
+            found.damaged.join(", ")
+        ));
+    }
     if !found.missing.is_empty() {
         lines.push("Missing acceptors:".to_owned());
         lines.extend(found.missing.iter().map(|id| format!("  {}", name_of(*id, founder))));

@@ -1,14 +1,15 @@
-//! The empty file whose name tells the newest segment, such as `newest-segment-7`.
+//! The empty file whose name tells how far a journal was written, such as `newest-segment-7-4096`.
 //!
-//! A journal that has lost its last file looks complete without it. The name is never ahead of the
-//! segments. It may be behind: it is not synced, and released programs ignore it.
+//! A journal that has lost its last file, or its last batches, looks complete without them. The
+//! name is never ahead of the journal. It may be behind: it follows the offset only once a second,
+//! it is not synced, and released programs ignore it.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use super::DiskError;
 use super::segments::names;
-use crate::paxos::journal::Generation;
+use crate::paxos::journal::{Generation, Position};
 
 const PREFIX: &str = "newest-segment-";
 
@@ -16,14 +17,19 @@ const PREFIX: &str = "newest-segment-";
 #[derive(Debug)]
 pub(super) struct Newest {
     dir: PathBuf,
-    segment: Option<Generation>,
+    end: Option<Position>,
 }
 
 impl Newest {
     pub(super) fn find(dir: &Path) -> Result<Self, DiskError> {
-        let numbers =
-            names(dir)?.into_iter().filter_map(|it| it.strip_prefix(PREFIX)?.parse().ok());
-        Ok(Self { dir: dir.to_owned(), segment: numbers.map(Generation::new).max() })
+        let end_in = |name: &String| {
+            let (segment, offset) = name.strip_prefix(PREFIX)?.split_once('-')?;
+            Some(Position {
+                generation: Generation::new(segment.parse().ok()?),
+                offset: offset.parse().ok()?,
+            })
+        };
+        Ok(Self { dir: dir.to_owned(), end: names(dir)?.iter().filter_map(end_in).max() })
     }
 
     /// Removes the file, because a new journal begins in `dir`.
@@ -34,17 +40,17 @@ impl Newest {
         Ok(())
     }
 
-    pub(super) const fn segment(&self) -> Option<Generation> {
-        self.segment
+    pub(super) const fn end(&self) -> Option<Position> {
+        self.end
     }
 
-    /// The name of `segment` is durable now. After an error, the file stays behind.
-    pub(super) fn set(&mut self, segment: Generation) {
-        let path = |segment: Generation| self.dir.join(format!("{PREFIX}{}", segment.get()));
-        let is_renamed =
-            self.segment.is_some_and(|old| fs::rename(path(old), path(segment)).is_ok());
-        if is_renamed || File::create(path(segment)).is_ok() {
-            self.segment = Some(segment);
+    /// All before `end` is durable now. After an error, the name stays behind.
+    pub(super) fn raise(&mut self, end: Option<Position>) {
+        let Some(end) = end.filter(|_| end > self.end) else { return };
+        let path = |it: Position| self.dir.join(format!("{PREFIX}{}-{}", it.generation, it.offset));
+        let is_renamed = self.end.is_some_and(|old| fs::rename(path(old), path(end)).is_ok());
+        if is_renamed || File::create(path(end)).is_ok() {
+            self.end = Some(end);
         }
     }
 }

@@ -29,6 +29,8 @@ pub struct Reader {
     /// The directory of the node.
     dir: Arc<Path>,
     files: Arc<Mutex<BTreeMap<Generation, Arc<Open>>>>,
+    /// The volumes of the log, if the learner has told them.
+    volumes: Arc<Mutex<Arc<[Volume]>>>,
     /// The files in which reads have failed.
     suspects: Arc<AssertUnwindSafe<watch::Sender<BTreeSet<FileId>>>>,
 }
@@ -44,7 +46,12 @@ struct Open {
 impl Reader {
     /// A reader of the node's directory `dir`.
     pub(super) fn new(dir: &Path) -> Self {
-        Self { dir: dir.into(), files: Arc::default(), suspects: Arc::default() }
+        Self {
+            dir: dir.into(),
+            files: Arc::default(),
+            volumes: Arc::default(),
+            suspects: Arc::default(),
+        }
     }
 
     /// Finds the segments in `parent`, and changes nothing there. There may be none.
@@ -74,6 +81,11 @@ impl Reader {
         find_batch(position, |offset, length| {
             Ok(self.bytes(position.generation, offset, length)?)
         })
+    }
+
+    /// The log has these volumes now.
+    pub(crate) fn expect_volumes(&self, volumes: Arc<[Volume]>) {
+        *self.volumes.lock().unwrap_or_else(PoisonError::into_inner) = volumes;
     }
 
     /// Waits until reads have failed, and returns in which files. Cancel-safe.
@@ -145,6 +157,11 @@ impl LogReader for Reader {
 
     fn is_complete(&self, file: FileId) -> Result<bool, StorageError> {
         Ok(whole::is_complete(&self.dir, file)?)
+    }
+
+    fn volume_bytes(&self, number: u64) -> Option<u64> {
+        let volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        volumes.iter().find(|volume| volume.number == number).map(|volume| volume.bytes)
     }
 
     fn suspect(&self, file: FileId) {

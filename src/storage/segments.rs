@@ -13,7 +13,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, SyncSender};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -21,11 +21,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 
-use super::checkpoint::{remove, sync_directory};
+use super::checkpoint::{make_directory, remove, sync_directory};
 use super::direct::{Route, Writer};
 use super::newest::Newest;
 use super::{DiskError, Reader};
-use crate::paxos::journal::{Extent, Generation, Storage, StorageError};
+use crate::paxos::journal::{Extent, Generation, Position, Storage, StorageError};
 
 /// The mark at the end of each file, after the segment.
 pub(super) const END: [u8; 8] = *b"PXSEGEND";
@@ -36,6 +36,8 @@ pub(super) const SPARE: &str = "spare-";
 pub(super) const SPARES_MAX: usize = 2;
 /// Maximum number of orders that wait for the recycler.
 const ORDERS_MAX: usize = 64;
+/// How often the end of the journal is noted.
+const NOTE_EVERY: Duration = Duration::from_secs(1);
 /// How many zeros to write at once.
 const ZEROS: usize = 256 << 10;
 
@@ -44,7 +46,8 @@ const ZEROS: usize = 256 << 10;
 pub struct Segments {
     shelf: Arc<Shelf>,
     live: BTreeSet<Generation>,
-    newest: Newest,
+    /// How far the journal was written at least, before it was opened.
+    noted_end: Option<Position>,
     /// The segment that is being written.
     current: Option<(Generation, Writer)>,
     reader: Reader,
@@ -71,6 +74,8 @@ struct Shelf {
     segment_bytes: u64,
     route: Route,
     spares: Mutex<Spares>,
+    /// All before this is durable. The recycler passes it on to [`Newest`].
+    end: Mutex<Option<Position>>,
     /// The error that ended the recycler.
     failure: Mutex<Option<DiskError>>,
 }
@@ -119,20 +124,19 @@ impl Segments {
             segment_bytes,
             route,
             spares: Mutex::new(spares),
+            end: Mutex::new(live.last().map(|&generation| Position { generation, offset: 0 })),
             failure: Mutex::new(None),
         });
-        let recycler = SegmentRecycler::start(&shelf)?;
+        let newest = Newest::find(parent)?;
+        let noted_end = newest.end();
+        let recycler = SegmentRecycler::start(&shelf, newest)?;
         recycler.order(&shelf, Order::Prepare)?;
         reader.close(|_| true);
-        let mut newest = Newest::find(parent)?;
-        live.extend(newest.segment().filter(|newest| Some(newest) > live.last()));
-        if let Some(last) = live.last() {
-            newest.set(*last);
-        }
+        live.extend(noted_end.map(|it| it.generation).filter(|it| Some(it) > live.last()));
         Ok(Self {
             shelf,
             live,
-            newest,
+            noted_end,
             current: None,
             reader,
             recycler,
@@ -206,7 +210,7 @@ impl Storage for Segments {
         fs::rename(&spare, &path).map_err(DiskError::io("rename", &spare))?;
         sync_directory(&self.shelf.dir)?;
         self.live.insert(generation);
-        self.newest.set(generation);
+        self.note_end(Position { generation, offset: 0 });
         self.recycler.order(&self.shelf, Order::Prepare)?;
         Ok(())
     }
@@ -245,6 +249,14 @@ impl Storage for Segments {
         !matches!(self.shelf.prepare(segments), Err(DiskError::Full { .. }))
     }
 
+    fn note_end(&mut self, end: Position) {
+        *self.shelf.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(end);
+    }
+
+    fn noted_end(&self) -> Option<Position> {
+        self.noted_end
+    }
+
     fn draw_salt(&mut self) -> Option<u64> {
         let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
         Some(high ^ low)
@@ -260,6 +272,11 @@ impl Shelf {
     fn check(&self) -> Result<(), DiskError> {
         let failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
         failure.map_or(Ok(()), Err)
+    }
+
+    /// Without the node's whole directory, its lock is gone too, and the node must end.
+    fn replace_lost_folder(&self) -> Result<(), DiskError> {
+        if self.dir.parent().is_some_and(Path::exists) { make_directory(&self.dir) } else { Ok(()) }
     }
 
     /// A spare file that is still complete.
@@ -291,10 +308,8 @@ impl Shelf {
 
     fn write_zeros(&self, path: &Path) -> Result<(), DiskError> {
         let bytes = self.segment_bytes + END_BYTES;
-        if free_bytes(&self.dir) < bytes {
-            // An attempt would take the last bytes from others for a moment.
-            return Err(DiskError::writing("reserve", path, bytes)(rustix::io::Errno::NOSPC));
-        }
+        self.replace_lost_folder()?;
+        check_space(&self.dir, bytes)?;
         let file = File::create(path).map_err(DiskError::writing("create", path, bytes))?;
         let is_reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => true,
@@ -344,6 +359,7 @@ impl Shelf {
     /// next segment is released.
     fn retire(&self, generation: Generation, may_reuse: bool) -> Result<(), DiskError> {
         let path = path_of(&self.dir, generation);
+        self.replace_lost_folder()?;
         // A file with a second name is set aside, or part of somebody's copy.
         let is_spare = may_reuse
             && fs::metadata(&path).is_ok_and(|it| it.nlink() == 1)
@@ -361,13 +377,18 @@ impl Shelf {
 }
 
 impl SegmentRecycler {
-    fn start(shelf: &Arc<Shelf>) -> Result<Self, DiskError> {
+    fn start(shelf: &Arc<Shelf>, mut newest: Newest) -> Result<Self, DiskError> {
         let (orders, inbox) = mpsc::sync_channel(ORDERS_MAX);
         let kept = Arc::clone(shelf);
         let keep = move || {
-            for order in inbox {
+            loop {
+                let order = inbox.recv_timeout(NOTE_EVERY);
+                let end = *kept.end.lock().unwrap_or_else(PoisonError::into_inner);
+                newest.raise(end);
                 match order {
-                    Order::Prepare => {
+                    Err(RecvTimeoutError::Timeout) => {}
+                    Err(RecvTimeoutError::Disconnected) => return,
+                    Ok(Order::Prepare) => {
                         // The next commit that needs a spare file creates it, and reports the error
                         // if there is one.
                         if let Err(error) = kept.prepare(1) {
@@ -375,7 +396,7 @@ impl SegmentRecycler {
                             tracing::warn!(%error, cause, "cannot prepare a spare segment file");
                         }
                     }
-                    Order::Retire(generation, may_reuse) => {
+                    Ok(Order::Retire(generation, may_reuse)) => {
                         // Stop here. Otherwise a segment in the middle could be missing.
                         if let Err(error) = kept.retire(generation, may_reuse) {
                             let mut failure =
@@ -488,6 +509,12 @@ pub(crate) fn free_bytes(dir: &Path) -> u64 {
     found.map_or(u64::MAX, |found| found.f_bavail.saturating_mul(found.f_frsize))
 }
 
+/// Fails unless `dir` has space for `bytes`. An attempt would take the last bytes from others.
+pub(super) fn check_space(dir: &Path, bytes: u64) -> Result<(), DiskError> {
+    let full = || DiskError::writing("reserve", dir, bytes)(rustix::io::Errno::NOSPC);
+    (free_bytes(dir) >= bytes).then_some(()).ok_or_else(full)
+}
+
 /// Whether `path` is a complete segment of this size.
 fn is_whole(path: &Path, segment_bytes: u64) -> bool {
     File::open(path)
@@ -506,7 +533,7 @@ pub(super) fn extent(file: &File) -> io::Result<Extent> {
 
 #[cfg(test)]
 mod tests {
-    use crate::paxos::journal::{JournalError, Position};
+    use crate::paxos::journal::JournalError;
     use rustix::fs::{Mode, OFlags};
 
     use super::*;

@@ -13,6 +13,7 @@ use std::vec;
 
 use bytes::{Buf, Bytes};
 
+use super::aside::DAMAGED;
 use super::old::{OldAcceptor, OldDirectory, OldLearner};
 use super::{
     Backup, BackupError, Contents, Continuation, DiskError, PartsLeft, end_part, slots_part,
@@ -111,6 +112,8 @@ pub struct Survivors {
     pub delivered: Index,
     /// How many slots were left out, because earlier ones are lost.
     pub left_out: u64,
+    /// The nodes that have set damaged files aside.
+    pub(crate) damaged: Vec<String>,
     contents: Contents,
     /// The logs to read, one after the other, each with the last slot that is taken from it.
     logs: Vec<(OldLearner, Slot)>,
@@ -149,7 +152,14 @@ impl Survivors {
         });
         let all = epoch.acceptors.len();
         let here = all - missing.len();
-        if here > all / 2 {
+        // Damage can leave all learners behind what the acceptors still have.
+        let trimmed =
+            acceptors.iter().flat_map(OldAcceptor::states).map(Acceptor::trimmed_slot).min();
+        let is_stranded =
+            learners.iter().map(|it| it.log.slot()).max().is_some_and(|it| Some(it) < trimmed);
+        let paths = learners.iter().map(|it| &it.path).chain(acceptors.iter().map(|it| &it.path));
+        let damaged = paths.filter(|it| it.join(DAMAGED).exists()).map(|it| name_of(it)).collect();
+        if here > all / 2 && !is_stranded {
             return Err(SurvivorsError::Majority { here, all });
         }
         let names = learners.iter().map(|it| (name_of(&it.path), it.log.index())).collect();
@@ -179,6 +189,7 @@ impl Survivors {
             acceptors: (here, all),
             missing: missing.into_keys().collect(),
             torn,
+            damaged,
             keys: log.store().clone(),
             delivered,
             left_out,

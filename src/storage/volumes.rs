@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::DiskError;
 use super::checkpoint::{make_directory, replace};
-use super::segments::names;
+use super::segments::{check_space, names};
 use crate::paxos::journal::Storage;
 use crate::paxos::log_file::{LogFile, LogStart};
 
@@ -28,6 +28,8 @@ fn name_of(number: u64) -> String {
 pub(super) fn write_volume(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
     make_directory(&values)?;
+    // A long copy that does not fit must leave something for the log and for other nodes.
+    check_space(&values, 2 * u64::try_from(bytes.len()).unwrap_or(0))?;
     replace(&values, &name_of(number), &[bytes])
 }
 

@@ -13,7 +13,7 @@ use testkit::secured::without_tls;
 use super::raw;
 use super::segment::written;
 use crate::Cluster;
-use crate::disks::SmallDisk;
+use crate::disks::{SmallDisk, files};
 
 /// Settings under which segments are small, so that little data fills them.
 const SEGMENT_BYTES: u64 = 2 << 20;
@@ -56,6 +56,8 @@ fn a_torn_tail_is_cut_and_its_acceptor_votes_again() {
         let end = used.len();
         used[end - 3..].fill(0);
     });
+    // As after a power failure, nothing tells that the last batch was synced.
+    fs::remove_file(&files(&cluster, "acceptor1", "", "newest-segment")[0]).unwrap();
     cluster.start_node("acceptor1");
     cluster.wait_healthy("acceptor1");
     let torn = event(&cluster, "acceptor1", "torn-tail").expect("the cut is told of");

@@ -9,6 +9,7 @@ use crate::Cluster;
 
 #[test]
 fn a_load_of_so_many_writes_leaves_so_many_values_and_says_so() {
+    testkit::turns::heavy("it runs a load");
     let cluster = Cluster::start();
     let load = ["write", "--requests", "300", "--clients", "8", "--values", "3"];
     let report = report(&cluster, &load);
@@ -26,6 +27,7 @@ fn a_load_of_so_many_writes_leaves_so_many_values_and_says_so() {
 #[test]
 fn a_load_on_the_keys_writes_them_through_both_apis_of_etcd() {
     without_tls("a load with gRPC does not encrypt");
+    testkit::turns::heavy("it runs a load");
     let cluster = Cluster::start();
     cluster.wait_for_format();
     for (api, revision) in [("etcd-json", 51), ("etcd-grpc", 101)] {
@@ -48,6 +50,7 @@ fn a_load_on_the_keys_writes_them_through_both_apis_of_etcd() {
 
 #[test]
 fn an_open_loop_keeps_its_rate_and_its_mix() {
+    testkit::turns::heavy("it runs a load");
     let cluster = Cluster::start();
     let load = ["mixed", "--requests", "100", "--rate", "200", "--reads-percent", "25"];
     let report = report(&cluster, &load);

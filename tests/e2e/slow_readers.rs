@@ -25,6 +25,7 @@ const SETTLING: Duration = Duration::from_secs(12);
 #[test]
 fn readers_who_take_nothing_cost_a_learner_little() {
     apart("it needs the process of one node");
+    testkit::turns::heavy("many callers read large values");
     let cluster = Cluster::ten_with(|config| {
         // Long values on a busy machine must not depose the leader.
         config.election.heartbeat_ms = 300;

@@ -189,10 +189,11 @@ fn contents(cluster: &Cluster) -> Value {
     let get = |path| cluster.client(1).get(path).unwrap().json;
     let all = json!({ "key": "AA==", "range_end": "AA==" });
     let lease = get("/leases/7");
+    let from = if cluster.config.learner.retain_values > 0 { 95 } else { 1 };
     json!({
         "keys": cluster.client(1).post("/v3/kv/range", &all).unwrap().json["kvs"],
         "lease": [lease["ttl"], lease["keys"]],
-        "values": get(if cluster.config.learner.retain_values > 0 { "/read?from=95" } else { "/read?from=1" })["values"],
+        "values": get(&format!("/read?from={from}"))["values"],
     })
 }
 
@@ -242,7 +243,8 @@ fn make_data_with_keys(release: &str, format: u64) {
     call(Method::POST, "/v3/kv/compaction", r#"{"revision": 20}"#);
     if format >= 7 {
         // Conditions that fail fill the log, but not the store.
-        let filler = json!({ "if": [{ "key": "held", "value": "x".repeat(100_000) }], "then": [{ "delete": { "key": "held" } }] });
+        let never = json!({ "key": "held", "value": "x".repeat(100_000) });
+        let filler = json!({ "if": [never], "then": [{ "delete": { "key": "held" } }] });
         cluster.deadline += Duration::from_secs(300);
         while !cluster.data_dir().join("learner1/start").exists() {
             call(Method::POST, "/txn", &filler.to_string());

@@ -147,8 +147,11 @@ impl World {
 
     /// Some of the acceptors and learners that there are.
     pub(crate) fn any_members(&self, rng: &mut SimRng) -> Members {
-        let lives =
-            |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.liveness != Liveness::Lost);
+        // With hidden damage in one of two acceptors, no majority would be sound.
+        let lives = |id: &NodeId| {
+            !self.budget.rotten.contains(id)
+                && self.nodes.get(id).is_some_and(|node| node.liveness != Liveness::Lost)
+        };
         let mut acceptors: Vec<AcceptorId> =
             self.all_acceptors().into_iter().filter(|id| lives(&id.node())).collect();
         let most = acceptors.len().min(5);

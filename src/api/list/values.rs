@@ -13,6 +13,7 @@ use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
 use crate::node::Shared;
+use crate::node::client::CallError;
 use crate::node::learner::{Origin, Text, Wanted};
 use crate::paxos::log_file::ValueAt;
 use crate::paxos::message::Reading;
@@ -32,6 +33,14 @@ impl ValuesService {
     pub(in crate::api) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
         let (reading, timeout) = read_query(&self.shared, Query::of(request.uri()))?;
         let plan = self.learner.plan(reading, timeout).await?;
+        // Once the answer has begun, the caller cannot turn to another learner.
+        let is_wanted =
+            |[first, last]: &[u64; 2]| plan.from.get() <= *last && *first < plan.until.get();
+        let lost = self.shared.disk.report().missing.iter().copied().find(is_wanted);
+        if let Some([first, last]) = lost {
+            let why = format!("this learner has lost the values from index {first} to {last}");
+            return Err(CallError::LogUnreadable(why).into());
+        }
         self.respond_with(Text::page(&plan), plan, timeout).await
     }
 

@@ -204,7 +204,7 @@ pub fn start(
                 let (segment, offset) = (torn.position.generation, torn.position.offset);
                 let text = format!(
                     "cut off an incomplete write at segment {segment} offset {offset} ({}): \
-                     nothing in it was ever acknowledged",
+                     a crash has probably interrupted it",
                     torn.reason
                 );
                 warn!("{text}");

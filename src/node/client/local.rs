@@ -20,8 +20,8 @@ use crate::paxos::message::Reading;
 use crate::types::{AcceptorId, CommandId, Index};
 
 /// Why a new learner does not serve.
-pub const NOT_CAUGHT_UP: &str =
-    "it began with an empty directory, and has not caught up with a majority of the acceptors yet";
+pub const NOT_CAUGHT_UP: &str = "it began with an empty directory or a damaged one, and has not \
+                                 caught up with a majority of the acceptors yet";
 
 /// Why a learner does not serve for a while.
 pub const LOADING: &str = "it loads the snapshot of another learner";

@@ -114,6 +114,9 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
             (it.begun, it.checked, it.found, it.error) = (it.begun + 1, 0, Vec::new(), None);
             it.wanted == it.begun
         });
+        if !self.owner.check_memory().await {
+            self.found(&"the keys in memory");
+        }
         let checks = self.ask(Order::Checks).await?;
         self.progress(|it| it.files = checks.len());
         for check in checks {
@@ -132,9 +135,6 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         if self.finds_damage(self.repair_identity.clone()).await? {
             note_identity_repaired(&self.shared);
             self.found(&"identity.json");
-        }
-        if !self.owner.check_memory().await {
-            self.found(&"the keys in memory");
         }
         let now_s = self.shared.clock.unix_ms() / 1000;
         self.progress(|it| {

@@ -102,7 +102,7 @@ impl Chores {
             running.thread.join().map_err(|_| StorageError::new("a chore panicked"))?;
         self.directory.insert(directory).drop_draft();
         let pause = (running.begun.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN);
-        self.pause_until = chore.is_err().then(|| Instant::now() + pause);
+        self.pause_until = self.pause_until.max(chore.is_err().then(|| Instant::now() + pause));
         chore
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};
 
 use super::chores::Chores;
@@ -21,7 +21,7 @@ use crate::paxos::journal::{JournalError, StorageError};
 use crate::paxos::log_file::{
     Chore, Condition, LogFile, ReadAt, Retention, Transfer, Unpacked, WrongMemory,
 };
-use crate::storage::{Directory, DiskError, Incoming, Segments, free_bytes, is_full};
+use crate::storage::{Directory, DiskError, Incoming, Segments, free_bytes};
 use crate::survey::files::NAMED_MAX;
 use crate::types::Slot;
 
@@ -83,7 +83,7 @@ impl LogThread {
             let (mut next, mut bytes) = (Some(first), 0);
             while let Some(write) = next {
                 let known = self.permits.len();
-                log = self.take(log, write)?;
+                log = self.take(log, write, &mut backlog)?;
                 bytes += self.permits.iter().skip(known).map(OwnedPermit::bytes).sum::<usize>();
                 next = backlog.next(bytes);
             }
@@ -96,7 +96,12 @@ impl LogThread {
         Ok(())
     }
 
-    fn take(&mut self, mut log: Log, write: LogWrite) -> anyhow::Result<Log> {
+    fn take(
+        &mut self,
+        mut log: Log,
+        write: LogWrite,
+        backlog: &mut Backlog,
+    ) -> anyhow::Result<Log> {
         match write {
             LogWrite::Entries(entries, permit) => {
                 self.unwritten.entries.extend(entries);
@@ -125,17 +130,7 @@ impl LogThread {
                 drop(old_keys);
                 answer(reply, self.unpack(&mut log, &transfer));
             }
-            LogWrite::Restore(snapshot) => {
-                // It covers all entries before it.
-                self.unwritten.entries.clear();
-                log =
-                    log.restore(self.chores.directory(), &snapshot, self.shared.clock.unix_ms())?;
-                self.progress.update(|kept| {
-                    kept.slot = log.slot();
-                    kept.marks.clear();
-                    kept.begin_at(log.start());
-                });
-            }
+            LogWrite::Restore(snapshot) => log = self.restore(log, snapshot, backlog)?,
             LogWrite::Supply(supply, permit) => {
                 log.supply(supply);
                 self.permits.push(permit);
@@ -143,9 +138,7 @@ impl LogThread {
             LogWrite::Reopen(why, old_keys, reply) => {
                 self.cancel_chore(&mut log)?;
                 drop((self.append(log)?, old_keys));
-                let loaded;
-                (log, loaded) = self.reopen(why)?;
-                answer(reply, Box::new(loaded));
+                log = self.reopen(why, reply)?;
             }
             LogWrite::Tell(reply) => answer(reply, ()),
             LogWrite::Look => {}
@@ -181,7 +174,42 @@ impl LogThread {
         Some(unpacked)
     }
 
-    fn reopen(&mut self, why: Reopening) -> anyhow::Result<(Log, Loaded)> {
+    fn restore(
+        &mut self,
+        log: Log,
+        snapshot: Snapshot,
+        backlog: &mut Backlog,
+    ) -> anyhow::Result<Log> {
+        // It covers all entries before it.
+        self.unwritten.entries.clear();
+        let restored = log.restore(self.chores.directory(), &snapshot, self.shared.clock.unix_ms());
+        drop(snapshot);
+        if matches!(&restored, Err(JournalError::Storage { source, .. }) if is_full(source)) {
+            // The files have the old state, and the learner must go back to it.
+            self.progress.update(|kept| kept.reopening = Some(Reopening::FailedTransfer));
+            while let Some(write) = backlog.first() {
+                if let LogWrite::Tell(reply) = write {
+                    answer(reply, ());
+                } else if let LogWrite::Reopen(why, keys, reply) = write {
+                    drop(keys);
+                    return self.reopen(why, reply);
+                }
+            }
+        }
+        let log = restored?;
+        self.progress.update(|kept| {
+            kept.slot = log.slot();
+            kept.marks.clear();
+            kept.begin_at(log.start());
+        });
+        Ok(log)
+    }
+
+    fn reopen(
+        &mut self,
+        why: Reopening,
+        reply: oneshot::Sender<Box<Loaded>>,
+    ) -> anyhow::Result<Log> {
         let (shared, directory) = (&self.shared, self.chores.directory());
         match why {
             Reopening::FailedTransfer => {}
@@ -204,7 +232,8 @@ impl LogThread {
         (self.unwritten, self.incoming) = (Unwritten::default(), None);
         (self.checkpoints, self.reported.repaired) = ((0, 0), 0);
         self.progress.update(|kept| *kept = Kept::of(&log));
-        Ok((log, loaded))
+        answer(reply, Box::new(loaded));
+        Ok(log)
     }
 
     fn append(&mut self, mut log: Log) -> Result<Log, JournalError> {
@@ -286,7 +315,7 @@ impl LogThread {
             }
             Err(error) if is_full(&error) => debug!(%error, "a chore waits for space"),
             Err(error) if error.cause::<WrongMemory>().is_some() => {
-                self.progress.update(|kept| kept.is_memory_wrong = true);
+                self.progress.update(|kept| kept.reopening = Some(Reopening::WrongMemory));
             }
             Err(error) if error.cause::<JournalError>().is_some() => {
                 warn!(%error, "cannot move old values; checking all files");
@@ -313,6 +342,8 @@ impl LogThread {
                 next = log.checkpoint_chore(&snapshot, retention, now_ms);
                 self.checkpoints.1 += u64::from(next.is_none());
             }
+        } else if self.chores.is_idle() {
+            next = log.tidy_chore();
         }
         self.report(log);
         self.progress.update(|kept| {
@@ -338,6 +369,11 @@ impl LogThread {
         };
         (retention, now_ms)
     }
+}
+
+/// Whether a new file did not fit. After any other error, nobody knows what is on the disk.
+fn is_full(error: &StorageError) -> bool {
+    matches!(error.cause(), Some(DiskError::Full { .. }))
 }
 
 fn read(incoming: &Incoming) -> impl ReadAt {

@@ -111,7 +111,8 @@ pub(super) struct Kept {
     pub(super) salvaged: Vec<StoredEntry>,
     /// Whether so many entries wait for space that the learner must deliver no more.
     pub(super) is_paused: bool,
-    pub(super) is_memory_wrong: bool,
+    /// Why the learner must drop its state, if it must.
+    pub(super) reopening: Option<Reopening>,
 }
 
 impl Kept {
@@ -285,7 +286,9 @@ impl Owner for Waker {
             tokio::task::spawn_blocking(move || keys.is_intact()).await.ok()
         };
         let is_wrong = checked.await == Some(false);
-        self.progress.update(|kept| kept.is_memory_wrong |= is_wrong);
+        if is_wrong {
+            self.progress.update(|kept| kept.reopening = Some(Reopening::WrongMemory));
+        }
         !is_wrong
     }
 }

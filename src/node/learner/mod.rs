@@ -309,13 +309,14 @@ impl Task {
         self.learner.pause(kept.is_paused);
         self.learner.step(now, learner::Input::Durable(kept.slot), &mut self.out);
         self.learner.on_salvaged(now, kept.salvaged, &mut self.out);
-        self.reopening = self.reopening.or(kept.is_memory_wrong.then_some(Reopening::WrongMemory));
+        self.reopening = self.reopening.or(kept.reopening);
     }
 
     /// The log begins at `start`.
     fn begin_at(&mut self, start: &LogStart) {
         if self.marks.begin_at(start, self.durable) {
             let (slot, index) = (start.cut.slot, start.deleted_index());
+            self.reader.expect_volumes(start.volumes.clone());
             self.tail.delete_through(index);
             self.oldest.send_replace(self.tail.oldest());
             self.deleted_slot.send_replace(slot);

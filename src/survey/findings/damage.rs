@@ -62,11 +62,15 @@ impl Picture<'_> {
                 "It repairs itself. If this lasts, run `paxosd members replace {}`.",
                 argument(seen)
             )
+        } else if self.values_lost().is_some() || seen.state().is_some_and(|it| it.is_stranded) {
+            "No node that answers has what it lacks. Its other finding names the way out."
+                .to_owned()
         } else if files.damaged.is_empty() {
             "It fetches what it lacks from the other nodes. Keep them running, and delete nothing."
                 .to_owned()
         } else {
-            "It repairs itself. If this lasts, upgrade all nodes and remove `cluster.format_max`."
+            "It repairs itself. That needs format version 8, and as much free space as the list \
+             takes in its folder `segments`."
                 .to_owned()
         };
         finding(Kind::FilesDamaged, &[seen], text, advice)

@@ -300,9 +300,12 @@ impl Picture<'_> {
             }
             _ => format!("{name} is {} values behind.", grouped(behind)),
         };
-        let advice = if seen.state().is_some_and(|state| state.is_stranded) {
+        let advice = if seen.state().is_some_and(|state| state.files.is_full) {
+            "It catches up when its disk has space."
+        } else if seen.state().is_some_and(|state| state.is_stranded) {
             "The acceptors have deleted these writes. Start a learner that has them, and check the \
-             network to it. If all are lost, `paxosd restore FILE` begins a new cluster."
+             network to it. If there is none, begin a new cluster: `paxosd recover DIR` takes what \
+             is left, and `paxosd restore FILE` a backup."
         } else {
             "It catches up by itself. If the number does not fall, look at its disk, its processor \
              and its network."

@@ -43,14 +43,14 @@ impl Picture<'_> {
             (Severity::Warning, "Writes go on, because enough other nodes have space.")
         };
         let text = format!(
-            "The {} of {} {} full. {consequence}",
+            "The {} of {} {} full, except for a reserve. {consequence}",
             verb(&full, "disk", "disks"),
             all_of(&full),
             verb(&full, "is", "are")
         );
-        let advice = "Enlarge the disk, delete files of other programs, delete keys, or lower \
-                      `learner.retain_bytes`. The nodes then continue by themselves. Never delete \
-                      their files.";
+        let advice = "Enlarge the disk, or delete files of other programs. Or lower \
+                      `learner.retain_bytes`, or delete keys and then compact their history. The \
+                      nodes continue by themselves. Never delete their files.";
         (!full.is_empty())
             .then(|| Finding { severity, ..finding(Kind::DiskFull, &full, text, advice) })
     }

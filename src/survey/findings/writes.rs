@@ -211,6 +211,7 @@ impl Picture<'_> {
         let missing = self.missing();
         if !missing.is_empty()
             && self.quorum.have == self.quorum.need
+            && !self.are_disks_full()
             && self.not_formed().is_none()
         {
             let text = format!(

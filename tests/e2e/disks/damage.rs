@@ -82,10 +82,7 @@ fn a_scrub_finds_damage_that_nobody_has_read() {
 
     let said = done(&cluster, "scrub");
 
-    assert!(
-        said.contains("damage in volume 1; repaired") && said.matches("no damage").count() == 5,
-        "{said}"
-    );
+    assert!(said.contains("00001; repaired") && said.matches("no damage").count() == 5, "{said}");
     assert_eq!(metric(&cluster, "learner3", "files_repaired"), 1);
     assert!(metric(&cluster, "learner3", "scrub_timestamp_seconds") > 0);
     assert!(finding(&cluster, "files_repaired").contains("learner3"));
@@ -185,6 +182,77 @@ fn the_only_learner_starts_with_a_damaged_checkpoint() {
     restart(&mut cluster, "learner1", |_| flip(&path, 100));
     wait_repaired(&cluster, "learner1");
     assert_has_all(&cluster, &LEARNERS[..1], last);
+}
+
+#[test]
+fn an_acceptor_notices_that_its_last_batches_are_lost() {
+    let mut cluster = Cluster::machines_with(small);
+    append(&cluster, 0, 3);
+    cluster.wait_for_spares();
+    let path = files(&cluster, "acceptor2", "segments", ".seg").remove(0);
+    cluster.poll("the end is noted", || {
+        let name = files(&cluster, "acceptor2", "", "newest-segment").pop()?;
+        (name.to_str()?.rsplit('-').next()?.parse::<u64>().ok()? > 30_000).then_some(())
+    });
+    // No node remembers its votes.
+    restart_all(&mut cluster, |_| overwrite(&path, 20_000, &vec![0; 40_000]));
+    wait_repaired(&cluster, "acceptor2");
+}
+
+#[test]
+fn a_volume_that_is_foreign_or_ends_between_batches_gives_no_answer() {
+    let mut cluster = without_scrubs();
+    let last = fill_volumes(&cluster, &LEARNERS);
+    restart_all(&mut cluster, |_| {});
+    let [first, second, third] = LEARNERS.map(|it| files(&cluster, it, "values", ".vol").remove(1));
+    fs::copy(first, second).unwrap();
+    let bytes = fs::read(&third).unwrap();
+    fs::write(third, &bytes[..bytes.windows(4).rposition(|it| it == b"\xffPX\xfe").unwrap()])
+        .unwrap();
+    let path = format!("/deliveries/{}?limit=1000", cluster.node("client1").id);
+    for learner in &LEARNERS[1..] {
+        let is_repaired = || metric(&cluster, learner, "files_repaired") > 0;
+        assert!(cluster.node_caller(learner).get(&path).unwrap().status == 503 || is_repaired());
+        wait_repaired(&cluster, learner);
+    }
+    assert_has_all(&cluster, &LEARNERS, last);
+}
+
+#[test]
+fn running_nodes_replace_a_lost_folder_of_segments() {
+    let cluster = without_scrubs();
+    let last = fill_volumes(&cluster, &LEARNERS);
+    for node in ["acceptor2", "learner2"] {
+        fs::rename(
+            cluster.data_dir().join(node).join("segments"),
+            cluster.data_dir().join(format!("lost-{node}")),
+        )
+        .unwrap();
+        assert!(done(&cluster, &format!("scrub {node}")).contains("; repaired"));
+    }
+    assert_has_all(&cluster, &LEARNERS, append(&cluster, last, 1));
+}
+
+#[test]
+fn a_segment_without_its_first_sector_still_has_the_last_copy_of_later_values() {
+    let mut cluster = Cluster::machines_with(small);
+    cluster.wait_for_format();
+    let last = append(&cluster, 0, 60);
+    cluster.poll("all have a checkpoint", || {
+        LEARNERS.iter().all(|it| !files(&cluster, it, "", "checkpoint").is_empty()).then_some(())
+    });
+    restart_all(&mut cluster, |cluster| {
+        let [first, others @ ..] =
+            LEARNERS.map(|it| files(cluster, it, "segments", ".seg").remove(0));
+        overwrite(&first, 0, &[0; 64]);
+        for path in others {
+            flip(&path, 70_000);
+        }
+    });
+    for learner in LEARNERS {
+        wait_repaired(&cluster, learner);
+    }
+    assert_has_all(&cluster, &LEARNERS, last);
 }
 
 #[test]

@@ -58,6 +58,28 @@ fn a_store_of_two_keys_does_not_fill_a_small_disk() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a small disk"]
+fn a_first_retention_limit_frees_disks_that_the_list_has_filled() {
+    // After a write of a key, the learners also try to move all values, which does not fit.
+    for has_key in [false, true] {
+        let (mut cluster, _disks) = on_small_disks(6, small);
+        cluster.wait_for_format();
+        append(&cluster, 0, 350);
+        if has_key {
+            put(&cluster, "first", "1");
+        }
+        let send = |cluster: &Cluster| cluster.client(1).send(&"v".repeat(20_000)).unwrap().status;
+        cluster.poll("the disks are full", || (send(&cluster) == 507).then_some(()));
+        cluster.config.learner.retain_bytes = 1 << 20;
+        write_config(&cluster.config, &cluster.config_file());
+        cluster.poll("old values are deleted", || {
+            (cluster.number("learner1", "oldest_index")? > 2000).then_some(())
+        });
+        cluster.poll("writes resume", || (send(&cluster) == 200).then_some(()));
+    }
+}
+
+#[test]
 #[ignore = "needs some minutes"]
 fn a_store_of_16_mib_takes_at_most_256_mib_on_each_machine() {
     testkit::turns::heavy("it writes 12 GB");

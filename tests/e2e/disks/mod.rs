@@ -89,7 +89,7 @@ fn assert_has_all(cluster: &Cluster, learners: &[&str], last: u64) {
 }
 
 /// The files of `node` in `folder` whose names have this `part`, in order.
-fn files(cluster: &Cluster, node: &str, folder: &str, part: &str) -> Vec<PathBuf> {
+pub(crate) fn files(cluster: &Cluster, node: &str, folder: &str, part: &str) -> Vec<PathBuf> {
     let all =
         fs::read_dir(cluster.data_dir().join(node).join(folder)).into_iter().flatten().flatten();
     let is_meant = |name: &str| name.contains(part) && !name.contains("tmp");

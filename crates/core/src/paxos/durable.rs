@@ -39,8 +39,9 @@ impl<S: Storage> Durable<S> {
     /// When the journal is damaged or cannot be read. This acceptor must not vote then.
     pub fn open(config: AcceptorConfig, storage: S) -> Result<(Self, Recovery), JournalError> {
         let mut acceptor = Acceptor::new(config);
-        let (journal, recovery) =
+        let (mut journal, recovery) =
             Journal::open(storage, None, |_, record| acceptor.replay(record))?;
+        journal.note_end();
         Ok((Self { acceptor, journal, damaged: BTreeSet::new(), is_short: false }, recovery))
     }
 
@@ -75,7 +76,8 @@ impl<S: Storage> Durable<S> {
         // summary of a later segment replaces them.
         self.journal.release_votes(self.acceptor.trimmed_slot());
         let acceptor = &self.acceptor;
-        let (journal, replies) = self.journal.commit(pending, || acceptor.summary())?;
+        let (mut journal, replies) = self.journal.commit(pending, || acceptor.summary())?;
+        journal.note_end();
         let answers = replies
             .into_iter()
             .map(|((companion, epoch), reply)| (companion, EpochReply { epoch, reply }))

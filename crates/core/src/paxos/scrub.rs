@@ -85,10 +85,19 @@ impl FileId {
             return Ok(Salvaged::default());
         };
         let file = reader.read_file(self)?.unwrap_or_default();
-        Ok(match Volume::number_of(generation) {
-            Some(_) => Salvaged { salt, ..Salvaged::of_volume(&file, generation) },
-            None => Salvaged::of_segment(&file, generation, salt),
-        })
+        if Volume::number_of(generation).is_some() {
+            return Ok(Salvaged { salt, ..Salvaged::of_volume(&file, generation) });
+        }
+        let found = Salvaged::of_segment(&file, generation, salt);
+        if !found.records.is_empty() || file.is_empty() {
+            return Ok(found);
+        }
+        // Its first header may be lost. The next file has the same salt.
+        let next = generation.next();
+        let neighbour =
+            if matches!(self, Self::Log(_)) { Self::Log(next) } else { Self::Aside(next) };
+        let its = reader.read_file(neighbour)?.and_then(|it| Salvaged::salt_in(&it, next));
+        Ok(Salvaged::of_segment(&file, generation, its.or(salt)))
     }
 }
 

@@ -317,6 +317,8 @@ bugs! {
     NoReserve,
     /// An acceptor that writes its journal again leaves out its votes.
     RewriteWithoutVotes,
+    /// An acceptor takes the loss of its last batches for a torn write, although they were synced.
+    LostTailIsTorn,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

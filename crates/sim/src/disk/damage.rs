@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use paxosd_core::paxos::journal::{Generation, Position};
+use paxosd_core::paxos::journal::{Generation, Position, Storage as _};
 use paxosd_core::paxos::log_file::{LogFile, LogReader as _, StoredEntry, Volume};
 use paxosd_core::paxos::scrub::{FileId, sound_records};
 use paxosd_core::types::{Epoch, LogLimits, StorageId};
@@ -53,7 +53,7 @@ impl SimStorage {
     }
 
     /// Damages `file` at the byte that `place` chooses among so many. The newest batch of a journal
-    /// stays as it is, because no program can tell damage there from a torn write.
+    /// stays as it is, unless its end is noted: damage there would look like a torn write.
     pub(crate) fn harm(
         &self,
         file: FileId,
@@ -62,7 +62,15 @@ impl SimStorage {
     ) -> Option<()> {
         let mut bytes = self.0.borrow().file(file)?.to_vec();
         let (newest, offset) = self.0.borrow().newest?;
-        let until = if file == FileId::Log(newest) { offset.min(bytes.len()) } else { bytes.len() };
+        let noted = self
+            .noted_end()
+            .filter(|it| it.generation == newest)
+            .and_then(|it| it.offset.try_into().ok());
+        let until = if file == FileId::Log(newest) {
+            offset.max(noted.unwrap_or(0)).min(bytes.len())
+        } else {
+            bytes.len()
+        };
         let at = (until > 0).then(|| place(until))?;
         match harm {
             Harm::FlippedBit => *bytes.get_mut(at)? ^= 1 << (at % 7),

@@ -76,6 +76,10 @@ pub struct Disk {
     pub(crate) has_old_journal: bool,
     /// The newest segment that was lost. The real program knows of it by the name of another file.
     lost: Option<Generation>,
+    /// The end that an acceptor has noted, and the one that counts when the disk has settled.
+    noted_end: (Option<Position>, Option<Position>),
+    /// How long each volume was when it was written.
+    volume_bytes: BTreeMap<u64, u64>,
     /// The files in which reads have failed.
     suspects: BTreeSet<FileId>,
     /// Whether all files are checked next.
@@ -113,6 +117,8 @@ impl Disk {
             aside: BTreeMap::new(),
             has_old_journal: false,
             lost: None,
+            noted_end: (None, None),
+            volume_bytes: BTreeMap::new(),
             suspects: BTreeSet::new(),
             is_scrub_due: false,
             sound_values: BTreeSet::new(),
@@ -152,6 +158,7 @@ impl Disk {
 
     /// The moment has come at which everything that was synced is durable.
     pub fn settle(&mut self) {
+        self.noted_end.0 = self.noted_end.1;
         for change in std::mem::take(&mut self.unsettled) {
             // As on a real disk, what was retired is used again with all that it holds.
             if let Change::Retired { bytes, may_reuse: true, .. } = change
@@ -166,6 +173,7 @@ impl Disk {
     /// The process or machine dies: of the unsettled changes, those before a random one happened,
     /// that one is torn, and those after it never happened.
     pub fn crash(&mut self, rng: &mut SimRng) {
+        self.noted_end.1 = self.noted_end.0;
         let torn = rng.random_range(0..=self.unsettled.len());
         while self.unsettled.len() > torn {
             let is_torn = self.unsettled.len() == torn + 1;
@@ -382,6 +390,7 @@ impl Files for SimStorage {
         let disk = &mut *self.0.borrow_mut();
         disk.check_space()?;
         disk.unsettled.push(Change::Volumes(disk.volumes.clone()));
+        disk.volume_bytes.insert(number, u64::try_from(bytes.len()).unwrap_or(u64::MAX));
         disk.volumes.insert(number, Bytes::copy_from_slice(bytes));
         Ok(())
     }
@@ -431,6 +440,10 @@ impl LogReader for SimStorage {
             return Ok(matches!(self.extent(segment)?, Extent::Whole(_)));
         }
         Ok(self.load(file)?.is_some())
+    }
+
+    fn volume_bytes(&self, number: u64) -> Option<u64> {
+        self.0.borrow().volume_bytes.get(&number).copied()
     }
 
     fn suspect(&self, file: FileId) {
@@ -537,6 +550,14 @@ impl Storage for SimStorage {
     fn reserve(&mut self, segments: usize) -> bool {
         let disk = self.0.borrow();
         !disk.is_full || disk.spares.len() >= segments
+    }
+
+    fn note_end(&mut self, end: Position) {
+        self.0.borrow_mut().noted_end.1 = Some(end);
+    }
+
+    fn noted_end(&self) -> Option<Position> {
+        self.0.borrow().noted_end.0
     }
 
     fn draw_salt(&mut self) -> Option<u64> {

@@ -355,7 +355,7 @@ fn transaction(number: u64, lease: Option<LeaseId>, newest: Revision, rng: &mut 
     let width = if rng.random_bool(0.4) { rng.random_range(0..=600) } else { 0 };
     let mut value = format!("{number:.<width$}").into_bytes();
     if (1..200).contains(&width) {
-        value.extend(journal_piece(2 + number / 100 % 30));
+        value.extend(journal_piece(30 + number / 100 % 30));
     }
     let put = |key: &'static str| {
         let put = Put::new(key, value.clone());

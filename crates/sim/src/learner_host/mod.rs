@@ -368,7 +368,9 @@ impl LearnerHost {
                         store.supply(supply);
                     }
                 }
-                Duty::Scrub if self.disk.borrow().has_rotted => {
+                Duty::Scrub
+                    if self.disk.borrow().has_rotted || self.learner.readiness().is_faulty =>
+                {
                     self.disk.borrow_mut().is_scrub_due = true;
                 }
                 Duty::Scrub => out.push(Output::FalseDamage("its snapshot is refused".to_owned())),

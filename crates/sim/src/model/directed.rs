@@ -60,6 +60,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::FormBesideRestored, play: a_restored_log_is_not_left_out },
     Case { bug: Bug::ReportReceived, play: a_snapshot_counts_when_it_is_on_disk },
     Case { bug: Bug::ProgressFalls, play: progress_does_not_fall_at_a_failover },
+    Case { bug: Bug::FrameInValue, play: repairs::a_value_is_never_taken_for_a_batch },
     Case { bug: Bug::ZerosEndSegment, play: repairs::a_read_does_not_skip_a_lost_write },
     Case { bug: Bug::TidyWithoutStart, play: repairs::volumes_survive_a_lost_start },
     Case { bug: Bug::RetrySameSender, play: repairs::a_damaged_snapshot_is_written_again },

@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::directed::{ballot, learner_config};
 use super::ground;
-use crate::disk::{Disk, Harm, SimStorage};
+use crate::disk::{Disk, Harm, SimStorage, journal_piece};
 use crate::host::{Arrival, Known, Output, ids};
 use crate::learner_host::LearnerHost;
 use crate::report::LEARNERS;
@@ -47,11 +47,26 @@ pub(super) fn three_damaged_copies_repair_each_other() {
 /// The checkpoint is older than the lost start, so nothing names the newest volumes.
 pub(super) fn volumes_survive_a_lost_start() {
     let ([first, ..], mut three) = (learners(), Three::with_volumes(&learners()));
-    for file in [FileId::Start, FileId::Checkpoint] {
-        three.files(first).harm(file, Harm::Missing, |_| 0).expect("it has the file");
+    let (files, old) = (three.files(first), three.files(first).0.borrow().start.clone());
+    while files.0.borrow().start == old {
+        three.write_both(&value("a"));
     }
+    files.harm(FileId::Start, Harm::Missing, |_| 0).expect("it has the file");
     three.start(first);
     three.assert_repaired();
+}
+
+/// The files of segments are used again, with the old values in them.
+pub(super) fn a_value_is_never_taken_for_a_batch() {
+    let ([first, ..], piece) = (learners(), [journal_piece(200), vec![b'-']].concat());
+    let mut three = Three::new(&[first]);
+    for round in 0..40 {
+        three.write_both(&Operation::Write {
+            key: None,
+            values: vec![piece.repeat(1 + round % 8).into()],
+        });
+        three.start(first);
+    }
 }
 
 pub(super) fn a_read_does_not_skip_a_lost_write() {
@@ -105,6 +120,8 @@ pub(super) fn only_the_learner_that_differs_begins_again() {
 struct Three {
     now: Instant,
     slot: Slot,
+    /// For the learners that start from now on.
+    retention: Retention,
     disks: BTreeMap<NodeId, SimStorage>,
     running: BTreeMap<NodeId, LearnerHost>,
     /// What each has told the acceptors.
@@ -124,6 +141,7 @@ impl Three {
         let mut three = Self {
             now: ground::NOW,
             slot: Slot::ZERO,
+            retention: Retention::default(),
             disks: learners().map(disk).into(),
             running: BTreeMap::new(),
             reported: BTreeMap::new(),
@@ -140,12 +158,15 @@ impl Three {
     fn with_volumes(running: &[NodeId]) -> Self {
         let mut three = Self::new(running);
         for _ in 0..80 {
-            three.choose(|_| value("a"));
-            three.choose(|_| Operation::Keys {
-                request: Request::Compact(Revision::FIRST).to_bytes(),
-            });
+            three.write_both(&value("a"));
         }
         three
+    }
+
+    /// Chooses a write to the list and one to the keys, so that the values move into volumes.
+    fn write_both(&mut self, write: &Operation) {
+        self.choose(|_| write.clone());
+        self.choose(|_| Operation::Keys { request: Request::Compact(Revision::FIRST).to_bytes() });
     }
 
     fn files(&self, id: NodeId) -> SimStorage {
@@ -156,14 +177,12 @@ impl Three {
         let mut config = LearnerConfig { me: LearnerId(id), ..learner_config() };
         config.settings.checkpoint_indices = 10;
         let known = Known::of(learners().into_iter());
-        let host = LearnerHost::start(
-            config,
-            self.files(id).0,
-            known,
-            (1024, Retention::default()),
-            self.now,
+        let host =
+            LearnerHost::start(config, self.files(id).0, known, (1024, self.retention), self.now);
+        self.running.insert(
+            id,
+            host.ok().unwrap_or_else(|| panic!("a learner finds damage on a sound disk")),
         );
-        self.running.insert(id, host.expect("a learner starts in spite of damage"));
     }
 
     /// Tells each learner that this is the next slot.
@@ -275,6 +294,36 @@ fn value(letter: &str) -> Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_transfer_keeps_the_values_that_its_sender_has_deleted() {
+        let [first, second, _] = learners();
+        let mut three = Three::with_volumes(&[first, second]);
+        three.running.remove(&first);
+        three.retention.values = Some(80);
+        three.start(second);
+        for _ in 0..40 {
+            three.write_both(&value("a"));
+        }
+        three.retention = Retention::default();
+        three.start(first);
+        three.write_both(&value("a"));
+        three.assert_repaired();
+        let oldest = |id| three.running[&id].learner().status().oldest_index.get();
+        assert!(oldest(first) == 1 && oldest(second) > 1);
+    }
+
+    #[test]
+    fn no_third_learner_copies_a_disputed_state() {
+        let [first, second, third] = learners();
+        let mut three = Three::with_volumes(&[first, second]);
+        three.choose(|id| value(if id == first { "b" } else { "a" }));
+        three.wait();
+        three.start(third);
+        three.wait();
+        assert!(three.outvoted.is_empty());
+        assert_eq!(three.running[&third].learner().status().delivered_slot, Slot::ZERO);
+    }
 
     #[test]
     fn any_harm_to_any_file_is_repaired_while_running_and_after_a_restart() {

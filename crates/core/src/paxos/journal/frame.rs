@@ -263,6 +263,15 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
             .then(|| Header::of(&header).stamp))
     }
 
+    /// Where the damaged frame at `offset` ends, if the header of the very next batch is there.
+    pub(super) fn step_over(&mut self, offset: u64, due: Due) -> Option<u64> {
+        let bad = self.stamp_at(offset).ok()?.filter(|stamp| due.admits(*stamp, 0))?;
+        let length = usize::try_from(Header::of(&self.get(offset, HEADER).ok()?).length).ok()?;
+        let end = offset + u64::try_from(frame_bytes(length)).ok()?;
+        let next = Due { sequence: Some(bad.sequence.checked_add(1)?), ..due };
+        next.admits(self.stamp_at(end).ok()??, 0).then_some(end)
+    }
+
     /// Searches from `from` on for a frame that proves that the batch that is `due` there was
     /// synced. Returns it, and the offset of the end of the file.
     ///

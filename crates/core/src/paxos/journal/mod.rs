@@ -9,7 +9,7 @@
 //! the write, nobody got an answer for it, and it is removed.
 //!
 //! If only the last batch is damaged, or everything from some batch to the end, it looks like a
-//! torn tail. The journal cannot detect this kind of damage.
+//! torn tail. The journal detects this only before an end that its storage has noted.
 
 mod frame;
 #[cfg(test)]
@@ -32,6 +32,7 @@ pub use self::recovery::{Recovery, Torn};
 pub(crate) use self::salvage::{Salvaged, SegmentEnd, is_whole_volume};
 pub use self::storage::{Extent, Storage, StorageError};
 use super::log_file::Volume;
+use super::scrub::FileId;
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Ballot, Bug, Index, Slot, planted};
 
@@ -79,7 +80,7 @@ pub struct Position {
 
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "segment {} offset {}", self.generation, self.offset)
+        write!(f, "{} offset {}", FileId::Log(self.generation), self.offset)
     }
 }
 
@@ -102,7 +103,7 @@ pub enum JournalError {
         source: StorageError,
     },
     /// Data that was durable cannot be read any more.
-    #[error("the journal is damaged at segment {segment} offset {offset}: {reason}")]
+    #[error("the journal is damaged at {} offset {offset}: {reason}", FileId::Log(*segment))]
     Damaged {
         /// The damaged segment.
         segment: Generation,

@@ -177,6 +177,9 @@ impl Past {
                 ));
             }
         }
+        if self.salt.zip(stamp.salt).is_some_and(|(known, its)| known != its) {
+            return Err("this batch belongs to another journal".to_owned());
+        }
         if Some(stamp.floor) < self.floor {
             return Err(format!("the oldest needed segment goes back to {}", stamp.floor));
         }
@@ -289,6 +292,12 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         generation: Generation,
     ) -> Result<Position, JournalError> {
         let End { position, bad, length: file_end } = self.read_segment(storage, generation)?;
+        if let Some(end) =
+            storage.noted_end().filter(|end| *end > position && !planted(Bug::LostTailIsTorn))
+        {
+            let reason = format!("{}, but all before {end} was synced", bad.unwrap_or("no batch"));
+            return Err(JournalError::damaged(position, reason));
+        }
         if let Some(reason) = bad {
             let zeros = vec![0; WINDOW];
             let mut offset = position.offset;

@@ -13,16 +13,21 @@ pub(crate) struct SegmentEnd {
     pub(super) last_batch: u64,
     /// If not, more batches may follow by now.
     pub(super) is_closed: bool,
+    pub(super) salt: Option<Salt>,
 }
 
 impl SegmentEnd {
     /// Whether `file` has all batches of the segment.
     pub(crate) fn is_reached_by(self, file: &Bytes) -> bool {
         let mut batches = batches_of(file, self.generation);
-        batches.find(|batch| batch.stamp.sequence == self.last_batch).is_some_and(|last| {
-            // A start would refuse anything bad after the last batch.
-            !self.is_closed || !matches!(window_of(file).examine(last.end), Ok(Scanned::Bad { .. }))
-        })
+        batches
+            .find(|batch| batch.stamp.sequence == self.last_batch)
+            .filter(|last| last.stamp.salt.is_none() || last.stamp.salt == self.salt)
+            .is_some_and(|last| {
+                // A start would refuse anything bad after the last batch.
+                !self.is_closed
+                    || !matches!(window_of(file).examine(last.end), Ok(Scanned::Bad { .. }))
+            })
     }
 }
 
@@ -45,7 +50,7 @@ pub(crate) struct Salvaged {
 
 impl Salvaged {
     /// Reads a segment. `salt` is that of its neighbours, in case its first header is lost. Without
-    /// any salt, the bytes after the first damage could be a caller's, and do not count.
+    /// any salt, the bytes after a damaged header could be a caller's, and do not count.
     pub(crate) fn of_segment(file: &Bytes, generation: Generation, salt: Option<Salt>) -> Self {
         let claimed = window_of(file).stamp_at(0).ok().flatten().and_then(|stamp| stamp.salt);
         let found = Self::read(file, generation, salt.or(claimed), false);
@@ -54,6 +59,11 @@ impl Salvaged {
         } else {
             found
         }
+    }
+
+    /// The salt in the first batch of a segment, if that is sound.
+    pub(crate) fn salt_in(file: &Bytes, generation: Generation) -> Option<Salt> {
+        batches_of(file, generation).next()?.stamp.salt
     }
 
     /// Reads a volume. It has only JSON, which cannot look like a batch.
@@ -74,6 +84,10 @@ impl Salvaged {
                 }
                 (offset, due.salt) = (batch.end, batch.stamp.salt);
                 found.salt = due.salt.or(found.salt);
+                continue;
+            }
+            if let Some(next) = window.step_over(offset, due) {
+                offset = next;
                 continue;
             }
             if found.salt.is_none() && !is_text {

@@ -5,7 +5,7 @@ use std::{fmt, io, iter};
 
 use bytes::Bytes;
 
-use super::Generation;
+use super::{Generation, Position};
 
 /// The errors with which Linux reports bad sectors and wrong checksums: `EIO`, `EBADMSG` and
 /// `EUCLEAN`.
@@ -118,6 +118,14 @@ pub trait Storage: fmt::Debug {
     /// Takes the space for so many new segments. Returns `false` if the disk is too full for that.
     fn reserve(&mut self, _segments: usize) -> bool {
         true
+    }
+
+    /// All before `end` is synced. The storage may keep that apart from the segments, at any time.
+    fn note_end(&mut self, _end: Position) {}
+
+    /// An end that was noted before the storage was opened. It need not be the last one.
+    fn noted_end(&self) -> Option<Position> {
+        None
     }
 
     /// A random number that no caller can know. Without one, the journal has no salt.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::frame::{self, HEADER, Salt, Stamp};
+use super::frame::{HEADER, Salt, Stamp};
 use super::memory::MemoryStorage;
 use super::{Generation, Journal, JournalError, Pending, Position, Recovery, Storage};
 use crate::paxos::codec::record::{Record, Summary};
@@ -46,11 +46,25 @@ fn a_frame_behind_the_end_counts_only_with_the_salt_of_the_journal() {
     for salt in [None, Some(Salt::new(8)), own] {
         let (mut disk, mut forged) = (journal.storage.crashed(), bytes::BytesMut::new());
         let (generation, floor) = (Generation::FIRST, Generation::FIRST);
-        frame::begin(&mut forged);
-        frame::seal(&mut forged, Stamp { generation, sequence: 3, floor, salt });
+        super::frame::begin(&mut forged);
+        super::frame::seal(&mut forged, Stamp { generation, sequence: 3, floor, salt });
         disk.bytes_of(1)[400..][..forged.len()].copy_from_slice(&forged);
         assert_eq!(reopen(disk).is_err(), salt == own, "{salt:?}");
     }
+}
+
+#[test]
+fn a_journal_without_a_salt_loses_only_the_batch_with_a_flipped_bit() {
+    let (mut journal, mut offsets) = (fresh(MemoryStorage::new(SEGMENT)), Vec::new());
+    for slot in 1..=3 {
+        let positions;
+        (journal, positions) = journal.append(&[vote(slot, 9)], || summary(1)).unwrap();
+        offsets.push(usize::try_from(positions[0].offset).unwrap());
+    }
+    let mut file = journal.storage.crashed().bytes_of(1).clone();
+    file[offsets[1] + HEADER + 9] ^= 1;
+    let found = super::Salvaged::of_segment(&file.into(), Generation::FIRST, None);
+    assert_eq!(found.records[1..], [vote(1, 9), vote(3, 9)]);
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! What the owner of a journal does between commits, for a disk that is full or damaged.
 
-use super::{Generation, Journal, JournalError, Salt, SegmentEnd, Storage, free_bytes};
+use super::{
+    Generation, Journal, JournalError, Salt, SegmentEnd, Storage, StorageError, free_bytes,
+};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::message::Space;
 use crate::types::{Bug, FormatVersion, planted};
@@ -24,6 +26,18 @@ impl<S: Storage> Journal<S> {
     pub(crate) fn begin_with(&mut self, first: Generation) {
         assert!(self.tail.is_none(), "the journal is empty");
         (self.needed, self.floor) = (first, first);
+    }
+
+    /// Deletes a journal that has nothing of value.
+    pub(crate) fn discard(mut self) -> Result<(), StorageError> {
+        self.storage.segments().into_iter().try_for_each(|it| self.storage.discard(it))
+    }
+
+    /// Lets the storage remember the end, so that a start does not take its loss for a torn write.
+    pub(crate) fn note_end(&mut self) {
+        if let Some(end) = self.tail {
+            self.storage.note_end(end);
+        }
     }
 
     /// Whether the disk has space for records of so many bytes.
@@ -70,7 +84,7 @@ impl<S: Storage> Journal<S> {
         self.first_batches.range(self.needed..).map(|(&generation, _)| {
             let next = self.first_batches.get(&generation.next());
             let last_batch = next.map_or(self.sequence, |first| first - 1);
-            SegmentEnd { generation, last_batch, is_closed: next.is_some() }
+            SegmentEnd { generation, last_batch, is_closed: next.is_some(), salt: self.salt }
         })
     }
 

@@ -24,7 +24,8 @@ pub(super) struct Audit {
     questions: BTreeMap<LearnerId, Slot>,
     round: Option<Round>,
     next_round_at: Instant,
-    is_disputed: bool,
+    /// A learner with another state, while no majority has this one.
+    opponent: Option<LearnerId>,
 }
 
 #[derive(Debug)]
@@ -49,14 +50,20 @@ impl Audit {
     }
 
     pub(super) const fn is_disputed(&self) -> bool {
-        self.is_disputed
+        self.opponent.is_some()
+    }
+
+    /// Whether `learner` may get a copy of the state. A copy would decide a dispute, so only the
+    /// opponent may, whose own state is gone then.
+    pub(super) fn may_copy_to(&self, learner: LearnerId) -> bool {
+        self.opponent.is_none_or(|opponent| opponent == learner)
     }
 }
 
 impl Learner {
     /// Whether the state may be wrong.
     pub(super) const fn is_faulty(&self) -> bool {
-        self.diverged || self.audit.is_disputed
+        self.diverged || self.audit.is_disputed()
     }
 
     /// Whether all learners know these rounds.
@@ -122,9 +129,10 @@ impl Learner {
         let is_complete = is_over || counted().count() == epoch.learners.len();
         let index = *index;
         match differing {
-            _ if has_majority(own) && !is_outvoted => self.audit.is_disputed = false,
+            _ if has_majority(own) && !is_outvoted => self.audit.opponent = None,
             Some(learner) if is_outvoted || is_complete => {
-                if !std::mem::replace(&mut self.audit.is_disputed, true) {
+                if self.audit.opponent.replace(learner).is_none() {
+                    self.mending.duties.push(Duty::Scrub);
                     out.push(Effect::Event(Event::Diverged { learner, index }));
                     out.push(Effect::Diverged { learner, index });
                 }

@@ -74,6 +74,9 @@ impl Learner {
         // Volumes lack the writes of keys. Their entries would build another store.
         let sends_volumes = deleted_index == Index::ZERO && planted(Bug::SendVolumeAsSlots);
         if from_slot <= deleted && !sends_volumes {
+            if !self.audit.may_copy_to(to) {
+                return Effect::Send(Outbound::Learner(to, self.entries_message(Vec::new())));
+            }
             let part = part.filter(|part| part.slot == deleted);
             let part = part.unwrap_or(SnapshotPart { slot: deleted, offset: 0 });
             self.hold_part(now, to, part);

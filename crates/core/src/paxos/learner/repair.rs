@@ -26,7 +26,7 @@ pub enum Duty {
     SendValues(LearnerId, Index, Index),
     /// Pass this on to the log.
     Supply(Supply),
-    /// Check all files now: another learner has got damaged bytes.
+    /// Check the memory and all files now: another learner has got damaged bytes, or differs.
     Scrub,
     /// A majority has another state. Keep the files for the operator, and start with none.
     BeginAgain,

@@ -38,12 +38,14 @@ impl<S: Storage> LogFile<S> {
     }
 
     /// The next advance, if one is due. The log is at `here`.
-    pub(super) fn plan_advance(&self, here: Cut, retention: Retention) -> Option<Advance> {
+    pub(super) fn plan_advance(
+        &self,
+        here: Cut,
+        retention: Retention,
+        may_copy: bool,
+    ) -> Option<Advance> {
         let old = self.cuts.deleted();
-        if !self.advances()
-            || self.repairs.has_damaged_log()
-            || self.held.is_some_and(|held| held <= old.slot)
-        {
+        if !self.advances() || self.held.is_some_and(|held| held <= old.slot) {
             return None;
         }
         let segment_bytes = self.journal.segment_bytes();
@@ -55,6 +57,8 @@ impl<S: Storage> LogFile<S> {
             (old.slot.next()..=last).contains(&cut.slot)
                 && here.segment.saturating_sub(cut.segment) >= self.kept_segments()
                 && self.is_worth_moving(**cut)
+                && (may_copy && !self.repairs.has_damaged_log()
+                    || self.cuts.is_empty_before(**cut, &self.gaps))
         };
         let cut = self.cuts.all().iter().rev().find(is_due).copied().unwrap_or(old);
         if cut == old && volumes.len() == self.cuts.start().volumes.len() {

@@ -26,6 +26,16 @@ pub(super) enum Work {
     Release,
 }
 
+/// After a chore has failed, the next one copies no values. Otherwise a copy that does not fit
+/// would for ever block the deletions that make space for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Setback {
+    None,
+    Failed,
+    /// That next chore is being chosen, or runs.
+    Yielding,
+}
+
 /// The snapshots and volumes that a log still needs.
 #[derive(Debug)]
 pub(super) struct Needed {
@@ -37,7 +47,9 @@ impl<S: Storage> LogFile<S> {
     /// The chore that does what [`LogFile::save`] does. `None` if there is nothing to do.
     #[must_use]
     pub fn checkpoint_chore(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Chore> {
-        if let Some(mend) = self.plan_new_start(log, now_ms) {
+        if let Some(mend) =
+            self.plan_new_start(log, now_ms).filter(|_| self.setback == Setback::None)
+        {
             return Some(Chore(Work::Mend(Box::new(mend))));
         }
         Some(Chore(Work::Save(Box::new(self.plan_save(log, keep, now_ms)?))))
@@ -49,11 +61,26 @@ impl<S: Storage> LogFile<S> {
         if self.arrived.is_some() {
             return None;
         }
-        let work = match self.take_untidy().map(Work::Tidy).or_else(|| self.plan_repair()) {
+        self.keeps_all = retention == Retention::default();
+        if let Some(tidy) = self.tidy_chore() {
+            return Some(tidy);
+        }
+        let may_copy = self.setback != Setback::Failed;
+        self.setback = if may_copy { Setback::None } else { Setback::Yielding };
+        let work = match may_copy.then(|| self.plan_repair()).flatten() {
             Some(work) => work,
-            None => Work::Advance(Box::new(self.plan_advance(self.here(now_ms)?, retention)?)),
+            None => Work::Advance(Box::new(self.plan_advance(
+                self.here(now_ms)?,
+                retention,
+                may_copy,
+            )?)),
         };
         Some(Chore(work))
+    }
+
+    /// The next chore, if it only deletes files. It need not wait after another one has failed.
+    pub fn tidy_chore(&mut self) -> Option<Chore> {
+        self.arrived.is_none().then(|| self.take_untidy())?.map(|needed| Chore(Work::Tidy(needed)))
     }
 
     /// Takes over the result of a chore that has no step left.
@@ -72,6 +99,8 @@ impl<S: Storage> LogFile<S> {
     /// Gives up a chore that has met damage or a full disk before anything of it counted.
     pub const fn abandon_chore(&mut self) {
         self.is_untidy = true;
+        self.setback =
+            if matches!(self.setback, Setback::None) { Setback::Failed } else { Setback::None };
     }
 
     /// The file `start` has this start now.

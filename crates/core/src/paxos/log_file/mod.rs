@@ -42,6 +42,7 @@ use super::state_machine::{Delivered, Gaps, StateMachine};
 
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
 pub use self::chore::Chore;
+use self::chore::Setback;
 pub use self::marks::Marks;
 pub use self::opening::{Inventory, LogDirectory, Opened, SetAside};
 use self::repairs::Repairs;
@@ -118,6 +119,9 @@ pub struct LogFile<S> {
     /// The last slot that the segments had when the log was opened.
     last_found: Slot,
     repairs: Repairs,
+    setback: Setback,
+    /// Whether no limit deletes values, as far as the host has said.
+    keeps_all: bool,
     usage: Usage,
 }
 
@@ -164,6 +168,8 @@ impl<S: Storage> LogFile<S> {
                 .or(newest.map(|(first, _)| first.previous()))
                 .unwrap_or_default(),
             repairs: Repairs::default(),
+            setback: Setback::None,
+            keeps_all: false,
             usage: Usage::default(),
             journal,
             storage: storage_id,

@@ -11,6 +11,9 @@ use crate::paxos::journal::{Generation, JournalError, Storage, StorageError};
 use crate::paxos::scrub::{FileId, may_repair};
 use crate::types::{Bug, FormatVersion, Slot, StorageId, planted};
 
+/// The volumes of a directory begin at one of so many numbers, which are so far apart.
+const VOLUME_NUMBERS: u64 = 100_000;
+
 /// The directory of a learner, as a start sees it.
 #[expect(clippy::missing_errors_doc, reason = "each fails when the disk returns an error")]
 pub trait LogDirectory: Files {
@@ -101,6 +104,9 @@ impl<S: Storage> LogFile<S> {
             }
             Err(error) => return Err(StorageError::new(error)),
         };
+        // Each batch of a volume has its number. So a file from elsewhere fails at its first read.
+        let first = (storage.0.as_u64_pair().1 % VOLUME_NUMBERS) * VOLUME_NUMBERS + 1;
+        opened.log.next_volume = opened.log.next_volume.max(first);
         opened.log.note_missing(&directory.inventory()?);
         Ok(opened)
     }
@@ -183,7 +189,10 @@ impl<S: Storage> LogFile<S> {
         let hole = hole.map(|hole| log.packer().numbered(hole));
         log.expect_restore(old.volumes.iter().copied().chain(hole).collect());
         log = log.keep_epoch(epoch.clone()).map_err(StorageError::new)?;
-        log.begin_after(directory, &state.snapshot(), now_ms)?;
+        if let Err(error) = log.begin_after(directory, &state.snapshot(), now_ms) {
+            // On a full disk, each attempt would otherwise set one more segment aside.
+            return log.journal.discard().and(Err(error));
+        }
         if damaged.contains(&FileId::Start) {
             log.on_damage(FileId::Start);
         }

@@ -31,6 +31,11 @@ pub trait LogReader {
         Err(StorageError::new("this reader cannot check files"))
     }
 
+    /// How long the volume with this number must be, if the reader knows that.
+    fn volume_bytes(&self, _number: u64) -> Option<u64> {
+        None
+    }
+
     /// Asks for a check of `file`, because a read has failed there.
     fn suspect(&self, _file: FileId) {}
 
@@ -55,7 +60,11 @@ pub trait LogReader {
                 self.suspect(FileId::Log(position.generation));
             });
             let Some(frame) = found? else {
-                if is_volume {
+                if let Some(number) = Volume::number_of(position.generation) {
+                    if self.volume_bytes(number).is_some_and(|bytes| position.offset < bytes) {
+                        self.suspect(FileId::Log(position.generation));
+                        return Err(JournalError::damaged(position, "it was cut short here"));
+                    }
                     return Ok(passed);
                 }
                 // The wanted entries are durable, so another segment follows.

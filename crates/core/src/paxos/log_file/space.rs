@@ -15,12 +15,17 @@ const RESERVED_SEGMENTS: u64 = 2;
 /// When space is tight, a new cut is due after this part of the size of a checkpoint.
 const TIGHT_PART: u64 = 4;
 
+/// A list that fills its disk has about so many cuts, unless they would take more than this part.
+const LIST_CUTS: u64 = 10;
+
 /// What the host has measured.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     /// What another learner needs in place of deleted slots: the keys and the volumes.
     transfer_bytes: Option<u64>,
     keys_bytes: u64,
+    /// The bytes of the segments, and the free ones.
+    room_bytes: Option<u64>,
     /// Whether the reserve will soon be reached.
     is_tight: bool,
 }
@@ -30,8 +35,12 @@ impl<S: Storage> LogFile<S> {
     /// history take `keys_bytes`. It keeps the space for one checkpoint and one move into volumes.
     pub fn space(&mut self, free_bytes: u64, keys_bytes: u64) -> Space {
         let volumes: u64 = self.start().volumes.iter().map(|volume| volume.bytes).sum();
-        self.usage =
-            Usage { transfer_bytes: Some(keys_bytes + volumes), keys_bytes, is_tight: false };
+        self.usage = Usage {
+            transfer_bytes: Some(keys_bytes + volumes),
+            keys_bytes,
+            room_bytes: free_bytes.checked_add(self.bytes_in_use()),
+            is_tight: false,
+        };
         let here = self.here(0).filter(|here| self.advances() && self.is_worth_moving(*here));
         let moved = here.map_or(0, |here| self.segments_with_values(self.deleted(), here).len());
         let moved = u64::try_from(moved).unwrap_or(u64::MAX).min(self.kept_segments());
@@ -69,13 +78,20 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Whether old writes of keys must go before the next checkpoint is due.
+    /// Whether a cut must come before the next checkpoint: so that old writes of keys can go, or
+    /// so that a retention limit frees space at once when the list has filled the disk.
     pub(super) fn needs_cut_for_space(&self, here: Cut) -> bool {
-        let least = (self.usage.keys_bytes / TIGHT_PART / self.journal.segment_bytes()).max(1);
-        self.usage.is_tight
-            && self.advances()
+        let Usage { keys_bytes, is_tight, room_bytes, .. } = self.usage;
+        let least = match (self.is_worth_moving(here), is_tight) {
+            (true, true) => keys_bytes / TIGHT_PART,
+            (true, false) => return false,
+            (false, true) => keys_bytes * LIST_CUTS,
+            (false, false) => {
+                room_bytes.map_or(u64::MAX, |it| it / LIST_CUTS).max(keys_bytes * LIST_CUTS)
+            }
+        };
+        self.advances()
             && here.slot > self.cuts.last().slot
-            && self.cuts.segments_since_last(here) >= least
-            && self.is_worth_moving(here)
+            && self.cuts.segments_since_last(here) >= (least / self.journal.segment_bytes()).max(1)
     }
 }

@@ -10,7 +10,7 @@ use super::{Checkpoint, Cut, Decoder, Files, LogFile, LogStart, StoredEntry, Vol
 use crate::paxos::journal::{Generation, Storage, StorageError, find_batch};
 use crate::paxos::scrub::FileId;
 use crate::paxos::state_machine::{ListCheck, StateMachine};
-use crate::types::{Epoch, Slot};
+use crate::types::{Epoch, FormatVersion, Slot};
 
 /// Bytes of a snapshot that are read at once.
 const READ_BYTES: usize = 1 << 20;
@@ -184,8 +184,18 @@ impl<S: Storage> LogFile<S> {
             Piece::Entry(entry) => packer.add(files, entry),
             Piece::Hole(hole) => packer.skip(files, Some(hole)),
         })?;
-        let volumes = packer.finish(files)?;
-        let unpacked = Unpacked::of(transfer.snapshot(Decoder::default(), read)?, &volumes);
+        let (mut volumes, state) =
+            (packer.finish(files)?, transfer.snapshot(Decoder::default(), read)?);
+        let deleted = volumes.first().map_or(state.log.index(), |it| it.first.previous());
+        // Values that only this learner has kept become a hole, which its old files fill. If more
+        // are missing after them, nobody could fill it.
+        if self.keeps_all && deleted <= self.index && state.log.format() >= FormatVersion::REPAIRS {
+            let before = (Slot::ZERO, self.start().deleted_index());
+            let hole =
+                Volume::hole(before, deleted, volumes.first().map_or(0, |it| it.at_ms), &self.gaps);
+            volumes.splice(..0, hole.map(|hole| packer.numbered(hole)));
+        }
+        let unpacked = Unpacked::of(state, &volumes);
         self.expect_restore(volumes);
         Ok(unpacked)
     }
