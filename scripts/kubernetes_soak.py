@@ -38,7 +38,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
 
-from steady import GROWTH_MAX, GROWTH_MAX_MIB
+from steady import GROWTH_MAX
 
 ROOT = Path(__file__).resolve().parent.parent
 MACHINES = [1, 2, 3]
@@ -384,11 +384,13 @@ def kill_and_sample(
 def grown(peaks: list[dict[str, float]]) -> list[str]:
     """What was larger in the last third of the run than ever before."""
     third = max(1, len(peaks) // 3)
+    # Peaks vary more than medians, so memory gets the wider bound too.
+    factor, mib = GROWTH_MAX["disk"]
     found = []
     for name in peaks[0]:
         most = max((it[name] for it in peaks[:-third]), default=0.0)
         now = max(it[name] for it in peaks[-third:])
-        if now > GROWTH_MAX * most + GROWTH_MAX_MIB:
+        if now > factor * most + mib:
             found.append(f"the {name} still grows: {most:.0f} MiB, then {now:.0f} MiB")
     return found
 

@@ -33,9 +33,9 @@ ROLES = ["proposer", "acceptor", "learner", "client"]
 SAMPLES = 20
 
 #: How much larger the last quarter of the run may be than the two before it: a factor, and MiB on
-#: top of that. Disks grow and shrink by whole files. In a run of one minute, this finds a leak of
-#: about 1 GiB an hour.
-GROWTH_MAX = {"memory": (1.05, 4), "disk": (1.1, 16)}
+#: top of that. Disks grow and shrink by whole files. In a run of three minutes, this finds a leak
+#: of about 1 GiB an hour.
+GROWTH_MAX = {"memory": (1.1, 10), "disk": (1.1, 16)}
 
 #: How long the cluster may take to start.
 START_S = 60

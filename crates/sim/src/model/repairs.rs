@@ -294,6 +294,46 @@ fn value(letter: &str) -> Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use paxosd_core::types::StorageId;
+
+    #[test]
+    fn a_limit_frees_a_tight_disk_without_a_checkpoint() {
+        let ([first, ..], limit) =
+            (learners(), |values| Retention { values: Some(values), ..Retention::default() });
+        let mut three = Three::new(&[first]);
+        three.retention = limit(100);
+        three.start(first);
+        for _ in 0..60 {
+            three.choose(|_| value("a"));
+        }
+        let (mut files, reader) = (three.files(first), three.files(first));
+        let opened = LogFile::open_directory(
+            ground::learner_directory(),
+            (&mut files, &reader),
+            |it| Ok(it.clone()),
+            0,
+        );
+        let mut log = opened.unwrap().log;
+        log.space(1000, 0);
+        while let Some(mut chore) = log.next_chore(limit(10), 0) {
+            while chore.step(&mut files, &reader).unwrap() {}
+            log.finish_chore(chore);
+        }
+        assert!((20..=50).contains(&log.start().deleted_index().get()));
+    }
+
+    #[test]
+    fn the_checkpoint_of_another_directory_is_damage() {
+        let ([first, ..], own) = (learners(), StorageId(Uuid::from_u128(99)));
+        let foreign = Three::with_volumes(&[first]).files(first).0.borrow().checkpoint.clone();
+        let files = SimStorage(Rc::new(RefCell::new(Disk::new(own, 4096))));
+        LogFile::open(own, files.clone(), None).unwrap().0.keep_epoch(epoch()).unwrap();
+        files.0.borrow_mut().checkpoint = foreign;
+        let opened =
+            LogFile::open_directory(own, (&mut files.clone(), &files), |it| Ok(it.clone()), 0);
+        let log = opened.unwrap().log;
+        assert_eq!((log.slot(), log.condition().damaged), (Slot::ZERO, vec![FileId::Checkpoint]));
+    }
 
     #[test]
     fn a_transfer_keeps_the_values_that_its_sender_has_deleted() {

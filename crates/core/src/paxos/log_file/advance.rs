@@ -53,6 +53,18 @@ impl<S: Storage> LogFile<S> {
         let volumes = self.without_forgotten_hole(volumes, retention);
         // A crash can leave a cut without its checkpoint. A restart then needs older slots.
         let last = self.held.map_or(self.checkpointed, |held| held.min(self.checkpointed));
+        // Usually a checkpoint applies the limits. On a full disk there may be none.
+        let exceeded = self.cuts.exceeded(here, (segment_bytes, &self.gaps), retention);
+        if let Some(cut) = exceeded.filter(|cut| self.usage.is_tight && cut.slot <= last) {
+            let check = ListCheck::starting_at(cut.index.next(), self.gaps.clone());
+            return Some(Advance {
+                cut,
+                volumes: Vec::new(),
+                parts: VecDeque::new(),
+                packer: self.packer(),
+                check,
+            });
+        }
         let is_due = |cut: &&Cut| {
             (old.slot.next()..=last).contains(&cut.slot)
                 && here.segment.saturating_sub(cut.segment) >= self.kept_segments()

@@ -160,7 +160,7 @@ impl Decoder {
         if !self.skips_keys && head.keys_sum.is_some_and(|sum| sum != store.sum()) {
             return None;
         }
-        let Ok(Record::Summary(Summary::Learner { epoch: Some(epoch), .. })) =
+        let Ok(Record::Summary(Summary::Learner { epoch: Some(epoch), storage, .. })) =
             Record::decode(head.summary)
         else {
             return None;
@@ -170,7 +170,7 @@ impl Decoder {
         let (slot, index) = (Slot::new(head.deleted_slot), Index::new(head.deleted_index));
         let volumes = head.volumes.iter().map(Volume::decoded).collect();
         let start = LogStart { cut: Cut { slot, index, ..Cut::default() }, volumes };
-        Some(Checkpoint { generation, epoch, log, start })
+        Some(Checkpoint { generation, storage, epoch, log, start })
     }
 
     /// Reads the fields that end before the last `spared` bytes.
@@ -226,6 +226,8 @@ impl Decoder {
 pub struct Checkpoint {
     /// The segment from which to replay. It means nothing to other learners.
     pub(super) generation: Generation,
+    /// The directory that has written it.
+    pub(super) storage: StorageId,
     pub(in crate::paxos) epoch: Epoch,
     pub(in crate::paxos) log: StateMachine,
     /// Where the log began. Of the cut, only the slot and the index are known.

@@ -85,7 +85,7 @@ impl<S: Storage> LogFile<S> {
         now_ms: u64,
     ) -> Result<Opened<S>, StorageError> {
         let files = directory.inventory()?;
-        let Found { checkpoint, start, damaged } = Found::read(directory, reader, &files)?;
+        let Found { checkpoint, start, damaged } = Found::read(storage, directory, reader, &files)?;
         let has_lost_checkpoint = damaged.contains(&FileId::Checkpoint);
         let opened =
             Self::open(storage, segments(directory)?, checkpoint).and_then(|(log, kept)| {
@@ -157,7 +157,7 @@ impl<S: Storage> LogFile<S> {
         now_ms: u64,
     ) -> Result<Opened<S>, StorageError> {
         let Found { checkpoint, start, damaged } =
-            Found::read(directory, reader, &directory.inventory()?)?;
+            Found::read(storage, directory, reader, &directory.inventory()?)?;
         let newest = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
         // An older format has no holes. Such a learner begins empty, like one without a state.
         let state = checkpoint.filter(|it| {
@@ -230,6 +230,7 @@ impl<S: Storage> LogFile<S> {
 
 impl Found {
     fn read(
+        storage: StorageId,
         directory: &impl LogDirectory,
         reader: &impl LogReader,
         files: &Inventory,
@@ -240,7 +241,13 @@ impl Found {
         let is_expected = files.has_checkpoint || !files.cuts.is_empty() && !is_whole;
         let snapshots = files.cuts.iter().rev().copied().map(FileId::Snapshot);
         for file in [FileId::Checkpoint].into_iter().chain(snapshots).filter(|_| is_expected) {
-            checkpoint = directory.load(file)?;
+            // Without segments, a directory that has lost its id cannot know its own files.
+            let is_own = |it: &Checkpoint| {
+                it.storage == storage
+                    || files.segments.is_empty()
+                    || it.log.format() < FormatVersion::JUMPS
+            };
+            checkpoint = directory.load(file)?.filter(is_own);
             if checkpoint.is_some() {
                 break;
             }

@@ -27,7 +27,7 @@ pub(super) struct Usage {
     /// The bytes of the segments, and the free ones.
     room_bytes: Option<u64>,
     /// Whether the reserve will soon be reached.
-    is_tight: bool,
+    pub(super) is_tight: bool,
 }
 
 impl<S: Storage> LogFile<S> {
