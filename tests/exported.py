@@ -27,7 +27,8 @@ POSITIONS = {"enum_no_repr_variant_discriminant_changed"}
 
 def describe(source: Path, crate: str, file: Path) -> None:
     """Lets rustdoc write the items of a crate in the tree `source` into `file`."""
-    target = ROOT / "target"
+    # With RUSTC_BOOTSTRAP, cargo would build the dependencies of the tests again.
+    target = ROOT / "target" / "exported"
     command = ["cargo", "rustdoc", "--locked", "--lib", "-p", crate, "--target-dir", str(target)]
     command += ["--", "-Zunstable-options", "--output-format=json", "--cap-lints=allow"]
     command += ["--document-private-items", "--document-hidden-items"]
