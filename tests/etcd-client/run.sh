@@ -37,4 +37,4 @@ for _ in {1..100}; do
     sleep 0.2
 done
 cargo test --frozen --manifest-path "$crate/Cargo.toml" --test client --test namespace -- \
-    --test-threads 1 "${left_out[@]/#/--skip=}"
+    --test-threads 1 --include-ignored "${left_out[@]/#/--skip=}"

@@ -1,8 +1,11 @@
 //! `Range` and `RangeStream`: reads keys, and writes a long answer while it is read.
 
+use std::mem::take;
+
 use bytes::Bytes;
 use hyper::Response;
 use hyper::header::CONTENT_TYPE;
+use prost::Message as _;
 
 use super::Etcd;
 use super::format::{Answers, Format};
@@ -45,7 +48,7 @@ impl Etcd {
         }
     }
 
-    /// Answers with a message for each part. The last message has the header and the totals.
+    /// Answers with a message for each part. The last one also has the header and the totals.
     pub(super) async fn range_stream(
         self,
         request: RangeRequest,
@@ -58,8 +61,9 @@ impl Etcd {
                     (revision, stream_whole(answer, &mut answers).await)
                 }
                 RangeRead::Parts(mut parts) => {
-                    stream_parts(&mut parts, format, &mut answers).await?;
-                    (parts.extent.revision, totals(&parts.extent))
+                    let header = self.member().header(parts.extent.revision);
+                    let end = RangeResponse { header, ..totals(&parts.extent) };
+                    return stream_parts(&mut parts, end, format, &mut answers).await;
                 }
             };
             let header = self.member().header(revision);
@@ -134,7 +138,7 @@ async fn send_parts(
         Format::Json => {
             let mut is_first = true;
             while let Some(part) = parts.next_whole().await? {
-                let text = part_in_json(part.clone(), std::mem::take(&mut is_first))?;
+                let text = part_in_json(part.clone(), take(&mut is_first))?;
                 drop(to.send_data(hold(text, part)).await);
             }
         }
@@ -157,20 +161,33 @@ async fn end(mut to: BodySender, format: Format, sent: Result<(), Error>) {
     }
 }
 
-/// Sends each part as a message of `RangeStream`.
+/// Sends each part as a message of `RangeStream`, and the last one with `end`. As in etcd, only an
+/// empty answer has a message without keys.
 async fn stream_parts(
     parts: &mut Parts,
+    mut end: RangeResponse,
     format: Format,
     answers: &mut Answers,
 ) -> Result<(), Error> {
+    if parts.has_begun_all() {
+        answers.send(&streamed(end)).await;
+        return Ok(());
+    }
+    let mut rest = |parts: &Parts| {
+        if parts.has_begun_all() { take(&mut end) } else { RangeResponse::default() }
+    };
     if format == Format::Json {
         while let Some(part) = parts.next_whole().await? {
-            answers.send_holding(&streamed(decode_part(part.clone())?), part).await;
+            let kvs = decode_part(part.clone())?.kvs;
+            answers.send_holding(&streamed(RangeResponse { kvs, ..rest(parts) }), part).await;
         }
         return Ok(());
     }
     while let Some(length) = parts.begin().await? {
-        answers.send_encoded(before_streamed_part(length)).await;
+        let rest = rest(parts).encode_to_vec();
+        answers
+            .send_encoded([&before_streamed_part(rest.len() + length)[..], &rest].concat().into())
+            .await;
         while let Some(chunk) = parts.chunk().await? {
             answers.send_encoded(chunk).await;
         }
@@ -184,12 +201,14 @@ async fn stream_whole(mut answer: RangeAnswer, answers: &mut Answers) -> RangeRe
     if bytes > MESSAGE_BYTES {
         let _permit = permit_for(&Budgets::of_process().range_texts, bytes).await;
         let (mut kvs, mut bytes) = (Vec::new(), 0);
-        let mut entries = std::mem::take(&mut answer.entries).into_iter().peekable();
+        let last = answer.entries.pop();
+        let mut entries = take(&mut answer.entries).into_iter().peekable();
+        answer.entries.extend(last);
         while let Some(entry) = entries.next() {
             bytes += entry.bytes();
             kvs.push((&entry).into());
             if bytes >= MESSAGE_BYTES || entries.peek().is_none() {
-                let kvs = std::mem::take(&mut kvs);
+                let kvs = take(&mut kvs);
                 answers.send(&streamed(RangeResponse { kvs, ..RangeResponse::default() })).await;
                 bytes = 0;
             }

@@ -113,6 +113,11 @@ impl Parts {
         Ok(Some(length))
     }
 
+    /// Whether no further part begins.
+    pub(crate) const fn has_begun_all(&self) -> bool {
+        self.bytes_left == 0
+    }
+
     /// The next bytes of the part that has begun. `None` at its end.
     ///
     /// # Errors

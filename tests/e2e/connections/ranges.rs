@@ -174,6 +174,7 @@ fn streamed(connection: &Connection, request: &RangeRequest) -> (usize, RangeRes
     let mut kvs = Vec::new();
     for messages in 1.. {
         let mut part = call.next::<RangeStreamResponse>().unwrap().range_response.unwrap();
+        assert!(!part.kvs.is_empty(), "message {messages} has no keys");
         kvs.append(&mut part.kvs);
         if part.header.is_some() {
             assert_eq!(call.next::<()>(), Err(OK));
