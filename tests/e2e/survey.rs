@@ -91,7 +91,9 @@ fn nodes_of_the_released_version_are_surveyed_too() {
     let survey = wait_found(&cluster, "client2", &["versions_differ"]);
     assert_eq!(survey["findings"][0]["nodes"], serde_json::json!(old));
     for node in survey["nodes"].as_array().unwrap() {
-        assert_eq!((&node["healthy"], &node["version"]), (&true.into(), &"0.1.0".into()), "{node}");
+        let is_old = old.contains(&node["name"].as_str().unwrap());
+        let version = if is_old { "0.1.0" } else { env!("CARGO_PKG_VERSION") };
+        assert_eq!((&node["healthy"], &node["version"]), (&true.into(), &version.into()), "{node}");
     }
     cluster.poll("client2 shows the value", || {
         let survey = cluster.node_caller("client2").get("/cluster").ok()?.json;

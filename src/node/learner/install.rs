@@ -34,6 +34,11 @@ impl Task {
         let learner = self.shared.name_of(from.node());
         let check = self.log_writer.clone().ask(|reply| LogWrite::Check(slot, reply));
         let transfer = match self.meanwhile(check, status, inbox).await? {
+            Checked::Sound(transfer) if self.learner.prefers_acceptors_to(&transfer) => {
+                self.learner.put_off_arrived(self.shared.clock.now(), arrived);
+                self.log_writer.keep(LogWrite::DropParts).await;
+                return Some(());
+            }
             Checked::Sound(transfer) => transfer,
             Checked::Damaged => {
                 warn!(%slot, %learner, "the snapshot is damaged; fetching another one");

@@ -34,7 +34,7 @@ impl Picture<'_> {
                 );
                 let advice = format!(
                     "Test the memory of its machine. If your data is right, delete {} there. If \
-                     not, `paxosd recover` can read the old state in it.",
+                     not, `paxosd recover DIR` can read the old state in it.",
                     list(&files.outvoted, "and")
                 );
                 found.certain.push(finding(Kind::LearnerOutvoted, &[seen], text, advice));

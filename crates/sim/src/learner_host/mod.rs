@@ -336,6 +336,10 @@ impl LearnerHost {
             self.learner.refuse_arrived(now, arrived, &mut effects);
             return Some(effects);
         };
+        if self.learner.prefers_acceptors_to(&transfer) {
+            self.learner.put_off_arrived(now, arrived);
+            return None;
+        }
         let unpacked = self.store.as_mut()?.unpack(&mut files, &transfer, &read);
         let unpacked = unpacked.expect("simulated files can be written");
         let start = unpacked.start.clone();

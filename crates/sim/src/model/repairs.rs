@@ -297,6 +297,11 @@ mod tests {
     use paxosd_core::types::StorageId;
 
     #[test]
+    fn a_value_that_only_acceptors_still_have_is_not_lost_in_a_transfer() {
+        assert_eq!(crate::runner::run(876_024_658_189, false).violation, None);
+    }
+
+    #[test]
     fn a_limit_frees_a_tight_disk_without_a_checkpoint() {
         let ([first, ..], limit) =
             (learners(), |values| Retention { values: Some(values), ..Retention::default() });

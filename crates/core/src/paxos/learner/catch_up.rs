@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::paxos::log_file::Transfer;
 use crate::types::{AcceptorId, Bug, Index, Instant, LearnerId, Slot, planted};
 
 use super::{
@@ -229,6 +230,14 @@ impl Learner {
     #[must_use]
     pub const fn is_stranded(&self) -> bool {
         self.catch_up.is_stranded
+    }
+
+    /// Whether to put off a sound `transfer`, because it lacks values that the acceptors still
+    /// have. They may have the last copy, and would trim it.
+    #[must_use]
+    pub fn prefers_acceptors_to(&self, transfer: &Transfer) -> bool {
+        self.catch_up.trimmed <= self.delivered_slot()
+            && transfer.has_hole_after(self.delivered_index())
     }
 
     pub(super) fn tick_catch_up(&mut self, now: Instant, out: &mut Vec<Effect>) {

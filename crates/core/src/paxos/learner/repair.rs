@@ -107,7 +107,7 @@ impl Learner {
         }
     }
 
-    /// The disk has no space for the snapshot that has arrived. Asks for it again after a while.
+    /// The snapshot that has arrived is of no use now. Asks for it again after a while.
     pub fn put_off_arrived(&mut self, now: Instant, Arrived { from, .. }: Arrived) {
         self.mending.shunned.insert(from, now + self.config.settings.resend * SHUNNED_RESENDS);
     }

@@ -10,7 +10,7 @@ use super::{Checkpoint, Cut, Decoder, Files, LogFile, LogStart, StoredEntry, Vol
 use crate::paxos::journal::{Generation, Storage, StorageError, find_batch};
 use crate::paxos::scrub::FileId;
 use crate::paxos::state_machine::{ListCheck, StateMachine};
-use crate::types::{Epoch, FormatVersion, Slot};
+use crate::types::{Epoch, FormatVersion, Index, Slot};
 
 /// Bytes of a snapshot that are read at once.
 const READ_BYTES: usize = 1 << 20;
@@ -127,6 +127,11 @@ impl Transfer {
         });
         // A snapshot of another slot than announced could take the learner back.
         (log.slot() == slot && checked.is_ok() && values.leads_to(&log)).then_some(transfer)
+    }
+
+    /// Whether its sender has lost values after `index`.
+    pub(in crate::paxos) fn has_hole_after(&self, index: Index) -> bool {
+        self.volumes.iter().any(|(_, volume)| volume.is_hole() && volume.last > index)
     }
 
     fn snapshot(&self, mut state: Decoder, read: &impl ReadAt) -> Result<Checkpoint, StorageError> {
