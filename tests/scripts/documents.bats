@@ -153,6 +153,10 @@ run_block() {
     [[ -n $script ]] || return 0
     [[ $script == ./run.sh* ]] || runs || ./run.sh >/dev/null 3>&-
     printf '\n%s (after %s s):\n%s' "$1" "$SECONDS" "$script"
+    # A detour from the outage in the block before lasts a moment. No reader types so fast.
+    if [[ $script == 'paxosd why'* ]]; then
+        timeout 10 sh -c 'until paxosd why >/dev/null; do sleep 0.2; done' || true
+    fi
     # Without `export`, only curl gets this token.
     bash -euo pipefail -c "PAXOSD_TOKEN=any; $script" 3>&-
 }
