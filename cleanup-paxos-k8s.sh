@@ -8,7 +8,10 @@ root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
 source "$root/scripts/lib.sh"
 # shellcheck source=scripts/target.sh
 source "$root/scripts/target.sh"
+# shellcheck source=scripts/overlay.sh
+source "$root/scripts/overlay.sh"
 
+overlay=
 yes=
 keep_data=
 minikube=ask
@@ -21,6 +24,7 @@ while (($# > 0)); do
             ;;
         -y | --yes) yes=yes ;;
         --keep-data) keep_data=yes ;;
+        --overlay) overlay=$(value_of "$@") || exit; shift ;;
         --minikube)
             minikube=$(value_of "$@") || exit
             case $minikube in
@@ -41,9 +45,25 @@ done
 [[ -z $yes || $minikube != ask ]] || minikube=keep
 
 need kubectl no_kubectl
+if [[ -n $overlay ]]; then
+    find_overlay "$overlay"
+    render_overlay
+fi
 
 # delete KIND ARG...: deletes what there is of a kind, and waits until it is gone.
 delete() { kubectl delete "$@" -n "$namespace" --ignore-not-found --timeout=120s; }
+
+# refuse_shared_namespace: this script empties the namespace, and an overlay may name one that other
+# programs use too.
+refuse_shared_namespace() {
+    local listing others
+    local fields='{range .items[*]}{.metadata.name} {.spec.template.spec.containers[*].name}{"\n"}{end}'
+    [[ $namespace != paxos ]] || return 0
+    listing=$(kubectl get deployments,statefulsets,daemonsets -n "$namespace" \
+        --request-timeout=10s -o "jsonpath=$fields")
+    others=$(awk 'NF && !/ paxosd( |$)/ { print $1 }' <<<"$listing")
+    [[ -z $others ]] || fail 4 shared_namespace "$namespace" "${others//$'\n'/, }"
+}
 
 remove_all_but_volumes() {
     local kind role
@@ -53,7 +73,7 @@ remove_all_but_volumes() {
     for kind in servicemonitors prometheusrules; do
         ! knows "$kind.monitoring.coreos.com" || delete "$kind.monitoring.coreos.com" --all
     done
-    for role in client learner acceptor proposer; do
+    for role in client learner acceptor proposer machine; do
         delete deployments -l "role=$role"
     done
     # Their pods use volumes, even when they have ended.
@@ -102,11 +122,13 @@ if ! kubectl get namespaces --request-timeout=10s -o name >/dev/null 2>&1; then
     say kubernetes_away
 elif ! namespace_is_there; then
     say nothing_there "$namespace"
-elif [[ -n $yes ]] || yes_or_no ask_remove "$namespace" "$(kubectl config current-context)"; then
+else
+    refuse_shared_namespace
+    if [[ -z $yes ]] && ! yes_or_no ask_remove "$namespace" "$(kubectl config current-context)"; then
+        say nothing_removed
+        exit 0
+    fi
     remove_all_but_volumes
     remove_volumes
-else
-    say nothing_removed
-    exit 0
 fi
 leave_minikube

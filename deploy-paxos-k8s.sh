@@ -10,6 +10,8 @@ source "$root/scripts/lib.sh"
 source "$root/scripts/target.sh"
 # shellcheck source=scripts/pods.sh
 source "$root/scripts/pods.sh"
+# shellcheck source=scripts/overlay.sh
+source "$root/scripts/overlay.sh"
 
 image=paxos-node
 tag=latest
@@ -50,10 +52,7 @@ registry=${registry%/}
 [[ $registry =~ ^([A-Za-z0-9.:/_-]*)$ ]] || usage_error bad_image "$registry"
 reference=${registry:+$registry/}$image:$tag
 
-# An overlay is named, or is a directory of one's own.
-kustomization=$root/k8s/overlays/$overlay
-[[ $overlay != */* ]] || kustomization=$overlay
-[[ -f $kustomization/kustomization.yaml ]] || fail 1 no_overlay "$kustomization"
+find_overlay "$overlay"
 
 with_errors_file
 target=k8s
@@ -145,14 +144,12 @@ build_image() {
 }
 
 # The manifests with our image in each of their containers.
-manifests() {
-    kubectl kustomize "$kustomization" |
-        sed -E "s#^( *(- )?image: ).*paxos-node[^ ]*\$#\\1$reference#"
-}
+manifests() { sed -E "s#^( *(- )?image: ).*paxos-node[^ ]*\$#\\1$reference#" <<<"$rendered"; }
 
-# Of each Deployment of the manifests its document and its role; what the Prometheus Operator reads;
-# the nodes' configuration; all other documents; and the image that each Deployment was seen to run with, as we noted at it.
-declare -a nodes=()
+# Of each Deployment of the manifests its document and its role; the volume claims; what the
+# Prometheus Operator reads; the nodes' configuration; all other documents; and the image that each
+# Deployment was seen to run with, as we noted at it.
+declare -a nodes=() claims=()
 declare -A document_of=() role_of=() image_of=()
 monitors=
 configuration=
@@ -166,15 +163,14 @@ deployment_name() {
         /^kind: Deployment$/ { is_deployment = 1 }
         at == "metadata:" && /^  name: / { name = $2 }
         at == "metadata:" && /^    role: / { role = $2 }
-        at == "metadata:" && $0 == "  namespace: " namespace { is_ours = 1 }
+        at == "metadata:" && $0 ~ "^  namespace: \"?" namespace "\"?$" { is_ours = 1 }
         END { if (is_deployment && is_ours) print name, role }'
 }
 
 # read_manifests: renders the overlay, and sets the variables above but for the images.
 read_manifests() {
-    local rendered line document='' name role
-    rendered=$(manifests) || fail 1 not_rendered "$kustomization"
-    grep -qE "^ *(- )?image: $reference\$" <<<"$rendered" || fail 1 image_not_found "$kustomization"
+    local line document='' name role
+    render_overlay
     while IFS= read -r line; do
         if [[ $line != --- ]]; then
             document+=$line$'\n'
@@ -185,6 +181,8 @@ read_manifests() {
             nodes+=("$name")
             document_of[$name]=$document
             role_of[$name]=$role
+        elif [[ $'\n'$document == *$'\nkind: PersistentVolumeClaim\n'* ]]; then
+            claims+=("$document")
         elif [[ $'\n'$document =~ $'\nkind: '(ServiceMonitor|PrometheusRule)$'\n' ]]; then
             monitors+=$document$'---\n'
         elif [[ $'\n'$document =~ $'\n  name: paxos-config\n' ]]; then
@@ -193,7 +191,7 @@ read_manifests() {
             others+=$document$'---\n'
         fi
         document=
-    done <<<"$rendered"$'\n---'
+    done < <(manifests && printf -- '---\n')
 }
 
 # count_role ROLE: how many nodes have it, and how many of them are left.
@@ -219,7 +217,7 @@ leave_out_lost() {
         role=${role_of[$name]}
         count_role "$role"
         need=$((count / 2 + 1))
-        if [[ $role != acceptor ]]; then
+        if [[ $role != acceptor && $role != machine ]]; then
             ((left > 0)) || usage_error no_role_left "${lost[*]}" "$(text "role_$role")"
         elif ((left < need)); then
             usage_error no_quorum_left "${lost[*]}" "$left" "$count" "$need"
@@ -238,6 +236,26 @@ look_at_images() {
     while read -r name image; do
         [[ -z $name ]] || image_of[$name]=$image
     done <<<"$listing"
+}
+
+# add_claims: adds the volume claims to `others`. One that exists keeps its size if Kubernetes cannot
+# change that. Fails if kubectl does not list them.
+add_claims() {
+    local listing claim name size wanted
+    local fields='{range .items[*]}{.metadata.name} {.spec.resources.requests.storage}{"\n"}{end}'
+    listing=$(kubectl get persistentvolumeclaims -n "$namespace" --request-timeout=10s \
+        -o "jsonpath=$fields" 2>"$errors") || return 1
+    for claim in "${claims[@]}"; do
+        name=$(sed -n 's/^  name: //p' <<<"$claim")
+        wanted=$(sed -n 's/^      storage: //p' <<<"$claim")
+        size=$(awk -v name="$name" '$1 == name { print $2 }' <<<"$listing")
+        if [[ -n $size && $size != "$wanted" ]] &&
+            ! kubectl apply --dry-run=server -f - <<<"$claim" >/dev/null 2>&1; then
+            warn claim_keeps_size "$name" "$size" "$wanted"
+            claim=${claim/"      storage: $wanted"/"      storage: $size"}
+        fi
+        others+=$claim$'---\n'
+    done
 }
 
 # note_image NAME: it runs with the image that was built. Once is enough.
@@ -269,7 +287,7 @@ all_ready() {
 apply() {
     local name
     local first=() well=()
-    if ! look_at_pods || ! look_at_images; then
+    if ! look_at_pods || ! look_at_images || ! add_claims; then
         fail 3 kubernetes_silent "$(last_error)"
     fi
     # Without the Prometheus Operator nobody knows these kinds, and applying them would fail.
@@ -321,9 +339,13 @@ apply() {
     [[ -z $configuration ]] || kubectl apply -f - <<<"$configuration"
 }
 
+# Only this machine reaches the ports of its Minikube.
+warn_if_open() { uses_minikube || ! is_open || warn open_cluster "$overlay"; }
+
 heading step_check
 check_tools
 read_manifests
+warn_if_open
 leave_out_lost
 heading step_build
 build_image
@@ -346,4 +368,7 @@ urls | while read -r name url; do
     fit "$name" 20
     printf '  %s%s\n' "$fitted" "$url"
 done
+[[ $namespace == "${PAXOS_NAMESPACE:-paxos}" ]] || say name_namespace "$namespace"
 say deploy_next
+# The first warning has scrolled away by now.
+warn_if_open

@@ -10,6 +10,9 @@
 #              change after that. If you edit it, running nodes refuse the whole file and keep their
 #              old settings.
 #
+# Sizes and durations can have units: 8GiB, 8Gi, 500MB, 300ms, 15m, 30d. A plain number has the unit
+# in the name of its setting.
+#
 # Environment variables win over this file. For example, this one sets election.timeout_ms:
 #
 #   PAXOSD__ELECTION__TIMEOUT_MS=500
@@ -161,6 +164,9 @@ api:
                                 # reaches a proposer can do it then. With tokens, those decide
   # tokens_file: tokens.yaml    # the tokens of callers; without it, everybody may read and write
   # node_key_file: node.key     # the key by which nodes know each other when callers need tokens
+  # cors_origins: []            # websites whose pages may call the API, such as [https://app.example.com]
+  # literal_plus: false         # read + in a query as a plus sign, as versions before 0.2 did, and
+                                # not as a space
 
 # Encryption, for callers and between nodes. Without this section there is none. `paxosd certs` makes
 # the files; {name} stands for the name of the node.

@@ -3,7 +3,7 @@
 # script sources this file first. It reads the language from the environment, and then sets LC_ALL
 # to a locale in which bash counts letters and not bytes.
 
-namespace=paxos
+namespace=${PAXOS_NAMESPACE:-paxos}
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.." && pwd)
 
 # The first of these variables that is not empty names the language, as POSIX says.

@@ -3,7 +3,7 @@
 #
 #   scripts/long.sh [PART...]      without a part, all of them
 #
-# Parts: simulator seeds fuzz suites requests crate kubernetes install packages
+# Parts: simulator seeds year fuzz suites requests crate kubernetes install packages
 set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
@@ -21,6 +21,14 @@ seeds() {
     PROPTEST_RNG_SEED=$seed PAXOSD_E2E_SEED=$seed PAXOSD_CHAOS_SEED=$seed \
         PAXOSD_ETCD_SEED=$seed PAXOSD_CONTAINERS_SEED=$seed .ci/run tests ignored containers
     PAXOSD_CHAOS_SEED=$seed PAXOSD_CHAOS_SECONDS=600 cargo test --release --test chaos
+}
+
+# The test of a whole year: eight new seeds with machines, and two with ten nodes. Needs root and nft.
+year() {
+    local layout
+    for layout in machines{,,,,,,,} ten_nodes{,}; do
+        PAXOSD_E2E_SEED=$SRANDOM cargo test --test e2e -- --ignored "a_whole_year_of_$layout"
+    done
 }
 
 # libFuzzer, for FUZZ_SECONDS on each target. Needs a nightly compiler and c++. What it finds is no
@@ -90,10 +98,11 @@ packages() {
     tests/package/run.sh
 }
 
-(($# > 0)) || set -- simulator seeds fuzz suites requests crate kubernetes install packages
+(($# > 0)) || set -- simulator seeds year fuzz suites requests crate kubernetes install packages
 for part in "$@"; do
     case $part in
-        simulator | seeds | fuzz | suites | requests | crate | kubernetes | install | packages) "$part" ;;
+        simulator | seeds | year | fuzz | suites | requests | crate) "$part" ;;
+        kubernetes | install | packages) "$part" ;;
         *)
             sed -n '2,6s/^# \?//p' scripts/long.sh >&2
             exit 2

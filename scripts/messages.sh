@@ -231,6 +231,26 @@ message loading_image 'loading the image into Minikube' 'carregando a imagem no 
 message not_rendered 'kubectl kustomize fails for %s' 'o kubectl kustomize falha em %s'
 message image_not_found 'no container in %s uses an image called paxos-node' \
     'nenhum contêiner em %s usa uma imagem chamada paxos-node'
+message not_one_namespace 'the nodes of %s must be in one namespace; set "namespace:" there' \
+    'os nós de %s precisam estar em um só namespace; defina "namespace:" lá'
+message other_namespace '%s is for the namespace %s, but PAXOS_NAMESPACE is %s.
+  Name another overlay with --overlay, or unset the variable.' \
+    '%s é para o namespace %s, mas PAXOS_NAMESPACE é %s.
+  Indique outro overlay com --overlay, ou remova a variável.'
+message name_namespace '
+Tell the other scripts where this cluster is:
+  export PAXOS_NAMESPACE=%s' \
+    '
+Diga aos outros scripts onde este cluster está:
+  export PAXOS_NAMESPACE=%s'
+message open_cluster 'warning: the overlay %s publishes NodePorts, a load balancer or an Ingress, without tokens. Whoever reaches them can read and write everything.
+  To publish nothing:  use --overlay production
+  To ask for tokens:   see docs/operate/kubernetes.md, "TLS and tokens"' \
+    'aviso: o overlay %s publica NodePorts, um balanceador ou um Ingress, sem tokens. Quem os alcança pode ler e gravar tudo.
+  Para não publicar nada:  use --overlay production
+  Para exigir tokens:      veja docs/operate/kubernetes.md, "TLS and tokens"'
+message claim_keeps_size 'the volume %s keeps its %s, because Kubernetes cannot change it to %s; see docs/operate/kubernetes.md, "Volumes"' \
+    'o volume %s mantém seus %s, porque o Kubernetes não consegue mudá-lo para %s; veja docs/operate/kubernetes.md, "Volumes"'
 message no_monitors 'the Prometheus Operator is not installed, so metrics and alerts are left out' \
     'o Prometheus Operator não está instalado, então métricas e alertas ficam de fora'
 message no_quorum_left 'without %s only %s of %s acceptors are left, and %s are needed' \
@@ -272,6 +292,10 @@ A seguir:
 # cleanup-paxos-k8s.sh.
 message ask_remove 'Remove the namespace %s from the cluster "%s"?' \
     'Remover o namespace %s do cluster "%s"?'
+message shared_namespace 'nothing was removed, because the namespace %s also runs: %s.
+  Delete the objects of paxosd there with kubectl.' \
+    'nada foi removido, porque o namespace %s também executa: %s.
+  Apague lá os objetos do paxosd com o kubectl.'
 message removing 'removing what is in %s' 'removendo o conteúdo de %s'
 message volumes_are_data 'These volumes hold the data: every value ever written, and no other copy.' \
     'Estes volumes contêm os dados: todos os valores já gravados, sem outra cópia.'
@@ -396,6 +420,8 @@ message section_proposer 'PROPOSERS' 'PROPOSERS'
 message section_acceptor 'ACCEPTORS' 'ACCEPTORS'
 message section_learner 'LEARNERS' 'LEARNERS'
 message section_client 'CLIENTS' 'CLIENTES'
+message log_elsewhere './run.sh has not started this %s, so its log is elsewhere' \
+    './run.sh não iniciou este %s, então o log dele está em outro lugar'
 message more_lines '%s more lines; make the window taller' 'mais %s linhas; aumente a janela'
 message monitor_keys 'q or Ctrl-C quits, r refreshes now' 'q ou Ctrl-C sai, r atualiza agora'
 
@@ -421,9 +447,10 @@ Options:
   -h, --help    show this text
 
 Environment:
-  PAXOSD_BIN     a paxosd to use instead of building one
-  PAXOSD_DATA    where the cluster keeps its data; default ./data
-  PAXOSD_CONFIG  the configuration; default config/cluster.yaml
+  PAXOSD_BIN       a paxosd to use instead of building one
+  PAXOSD_DATA      where the cluster keeps its data; default ./data
+  PAXOSD_CONFIG    the configuration; default config/cluster.yaml
+  PAXOS_NAMESPACE  the namespace on Kubernetes; default paxos
 
 Example: kill the leader and see another take over.
   ./run.sh
@@ -455,9 +482,10 @@ Opções:
   -h, --help    mostra este texto
 
 Ambiente:
-  PAXOSD_BIN     um paxosd a usar em vez de compilar um
-  PAXOSD_DATA    onde o cluster guarda os dados; padrão ./data
-  PAXOSD_CONFIG  a configuração; padrão config/cluster.yaml
+  PAXOSD_BIN       um paxosd a usar em vez de compilar um
+  PAXOSD_DATA      onde o cluster guarda os dados; padrão ./data
+  PAXOSD_CONFIG    a configuração; padrão config/cluster.yaml
+  PAXOS_NAMESPACE  o namespace no Kubernetes; padrão paxos
 
 Exemplo: matar o líder e ver outro assumir.
   ./run.sh
@@ -477,7 +505,8 @@ after a change: it updates the nodes that are ready last, one by one.
   --tag TAG         its tag; default latest
   --registry HOST   push the image there, as HOST/NAME:TAG. Without it, the
                     image goes into Minikube, which is started if necessary
-  --overlay NAME    k8s/overlays/NAME, or a directory; default minikube
+  --overlay NAME    k8s/overlays/NAME, or a directory; default minikube. The
+                    overlay names the namespace
   --timeout S       how many seconds to wait for a node, and at the end for all;
                     default 180
   --without NAME    do not update this node and do not wait for it, because it
@@ -501,7 +530,8 @@ novo após uma mudança: os nós prontos são atualizados por último, um a um.
   --tag TAG         a tag; padrão latest
   --registry HOST   envia a imagem para lá, como HOST/NOME:TAG. Sem isso, a
                     imagem vai para o Minikube, que é iniciado se necessário
-  --overlay NOME    k8s/overlays/NOME, ou um diretório; padrão minikube
+  --overlay NOME    k8s/overlays/NOME, ou um diretório; padrão minikube. O
+                    overlay indica o namespace
   --timeout S       quantos segundos esperar por um nó e, no fim, por todos;
                     padrão 180
   --without NOME    não atualiza este nó nem espera por ele, porque foi perdido;
@@ -524,6 +554,8 @@ volumes, which hold the data, and then whether to stop or delete Minikube.
   -y, --yes           do not ask: remove everything, the volumes too; leave
                       Minikube as it is
   --keep-data         keep the volumes and their namespace
+  --overlay NAME      use the namespace of this overlay; default
+                      PAXOS_NAMESPACE, else paxos
   --minikube WHAT     keep, stop or delete Minikube without asking
   -h, --help          show this text
 
@@ -537,6 +569,8 @@ os volumes, que contêm os dados, e depois se deve parar ou excluir o Minikube.
   -y, --yes           não pergunta: remove tudo, os volumes também; deixa o
                       Minikube como está
   --keep-data         mantém os volumes e o namespace deles
+  --overlay NOME      usa o namespace deste overlay; por padrão
+                      PAXOS_NAMESPACE, senão paxos
   --minikube O_QUÊ    keep, stop ou delete: mantém, para ou exclui o Minikube
                       sem perguntar
   -h, --help          mostra este texto
@@ -589,7 +623,8 @@ Options:
   --key KEY             write the value only once, however often it is sent with
                         this key
   --target WHERE        local, k8s or compose; default PAXOS_TARGET, else what
-                        is running: ./run.sh, the namespace paxos, or Compose
+                        is running: ./run.sh, the namespace PAXOS_NAMESPACE
+                        (paxos), or Compose
   -h, --help            show this text
 
 Examples:
@@ -619,7 +654,8 @@ Opções:
   --key CHAVE           grava o valor uma só vez, não importa quantas vezes seja
                         enviado com esta chave
   --target ONDE         local, k8s ou compose; por padrão PAXOS_TARGET, senão o
-                        que há: ./run.sh, o namespace paxos ou o Compose
+                        que há: ./run.sh, o namespace PAXOS_NAMESPACE (paxos) ou
+                        o Compose
   -h, --help            mostra este texto
 
 Exemplos:
@@ -642,7 +678,7 @@ Watches all nodes: who leads, how each one is, and what each did last.
   -v, --verbose         show everything that a node says about itself
   -k, --kubectl-logs    show the last lines of each node'\''s log
   --target WHERE        local, k8s or compose; default PAXOS_TARGET, else what
-                        is running
+                        is running. PAXOS_NAMESPACE names the namespace
   -h, --help            show this text
 
 Examples:
@@ -664,7 +700,7 @@ Observa todos os nós: quem lidera, como está cada um e o que fez por último.
   -v, --verbose         mostra tudo o que um nó diz de si
   -k, --kubectl-logs    mostra as últimas linhas do log de cada nó
   --target ONDE         local, k8s ou compose; por padrão PAXOS_TARGET, senão o
-                        que está em execução
+                        que está em execução. PAXOS_NAMESPACE indica o namespace
   -h, --help            mostra este texto
 
 Exemplos:

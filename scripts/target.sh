@@ -22,6 +22,14 @@ choose_target() {
         '') discover_target || fail 3 no_target ;;
         *) usage_error bad_target "$target" ;;
     esac
+    [[ $target != compose ]] || choose_project
+}
+
+# choose_project: keeps to one project of Compose, because others have services of the same names.
+choose_project() {
+    local project
+    read -r _ _ project < <(containers) || true
+    COMPOSE_PROJECT_NAME=${COMPOSE_PROJECT_NAME:-$project}
 }
 
 # discover_target: looks for a cluster on this machine first, then on Kubernetes, then on Compose.
@@ -66,20 +74,21 @@ knows() {
     [[ $'\n'$kinds$'\n' == *$'\n'"$1"$'\n'* ]]
 }
 
-# containers: the running containers of paxosd on Compose, one per line: service and id. They are
-# found by a label, because the image may have any name.
+# containers: the running containers of paxosd on Compose, one per line: service, id and project.
+# They are found by a label, because the image may have any name.
 containers() {
+    local format='{{.Label "com.docker.compose.service"}} {{.ID}}'
+    format+=' {{.Label "com.docker.compose.project"}}'
     local filter=(--filter label=com.docker.compose.service)
     filter+=(--filter label=org.opencontainers.image.title=paxosd)
     [[ -z ${COMPOSE_PROJECT_NAME:-} ]] ||
         filter+=(--filter "label=com.docker.compose.project=$COMPOSE_PROJECT_NAME")
-    docker ps "${filter[@]}" --format '{{.Label "com.docker.compose.service"}} {{.ID}}' \
-        2>/dev/null
+    docker ps "${filter[@]}" --format "$format" 2>/dev/null
 }
 
 container_of() {
     local service id
-    while read -r service id; do
+    while read -r service id _; do
         [[ $service != "$1" ]] || printf '%s' "$id"
     done < <(containers)
 }
@@ -198,7 +207,7 @@ urls() {
 
 compose_urls() {
     local service id inside_port where
-    while read -r service id; do
+    while read -r service id _; do
         while read -r inside_port _ where; do
             if [[ $inside_port == 8000/* ]]; then
                 printf '%s http://%s/health\n' "$service" "$where"
@@ -237,11 +246,32 @@ node_address() {
     printf '%s' "${ip:-NODE}"
 }
 
+# is_local_node NODE: the surveyed node is one of the cluster whose logs are in `data`. The
+# environment may name another cluster, and containers may have the same names and ports.
+is_local_node() {
+    local own=$data/cluster.dev.yaml address
+    [[ ${state_of[$1]} != other_cluster ]] || return 1
+    if [[ -z ${PAXOSD_ENDPOINTS:-} && ${PAXOSD_CONFIG:-$own} -ef $own ]]; then
+        [[ ${state_of[$1]} == down ]] || local_runs
+        return
+    fi
+    address=$(awk -v name="$1" '$1 == "-" { is_it = $2 == "name:" && $3 == name }
+        is_it && $1 == "host:" { host = $2 }
+        is_it && $1 == "api_port:" { print host ":" $2 }' "$own" 2>/dev/null) || return 1
+    [[ ${api_of[$1]#*://} == "$address" ]] && local_runs
+}
+
 # node_log NODE N: the last N lines of its log.
 node_log() {
     local container
     case $target in
-        local) tail -n "$2" -- "$data/logs/$1.log" ;;
+        local)
+            if is_local_node "$1"; then
+                tail -n "$2" -- "$data/logs/$1.log"
+            else
+                say log_elsewhere "$1"
+            fi
+            ;;
         k8s)
             timeout --foreground "$patience_s" \
                 kubectl logs -n "$namespace" "deploy/$1" --tail="$2" --request-timeout=5s

@@ -20,7 +20,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("storage", &["types", "kv", "paxos", "backup"]),
     ("etcd", &["types", "kv", "watch", "paxos"]),
     ("budget", &["types"]),
-    ("http", &["types", "kv", "paxos", "budget"]),
+    ("http", &["types", "kv", "paxos", "gossip", "budget"]),
     ("survey", &["types", "config", "http"]),
     ("node", ALL_BELOW),
     ("api", ALL_BELOW),

@@ -106,7 +106,13 @@ impl Leader {
         self.out.clear();
         if self.submitted.is_multiple_of(REPORT_SLOTS) {
             let (learner, slot) = (learner(LEARNERS[0]), Slot::new(self.submitted));
-            self.tell(ToProposer::Delivered { learner, slot, format: None, quota: None });
+            self.tell(ToProposer::Delivered {
+                learner,
+                slot,
+                format: None,
+                quota: None,
+                file: None,
+            });
         }
     }
 

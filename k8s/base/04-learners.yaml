@@ -58,8 +58,9 @@ spec:
     - ReadWriteOnce
   resources:
     requests:
-      # The log grows until `learner.retain_bytes` limits it: watch how full the volume is.
-      storage: 4Gi
+      # What docs/operate/sizing.md asks for `keys.max_bytes`. The list comes on top, and grows
+      # until `learner.retain_bytes` limits it: watch how full the volume is.
+      storage: 5Gi
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -227,7 +228,7 @@ spec:
     - ReadWriteOnce
   resources:
     requests:
-      storage: 4Gi
+      storage: 5Gi
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -1,4 +1,4 @@
-# What a drained machine may not take away at once. Two acceptors of three are a quorum.
+# What a drained machine may not take away at once.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -16,7 +16,8 @@ metadata:
   name: acceptors
   namespace: paxos
 spec:
-  minAvailable: 2
+  # Kubernetes rounds up, so this is a majority of any number of acceptors.
+  minAvailable: "51%"
   selector:
     matchLabels:
       role: acceptor

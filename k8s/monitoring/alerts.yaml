@@ -264,16 +264,21 @@ groups:
             cannot start again. Run `paxosd why` for the reason, and correct the file. The nodes
             read it again by themselves.
 
+      # Nodes of earlier releases tell only the expiry.
       - alert: PaxosdCertificateExpires
         expr: |-
           count by (cluster, namespace) (
-            (paxosd_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+            (paxosd_certificate_renewal_timestamp_seconds > 0) < time()
+            or (
+              (paxosd_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+              unless paxosd_certificate_renewal_timestamp_seconds
+            )
           )
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: A certificate of paxosd expires in less than 14 days.
+          summary: A certificate of paxosd is near the end of its life.
           description: >-
             Nodes that need it: {{ $value }}. Nobody can connect to them once it has expired. Run
             `paxosd why`: it says whether it is their own certificate or that of a CA, and how to

@@ -15,8 +15,9 @@ spec:
     - ReadWriteOnce
   resources:
     requests:
-      # The log grows until `learner.retain_bytes` limits it: watch how full the volume is.
-      storage: 4Gi
+      # What docs/operate/sizing.md asks for `keys.max_bytes`. The list comes on top, and grows
+      # until `learner.retain_bytes` limits it: watch how full the volume is.
+      storage: 5Gi
 ---
 apiVersion: batch/v1
 kind: Job

@@ -62,7 +62,7 @@ mod tests {
             problem["hint"].as_str().map(str::to_owned)
         };
         for (me, method, path, url) in [
-            ("client1", Method::GET, "/watch", "learner1 serves it: http://learner1:5001/watch"),
+            ("client1", Method::GET, "/backup", "learner1 serves it: http://learner1:5001/backup"),
             (
                 "client2",
                 Method::GET,

@@ -6,7 +6,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-use crate::http::REFUSALS_MAX;
+use crate::http::{REFUSALS_MAX, RESERVE};
 use crate::types::Role;
 
 /// Reserved for the disk, the configuration file, name lookups, listeners, timers and the log.
@@ -57,6 +57,8 @@ fn share(limit: usize, port: Port, role: Role, peers: usize) -> usize {
         Role::Learner | Role::Client | Role::Proposer => 2,
     };
     let callers = limit.saturating_sub(kept) / files_of_each;
+    // A low limit on files leaves no room for the reserves of both ports beside the connections.
+    let callers = callers - (2 * RESERVE).min(callers / 2);
     let monitor = callers / 4;
     let share = match port {
         Port::Api => callers - monitor,
@@ -77,6 +79,18 @@ mod tests {
                 assert!(monitor >= LEAST && api > monitor, "{role} with {limit}");
                 assert!(api + monitor + OWN + 9 * EACH_PEER + 2 * REFUSALS_MAX <= limit);
             }
+        }
+    }
+
+    #[test]
+    fn the_units_allow_each_node_of_a_machine_its_connections() {
+        let wanted = crate::config::Limits::default().connections_max;
+        for unit in ["paxosd@.service", "paxosd-host@.service"] {
+            let path = format!("{}/packaging/{unit}", env!("CARGO_MANIFEST_DIR"));
+            let text = std::fs::read_to_string(path).unwrap();
+            let limit = text.lines().find_map(|line| line.strip_prefix("LimitNOFILE=")).unwrap();
+            let each = limit.parse::<usize>().unwrap() / 4;
+            assert!(share(each, Port::Api, Role::Client, 98) >= wanted, "{unit}");
         }
     }
 

@@ -4,7 +4,8 @@
 //!
 //! - `ports` serves the two ports of a node, `routes` has the table, and `services` picks the
 //!   handler. `machine` serves the ports that nodes share. `revocation` ends the calls of a caller
-//!   that has lost its rights.
+//!   that has lost its rights. `options` refuses misleading options, `cors` admits the pages of
+//!   other websites, and `openapi` describes the routes.
 //! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
 //!   keys with etcd's API.
 //! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
@@ -12,6 +13,7 @@
 //! - `request`, `response` and `problem` have what all services share.
 
 pub mod admin;
+mod cors;
 mod elsewhere;
 mod etcd;
 pub mod files;
@@ -19,6 +21,8 @@ mod kv;
 pub mod list;
 mod machine;
 mod manual;
+mod openapi;
+mod options;
 pub mod page;
 mod ports;
 mod problem;

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -13,19 +14,21 @@ use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span, info};
 
+use super::cors::ListedOrigin;
 use super::files::Port;
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
+use super::response::CountedAs;
 use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
 use super::services::Services;
-use super::{App, elsewhere, etcd, files, revocation};
+use super::{App, elsewhere, etcd, files, options, revocation};
 use crate::config::MachineConfig;
-use crate::etcd::route_of;
+use crate::etcd::{Rpc, route_of};
 use crate::http;
 use crate::http::access::{Admission, Denial};
 use crate::http::body::{pretty, within_budget};
 use crate::http::{
-    Address, BindError, Body, Caller, Guard, Needs, OfCluster, Problem, Query, Router,
-    ServerLimits, Service, Tls, link, serve,
+    Address, BindError, Body, Caller, Claim, ConnectionSlots, Guard, Needs, OfCluster, Problem,
+    Query, Router, ServerLimits, Service, Tls, link, serve_fairly,
 };
 use crate::node::Shared;
 use crate::types::Role;
@@ -162,9 +165,16 @@ fn spawn(
     service: Arc<impl Service>,
     tracker: &TaskTracker,
 ) {
-    let node = shared.clone();
-    let limits = move || limits(&node, port);
-    let served = serve(listener, limits, service, shared.closing.clone(), tracker.clone());
+    let (node, slots) = (shared.clone(), ConnectionSlots::default());
+    let number = listener.local_addr().map_or(0, |address| address.port());
+    let most = shared.ports.add(number, slots.clone());
+    let limits = move || {
+        let limits = limits(&node, port);
+        most.store(limits.connections_max, Ordering::Relaxed);
+        limits
+    };
+    let ends = (shared.closing.clone(), tracker.clone());
+    let served = serve_fairly(listener, limits, service, Some(slots), ends);
     tracker.spawn(served.in_current_span());
 }
 
@@ -178,6 +188,15 @@ fn limits(shared: &Shared, port: Port) -> ServerLimits {
         stall_timeout: Duration::from_secs(30),
         drain_timeout: Duration::from_secs(3),
     }
+}
+
+/// Whether a call is answered although the port has no slot left for it: those of probes, of
+/// `paxosd why`, and of the administrator.
+fn is_urgent(needs: Needs, endpoint: Endpoint, query: Query<'_>) -> bool {
+    use Endpoint::{Cluster, Health, Livez, Members, Metrics, Readyz, ViewLogs};
+    needs == ADMINISTER
+        || matches!(endpoint, Health | Livez | Readyz | Metrics | Cluster | Members)
+        || endpoint == ViewLogs && query.get("follow").is_none()
 }
 
 /// Answers the requests of one port.
@@ -197,6 +216,10 @@ impl Service for PortService {
         let uri = request.uri().clone();
         let path = route_of(uri.path());
         let is_pretty = Query::of(request.uri()).flag("pretty", false).unwrap_or(true);
+        let origin = ListedOrigin::of(&self.shared, request.headers());
+        if let Some(response) = origin.as_ref().and_then(|it| it.preflight(&request)) {
+            return response;
+        }
         let mut guards = self.shared.access.guards();
         let mut admitted = None;
         let (route, answer) = match self.router.find(&method, &path) {
@@ -219,6 +242,18 @@ impl Service for PortService {
                     etcd::take_token(request.headers_mut());
                 }
                 let admission = self.admit(&guards.borrow_and_update(), needs, &request);
+                let admission = admission.and_then(|admission| {
+                    self.read_options(endpoint, &admission.caller, &mut request)?;
+                    Ok(admission)
+                });
+                let refusal = admission.as_ref().ok().and_then(|it| {
+                    let claim = request.extensions().get::<Claim>()?;
+                    let refusal = claim.refusal_of((!needs.is_open()).then_some(&it.caller));
+                    refusal.filter(|_| !is_urgent(needs, endpoint, Query::of(&uri)))
+                });
+                if let Some(refusal) = refusal {
+                    return refusal;
+                }
                 let answer = match admission {
                     Ok(admission) => {
                         // Only where it is needed, because it allocates a map.
@@ -238,6 +273,10 @@ impl Service for PortService {
                             }
                         }
                     }
+                    Err(denial) if endpoint == Endpoint::Etcd(Rpc::Range) => {
+                        let etcd = self.services.etcd();
+                        Ok(Box::pin(etcd.refuse_range(request.headers(), &denial)).await)
+                    }
                     Err(denial) if is_etcd => Ok(etcd::refused(request.headers(), &denial)),
                     Err(denial) => Err(denial.into()),
                 };
@@ -252,7 +291,11 @@ impl Service for PortService {
         if let Some(admission) = admitted {
             revocation::guard_stream(&mut response, guards, admission, &self.shared.tracker);
         }
-        self.shared.metrics.request(route, response.status().as_u16());
+        if let Some(origin) = origin {
+            origin.allow(response.headers_mut());
+        }
+        let counted = response.extensions().get().map(|CountedAs(status)| *status);
+        self.shared.metrics.request(route, counted.unwrap_or(response.status()).as_u16());
         response
     }
 
@@ -298,6 +341,26 @@ impl PortService {
             info!(token, method = %request.method(), uri = %request.uri(), "administrative call");
         }
         Ok(admission)
+    }
+
+    /// Makes the query canonical, and refuses options that `endpoint` would ignore.
+    fn read_options(
+        &self,
+        endpoint: Endpoint,
+        caller: &Caller,
+        request: &mut Request<Incoming>,
+    ) -> Result<(), Problem> {
+        // A client node has checked the rights of its caller. A released one did that by its own
+        // reading of the query, so the learner must read the same.
+        let is_forwarded =
+            || matches!(caller, Caller::Node) && self.shared.me.role == Role::Learner;
+        if request.uri().query().is_some()
+            && !is_forwarded()
+            && !self.shared.config().api.literal_plus
+        {
+            Query::make_canonical(request.uri_mut())?;
+        }
+        options::check(endpoint, request)
     }
 
     /// Logs that a node may not link to this one. Without TLS, the other node's log is enough.

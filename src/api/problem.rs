@@ -94,9 +94,9 @@ fn rejected(why: Rejection) -> Problem {
     match why {
         Rejection::Busy => Problem::too_many_requests(why.to_string(), RETRY),
         Rejection::OldPrograms => Problem::unavailable("Not all nodes know keys yet", RETRY)
-            .hint("upgrade all nodes, and check cluster.format_max"),
+            .hint("start and upgrade all nodes, and check cluster.format_max"),
         Rejection::NoPrefixes => Problem::unavailable("Not all nodes know prefixes yet", RETRY)
-            .hint("upgrade all nodes, and check cluster.format_max"),
+            .hint("start and upgrade all nodes, and check cluster.format_max"),
         Rejection::JournalFull(_) => {
             Problem::unavailable("The acceptors' journals are full", RETRY)
                 .hint("start these learners; the journals then shrink by themselves")

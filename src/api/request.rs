@@ -5,12 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_ENCODING, HeaderMap};
+use hyper::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::config::Unit;
 use crate::http::body::{parse_json, read, read_json};
-use crate::http::{BodyLimit, Problem, Query};
+use crate::http::{BodyLimit, Problem, Query, sse};
 use crate::node::Shared;
 use crate::node::client::node_call_bytes_max;
 use crate::types::{CommandId, ParseCommandIdError};
@@ -111,9 +112,35 @@ pub(super) fn is_linearizable(query: Query<'_>) -> Result<bool, Problem> {
     }
 }
 
+/// The value of an option that counts milliseconds. It may also have a unit, as in `2s`.
+pub(super) fn millis(query: Query<'_>, name: &str) -> Result<Option<u64>, Problem> {
+    let Some(text) = query.bytes(name) else { return Ok(None) };
+    let unit = Unit::Milliseconds;
+    unit.read(&String::from_utf8_lossy(&text)).map(Some).map_err(|why| {
+        Problem::bad_request("Bad query")
+            .detail(format!("{name}={}: {why}", query.get(name).unwrap_or_default()))
+            .hint(format!("write milliseconds, or {}", unit.example()))
+    })
+}
+
+/// The id at which a stream of events begins: after `Last-Event-ID`, or else at `?from=`.
+///
+/// # Errors
+/// 400 for an id that is no number. To begin somewhere else would skip events.
+pub(super) fn first_event<B>(request: &Request<B>) -> Result<Option<u64>, Problem> {
+    let from = Query::of(request.uri()).parse("from")?;
+    if request.headers().get("last-event-id").is_none_or(HeaderValue::is_empty) {
+        return Ok(from);
+    }
+    let last = sse::last_event_id(request.headers()).ok_or_else(|| {
+        Problem::bad_request("Bad Last-Event-ID").hint("send the id of the last event: a number")
+    })?;
+    Ok(Some(last.saturating_add(1)))
+}
+
 /// The value of `?timeout_ms=`, or `client.timeout_ms`.
 pub(super) fn timeout_of(shared: &Shared, query: Query<'_>) -> Result<Duration, Problem> {
-    Ok(timeout_or(query.parse("timeout_ms")?, shared.config().client.timeout_ms))
+    Ok(timeout_or(millis(query, "timeout_ms")?, shared.config().client.timeout_ms))
 }
 
 /// The timeout that a caller has `asked` for, or the default.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use hyper::Response;
 use hyper::header::{HeaderName, HeaderValue};
+use hyper::{Response, StatusCode};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
@@ -18,6 +18,10 @@ const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");
 
 /// What a handler returns.
 pub(super) type HttpResult = Result<Response<Body>, Problem>;
+
+/// The status under which the metrics count a response. gRPC sends its errors with 200.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CountedAs(pub(super) StatusCode);
 
 /// The fields of an answer. Values from callers keep every digit; [`Value`] would round long
 /// numbers.

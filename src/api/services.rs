@@ -14,7 +14,7 @@ use super::list::{ListService, ValuesService};
 use super::manual::BallotService;
 use super::response::HttpResult;
 use super::routes::Endpoint;
-use super::{App, admin, etcd, manual, page};
+use super::{App, admin, etcd, manual, openapi, page};
 use crate::http::access::Admission;
 use crate::http::link::InboundLinks;
 use crate::node::Shared;
@@ -74,6 +74,11 @@ impl Services {
         }
     }
 
+    /// The service for etcd's API, which only client nodes have.
+    pub(super) fn etcd(&self) -> &EtcdService {
+        of(self.etcd.as_deref())
+    }
+
     /// Calls the handler of `endpoint`. `send` is the path that takes values on the port of the
     /// request.
     ///
@@ -93,7 +98,9 @@ impl Services {
             Endpoint::Health => Box::pin(async move { Ok(self.admin.health().await) }),
             Endpoint::Livez => Box::pin(async move { self.admin.livez(&request).await }),
             Endpoint::Readyz => Box::pin(async move { self.admin.readyz(&request).await }),
-            Endpoint::Metrics => Box::pin(async move { Ok(self.admin.metrics().await) }),
+            Endpoint::Metrics => {
+                Box::pin(async move { Ok(self.admin.metrics(request.headers()).await) })
+            }
             Endpoint::ViewLogs => Box::pin(async move { self.admin.view_logs(&request).await }),
             Endpoint::Cluster => {
                 Box::pin(async move { admin::cluster(&self.live, send, &request).await })
@@ -103,6 +110,7 @@ impl Services {
             }
             Endpoint::Page => Box::pin(ready(Ok(page::index_for(scope)))),
             Endpoint::PageFile => Box::pin(ready(page::file(param))),
+            Endpoint::OpenApi => Box::pin(ready(Ok(openapi::serve(&self.shared)))),
             Endpoint::Gossip => Box::pin(async move { self.admin.gossip(&mut request).await }),
             Endpoint::GossipNodes => Box::pin(self.admin.gossip_nodes()),
             Endpoint::Peer => Box::pin(ready(Ok(self.inbound.accept(&mut request)))),
@@ -112,6 +120,8 @@ impl Services {
             }
             Endpoint::Members => Box::pin(of(self.members.as_ref()).members()),
             Endpoint::ChangeMembers => Box::pin(of(self.members.as_ref()).change_members(request)),
+            Endpoint::ApplyFile => Box::pin(of(self.members.as_ref()).apply_file(request)),
+            Endpoint::MoveLeader => Box::pin(of(self.members.as_ref()).move_leader(request)),
             Endpoint::Prepare => {
                 Box::pin(async move { of(self.ballots.as_ref()).prepare(&mut request).await })
             }
@@ -143,6 +153,9 @@ impl Services {
                 Box::pin(async move { of(self.list.as_ref()).notify(&mut request).await })
             }
             Endpoint::Read => Box::pin(of(self.list.as_ref()).read(request)),
+            Endpoint::ForwardWatch => {
+                Box::pin(async move { of(self.list.as_ref()).watch(&request).await })
+            }
             Endpoint::GetResponses => Box::pin(of(self.list.as_ref()).get_responses()),
             Endpoint::Keys => {
                 Box::pin(async move { of(self.store.as_ref()).keys(scope, &request).await })
@@ -155,6 +168,7 @@ impl Services {
             }
             Endpoint::PutKey => Box::pin(of(self.kv.as_ref()).put_key(scope, request)),
             Endpoint::DeleteKey => Box::pin(of(self.kv.as_ref()).delete_key(scope, request)),
+            Endpoint::DeleteKeys => Box::pin(of(self.kv.as_ref()).delete_keys(scope, request)),
             Endpoint::LookUpKeys => Box::pin(of(self.store.as_ref()).look_up_keys(request)),
             Endpoint::ScanRange => Box::pin(of(self.store.as_ref()).scan_range(request)),
             Endpoint::RecallAnswer => Box::pin(of(self.store.as_ref()).recall_answer(request)),

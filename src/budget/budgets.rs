@@ -43,7 +43,8 @@ pub struct Budgets {
     /// Clients: the newest changes, while only learners of an older version serve watches.
     pub mirrored_events: PerNode,
 
-    /// Clients: long values of ranges in JSON, until their callers have read them.
+    /// Clients: long values of ranges and long messages of watches in JSON, until their callers
+    /// have read them.
     pub range_texts: MemoryBudget,
 
     /// Acceptors: requests that wait for the disk.

@@ -1,5 +1,6 @@
 //! `paxosd run`: runs one or more nodes until it is told to stop.
 
+use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use anyhow::Context;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use super::args::RunArgs;
-use super::endpoint::config_file;
+use super::endpoint::{config_file, own_machine};
 use super::exit::{Exit, Failure};
 use crate::config::{Config, ConfigErrors, Env, NodeConfig, Origin};
 use crate::{api, daemon, node};
@@ -21,9 +22,8 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
         die_with(parent)?;
     }
     let file = config_file(args.config.as_deref(), env);
-    let origin = Origin::new(file, env.clone(), None);
-    let config = origin.parse(origin.read()?)?;
-    let nodes = chosen(args, &origin, &config, env).map_err(|errors| {
+    let config = Config::load(&file, env)?;
+    let nodes = chosen(args, file, &config, env).map_err(|errors| {
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
     let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
@@ -44,19 +44,24 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
 /// The nodes that `args` choose, each with what it needs to find itself in a changed file.
 fn chosen(
     args: &RunArgs,
-    origin: &Origin,
+    file: PathBuf,
     config: &Config,
     env: &Env,
 ) -> Result<Vec<(NodeConfig, Origin)>, ConfigErrors> {
     let nodes_of = |name: &String| {
         config.machine(name).map_or_else(|| vec![name.clone()], |it| it.node_names().into())
     };
-    let names: Vec<String> = args.name.iter().flat_map(nodes_of).collect();
+    let (machine, its_env) =
+        own_machine(config, args.name.first().map(String::as_str), env).unzip();
+    let unnamed = machine.filter(|_| args.name.is_empty()).map(|machine| &machine.name);
+    let names: Vec<String> = args.name.iter().chain(unnamed).flat_map(nodes_of).collect();
+    let env = its_env.as_ref().unwrap_or(env);
+    let origin = Origin::new(file, env.clone(), None);
     let nodes = match (&args.host, names.as_slice()) {
         (Some(host), _) => config.on_host(host, env)?,
         (None, names @ [_, _, ..]) => config.together(names, env)?,
         (None, names) => {
-            let origin = origin.clone().named(names.first().cloned());
+            let origin = origin.named(names.first().cloned());
             return Ok(vec![(origin.identify(config)?, origin)]);
         }
     };

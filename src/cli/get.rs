@@ -15,6 +15,7 @@ use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
 use crate::http::{Body, sse};
+use crate::types::Role;
 
 /// Sends the request and prints the answer.
 pub(super) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
@@ -23,7 +24,7 @@ pub(super) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
             .hint("a path begins with a slash, such as /health or /view-logs?limit=5"));
     }
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let endpoint = &nodes.named(&args.name)?.api;
+    let endpoint = &nodes.one(&args.name, Role::Client)?.api;
     let timeout = Duration::from_millis(args.timeout_ms);
     let reply = match ask::get(&nodes.client, endpoint, &args.path, timeout).await {
         Ok(Received::Events(stream)) => return follow(stream, &args).await,

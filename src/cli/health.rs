@@ -1,14 +1,15 @@
 //! `paxosd health`: tells people and the health checks of containers whether a node is healthy, or
 //! all nodes of a host.
 
+use std::path::Path;
 use std::time::Duration;
 
 use super::args::HealthArgs;
 use super::ask::{anonymous_client, why};
 use super::dev;
 use super::endpoint::{
-    Endpoint, Node, Nodes, Source, check_ca, config_file, is_file_named, own_host, shipped_dev,
-    told_urls,
+    Endpoint, Node, Nodes, Source, USUAL_FILE, check_ca, config_file, has_file, own_host,
+    own_machine, shipped_dev, told_urls,
 };
 use super::exit::{Exit, Failure};
 use super::output;
@@ -58,7 +59,7 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
         return own_monitors(args, env);
     }
     if let Some(name) = &args.name {
-        return Ok(vec![nodes.named(name)?.monitor.clone()]);
+        return Ok(nodes.called(name)?.iter().map(|node| node.monitor.clone()).collect());
     }
     let host = args.host.as_deref().unwrap_or_default();
     let is_there = |node: &&Node| node.api.address.host == host;
@@ -88,18 +89,18 @@ async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<Stri
 /// usual file.
 fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
     let flag = args.config.as_deref();
-    let running = if is_file_named(flag, env) { None } else { dev::running_config() };
-    let file = running.unwrap_or_else(|| config_file(flag, env));
+    let running = if has_file(flag, env) { None } else { dev::running_config() };
+    let has_none = running.is_none() && !has_file(flag, env) && !Path::new(USUAL_FILE).exists();
     let config = match &args.name {
-        // Without the usual file, a name can only mean the local cluster.
-        Some(_) if !is_file_named(flag, env) && !file.exists() => Ok(shipped_dev()?),
-        _ => Config::load(&file, env),
+        // Without a file, a name can only mean the local cluster.
+        Some(_) if has_none => Ok(shipped_dev()?),
+        _ => Config::load(&running.unwrap_or_else(|| config_file(flag, env)), env),
     };
     let found = config.and_then(|config| {
-        let machine = args.name.as_deref().and_then(|name| config.machine(name));
+        let machine = own_machine(&config, args.name.as_deref(), env);
         let nodes = match (&args.host, machine) {
             (Some(host), _) => config.on_host(host, env)?,
-            (None, Some(machine)) => config.together(&machine.node_names(), env)?,
+            (None, Some((machine, env))) => config.together(&machine.node_names(), &env)?,
             (None, None) => vec![config.identify(args.name.as_deref(), env)?],
         };
         let endpoint = |node: NodeConfig| {

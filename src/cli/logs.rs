@@ -173,12 +173,12 @@ fn keep_newest(lines: &mut Vec<String>, height: Option<usize>) {
     lines.drain(..lines.len() - kept);
 }
 
-/// The nodes called `names`; all nodes if there are none.
+/// The nodes that `names` mean; all nodes if there are none.
 fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
     if names.is_empty() {
         return Ok(nodes.all.iter().collect());
     }
-    names.iter().map(|name| nodes.named(name)).collect()
+    Ok(names.iter().map(|name| nodes.called(name)).collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 impl Layout {

@@ -1,5 +1,6 @@
 //! `paxosd members`: shows which acceptors vote and which learners count, and changes that.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,11 +15,12 @@ use super::ask::{Effect, ask};
 use super::endpoint::{Endpoint, Nodes};
 use super::exit::{Exit, Failure};
 use super::output;
+use super::survey::state_of;
 use crate::config::Env;
 use crate::http::Reply;
 use crate::http::body::JSON;
 use crate::survey::cluster::Machine;
-use crate::survey::id_in;
+use crate::survey::{PendingEdit, id_in};
 use crate::types::Role;
 
 const PATH: &str = "/members";
@@ -41,18 +43,13 @@ struct Seen {
     waiting_acceptors: Vec<String>,
     #[serde(default)]
     other_learners: Vec<String>,
+    /// The ids of the nodes that the proposer's file does not list.
+    #[serde(default)]
+    unlisted: BTreeMap<String, u64>,
     #[serde(default)]
     leader: Option<String>,
     #[serde(default)]
-    file: Option<Edit>,
-}
-
-/// What the configuration file asks for, and the cluster does not have yet.
-#[derive(Debug, Deserialize)]
-struct Edit {
-    adds: Vec<String>,
-    removes: Vec<String>,
-    waits_for: Vec<String>,
+    file: Option<PendingEdit>,
 }
 
 /// The body of the request that changes the members.
@@ -87,21 +84,39 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
         reply = better;
     }
     if let Some(order) = &args.order {
-        let known: Vec<_> =
-            nodes.all.iter().map(|it| (&*it.name, it.id.get().into(), it.role)).collect();
-        let orders = by_node(order, &machines)?;
-        let body = json!(Change::of(&orders, &read(&reply)?, &known)?).to_string();
+        let (path, body) = if let MembersOrder::Apply = order {
+            ("/members/apply", json!({}))
+        } else if let MembersOrder::Lead { name } = order {
+            ("/members/leader", json!({ "leader": name }))
+        } else {
+            let orders = by_node(order, &machines)?;
+            let change = change(&orders, &seen, &nodes, env).await?;
+            if let MembersOrder::Replace { new: Some(new), .. } = order
+                && change.acceptors.len() < seen.acceptors.len()
+            {
+                output::complain(&format!(
+                    "warning: {new} votes already, so the cluster gets one acceptor fewer"
+                ));
+            }
+            (PATH, json!(change))
+        };
+        let body = body.to_string();
         let post = |left: Duration| {
             let mut request = Request::new(Full::new(Bytes::from(body.clone())));
             *request.method_mut() = Method::POST;
             request.headers_mut().insert(CONTENT_TYPE, JSON);
-            (format!("{PATH}?timeout_ms={}", left.as_millis().max(1)), request)
+            (format!("{path}?timeout_ms={}", left.as_millis().max(1)), request)
         };
         let timeout = Duration::from_millis(args.timeout_ms);
         reply = ask(client, &proposers, timeout, Effect::Write, post).await?;
     }
     match args.output {
         Format::Json => output::raw(Ok(reply)),
+        Format::Text if matches!(args.order, Some(MembersOrder::Lead { .. })) => {
+            let leader = read(&reply)?.leader.unwrap_or_default();
+            let machine = machines.iter().find(|machine| machine.nodes.contains(&leader));
+            output::line(&format!("leader: {}", machine.map_or(&leader, |it| &it.name)))
+        }
         Format::Text => {
             let seen = read(&reply)?;
             output::line(&(seen.machines(&machines) + &seen.text()))
@@ -109,12 +124,28 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     }
 }
 
+/// The members after `orders`. `paxosd why` may use a name that only other nodes remember, so a
+/// survey looks for a name that is unknown.
+async fn change(
+    orders: &[MembersOrder],
+    seen: &Seen,
+    nodes: &Nodes,
+    env: &Env,
+) -> Result<Change, Failure> {
+    let mut known: Vec<_> =
+        nodes.all.iter().map(|it| (&*it.name, it.id.get().into(), it.role)).collect();
+    let failure = match Change::of(orders, seen, &known) {
+        Ok(change) => return Ok(change),
+        Err(failure) => failure,
+    };
+    let Ok(cluster) = state_of(nodes, env).await else { return Err(failure) };
+    known.extend(cluster.nodes.iter().map(|it| (&*it.name, it.id.into(), it.role)));
+    Change::of(orders, seen, &known)
+}
+
 /// The same as `order`, with the acceptor and the learner in place of each machine.
 fn by_node(order: &MembersOrder, machines: &[Machine]) -> Result<Vec<MembersOrder>, Failure> {
-    let members = |name: &String| {
-        let [_, acceptor, learner, _] = &machines.iter().find(|it| it.name == *name)?.nodes;
-        Some([acceptor.clone(), learner.clone()])
-    };
+    let members = |name: &String| members_of(name, machines);
     let all = |names: &[String]| {
         names
             .iter()
@@ -123,6 +154,7 @@ fn by_node(order: &MembersOrder, machines: &[Machine]) -> Result<Vec<MembersOrde
     };
     let replace = |old, new| MembersOrder::Replace { old, new };
     Ok(match order {
+        MembersOrder::Apply | MembersOrder::Lead { .. } => Vec::new(),
         MembersOrder::Add { names } => vec![MembersOrder::Add { names: all(names) }],
         MembersOrder::Remove { names } => vec![MembersOrder::Remove { names: all(names) }],
         MembersOrder::Replace { old, new } => match (members(old), new.as_ref().map(members)) {
@@ -138,6 +170,18 @@ fn by_node(order: &MembersOrder, machines: &[Machine]) -> Result<Vec<MembersOrde
             }
         },
     })
+}
+
+/// The acceptor and the learner of a machine. One that has left the file has the usual names.
+fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
+    if let Some(machine) = machines.iter().find(|it| it.name == name) {
+        let [_, acceptor, learner, _] = &machine.nodes;
+        return Some([acceptor.clone(), learner.clone()]);
+    }
+    let number: u32 = name.strip_prefix("machine")?.parse().ok()?;
+    let usual = [Role::Acceptor, Role::Learner].map(|role| format!("{role}{number}"));
+    let is_taken = machines.iter().flat_map(|it| &it.nodes).any(|node| usual.contains(node));
+    (!machines.is_empty() && !is_taken).then_some(usual)
 }
 
 fn read(reply: &Reply) -> Result<Seen, Failure> {
@@ -170,11 +214,12 @@ impl Seen {
             line("acceptors that do not vote yet", &not_added(&self.waiting_acceptors)),
             line("learners that do not count", &not_added(&self.other_learners)),
         ];
-        if let Some(Edit { adds, removes, waits_for }) = &self.file {
+        if let Some(PendingEdit { adds, removes, waits_for, unconfirmed_by }) = &self.file {
             lines.extend([
                 line("added in the configuration, not yet members", adds),
                 line("removed in the configuration, still members", removes),
                 line("the change waits for", waits_for),
+                line("it needs `paxosd members apply`, or the same file at", unconfirmed_by),
             ]);
         }
         format!("{}epoch {}", lines.concat(), self.epoch)
@@ -186,7 +231,7 @@ fn line(title: &str, names: &[String]) -> String {
     if names.is_empty() { String::new() } else { format!("{title}: {}\n", names.join(", ")) }
 }
 
-/// Whether two words mean the same node. A node that the proposer's file does not list is shown as
+/// Whether two words mean the same node. A node whose name the proposer does not know is shown as
 /// `acceptor 11` or `node 11`. The user may call it 11, or by its name in the user's own file.
 fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
     let id = |word: &str| {
@@ -199,6 +244,9 @@ fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
 impl Change {
     /// The members after all `orders`, which are carried out in one step.
     fn of(orders: &[MembersOrder], seen: &Seen, known: &Known<'_>) -> Result<Self, Failure> {
+        // For these, `seen` itself tells which are learners.
+        let unlisted = seen.unlisted.iter().map(|(name, id)| (&**name, *id, Role::Acceptor));
+        let known = &known.iter().copied().chain(unlisted).collect::<Vec<_>>();
         let (acceptors, learners) = (seen.acceptors.clone(), seen.learners.clone());
         let mut next = Self { acceptors, learners, renewed: Vec::new(), epoch: seen.epoch };
         for order in orders {
@@ -207,7 +255,7 @@ impl Change {
         // Another proposer may get the request, and have other names for nodes that it does not
         // list.
         for name in next.acceptors.iter_mut().chain(&mut next.learners).chain(&mut next.renewed) {
-            if let Some(id) = id_in(name) {
+            if let Some(id) = id_in(name).or_else(|| seen.unlisted.get(name).copied()) {
                 *name = id.to_string();
             }
         }
@@ -221,6 +269,7 @@ impl Change {
         known: &Known<'_>,
     ) -> Result<(), Failure> {
         match order {
+            MembersOrder::Apply | MembersOrder::Lead { .. } => {}
             MembersOrder::Replace { old, new: None } => {
                 if role_of_member(old, seen, known)? == Role::Learner {
                     return Err(Failure::new(Exit::Usage, format!("{old} is a learner"))
@@ -265,8 +314,7 @@ fn role_of_member(name: &str, seen: &Seen, known: &Known<'_>) -> Result<Role, Fa
         return Ok(Role::Learner);
     }
     let members = [seen.acceptors.join(", "), seen.learners.join(", ")].join(", ");
-    Err(Failure::new(Exit::Usage, format!("{name} is not a member; the members are {members}"))
-        .hint("if the configuration does not list a member any more, write its id"))
+    Err(Failure::new(Exit::Usage, format!("{name} is not a member; the members are {members}")))
 }
 
 /// A node that is not known as a learner is taken for an acceptor. The proposer checks that.
@@ -338,8 +386,16 @@ mod tests {
     }
 
     #[test]
+    fn a_machine_that_has_left_the_file_never_means_the_nodes_of_a_listed_one() {
+        let nodes = ["proposer2", "acceptor2", "learner2", "client2"].map(str::to_owned);
+        let machines = [Machine { name: "west".to_owned(), nodes }];
+        assert_eq!(members_of("machine3", &machines).unwrap(), ["acceptor3", "learner3"]);
+        assert_eq!((members_of("machine2", &machines), members_of("machine3", &[])), (None, None));
+    }
+
+    #[test]
     fn an_acceptor_that_the_file_adds_is_not_to_be_deleted_whatever_an_older_leader_says() {
-        let file = Edit { adds: names("a4"), removes: Vec::new(), waits_for: Vec::new() };
+        let file = PendingEdit { adds: names("a4"), ..PendingEdit::default() };
         let seen =
             Seen { unused_acceptors: Some(names("a3,a4")), file: Some(file), ..Seen::default() };
         assert!(seen.text().contains("that you can delete: a3\n"), "{}", seen.text());

@@ -2,6 +2,7 @@
 //!
 //! - `args`: the verbs and their options. `tips`: help for a wrong command line.
 //! - `exit`: the exit codes, and errors with their hints. `output`: everything that is printed.
+//!   `input`: lines and values that are read.
 //! - `endpoint`: finds the nodes to ask. `ask`: asks one after another. `survey`: finds out how all
 //!   nodes are, and `machines` shows that by machine.
 //! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
@@ -24,6 +25,7 @@ mod exit;
 mod get;
 mod health;
 mod init;
+mod input;
 mod keys;
 mod leases;
 mod lock;
@@ -116,7 +118,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Bench(args) => wait_for(bench::bench(args, env)),
         Verb::Check(args) => check::check(&args, env),
         Verb::Init(args) => init::init(&args),
-        Verb::Token(args) => token::token(&args),
+        Verb::Token(args) => token::token(&args, env),
         Verb::Certs(args) => certs::certs(&args, env),
         Verb::Completions(args) => manual::completions(&args),
         Verb::Man(args) => manual::man(&args),

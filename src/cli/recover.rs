@@ -93,7 +93,8 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
             lines.push("Callers may have seen other values at these indices.".to_owned());
         }
     }
-    lines.push(format!("It gets {}. {}", keys_in(&found.keys), founder.revisions()));
+    let revisions = founder.revisions(found.keys.revision(), "answer no");
+    lines.push(format!("It gets {}. {revisions}", keys_in(&found.keys)));
     lines.push("Newer values are lost, even if they were confirmed.".to_owned());
     lines.push("So are newer changes of keys and leases.".to_owned());
     if *left_out > 0 {
@@ -114,7 +115,9 @@ fn name_of(id: AcceptorId, founder: &Founder) -> String {
     let mut nodes = founder.config.nodes.iter();
     match nodes.find(|node| node.role == Role::Acceptor && AcceptorId(node.id) == id) {
         Some(node) => format!("{} (id {id})", node.name),
-        None => format!("the one with id {id}"),
+        None => {
+            founder.config.usual_name(id.node()).unwrap_or_else(|| format!("the one with id {id}"))
+        }
     }
 }
 

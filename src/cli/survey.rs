@@ -9,7 +9,7 @@ use crate::http::HttpClient;
 use crate::node::clock::rfc3339;
 use crate::survey::capacity::size;
 use crate::survey::cluster::{Node, Severity, Votes};
-use crate::survey::{Cluster, Kind, Plan, Surveyor, Target};
+use crate::survey::{Cluster, Kind, Plan, Surveyor, Target, closed_entrance};
 use crate::types::{NodeId, Role};
 
 /// The states of a node that does not answer.
@@ -22,21 +22,36 @@ pub(super) const SILENT: [&str; 2] = ["down", "no answer"];
 /// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
 pub(super) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
     let (told, mut plan) = match &nodes.source {
-        Source::File(config) => (told(nodes, config, env).await?, plan_of(config, env)),
+        Source::File(config) => {
+            let (told, mut plan) = (told(nodes, config, env).await?, plan_of(config, env));
+            match told {
+                // The file is newer than that of the nodes. Those that it removes may still lead.
+                Some(told) if !lists(&told, config) => {
+                    if config.nodes.iter().any(|node| has_node(&told, node)) {
+                        add_joined(&mut plan, &told);
+                    }
+                    (None, plan)
+                }
+                told => (told, plan),
+            }
+        }
         Source::Report(report) => (Some((**report).clone()), plan_for(nodes, &report.cluster)),
         Source::Gossip(cluster) => (None, plan_for(nodes, cluster)),
     };
-    let Some(told) = told else { return Ok(Surveyor::new(nodes.client.clone()).look(&plan).await) };
+    let Some(mut told) = told else {
+        return Ok(Surveyor::new(nodes.client.clone()).look(&plan).await);
+    };
+    if plan.machines.is_empty() {
+        plan.machines.clone_from(&told.machines);
+    }
     // An older node counts the nodes of its file instead of the members.
     let is_old = told.asked.is_some() && told.learners.is_none();
     let is_silent = |node: &Node| SILENT.contains(&&*node.state) && !node.api.is_empty();
     if told.can_write && !is_old && !told.nodes.iter().any(is_silent) {
+        told.findings.extend(closed_entrance(&nodes.client, &plan).await);
         return Ok(told);
     }
     add_joined(&mut plan, &told);
-    if plan.machines.is_empty() {
-        plan.machines.clone_from(&told.machines);
-    }
     let mut seen = Surveyor::new(nodes.client.clone()).look(&plan).await;
     if !is_better(&seen, &told, is_old) {
         return Ok(told);
@@ -131,9 +146,6 @@ async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluste
     let Some((_, mut cluster)) = answers.reports.pop() else {
         return answers.refusal.map_or(Ok(None), Err);
     };
-    if !lists(&cluster, config) {
-        return Ok(None);
-    }
     for node in &mut cluster.nodes {
         // The nodes may use addresses that do not work from here.
         if let Some(known) = config.nodes.iter().find(|known| known.id.get() == node.id) {
@@ -147,10 +159,11 @@ async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluste
 
 /// Whether `cluster` has all nodes of the user's file. If not, the file is about other nodes.
 fn lists(cluster: &Cluster, config: &Config) -> bool {
-    let is_there = |node: &NodeConfig| {
-        cluster.nodes.iter().any(|it| it.id == node.id.get() && it.name == node.name)
-    };
-    !cluster.nodes.is_empty() && config.nodes.iter().all(is_there)
+    !cluster.nodes.is_empty() && config.nodes.iter().all(|node| has_node(cluster, node))
+}
+
+fn has_node(cluster: &Cluster, node: &NodeConfig) -> bool {
+    cluster.nodes.iter().any(|it| it.id == node.id.get() && it.name == node.name)
 }
 
 /// Fails if the cluster cannot take writes, and says what to do. The headline says what is missing.

@@ -3,10 +3,22 @@
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
 /// Words that people try first, and the command that does what they mean.
-const WORDS: [(&[&str], &str); 9] = [
-    (&["write", "put", "add", "append", "set", "propose"], "`paxosd send VALUE` writes a value"),
-    (&["list", "ls", "cat", "show", "values"], "`paxosd read` prints the values"),
-    (&["tail", "watch", "follow"], "`paxosd read --follow` prints new values as they are written"),
+type Words = &'static [(&'static [&'static str], &'static str)];
+
+/// In place of a verb.
+const VERBS: Words = &[
+    (
+        &["write", "put", "add", "append", "set", "propose"],
+        "`paxosd send VALUE` appends to the list, and `paxosd keys put KEY VALUE` writes a key",
+    ),
+    (
+        &["list", "ls", "cat", "show", "values"],
+        "`paxosd read` prints the list, and `paxosd keys list` the keys",
+    ),
+    (
+        &["tail", "watch", "follow"],
+        "`paxosd read --follow` follows the list, and `paxosd keys watch` the keys",
+    ),
     (
         &["start", "up", "restart"],
         "`paxosd dev` starts a cluster here, and `paxosd dev start NAME` one of its nodes",
@@ -16,6 +28,29 @@ const WORDS: [(&[&str], &str); 9] = [
     (&["leader", "nodes", "info", "ps"], "`paxosd status` shows all nodes and the leader"),
     (&["events", "history"], "`paxosd logs` shows what the nodes did"),
     (&["version"], "`paxosd --version` prints the version"),
+];
+
+/// After `paxosd keys`.
+const KEYS: Words = &[
+    (
+        &["set", "write", "add", "create", "update", "send", "append"],
+        "`paxosd keys put KEY VALUE` writes a key",
+    ),
+    (&["read", "cat", "show"], "`paxosd keys get KEY` prints a value"),
+    (&["ls", "dir", "range", "scan", "values"], "`paxosd keys list PREFIX` prints keys"),
+    (&["del", "rm", "remove", "unset"], "`paxosd keys delete KEY` deletes a key"),
+    (&["tail", "follow", "events", "history"], "`paxosd keys watch PREFIX` prints changes"),
+    (&["dump", "save", "backup"], "`paxosd keys export PREFIX` prints keys as lines of JSON"),
+    (&["load", "restore"], "`paxosd keys import FILE` writes the keys of a file"),
+];
+
+/// After `paxosd leases`.
+const LEASES: Words = &[
+    (&["create", "add", "new", "put", "set"], "`paxosd leases grant 30` creates a lease of 30 s"),
+    (&["ls"], "`paxosd leases list` prints the leases"),
+    (&["get", "info", "timetolive", "ttl"], "`paxosd leases show 4711` prints a lease"),
+    (&["keep-alive", "keepalive", "refresh"], "`paxosd leases renew 4711 --keep` keeps a lease"),
+    (&["delete", "del", "rm", "remove", "kill"], "`paxosd leases revoke 4711` ends a lease"),
 ];
 
 /// Adds a tip to `error`, where there is a good one. `verb` is the first word of the command line.
@@ -35,8 +70,15 @@ fn tip(error: &Error, verb: &str) -> Option<String> {
     };
     let kind = error.kind();
     if kind == ErrorKind::InvalidSubcommand {
-        let word = word(ContextKind::InvalidSubcommand)?.to_lowercase();
-        let found = WORDS.iter().find(|(words, _)| words.contains(&word.as_str()));
+        let word = word(ContextKind::InvalidSubcommand)?;
+        let words = match verb {
+            "keys" => KEYS,
+            "leases" => LEASES,
+            _ if verb == word || verb == "dev" => VERBS,
+            _ => return None,
+        };
+        let word = word.to_lowercase();
+        let found = words.iter().find(|(words, _)| words.contains(&word.as_str()));
         return found.map(|(_, tip)| (*tip).to_owned());
     }
     if kind == ErrorKind::MissingRequiredArgument && verb == "get" {
@@ -72,6 +114,9 @@ mod tests {
     fn a_wrong_word_leads_to_the_command_that_was_meant() {
         for (args, tip) in [
             (&["write", "hello"][..], "tip: `paxosd send VALUE`"),
+            (&["keys", "set", "a", "b"], "tip: `paxosd keys put KEY VALUE`"),
+            (&["keys", "ls"], "tip: `paxosd keys list PREFIX`"),
+            (&["leases", "ls"], "tip: `paxosd leases list`"),
             (&["start"], "tip: `paxosd dev` starts"),
             (&["statsu"], "tip: a similar subcommand exists: 'status'"),
             (&["send", "hello", "world"], "tip: a value of several words needs quotes"),
@@ -89,8 +134,13 @@ mod tests {
     #[test]
     fn no_tip_is_for_a_word_that_is_a_command() {
         let command = Cli::definition();
-        for word in WORDS.iter().flat_map(|(words, _)| *words) {
-            assert!(command.find_subcommand(word).is_none(), "{word} is a command");
+        let under = |verb| command.find_subcommand(verb).unwrap();
+        for (command, table) in
+            [(&command, VERBS), (under("keys"), KEYS), (under("leases"), LEASES)]
+        {
+            for word in table.iter().flat_map(|(words, _)| *words) {
+                assert!(command.find_subcommand(word).is_none(), "{word} is a command");
+            }
         }
     }
 }

@@ -2,21 +2,24 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::args::TokenArgs;
+use super::endpoint::{cluster, config_file};
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::{Config, Env, variable};
 use crate::http::access::{Entry, NodeKeys, Tokens};
 use crate::http::tls::pem::Content;
-use crate::http::{Bearer, Tls, TlsMode};
+use crate::http::{Bearer, Certificates, Tls, TlsMode};
 use crate::node::access::{NamedFile, authorities, certificates, showing};
+use crate::node::own_alias;
 
 const PAXOSD_TOKEN: &str = "PAXOSD_TOKEN";
-const PAXOSD_TOKEN_FILE: &str = "PAXOSD_TOKEN_FILE";
+pub(super) const PAXOSD_TOKEN_FILE: &str = "PAXOSD_TOKEN_FILE";
 const PAXOSD_CERT_FILE: &str = "PAXOSD_CERT_FILE";
 const PAXOSD_KEY_FILE: &str = "PAXOSD_KEY_FILE";
 pub(super) const PAXOSD_CA_FILE: &str = "PAXOSD_CA_FILE";
@@ -32,7 +35,7 @@ const HEAD: &str = "\
 
 /// Prints a new token, and adds it to the file if it gets a name. A caller with a certificate gets
 /// only its entry.
-pub(super) fn token(args: &TokenArgs) -> Result<(), Failure> {
+pub(super) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
     let secret = secret();
     if let (Some(name), Some(file)) = (&args.name, &args.file) {
         let given = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());
@@ -44,9 +47,32 @@ pub(super) fn token(args: &TokenArgs) -> Result<(), Failure> {
             prefixes: given(&args.prefixes),
             read_prefixes: given(&args.read_prefixes),
         };
+        let is_new = !file.exists();
         add(file, &entry.line())?;
+        if is_new {
+            output::complain(&about_new_file(file, env));
+        }
     }
     if args.common_name.is_some() { Ok(()) } else { output::line(&secret) }
+}
+
+/// Says that `file` is new, and where the cluster has its tokens if that is another file.
+fn about_new_file(file: &Path, env: &Env) -> String {
+    let new = format!("{} is a new file of tokens, with only this caller", file.display());
+    // The directory of `paxosd init` has the original beside the configuration.
+    let beside = config_file(None, env).with_file_name("tokens.yaml");
+    let named = cluster(None, env).map(|config| PathBuf::from(config.api.tokens_file));
+    let is_other =
+        |it: &PathBuf| it.is_file() && it.canonicalize().ok() != file.canonicalize().ok();
+    let candidates = [Ok(beside), named, Ok("paxosd-cluster/admin/tokens.yaml".into())];
+    match candidates.into_iter().flatten().find(is_other) {
+        Some(other) => format!(
+            "warning: {new}. If you install it, the callers in {} are locked out\n  hint: to add \
+             a caller to that file, name it with --file",
+            other.display()
+        ),
+        None => new,
+    }
 }
 
 /// A new token or key.
@@ -110,7 +136,7 @@ pub(super) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failu
 
 /// The authorities whose nodes this program trusts: those of `PAXOSD_CA_FILE`, or else those that
 /// `config` names. Without them it does not encrypt. It shows the certificate in
-/// `PAXOSD_CERT_FILE`, if that is set.
+/// `PAXOSD_CERT_FILE` if that is set, or else that of this machine.
 pub(super) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure> {
     let found = match variable(env, PAXOSD_CA_FILE) {
         Some(file) => authorities(TlsMode::Required, file)
@@ -121,7 +147,12 @@ pub(super) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure
     let found = found.map_err(|why| Failure::new(Exit::Error, why))?;
     let file = |name, content| Some(NamedFile::new(name, variable(env, name)?, Some(content)));
     let own = (file(PAXOSD_CERT_FILE, Content::Certificates), file(PAXOSD_KEY_FILE, Content::Key));
+    let found = found
+        .map(|it| own.0.is_none().then(|| as_machine(config?, &it, env)).flatten().unwrap_or(it));
     let tls = Tls::default();
+    // A command in the container of a node calls that node where it listens.
+    let beside = config.zip(variable(env, "PAXOSD_NAME"));
+    tls.set_alias(beside.and_then(|(config, name)| own_alias(config, config.named(name)?)));
     tls.set(match (found, own) {
         (found, (None, None)) => found,
         (Some(trusted), (Some(chain), Some(key))) => {
@@ -137,6 +168,17 @@ pub(super) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure
         }
     });
     Ok(tls)
+}
+
+/// `trusted` with the certificate of a machine of `config`, if this user may read its key and has
+/// no token. A cluster of `paxosd init` has no key of the nodes.
+fn as_machine(config: &Config, trusted: &Certificates, env: &Env) -> Option<Arc<Certificates>> {
+    let has_token = [PAXOSD_TOKEN, PAXOSD_TOKEN_FILE].iter().any(|it| variable(env, it).is_some());
+    config.machines.iter().filter(|_| !has_token).find_map(|machine| {
+        let [chain, key] = [&config.tls.certificate_file, &config.tls.key_file]
+            .map(|path| NamedFile::new("", &path.replace("{machine}", &machine.name), None));
+        showing(trusted, &chain, &key).ok()
+    })
 }
 
 /// The key that the nodes of `config` show, if this user may read it.

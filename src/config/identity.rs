@@ -295,6 +295,9 @@ impl Config {
 
     /// Says that no node is called `name`, and what they are called.
     pub(super) fn lists_no(&self, name: &str) -> String {
+        if self.machine(name).is_some() {
+            return format!("`{name}` is a machine; name it only with --name or {PAXOSD_NAME}");
+        }
         let machines = self.machines.iter().map(|machine| machine.name.as_str());
         let listed = self.nodes.iter().map(|node| node.name.as_str()).chain(machines);
         format!("{} lists no node `{name}`{}", self.source.file, did_you_mean(name, listed))
@@ -302,7 +305,10 @@ impl Config {
 
     /// The error if no source tells which node this is.
     fn nameless(&self) -> ConfigError {
-        let listed: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
+        let mut listed: Vec<&str> = self.machines.iter().map(|it| it.name.as_str()).collect();
+        if listed.is_empty() {
+            listed.extend(self.nodes.iter().map(|node| node.name.as_str()));
+        }
         let message = format!(
             "paxosd must know which node this is; add --name with one of {}, or set {PAXOSD_NAME}",
             listed.join(", ")

@@ -30,7 +30,7 @@ pub struct MachineConfig {
     /// first of `ids`.
     #[serde(default, deserialize_with = "written::read")]
     pub number: Option<u64>,
-    /// The ids of its nodes, if they were listed under `nodes:` before.
+    /// The ids of its nodes, if they do not follow from the number.
     #[serde(default, deserialize_with = "written::read")]
     pub ids: Option<[u64; 4]>,
     /// The port for callers. Default: 6001.
@@ -51,14 +51,14 @@ pub struct MachineConfig {
 }
 
 impl MachineConfig {
-    /// The highest number whose ids are all valid.
+    /// The highest number whose ids are all valid. A machine with a higher one needs `ids`.
     pub const NUMBER_MAX: u64 = 24;
 
     /// The fields with one value, which every machine has.
     pub(super) const SETTINGS: Settings = &[
         ("name", Kind::Text),
         ("host", Kind::Text),
-        ("number", Kind::Number { least: 1, most: Self::NUMBER_MAX }),
+        ("number", Kind::Number { least: 1, most: 999_999 }),
     ];
 
     /// The ports that its nodes share.
@@ -90,9 +90,14 @@ impl MachineConfig {
         ROLES.map(|role| self.node_name(role))
     }
 
+    /// The ids that follow from `number`.
+    pub(crate) fn ids_of(number: u64) -> [u64; 4] {
+        [3, 2, 1, 0].map(|it| 4 * number - it)
+    }
+
     /// The ids depend on nothing but this entry, so they stay when other machines come or go.
     fn nodes(&self) -> impl Iterator<Item = NodeConfig> {
-        let ids = self.ids.unwrap_or_else(|| [3, 2, 1, 0].map(|it| 4 * self.number() - it));
+        let ids = self.ids.unwrap_or_else(|| Self::ids_of(self.number()));
         let ports = self.node_api_ports().into_iter().zip(self.node_monitor_ports());
         ROLES.into_iter().zip(ids).zip(ports).map(|((role, id), (api_port, monitor_port))| {
             let id = NodeId::new(id).expect("`shape` has checked the number and the ids");

@@ -3,19 +3,20 @@
 //!
 //! - `schema`: every setting with its default, range and meaning.
 //! - `shape` checks each setting alone, and `rules` checks them together. Both report all mistakes.
-//! - `machines`: the short way to list the nodes.
+//! - `machines`: the short way to list the nodes. `usual_names`: those of unlisted machines.
 //! - `change`: what a running node does with a changed file.
 //! - `formed`: how the file differs from what the cluster was formed with.
 //! - `environment`: variables such as `PAXOSD__SECTION__KEY`. `identity`: which node this is, and
 //!   seeds. `together`: which nodes share a process.
 //! - `locate`, `source`, `error`: where each value is in the file, and the errors that show it.
-//! - `text`, `written`: other encodings and spellings that people use.
+//! - `text`, `written`, `units`: other encodings, spellings and units that people use.
 
 mod change;
 mod environment;
 mod error;
 mod formed;
 mod identity;
+mod joins;
 mod locate;
 mod machines;
 mod origin;
@@ -27,6 +28,8 @@ mod sizes;
 mod source;
 mod text;
 mod together;
+mod units;
+mod usual_names;
 mod written;
 
 use std::collections::BTreeSet;
@@ -48,6 +51,7 @@ pub use schema::{
 use serde_yaml::Value;
 use source::Source;
 pub use text::{Encoding, NotText};
+pub(crate) use units::Unit;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::types::{AcceptorId, NodeId, Quorum, Role};

@@ -30,6 +30,7 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     rules.sizes();
     rules.access();
     rules.etcd_version();
+    rules.origins();
     rules.errors
 }
 
@@ -243,6 +244,27 @@ impl Rules<'_> {
         if version.split('.').count() != 3 || !version.split('.').all(is_number) {
             let message = format!("`{version}` is no version; write three numbers, such as 3.6.4");
             self.refuse(&KeyPath::top("client").key("etcd_version"), message);
+        }
+    }
+
+    /// A browser names a page's origin in one way only, so any other spelling would never match.
+    fn origins(&mut self) {
+        for origin in &self.config.api.cors_origins {
+            let is_origin = origin.split_once("://").is_some_and(|(scheme, site)| {
+                let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._:[]".contains(it);
+                let has_usual_port = [("http", ":80"), ("https", ":443")]
+                    .iter()
+                    .any(|(its, port)| scheme == *its && site.ends_with(port));
+                [scheme, site].iter().all(|it| !it.is_empty() && it.chars().all(is_plain))
+                    && !has_usual_port
+            });
+            if !is_origin {
+                let message = format!(
+                    "`{origin}` is no origin; write it like https://app.example.com or \
+                     http://localhost:3000, without a path, a wildcard or the default port"
+                );
+                self.refuse(&KeyPath::top("api").key("cors_origins"), message);
+            }
         }
     }
 

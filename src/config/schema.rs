@@ -1,8 +1,10 @@
 //! Every setting, with its type, default, range and meaning.
 
+use std::fmt;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::change::Changes;
 use super::identity::Seed;
@@ -21,6 +23,8 @@ pub(super) enum Kind {
     Flag,
     /// Any text.
     Text,
+    /// A list of texts.
+    Texts,
     /// One of these words.
     Word(&'static [&'static str]),
 }
@@ -48,6 +52,9 @@ macro_rules! kind {
     };
     (text) => {
         Kind::Text
+    };
+    (texts) => {
+        Kind::Texts
     };
     ($($word:literal)|+) => {
         Kind::Word(&[$($word),+])
@@ -77,8 +84,7 @@ macro_rules! section {
         }
     ) => {
         $(#[$about])*
-        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-        #[serde(deny_unknown_fields, default)]
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
         pub struct $name {
             $(
                 $(#[$doc])*
@@ -86,9 +92,41 @@ macro_rules! section {
                     "\n\nDefault `", stringify!($default), "`; may be `", stringify!($($kind)+),
                     "`. A change takes effect: `", stringify!($when), "`."
                 )]
-                #[serde(deserialize_with = "written::read")]
                 pub $key: $type,
             )+
+        }
+
+        // It is not derived, because the name of a setting tells the unit of its value.
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                const KEYS: &[&str] = &[$(stringify!($key)),+];
+
+                struct Section;
+
+                impl<'de> Visitor<'de> for Section {
+                    type Value = $name;
+
+                    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                        f.write_str("a section with settings")
+                    }
+
+                    fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<$name, M::Error> {
+                        let mut section = $name::default();
+                        while let Some(key) = map.next_key::<String>()? {
+                            match key.as_str() {
+                                $(stringify!($key) => {
+                                    let setting = written::Setting::named(&key);
+                                    section.$key = map.next_value_seed(setting)?;
+                                })+
+                                _ => return Err(M::Error::unknown_field(&key, KEYS)),
+                            }
+                        }
+                        Ok(section)
+                    }
+                }
+
+                from.deserialize_struct(stringify!($name), KEYS, Section)
+            }
         }
 
         impl Default for $name {
@@ -339,6 +377,14 @@ section! {
         tokens_file: String = String::new(), [text], now;
         /// The file with the key by which nodes know each other when callers need tokens.
         node_key_file: String = String::new(), [text], now;
+        /// The websites whose pages may call this node from a browser (CORS), such as
+        /// `https://app.example.com`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        cors_origins: Vec<String> = Vec::new(), [texts], now;
+        /// Whether `+` in a query stands for itself, as it did before version 0.2. By the URL
+        /// standard, it stands for a space.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        literal_plus: bool = false, [flag], now;
     }
 }
 

@@ -8,6 +8,7 @@ use super::locate::KeyPath;
 use super::machines::{MachineConfig, ROLES};
 use super::schema::{Kind, NodeConfig, SECTIONS, Settings, TOP, kind_of, section};
 use super::source::Source;
+use super::units::Unit;
 use super::written;
 
 /// The two ways to list the nodes.
@@ -102,6 +103,14 @@ impl Shape<'_> {
                 self.refuse(&path, unknown(key, &known));
             }
         }
+        let number = fields.get("number").filter(|_| !fields.contains_key("ids"));
+        let number = number.and_then(|it| it.as_u64().or_else(|| it.as_str()?.trim().parse().ok()));
+        if let Some(number) = number.filter(|it| *it > MachineConfig::NUMBER_MAX) {
+            let most = MachineConfig::NUMBER_MAX;
+            let message =
+                format!("{number} is over {most}; add four free ids, like `ids: [5, 6, 7, 8]`");
+            self.refuse(&path.key("number"), message);
+        }
         for (key, kind) in MachineConfig::SETTINGS {
             let is_there =
                 fields.contains_key(*key) || *key == "number" && fields.contains_key("ids");
@@ -183,16 +192,15 @@ impl Shape<'_> {
                 Some(number) => in_range(number, kind),
                 None => Err(format!("{number} is not valid")),
             },
-            (Kind::Number { .. }, Value::String(text)) => match written::number(text) {
-                Some(number) => in_range(number, kind),
-                None => Err(format!("{} is not valid", shown(value))),
-            },
+            (Kind::Number { .. }, Value::String(text)) => check_number(key, text, kind),
+            (Kind::Texts, Value::Sequence(items)) if items.iter().all(Value::is_string) => Ok(()),
             (Kind::Flag | Kind::Word(_), Value::String(text)) if is_allowed(text, kind) => Ok(()),
             (Kind::Flag, Value::Bool(_))
+            | (Kind::Texts, Value::String(_))
             // A number or flag is allowed where text is expected. The next reader knows the types
             // and keeps it as text.
             | (Kind::Text, Value::String(_) | Value::Number(_) | Value::Bool(_)) => Ok(()),
-            (Kind::Number { .. } | Kind::Flag | Kind::Text | Kind::Word(_), _) => {
+            (Kind::Number { .. } | Kind::Flag | Kind::Text | Kind::Texts | Kind::Word(_), _) => {
                 Err(format!("{} is not valid", shown(value)))
             }
         };
@@ -218,14 +226,11 @@ const NODE_EXAMPLE: &str = "`- {name: proposer1, id: 1, role: proposer, host: pr
 /// Checks the value of an environment variable. The error says what to write.
 pub(super) fn check_text(key: &str, written: &str, kind: Kind) -> Result<(), String> {
     let fits = match kind {
-        Kind::Number { .. } => match written::number(written) {
-            Some(number) => in_range(number, kind),
-            None => Err(format!("`{written}` is not valid")),
-        },
+        Kind::Number { .. } => check_number(key, written, kind),
         Kind::Flag | Kind::Word(_) if !is_allowed(written, kind) => {
             Err(format!("`{written}` is not valid"))
         }
-        Kind::Flag | Kind::Word(_) | Kind::Text => Ok(()),
+        Kind::Flag | Kind::Word(_) | Kind::Text | Kind::Texts => Ok(()),
     };
     fits.map_err(|wrong| format!("{wrong}; write {}", wanted(key, kind)))
 }
@@ -235,15 +240,19 @@ fn is_allowed(text: &str, kind: Kind) -> bool {
     match kind {
         Kind::Flag => written::flag(text).is_some(),
         Kind::Word(words) => words.iter().any(|word| written::is_word(text, word)),
-        Kind::Number { .. } | Kind::Text => false,
+        Kind::Number { .. } | Kind::Text | Kind::Texts => false,
     }
+}
+
+fn check_number(key: &str, text: &str, kind: Kind) -> Result<(), String> {
+    in_range(written::number(text, Unit::of_setting(key))?, kind)
 }
 
 fn in_range(number: u64, kind: Kind) -> Result<(), String> {
     match kind {
         Kind::Number { least, .. } if number < least => Err(format!("{number} is below {least}")),
         Kind::Number { most, .. } if number > most => Err(format!("{number} is over {most}")),
-        Kind::Number { .. } | Kind::Flag | Kind::Text | Kind::Word(_) => Ok(()),
+        Kind::Number { .. } | Kind::Flag | Kind::Text | Kind::Texts | Kind::Word(_) => Ok(()),
     }
 }
 
@@ -256,7 +265,8 @@ fn wanted(key: &str, kind: Kind) -> String {
                 "port" | "api_port" | "peer_port" | "monitor_port" => "a port",
                 _ => "a whole number",
             };
-            format!("{noun} from {least} to {most}")
+            let or = Unit::of_setting(key).map(|unit| format!(", or {}", unit.example()));
+            format!("{noun} from {least} to {most}{}", or.unwrap_or_default())
         }
         Kind::Flag => "true or false".to_owned(),
         Kind::Word(words) => format!("one of {}", words.join(", ")),
@@ -266,6 +276,7 @@ fn wanted(key: &str, kind: Kind) -> String {
         Kind::Text if key == "data_dir" => "a directory".to_owned(),
         Kind::Text if key.ends_with("_file") => "the path of a file".to_owned(),
         Kind::Text => "a name".to_owned(),
+        Kind::Texts => "a list, such as [https://app.example.com]".to_owned(),
     }
 }
 

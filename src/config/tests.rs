@@ -172,7 +172,7 @@ mod a_rule {
             (
                 "api: {colour: red}\n",
                 "c.yaml:5:7: api.colour: unknown key `colour`; choose one of: protocol_calls, \
-                 admin_calls, tokens_file, node_key_file",
+                 admin_calls, tokens_file, node_key_file, cors_origins, literal_plus",
             ),
             ("log: {7: red}\n", "c.yaml:5:1: log: `7` is not the name of a setting; write a word"),
         ] {
@@ -194,7 +194,7 @@ mod a_rule {
             (
                 "election: {timeout_ms: soon}\n",
                 "c.yaml:5:12: election.timeout_ms: `soon` is not valid; write a whole number from \
-                 2 to 600000",
+                 2 to 600000, or a duration such as 500ms or 2s",
             ),
             (
                 "gossip: {fanout: '100'}\n",

@@ -2,15 +2,22 @@
 //! `INFO` for a word.
 
 use std::fmt;
+use std::marker::PhantomData;
 
 use serde::de::value::StringDeserializer;
-use serde::de::{Deserialize, Deserializer, Error, IntoDeserializer, Visitor};
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, Error, IntoDeserializer, SeqAccess, Visitor,
+};
 
 use super::schema::{LogFormat, LogLevel, TlsMode};
+use super::units::Unit;
 
-/// Reads `text` as a number.
-pub(super) fn number(text: &str) -> Option<u64> {
-    text.trim().parse().ok()
+/// Reads `text` as a number of `unit`. The error says what is wrong with it.
+pub(super) fn number(text: &str, unit: Option<Unit>) -> Result<u64, String> {
+    match unit {
+        Some(unit) => unit.read(text),
+        None => text.trim().parse().map_err(|_| format!("`{text}` is not valid")),
+    }
 }
 
 /// Reads `text` as a flag.
@@ -27,9 +34,31 @@ pub(super) fn is_word(text: &str, word: &str) -> bool {
 pub(super) trait Written: Sized {
     /// Reads a value in any accepted spelling.
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
+
+    /// Likewise, for a setting that counts this `unit`.
+    fn read_in<'de, D: Deserializer<'de>>(from: D, _: Option<Unit>) -> Result<Self, D::Error> {
+        Self::read(from)
+    }
 }
 
-/// Reads a setting. `schema` passes this function to serde.
+/// Reads a setting of a section, in the unit that its name has.
+pub(super) struct Setting<T>(Option<Unit>, PhantomData<T>);
+
+impl<T> Setting<T> {
+    pub(super) fn named(name: &str) -> Self {
+        Self(Unit::of_setting(name), PhantomData)
+    }
+}
+
+impl<'de, T: Written> DeserializeSeed<'de> for Setting<T> {
+    type Value = T;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T, D::Error> {
+        T::read_in(from, self.0)
+    }
+}
+
+/// Reads a field of a node or a machine. `schema` passes this function to serde.
 pub(super) fn read<'de, T: Written, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     T::read(from)
 }
@@ -57,9 +86,16 @@ macro_rules! written_numbers {
     ($($type:ty)+) => {$(
         impl Written for $type {
             fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                Self::read_in(from, None)
+            }
+
+            fn read_in<'de, D: Deserializer<'de>>(
+                from: D,
+                unit: Option<Unit>,
+            ) -> Result<Self, D::Error> {
                 let found = match from.deserialize_any(AnyScalar)? {
                     Scalar::Number(it) => Some(it),
-                    Scalar::Text(text) => number(&text),
+                    Scalar::Text(text) => number(&text, unit).ok(),
                     Scalar::Flag(_) => None,
                 };
                 let fits = found.and_then(|it| it.try_into().ok());
@@ -73,7 +109,37 @@ written_numbers!(u16 u64 usize);
 
 impl<T: Written> Written for Option<T> {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        T::read(from).map(Some)
+        Self::read_in(from, None)
+    }
+
+    fn read_in<'de, D: Deserializer<'de>>(from: D, unit: Option<Unit>) -> Result<Self, D::Error> {
+        T::read_in(from, unit).map(Some)
+    }
+}
+
+impl Written for Vec<String> {
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(Texts)
+    }
+}
+
+/// Reads a list of texts. An environment variable has commas between them.
+struct Texts;
+
+impl<'de> Visitor<'de> for Texts {
+    type Value = Vec<String>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of texts")
+    }
+
+    fn visit_seq<S: SeqAccess<'de>>(self, mut items: S) -> Result<Self::Value, S::Error> {
+        std::iter::from_fn(|| items.next_element().transpose()).collect()
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
+        let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+        Ok(items.map(str::to_owned).collect())
     }
 }
 
@@ -136,5 +202,56 @@ impl Visitor<'_> for AnyScalar {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Scalar, E> {
         Ok(Scalar::Text(text.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Config, Env};
+
+    fn parse(settings: &str, env: &[(&str, &str)]) -> Result<Config, String> {
+        let text = format!("machines: [{{name: m, host: 127.0.0.1, number: 1}}]\n{settings}");
+        let env: Env =
+            env.iter().map(|(name, it)| ((*name).to_owned(), (*it).to_owned())).collect();
+        Config::parse("cluster.yaml".to_owned(), text, &env).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn sizes_and_durations_take_units_in_the_file_and_in_the_environment() {
+        let file = "keys: {max_bytes: 8GiB, history_minutes: 2h}\n\
+                    learner: {retain_hours: 30d, retain_bytes: 8Gi}\n\
+                    election: {timeout_ms: 400}";
+        let config = parse(file, &[("PAXOSD__CLIENT__TIMEOUT_MS", "1m")]).unwrap();
+        let (keys, learner) = (&config.keys, &config.learner);
+        assert_eq!((keys.max_bytes, keys.history_minutes), (Some(8 << 30), Some(120)));
+        assert_eq!((learner.retain_hours, learner.retain_bytes), (720, 8 << 30));
+        assert_eq!((config.election.timeout_ms, config.client.timeout_ms), (400, 60_000));
+    }
+
+    #[test]
+    fn a_wrong_unit_is_explained() {
+        for (file, why) in [
+            ("learner: {retain_hours: 90m}", "is not a whole number of hours"),
+            ("learner: {retain_values: 8Gi}", "`8Gi` is not valid"),
+            ("keys: {max_bytes: 15d}", "or a size such as"),
+            ("keys: {max_bytes: 1KiB}", "1024 is below 1048576"),
+        ] {
+            let error = parse(file, &[]).unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn origins_are_a_list_or_have_commas_between_them() {
+        let both = ["https://a.example", "http://[::1]:3000"];
+        let file = format!("api: {{cors_origins: {both:?}}}");
+        let other = ("PAXOSD__LOG__LEVEL", "warn");
+        assert_eq!(parse(&file, &[other]).unwrap().api.cors_origins, both);
+        let variable = ("PAXOSD__API__CORS_ORIGINS", &*both.join(", "));
+        assert_eq!(parse("", &[variable]).unwrap().api.cors_origins, both);
+        for wrong in ["*", "a.example", "https://a.example/", "https://a.example:443", "null"] {
+            let error = parse(&format!("api: {{cors_origins: ['{wrong}']}}"), &[]).unwrap_err();
+            assert!(error.contains("is no origin"), "{error}");
+        }
     }
 }

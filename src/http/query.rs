@@ -3,12 +3,27 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
+use bytes::Bytes;
 use hyper::Uri;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use super::problem::Problem;
 
-/// The query of a request: `name=value` pairs, and names without a value. All options of this API
-/// are numbers and words, so nothing is percent-decoded.
+/// What the canonical form of a query writes with `%`.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b',');
+
+/// The query of a request: `name=value` pairs, and names without a value.
+///
+/// It reads a query as all released nodes do: names as they are, and `+` as itself. So a port first
+/// makes the query of a caller canonical. Then the check of rights, the handler and the learner
+/// that it is forwarded to all see the same bytes, whatever their versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Query<'a>(&'a str);
 
@@ -19,13 +34,50 @@ impl<'a> Query<'a> {
         Self(uri.query().unwrap_or_default())
     }
 
-    /// The value of `name`: the first one if there are several, empty for a name without a value.
+    /// The value of `name` as it was sent: the first one if there are several, empty for a name
+    /// without a value.
     #[must_use]
     pub fn get(self, name: &str) -> Option<&'a str> {
-        self.0
-            .split('&')
-            .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-            .find_map(|(found, value)| if found == name { Some(value) } else { None })
+        self.options().find_map(|(found, value)| (found == name).then_some(value))
+    }
+
+    /// The bytes that the value of `name` stands for.
+    pub(crate) fn bytes(self, name: &str) -> Option<Bytes> {
+        Some(percent_decode_str(self.get(name)?).collect())
+    }
+
+    /// All names with their values, as they were sent.
+    pub(crate) fn options(self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+    }
+
+    /// Decodes the query of `uri` by the URL standard, and writes it again without `+` and without
+    /// needless escapes.
+    ///
+    /// # Errors
+    /// 400 if the URL becomes too long.
+    pub(crate) fn make_canonical(uri: &mut Uri) -> Result<(), Problem> {
+        let query = Query::of(uri);
+        if !query.0.contains(['+', '%']) {
+            return Ok(());
+        }
+        // The crate `form_urlencoded` takes the same steps, but then makes text of a key's bytes.
+        let recode = |text: &str| {
+            let bytes: Vec<u8> = percent_decode_str(&text.replace('+', " ")).collect();
+            percent_encode(&bytes, ESCAPED).to_string()
+        };
+        let pair = |(name, value)| format!("{}={}", recode(name), recode(value));
+        let pairs: Vec<String> = query.options().map(pair).collect();
+        let too_long = || {
+            Problem::bad_request("Bad query")
+                .detail("the URL has more than 64 KiB when its query is escaped")
+                .hint("put long keys into the body of POST /txn")
+        };
+        let target = format!("{}?{}", uri.path(), pairs.join("&"));
+        let mut parts = uri.clone().into_parts();
+        parts.path_and_query = Some(target.try_into().map_err(|_| too_long())?);
+        *uri = Uri::from_parts(parts).map_err(|_| too_long())?;
+        Ok(())
     }
 
     /// The value of `name`, parsed as a `T`.
@@ -59,7 +111,41 @@ impl<'a> Query<'a> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    fn canonical(query: &str) -> Uri {
+        let mut uri = format!("/keys/a+b?{query}").parse().unwrap();
+        Query::make_canonical(&mut uri).unwrap();
+        uri
+    }
+
+    #[test]
+    fn a_canonical_query_has_no_plus_and_no_escaped_names() {
+        let uri = canonical("%70refix=a+b%2B%ff%&limit=%31&raw");
+        assert_eq!(uri, "/keys/a+b?prefix=a%20b%2B%FF%25&limit=1&raw=");
+        assert_eq!(Query::of(&uri).bytes("prefix").unwrap(), &b"a b+\xff%"[..]);
+        let mut long = format!("/?a={}", "+".repeat(30_000)).parse().unwrap();
+        assert_eq!(Query::make_canonical(&mut long).unwrap_err().status(), 400);
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_come_back_from_a_standard_encoder(bytes in any::<Vec<u8>>()) {
+            let written: String = form_urlencoded::byte_serialize(&bytes).collect();
+            let uri = canonical(&format!("after={written}&limit=1"));
+            prop_assert_eq!(Query::of(&uri).bytes("after").unwrap(), bytes);
+        }
+
+        #[test]
+        fn any_query_means_what_the_standard_says(query in "[ab=&+%20-9F]{0,12}") {
+            let uri = canonical(&query);
+            let ours = Query::of(&uri).bytes("a");
+            let theirs = form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == "a");
+            prop_assert_eq!(ours.as_deref().map(String::from_utf8_lossy), theirs.map(|it| it.1));
+        }
+    }
 
     #[test]
     fn an_option_is_read_as_what_it_should_be() {

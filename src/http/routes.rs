@@ -99,7 +99,9 @@ impl<T> Router<T> {
             Some("") | None => path,
             Some(trimmed) => trimmed,
         };
-        let matched = self.paths.at(trimmed).map_err(|_| Missed::Path)?;
+        // The slash can also be all of a parameter, as in `/keys//`.
+        let matched = self.paths.at(trimmed).or_else(|_| self.paths.at(path));
+        let matched = matched.map_err(|_| Missed::Path)?;
         let wanted = if *method == Method::HEAD { &Method::GET } else { method };
         let endpoint = matched.value.endpoints.iter().find(|(other, _)| other == wanted);
         match endpoint {
@@ -173,6 +175,8 @@ mod tests {
         assert_eq!(*table.find(&Method::GET, "/gossip/nodes/").unwrap().endpoint, "nodes");
         assert_eq!(table.find(&Method::GET, "/values/1/").unwrap().param("index"), Some("1"));
         assert!(matches!(table.find(&Method::GET, "/send//"), Err(Missed::Path)));
+        let keys = Router::new([(Method::GET, "/keys/{*key}", ())]).unwrap();
+        assert_eq!(keys.find(&Method::GET, "/keys//").unwrap().param("key"), Some("/"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::warn;
 
+use super::disk::Glance;
 use super::{Roles, Shared};
 use crate::paxos::learner::LearnerStatus;
 use crate::storage::outvoted_folders;
@@ -57,12 +58,19 @@ pub(crate) fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
 
 async fn watch(shared: &Shared, roles: &Roles) {
     let (mut before, mut logged) = (Vec::<Kind>::new(), Vec::new());
+    let mut last_segments = Glance::default();
     loop {
         let directory = shared.config().node_dir(&shared.me);
-        let measure = move || (disk_of(&directory), memory_bytes(), outvoted_folders(&directory));
-        let Ok((disk, memory_bytes, outvoted)) = tokio::task::spawn_blocking(measure).await else {
-            return;
+        let measure = move || {
+            let files = (outvoted_folders(&directory), Glance::at(&directory));
+            (disk_of(&directory), memory_bytes(), files)
         };
+        let measured = tokio::task::spawn_blocking(measure).await;
+        let Ok((disk, memory_bytes, (outvoted, segments))) = measured else { return };
+        if segments.has_lost_files_since(&last_segments) {
+            shared.disk.scrub_now();
+        }
+        last_segments = segments;
         shared.metrics.capacity().set_machine(disk.unwrap_or_default(), memory_bytes);
         shared.disk.report().outvoted =
             outvoted.iter().flatten().map(|it| it.display().to_string()).collect();

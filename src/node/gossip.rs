@@ -13,11 +13,11 @@ use tracing::{debug, info, warn};
 use super::acceptor::AcceptorState;
 use super::peers::{Directory, Peer};
 use super::twins::TwinWatch;
-use super::{Roles, Shared, gateway, learner};
+use super::{Roles, Shared, gateway, learner, names};
 use crate::config::{Config, NodeConfig};
 use crate::gossip::{
-    Address, Effect, Event, Gossip, GossipConfig, GossipMessage, GossipReply, Host, Input,
-    LeaderHint, Member, Refusal, Seed, State, Ticket, View, incarnation_at,
+    Address, Admitted, Effect, Event, Gossip, GossipConfig, GossipMessage, GossipReply, Host,
+    Input, LeaderHint, Member, Refusal, Seed, State, Ticket, View, incarnation_at,
 };
 use crate::http::{self, ClientError, OtherCluster};
 use crate::types::{Ballot, EpochDigest, Instant, NodeId, Role};
@@ -68,6 +68,14 @@ pub struct Prepared {
     inbox: mpsc::Receiver<Call>,
     sender: mpsc::Sender<Call>,
     directory: watch::Sender<Directory>,
+    admitted: watch::Sender<Admitted>,
+}
+
+impl Prepared {
+    /// The nodes that may take part, and every change of them.
+    pub(super) fn admitted(&self) -> watch::Receiver<Admitted> {
+        self.admitted.subscribe()
+    }
 }
 
 impl std::fmt::Debug for Prepared {
@@ -97,13 +105,16 @@ pub fn prepare(
     let low = u8::try_from(random & 0xff).unwrap_or(0);
     let incarnation = incarnation_at(clock.unix_ms(), low);
     let (now, seeds) = (clock.now(), seeds(config)?);
-    let gossip = Gossip::new(now, settings_of(config), member, incarnation, &seeds, seed)
+    let mut gossip = Gossip::new(now, settings_of(config), member, incarnation, &seeds, seed)
         .context("start gossip")?;
+    gossip.set_closed(!config.machines.is_empty());
+    let admitted = watch::Sender::new(gossip.admitted());
+    gossip.publish(names::GOSSIP_KEY, &me.name).context("publish the name")?;
     let (sender, inbox) = mpsc::channel(256);
     let directory = watch::Sender::new(directory_of(&gossip));
     let receiver = directory.subscribe();
     let handle = GossipHandle(sender.clone());
-    Ok((Prepared { gossip, inbox, sender, directory }, handle, receiver))
+    Ok((Prepared { gossip, inbox, sender, directory, admitted }, handle, receiver))
 }
 
 fn settings_of(config: &Config) -> GossipConfig {
@@ -244,7 +255,10 @@ impl Task {
         let stop = self.shared.stop.clone();
         let mut leader = self.shared.leader_changes();
         let mut config = self.shared.config_changes();
+        let mut epoch = self.shared.epoch.subscribe();
         let mut next_ticket = 0;
+        self.publish_epoch();
+        self.perform();
         self.spread();
         loop {
             let clock = self.shared.clock;
@@ -253,7 +267,11 @@ impl Task {
                 biased;
                 () = stop.cancelled() => return,
                 Some(call) = self.prepared.inbox.recv() => self.take(call, &mut next_ticket),
-                Ok(()) = config.changed() => self.set_config(&config.borrow_and_update()),
+                Ok(()) = epoch.changed() => self.publish_epoch(),
+                Ok(()) = config.changed() => {
+                    let config = config.borrow_and_update().clone();
+                    self.set_config(&config);
+                }
                 Ok(()) = leader.changed() => {
                     let seen = *leader.borrow_and_update();
                     if let Some(seen) = seen {
@@ -311,11 +329,36 @@ impl Task {
         // Its hosts were read before it came into force.
         let Ok(seeds) = seeds(config) else { return };
         let (now, settings) = (self.shared.clock.now(), settings_of(config));
+        self.prepared.gossip.set_closed(!config.machines.is_empty());
         self.prepared.gossip.reconfigure(now, settings, &seeds, &mut self.out);
+        self.remember_names(config);
         self.spread();
     }
 
+    /// Tells the others who the members are, if this node has that on disk.
+    fn publish_epoch(&mut self) {
+        let has_disk = matches!(self.shared.me.role, Role::Acceptor | Role::Learner);
+        if let Some(epoch) = self.shared.epoch.borrow().as_ref().filter(|_| has_disk) {
+            self.prepared.gossip.set_epoch(epoch);
+        }
+    }
+
+    /// Keeps the names that gossip and `config` have now, for the time when they have them no more.
+    fn remember_names(&self, config: &Config) {
+        let view = self.prepared.gossip.view(self.shared.clock.now());
+        let listed = config.nodes.iter().map(|node| (node.id, node.name.as_str()));
+        let names = view.published(names::GOSSIP_KEY).into_iter().chain(listed);
+        self.shared.ring.set_names(self.shared.names.remember(names));
+    }
+
     fn perform(&mut self) {
+        let admitted = self.prepared.gossip.admitted();
+        if *self.prepared.admitted.borrow() != admitted {
+            self.prepared.admitted.send_replace(admitted);
+        }
+        if self.out.iter().any(|effect| matches!(effect, Effect::Changed(_))) {
+            self.remember_names(&self.shared.config());
+        }
         for effect in std::mem::take(&mut self.out) {
             match effect {
                 Effect::Exchange { to, request } => self.exchange(to, request),
@@ -377,7 +420,9 @@ impl Task {
         if self.strangers.get(at) == Some(&other) {
             return;
         }
-        let text = format!("the node at {at} {other}; correct its address in the configuration");
+        let called = self.called_at(at);
+        let text =
+            format!("the node at {called} {other}; correct its address in the configuration");
         warn!("{text}");
         self.shared.ring.note("other-cluster", None, text);
         if self.strangers.len() >= STRANGERS_MAX {
@@ -422,6 +467,10 @@ impl Task {
         self.shared.ring.note("epoch", None, text);
     }
 
+    fn called_at(&self, address: &Address) -> http::Address {
+        self.shared.called_at(address.host.as_str(), address.port.get())
+    }
+
     /// Counts a restart of `node`, and returns whether there were too many to log it.
     fn restarts_too_often(&mut self, node: NodeId) -> bool {
         let now = self.shared.clock.now();
@@ -437,8 +486,8 @@ impl Task {
         let name = |id: &NodeId| self.shared.name_of(*id);
         let (kind, peer, text) = match event {
             Event::Joined { member } => {
-                let name = name(&member.id);
-                ("joined", member.id, format!("{name} ({}) is at {}", member.role, member.address))
+                let (name, at) = (name(&member.id), self.called_at(&member.address));
+                ("joined", member.id, format!("{name} ({}) is at {at}", member.role))
             }
             Event::Restarted { member, .. } => {
                 ("restarted", member.id, format!("{} has restarted", name(&member.id)))
@@ -449,7 +498,7 @@ impl Task {
             Event::Forgotten { id } => (
                 "forgotten",
                 *id,
-                format!("{} was down for so long that it is forgotten", name(id)),
+                format!("{} is forgotten: it is not listed, and is down or out", name(id)),
             ),
             Event::Leader(hint) => {
                 debug!(leader = hint.leader_id, "gossip names a leader");

@@ -39,6 +39,13 @@ pub struct Messages<T> {
     _permit: Option<Permit>,
 }
 
+impl<T> Messages<T> {
+    /// Those that are not taken yet.
+    pub(super) fn waiting(&self) -> &[Received<T>] {
+        self.messages.as_slice()
+    }
+}
+
 impl<T> Iterator for Messages<T> {
     type Item = Received<T>;
 

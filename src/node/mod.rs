@@ -14,7 +14,9 @@ pub mod gateway;
 pub mod gossip;
 pub mod inbox;
 pub mod learner;
+pub(crate) mod limits;
 pub mod metrics;
+mod names;
 pub mod neighbours;
 mod own_host;
 pub mod peers;
@@ -33,7 +35,7 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 pub use self::failure::Failure;
-pub(crate) use self::own_host::own_host;
+pub(crate) use self::own_host::{own_alias, own_host};
 pub use self::roles::Roles;
 pub(crate) use self::roles::proposer_status;
 pub use self::shared::Shared;

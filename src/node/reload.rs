@@ -146,7 +146,6 @@ impl Watcher {
             self.warn(WAITS, "log.level has no effect while RUST_LOG is set".to_owned());
         }
         shared.ring.resize(config.events.ring, config.events.slots_per_s_max);
-        shared.ring.name_nodes(&config);
         // This notifies every task that depends on the configuration.
         shared.settings.send_replace(Arc::new(config));
         if let Some(conflict) = conflict {

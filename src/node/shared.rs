@@ -1,7 +1,7 @@
 //! What all parts of a node share: settings, clock, metrics, peers and the current leader.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -15,15 +15,17 @@ use super::access::Access;
 use super::clock::Clock;
 use super::disk::Disk;
 use super::inbox::{Input, Received};
+use super::limits::Ports;
 use super::metrics::Metrics;
+use super::names::KnownNames;
 use super::neighbours::Neighbours;
-use super::peers::{Directory, Peers};
+use super::peers::Peers;
 use super::ring::Ring;
 use super::tasks::Tasks;
 use super::{Failure, gateway, proposer};
 use crate::config::{Config, NodeConfig};
 use crate::http::link::Links;
-use crate::http::{ClusterId, HttpClient};
+use crate::http::{Address, ClusterId, HttpClient};
 use crate::paxos::message::{Outbound, ToGateway, ToProposer};
 use crate::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
 
@@ -69,6 +71,12 @@ pub struct Shared {
     pub failed: Failure,
     /// What is known about the files of an acceptor or a learner.
     pub(crate) disk: Disk,
+    /// The connections of its callers.
+    pub(crate) ports: Ports,
+    /// The file that has told a learner to join a cluster, and to form no empty one.
+    pub(crate) join_marker: OnceLock<PathBuf>,
+    /// The names of nodes that the configuration may not list.
+    pub(super) names: KnownNames,
     /// Delivers messages from this node to itself.
     pub(super) local: OnceLock<Local>,
     pub(super) leader: watch::Sender<Option<Seen>>,
@@ -110,7 +118,22 @@ impl Shared {
     /// The name of a node, for people.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
-        name_of(&self.config(), &self.peers.known(), node)
+        self.names.of(&self.config(), &self.peers.known(), node)
+    }
+
+    /// The ids of those `nodes` that the configuration does not list, by their names. Other nodes
+    /// may not know these names.
+    pub(crate) fn unlisted(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<String, u8> {
+        let config = self.config();
+        let unlisted = nodes.filter(|node| config.node(*node).is_none());
+        unlisted.map(|node| (self.name_of(node), node.get())).collect()
+    }
+
+    /// Where this node calls the node that gossip and links know at `host` and `port`. Nothing
+    /// listens at that port if its machine shares one.
+    pub(super) fn called_at(&self, host: &str, port: u16) -> Address {
+        let shared = self.config().peer_entrance(&self.me.host, host, port);
+        Address::new(host, shared.map_or(port, |entrance| entrance.port))
     }
 
     /// Signals changes of the configuration. The first signal comes at once, because the
@@ -301,21 +324,4 @@ impl Shared {
     pub fn chance_seed(&self) -> [u8; 32] {
         self.random_seed()
     }
-}
-
-/// The name of a node, for people. A node that the configuration does not list is called by its
-/// host name, if it is the only one there, as on Kubernetes. Otherwise by its role and id.
-pub(super) fn name_of(config: &Config, directory: &Directory, node: NodeId) -> String {
-    if let Some(node) = config.node(node) {
-        return node.name.clone();
-    }
-    let Some(peer) = directory.0.get(&node) else { return format!("node {node}") };
-    let host = peer.address.host.as_str();
-    let is_name = host.parse::<IpAddr>().is_err() && host != "localhost";
-    let here = config.nodes.iter().map(|it| (it.id, it.host.as_str()));
-    let here = here.chain(directory.0.values().map(|it| (it.id, it.address.host.as_str())));
-    if is_name && !here.into_iter().any(|(id, other)| other == host && id != node) {
-        return host.to_owned();
-    }
-    format!("{} {node}", peer.role.as_str())
 }

@@ -18,14 +18,15 @@ use super::clock::Clock;
 use super::disk::Disk;
 use super::gossip::{GossipHandle, Prepared};
 use super::inbox::{Inboxes, watch_links};
+use super::limits::Ports;
 use super::metrics::Metrics;
+use super::names::KnownNames;
 use super::neighbours::Neighbours;
 use super::peers::relay::{self, Relay};
 use super::peers::{Directory, Peers};
 use super::proposer::{self};
 use super::ring::Ring;
 use super::roles::start_roles;
-use super::shared::name_of;
 use super::tasks::Tasks;
 use super::{Failure, Roles, Shared, gossip};
 use crate::config::{Config, NodeConfig};
@@ -82,9 +83,11 @@ impl PreparedNode {
         let access = Access::new(access::read(&config, Some(&me)).map_err(anyhow::Error::msg)?);
         let config = Arc::new(config);
         let settings = watch::Sender::new(config.clone());
-        let names = names(settings.subscribe(), directory.clone());
+        let known_names = KnownNames::default();
+        let names = names(known_names.clone(), settings.subscribe(), directory.clone());
         let shared_ports = shared_ports(settings.subscribe(), me.host.clone());
         let listed = listed(settings.subscribe()).through(shared_ports.clone());
+        let listed = listed.admitting(prepared.admitted());
         let identity = identity(&config, &me, incarnation);
         let links = Arc::new(Links::new(
             LinksConfig {
@@ -126,6 +129,9 @@ impl PreparedNode {
             tracker,
             failed,
             disk: Disk::default(),
+            ports: Ports::default(),
+            join_marker: OnceLock::new(),
+            names: known_names,
             local: OnceLock::new(),
             leader: watch::Sender::new(None),
             cut_off: watch::Sender::new(false),
@@ -164,7 +170,7 @@ impl PreparedNode {
         );
         shared.neighbours.start(shared.me.id, inboxes, link_events).await;
         relay::start(&shared);
-        access::start(&shared);
+        access::start(&shared, prepared.admitted());
         gossip::start(&shared, prepared);
         gossip::start_publishing(&shared, &roles, &gossip);
         proposer::file::start(&shared, &roles, &gossip);
@@ -218,8 +224,12 @@ fn identity(config: &Config, me: &NodeConfig, incarnation: Incarnation) -> Ident
 }
 
 /// The names of all nodes, for people.
-fn names(current: watch::Receiver<Arc<Config>>, known: watch::Receiver<Directory>) -> NodeNames {
-    NodeNames::new(move |node| name_of(&current.borrow(), &known.borrow(), node))
+fn names(
+    names: KnownNames,
+    current: watch::Receiver<Arc<Config>>,
+    known: watch::Receiver<Directory>,
+) -> NodeNames {
+    NodeNames::new(move |node| names.of(&current.borrow(), &known.borrow(), node))
 }
 
 /// The nodes that the current configuration lists, with the names that their certificates have.

@@ -50,6 +50,11 @@ impl TwinWatch {
         if is_admitted { Ok(()) } else { Err(Refusal::Twin(node)) }
     }
 
+    fn called_at(&self, address: String) -> String {
+        let parsed = address.parse::<Address>();
+        parsed.map_or(address, |it| self.shared.called_at(&it.host, it.port).to_string())
+    }
+
     /// Logs each new twin once, and sets the metric.
     pub(super) fn report(&mut self) {
         let twins = self.shared.links.twins().all();
@@ -64,8 +69,8 @@ impl TwinWatch {
             let text = format!(
                 "{} is at {}, so this node ignores a second process with its id{}{}",
                 self.shared.name_of(node),
-                twin.node_address,
-                twin.address.map(|address| format!(" at {address}")).unwrap_or_default(),
+                self.called_at(twin.node_address),
+                twin.address.map(|it| format!(" at {}", self.called_at(it))).unwrap_or_default(),
                 from.unwrap_or_default(),
             );
             warn!(kind = "contested", peer = %node, "{text}");

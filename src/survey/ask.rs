@@ -1,5 +1,7 @@
 //! Asks one node how it is.
 
+use std::collections::BTreeMap;
+
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -9,8 +11,9 @@ use super::capacity::Capacity;
 use super::cluster::{Node, Value};
 use super::files::FileReport;
 use super::findings::Credentials;
+use super::limits::Used;
 use super::measured::Measured;
-use super::{TIMEOUT, Target};
+use super::{PendingEdit, TIMEOUT, Target};
 use crate::http::link::Twin;
 use crate::http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
 use crate::types::Role;
@@ -23,6 +26,9 @@ pub(super) const CAUGHT_UP: &str = "caught-up";
 
 /// The check that a survey adds for a node that refuses it, or whose certificate it refuses.
 pub(super) const ACCESS: &str = "access";
+
+/// The check that a survey adds if another node of the cluster answers at the address.
+pub(super) const ADDRESS: &str = "address";
 
 /// A node and its answer.
 #[derive(Debug, Clone)]
@@ -60,6 +66,9 @@ pub(super) struct Report {
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of the answer")]
 pub(super) struct State {
+    /// Who has answered. Older nodes tell only the name.
+    node_id: Option<u8>,
+    name: String,
     pub(super) is_leader: bool,
     pub(super) in_election: bool,
     pub(super) current_leader: Option<u64>,
@@ -71,10 +80,20 @@ pub(super) struct State {
     /// The ids of the learners that count in it. Older proposers tell only their names.
     pub(super) counted_learners: Option<Vec<u64>>,
     pub(super) learner_names: Option<Vec<String>>,
+    /// What the file of a proposer asks for, and the members do not have yet.
+    pub(super) file: Option<PendingEdit>,
+    /// The ids of the nodes in the file of a proposer. Older ones do not tell.
+    pub(super) listed: Option<Vec<u8>>,
+    /// The ids of the members that its file does not list, by the names that it knows.
+    pub(super) unlisted: BTreeMap<String, u64>,
+    /// The ids of all members, likewise. The file of the one who asks may lack others.
+    pub(super) member_names: BTreeMap<String, u64>,
     /// Whether a client or a proposer has been without a working leader for a while.
     pub(super) is_cut_off: bool,
     /// The ids of the nodes that it reaches only through another node.
     pub(super) detours: Vec<u64>,
+    /// The ids of the nodes that it has a link to. Older nodes do not tell.
+    pub(super) linked: Option<Vec<u64>>,
     pub(super) delivered_slot: Option<u64>,
     pub(super) voting: Option<bool>,
     pub(super) not_voting_because: Option<String>,
@@ -91,8 +110,11 @@ pub(super) struct State {
     pub(super) credentials: Credentials,
     pub(super) capacity: Capacity,
     pub(super) files: FileReport,
+    pub(super) limits: Vec<Used>,
     /// Whether a learner lacks slots that only other learners have, and none sends them.
     pub(super) is_stranded: bool,
+    /// The file that tells a learner to form no empty cluster.
+    pub(super) join_marker: Option<String>,
     /// The second processes that the node refuses.
     pub(super) twins: Vec<Twin>,
     /// The health checks and the metrics. Older nodes do not send them here.
@@ -187,6 +209,12 @@ pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
         Ok(reply) if is_starting(&reply) => Err(Silence::Mute),
         Ok(reply) => {
             let mut state = State::of(&reply);
+            // A removed machine may still run at the address of its successor.
+            if state.node_id.is_some_and(|id| id != target.id.get()) {
+                let failed = Check::failed(ADDRESS, &format!("{} answers there", state.name));
+                let answer = Ok(Report::new(vec![failed], None, State::default(), ""));
+                return Seen { target, answer };
+            }
             if !state.voters.is_empty() && state.counted_learners.is_none() {
                 state.learner_names = ask_learners(client, &target.api).await;
             }

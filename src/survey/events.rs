@@ -33,7 +33,7 @@ const WAIT: Duration = Duration::from_secs(1);
 const EVENTS_MAX: usize = 200;
 
 /// How many of the newest slots a new stream begins with.
-const SLOTS_BEFORE: u64 = 16;
+const SLOTS_BEFORE: usize = 16;
 
 /// The steps of a slot, in order. A busy cluster has too many of these events, so those of some
 /// slots are left out.
@@ -49,6 +49,8 @@ pub(super) struct EventLine {
     slot: Option<u64>,
     peer: Option<u8>,
     index: Option<u64>,
+    values: Option<u64>,
+    revision: Option<u64>,
     text: String,
 }
 
@@ -66,6 +68,10 @@ struct Told<'e> {
     peer: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    values: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
     text: &'e str,
 }
 
@@ -237,7 +243,10 @@ impl Merger {
             let cut =
                 answers.iter().filter(is_cut).filter_map(|answer| ways(answer).into_iter().min());
             let whole_from = cut.max().map_or(0, |slot| slot + 1);
-            *first_slot = whole_from.max(newest.saturating_sub(SLOTS_BEFORE) + 1);
+            // Slots that only advance the clock of the leases have no events, and do not count.
+            let slots: BTreeSet<u64> = answers.iter().flat_map(ways).collect();
+            let too_old = slots.into_iter().nth_back(SLOTS_BEFORE).unwrap_or(0);
+            *first_slot = whole_from.max(too_old + 1);
             Sampler::new(newest.max(reached))
         });
         sampler.reach(newest);
@@ -267,6 +276,8 @@ impl Merger {
             slot: event.slot,
             peer: event.peer,
             index: event.index,
+            values: event.values,
+            revision: event.revision,
             text: &event.text,
         };
         let data = serde_json::to_string(&told).unwrap_or_default();
@@ -305,6 +316,8 @@ mod tests {
             slot: Some(slot),
             peer: None,
             index: None,
+            values: None,
+            revision: None,
             text: String::new(),
         };
         let events = slots.flat_map(|slot| kinds.iter().map(move |kind| line(slot, kind)));

@@ -39,17 +39,24 @@ fn mark(nodes: &mut Vec<Seen>, role: Role, members: &[u64]) {
     }
     for id in members.iter().filter_map(|id| NodeId::new(*id).ok()) {
         if !nodes.iter().any(|seen| (seen.target.id, seen.target.role) == (id, role)) {
-            nodes.push(unlisted(id, role));
+            nodes.push(unlisted(id, role, nodes));
         }
     }
 }
 
-/// A member that neither the configuration nor gossip knows.
-fn unlisted(id: NodeId, role: Role) -> Seen {
+/// A member that neither the configuration nor gossip knows. One of the `nodes` may know its name.
+fn unlisted(id: NodeId, role: Role, nodes: &[Seen]) -> Seen {
+    let is_free = |name: &String| nodes.iter().all(|seen| seen.target.name != *name);
+    let mut told = nodes
+        .iter()
+        .filter_map(Seen::state)
+        .flat_map(|it| it.unlisted.iter().chain(&it.member_names));
+    let known = told
+        .find(|(name, its)| **its == u64::from(id.get()) && id_in(name).is_none() && is_free(name));
     let nowhere = Address::new("", 0);
     let target = Target {
         id,
-        name: format!("{role} {id}"),
+        name: known.map_or_else(|| format!("{role} {id}"), |(name, _)| name.clone()),
         role,
         scheme: "http",
         api: nowhere.clone(),
@@ -106,6 +113,16 @@ mod tests {
         ]);
         assert_eq!(count(&nodes, Role::Acceptor), votes(3, 2, &["acceptor 11", "acceptor 12"]));
         assert_eq!(count(&nodes, Role::Learner), votes(2, 1, &["learner 13"]));
+    }
+
+    #[test]
+    fn an_unlisted_member_has_the_name_that_any_node_remembers() {
+        let nodes = marked(&[
+            ("proposer1", r#"{"voters":[4,11,12,13],"unlisted":{"node 11":11,"acceptor1":12}}"#),
+            ("proposer2", r#"{"member_names":{"listed_there":13}}"#),
+            ("learner1", r#"{"unlisted":{"old":11}}"#),
+        ]);
+        assert_eq!(count(&nodes, Role::Acceptor).missing, ["old", "acceptor 12", "listed_there"]);
     }
 
     #[test]

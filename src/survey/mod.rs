@@ -10,19 +10,22 @@
 //! - [`Surveyor`] makes surveys. [`Plan`] lists the nodes, and [`Cluster`] is the result.
 //! - `ask` asks one node. `measured` reads its metrics, and `progress` compares two surveys.
 //! - `members` finds out which nodes count, and `findings` what is wrong. [`capacity`] has the
-//!   warnings about the store and the disks.
+//!   warnings about the store and the disks. `entrances` tries the ports for callers.
 //! - [`Live`] serves surveys and events to many callers. `events` collects the events, `sample`
 //!   leaves some out if there are too many, and `feed` keeps the newest ones.
 
 mod ask;
 pub mod capacity;
 pub mod cluster;
+mod edit;
+mod entrances;
 mod events;
 mod feed;
 pub(crate) mod files;
 mod findings;
 #[cfg(test)]
 mod fixture;
+pub(crate) mod limits;
 mod live;
 mod measured;
 mod members;
@@ -40,6 +43,8 @@ use crate::types::{NodeId, Role};
 
 pub use ask::health_problem;
 pub use cluster::Cluster;
+pub(crate) use edit::PendingEdit;
+pub(crate) use entrances::closed_entrance;
 pub use findings::Kind;
 pub use live::{Live, Source};
 pub use members::id_in;

@@ -72,14 +72,24 @@ fn a_machine_that_hangs() -> Stage {
     stage
 }
 
+/// Before format version 8, a start with another file changes no member.
+fn a_cluster_that_records_no_file() -> Stage {
+    let mut stage = Stage::prepare(|config| config.cluster.format_max = 7);
+    stage.start_machines(&[1, 2, 3]);
+    stage.write();
+    let format = || stage.cluster.health("learner1").map(|it| it.1["format_version"].clone());
+    stage.cluster.poll("format version 7 is in force", || (format()? == 7).then_some(()));
+    stage
+}
+
 fn members_that_the_file_omits() -> Stage {
-    let mut stage = a_healthy_cluster();
+    let mut stage = a_cluster_that_records_no_file();
     stage.restart_with(&[1, 2]);
     stage
 }
 
 fn a_learner_that_the_file_omits() -> Stage {
-    let mut stage = a_healthy_cluster();
+    let mut stage = a_cluster_that_records_no_file();
     stage.change_members(&["remove", "acceptor3"]);
     stage.restart_with(&[1, 2]);
     stage
@@ -237,12 +247,11 @@ fn members_does_not_advise_deleting_an_acceptor_that_is_joining() {
     let said = stage.wait_until(&["members"], |_, said| has_seen(said));
     assert!(said.contains("that you can delete: acceptor3\n"), "{said}");
 
-    // Proposers that start with this file do not add it, and the operator still has to.
+    // Proposers that start with this file still add it, once it runs.
     stage.cluster.kill9_all();
     stage.start_machines(&[1, 2, 3]);
-    let said = stage.wait_until(&["members"], |_, said| said.contains("delete"));
+    let said = stage.wait_until(&["members"], |_, said| has_seen(said));
     assert!(said.contains("that you can delete: acceptor3\n"), "{said}");
-    assert!(said.contains("acceptors that do not vote yet: acceptor4\n"), "{said}");
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn keys_are_read_without_a_quorum_and_hints_name_only_options_of_the_command() {
     cluster.kill9("acceptor1");
     cluster.kill9("acceptor2");
     let stale = |line: &[&str]| run(&cluster, &[line, &["--stale"]].concat());
-    assert_eq!(stale(&["keys", "get", "color"]), (0, "blue\n".to_owned()));
+    assert_eq!(stale(&["keys", "get", "color"]), (0, "blue".to_owned()));
     assert_eq!(stale(&["keys", "list"]), (0, "color\n".to_owned()));
     for line in [&["keys", "watch"][..], &["keys", "put", "color", "red"]] {
         let (code, said) = run(&cluster, &[line, &["--timeout-ms", "400"]].concat());

@@ -111,7 +111,7 @@ fn the_command_line_writes_and_reads_keys() {
     };
     let ok = |text: &str| (Some(0), text.to_owned());
     assert_eq!(run(&["put", "config/my db", "hello"]), ok("ok: revision 2\n"));
-    assert_eq!(run(&["get", "config/my db"]), ok("hello\n"));
+    assert_eq!(run(&["get", "config/my db"]), ok("hello"));
     assert_eq!(run(&["put", "other", "1"]), ok("ok: revision 3\n"));
     assert_eq!(run(&["list", "config/"]), ok("config/my db\n"));
     assert_eq!(run(&["list"]), ok("config/my db\nother\n"));

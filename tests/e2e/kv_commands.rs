@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use paxosd::config::Config;
 use serde_json::Value;
 use testkit::http::TOKEN;
 
@@ -31,14 +32,14 @@ fn deleted_keys_can_be_read_at_a_revision_until_it_is_compacted() {
     assert_eq!(ok(&cluster, "keys delete a/ --prefix"), "ok: revision 5, 2 keys deleted\n");
     assert_eq!(ok(&cluster, "keys delete a/ --prefix"), "ok: revision 5, 0 keys deleted\n");
     assert_eq!(ok(&cluster, "keys list"), "ab\n");
-    assert_eq!(ok(&cluster, "keys get a/1 --revision 4 --stale"), "x\n");
+    assert_eq!(ok(&cluster, "keys get a/1 --revision 4 --stale"), "x");
     assert_eq!(ok(&cluster, "keys list --revision 3 --values"), "a/1\tx\na/2\ty\\u0009z\n");
     let mut watch = Running::start(&cluster, "keys watch a/1 --from 2");
     assert_eq!(watch.lines(2), ["put\ta/1\tx", "delete\ta/1"]);
 
     refused(&cluster, "keys compact 6");
     assert_eq!(ok(&cluster, "keys compact 4"), "ok: the history begins at revision 4\n");
-    assert_eq!(ok(&cluster, "keys get a/1 --revision 4"), "x\n");
+    assert_eq!(ok(&cluster, "keys get a/1 --revision 4"), "x");
     for line in ["keys get a/1 --revision 3", "keys watch --from 2", "keys compact 3"] {
         assert!(refused(&cluster, line).contains("compacted"), "{line}");
     }
@@ -117,14 +118,21 @@ impl Drop for Running {
 }
 
 /// One node of each role, in one process.
-fn start() -> Cluster {
-    let mut cluster = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
+pub(crate) fn start() -> Cluster {
+    start_with(|_| {})
+}
+
+pub(crate) fn start_with(change: impl FnOnce(&mut Config)) -> Cluster {
+    let mut cluster = Cluster::prepare(|config| {
+        config.nodes.retain(|it| it.name.ends_with('1'));
+        change(config);
+    });
     cluster.start_processes(&[cluster.names().join(",")]);
     cluster.wait_for_format();
     cluster
 }
 
-fn command(cluster: &Cluster, line: &str) -> Command {
+pub(crate) fn command(cluster: &Cluster, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
     command.args(line.split(' '));
     command.env("PAXOSD_TOKEN", TOKEN).env("PAXOSD_CONFIG", cluster.config_file());
@@ -132,7 +140,7 @@ fn command(cluster: &Cluster, line: &str) -> Command {
 }
 
 /// What a command prints that succeeds.
-fn ok(cluster: &Cluster, line: &str) -> String {
+pub(crate) fn ok(cluster: &Cluster, line: &str) -> String {
     let output = command(cluster, line).output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()

@@ -8,6 +8,7 @@
 
 mod access;
 mod alone;
+mod answers;
 mod api;
 mod backup;
 mod bad_input;
@@ -19,6 +20,7 @@ mod crashes;
 mod credentials;
 mod diagnosis;
 mod disks;
+mod edits;
 mod etcd;
 mod failover;
 mod from_etcd;
@@ -27,6 +29,7 @@ mod kv_commands;
 mod leases;
 mod lines;
 mod locks;
+mod long_work;
 mod machines;
 mod members;
 mod memory;
@@ -58,6 +61,7 @@ mod upgrade;
 mod volumes;
 mod wiped;
 mod writes;
+mod year;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;

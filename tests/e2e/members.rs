@@ -10,6 +10,7 @@ use testkit::config::write_config;
 use testkit::load::Load;
 
 use crate::Cluster;
+use crate::disks::{done, run};
 use crate::raw;
 
 /// Lets only `acceptors` vote, of which `renewed` have a new directory. Repeats the request until
@@ -188,7 +189,7 @@ fn an_edit_that_reaches_the_proposers_one_by_one_ends_in_one_change() {
     let others: Vec<&String> = proposers.iter().filter(|name| **name != leader).collect();
     edit(&cluster, &cluster.config, &[&leader, others[0]]);
     let waits =
-        json!({ "adds": ["acceptor4"], "removes": ["acceptor 4"], "waits_for": [others[1]] });
+        json!({ "adds": ["acceptor4"], "removes": ["acceptor1"], "waits_for": [others[1]] });
     cluster.poll("the leader waits for the last proposer", || {
         (pending(&cluster, &leader)? == waits).then_some(())
     });
@@ -215,4 +216,24 @@ fn an_edit_that_reaches_the_proposers_one_by_one_ends_in_one_change() {
     assert_eq!(books.others().len(), 0);
     let values = cluster.agreed_values(&["learner1", "learner2"]);
     assert_eq!(values.len(), books.0.len());
+}
+
+#[test]
+fn the_leader_moves_to_each_machine_and_no_write_fails() {
+    let mut cluster = Cluster::machines_with(|config| config.api.admin_calls = true);
+    let load = Load::start(&cluster, "value", 2);
+    for number in [2, 3, 3, 1] {
+        load.wait_for(&cluster, 10);
+        let told = done(&cluster, &format!("members lead machine{number}"));
+        assert_eq!(told, format!("leader: machine{number}\n"));
+        assert_eq!(cluster.leader(), format!("proposer{number}"));
+    }
+    load.wait_for(&cluster, 10);
+    assert_eq!(load.finish().others().len(), 0);
+
+    assert!(run(&cluster, "members lead acceptor2").1.contains("no proposer or machine"));
+    cluster.kill9(&cluster.process_of("proposer2"));
+    cluster.poll("the leader knows that proposer2 is gone", || {
+        run(&cluster, "members lead proposer2").1.contains("no link to proposer2").then_some(())
+    });
 }

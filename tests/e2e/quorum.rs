@@ -155,33 +155,45 @@ fn writers_outlive_the_loss_of_a_quorum() {
 #[test]
 fn a_request_whose_client_died_is_settled_through_another() {
     apart("it pauses single nodes");
-    let mut cluster = Cluster::ten();
+    let mut cluster = Cluster::ten_with(|config| config.election.timeout_ms = 1000);
     assert_eq!(cluster.client(1).send("first").unwrap().status, 200);
+    let accepted = |cluster: &Cluster, value: &str| {
+        let answer =
+            cluster.client(1).post("/send?wait=false", &json!({ "value": value })).unwrap();
+        assert_eq!(answer.status, 202, "{}", answer.json);
+        format!("/requests/{}", answer.json["request_id"].as_str().unwrap())
+    };
+    let state =
+        |cluster: &Cluster, path: &str| cluster.client(2).get(path).unwrap().json["state"].clone();
     for acceptor in ["acceptor2", "acceptor3"] {
         cluster.pause(acceptor);
     }
-    let ids: Vec<String> = (0..3)
-        .map(|number| {
-            let body = json!({ "value": format!("left behind {number}") });
-            let answer = cluster.client(1).post("/send?wait=false", &body).unwrap();
-            assert_eq!(answer.status, 202, "{}", answer.json);
-            answer.json["request_id"].as_str().unwrap().to_owned()
-        })
-        .collect();
+    // A 202 does not say that the write has left its node. These may have, and the last has not.
+    let mut paths = vec![accepted(&cluster, "in doubt 1"), accepted(&cluster, "in doubt 2")];
+    for proposer in ["proposer1", "proposer2", "proposer3"] {
+        cluster.kill9(proposer);
+    }
+    let unsent = accepted(&cluster, "unsent");
     cluster.kill9("client1");
     for acceptor in ["acceptor2", "acceptor3"] {
         cluster.resume(acceptor);
     }
-    let mut applied = 0;
-    for id in ids {
-        let state = cluster.poll("it is settled", || {
-            let told = cluster.client(2).get(&format!("/requests/{id}")).unwrap();
-            let state = told.json["state"].as_str().unwrap_or("none").to_owned();
-            (state == "applied" || state == "not_applied").then_some(state)
-        });
-        applied += usize::from(state == "applied");
-    }
-    assert_eq!(cluster.client(2).send("last").unwrap().status, 200);
+    cluster.start_node("proposer1");
+    // Nobody can tell a dead node from one that still tries, until it writes in a new session.
+    cluster.poll("it is pending", || (state(&cluster, &unsent) == "pending").then_some(()));
+    cluster.start_node("client1");
+    cluster.wait_serving();
+    assert_eq!(cluster.client(1).send("last").unwrap().status, 200);
+
+    paths.push(unsent);
+    let settled = |path: &String| {
+        cluster.poll("it is settled", || {
+            Some(state(&cluster, path)).filter(|it| it == "applied" || it == "not_applied")
+        })
+    };
+    let states: Vec<Value> = paths.iter().map(settled).collect();
+    assert_eq!(states[2], "not_applied");
     let values = cluster.agreed_values(&LEARNERS);
+    let applied = states.iter().filter(|it| *it == "applied").count();
     assert_eq!(values.len(), 2 + applied, "{values:?}");
 }

@@ -26,6 +26,9 @@ use crate::Cluster;
 /// Revisions rise by at least so many.
 const FAR: u64 = 1_000_000_000;
 
+/// Lua writes only 14 digits of a number.
+const LUA_END: u64 = 100_000_000_000_000;
+
 /// The revision of the files that are imported.
 const ETCD_REVISION: u64 = 2485;
 
@@ -48,12 +51,13 @@ fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
         for learner in learners {
             let said = done(&paxosd(&cluster, "restore", &file, &["--name", learner]));
             assert!(said.contains(&contents) && said.contains("far higher revision"), "{said}");
+            assert!(said.contains("--above REVISION") && !said.contains("Lua"), "{said}");
             assert_eq!(fs::metadata(cluster.data_dir().join(learner)).unwrap().mode() & 0o077, 0);
         }
         cluster.start_processes(&processes(cluster.names()));
         // Nothing was written yet.
         let first = revision(&cluster);
-        assert!(first > seen.max(saved + FAR) && first < 1 << 53, "{first} after {seen}");
+        assert!(first > seen.max(saved + FAR) && first < LUA_END, "{first} after {seen}");
         assert_compacted(&cluster, seen + 1);
         assert_eq!(cluster.client(1).get("/keys/saved").unwrap().json["revision"], saved);
         seen = put(&cluster, "lost");
@@ -64,6 +68,23 @@ fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
     cluster.kill9_all();
     cluster.start_processes(&processes(cluster.names()));
     assert_eq!(put(&cluster, "later"), seen + 1);
+
+    // As after a restore by the third release.
+    lose_everything(&mut cluster);
+    let (long, too_long) = ((9 * LUA_END).to_string(), (1_u64 << 53).to_string());
+    let restore = |options: &[&str]| {
+        paxosd(&cluster, "restore", &file, &[&["--name", "learner1", "--above"], options].concat())
+    };
+    for wrong in [&[&*too_long][..], &[&long, "--keep-revisions"]] {
+        assert_eq!(restore(wrong).status.code(), Some(2), "{wrong:?}");
+    }
+    let nearly = done(&restore(&[&(LUA_END - 1).to_string()]));
+    assert!(nearly.contains("Lua"), "the jump ends above the limit: {nearly}");
+    cluster.wipe("learner1");
+    let said = done(&restore(&[&long]));
+    assert!(said.contains(&format!("above {long}")) && said.contains("Lua"), "{said}");
+    cluster.start_processes(&processes(cluster.names()));
+    assert!((9 * LUA_END..1 << 53).contains(&put(&cluster, "lost")));
 
     lose_everything(&mut cluster);
     done(&paxosd(&cluster, "restore", &file, &["--name", "learner1", "--keep-revisions"]));
@@ -115,7 +136,8 @@ fn a_recovered_cluster_continues_above_all_earlier_revisions() {
     let seen = put(&cluster, "lost");
     cluster.config.cluster.name += "-2";
 
-    for options in [&[][..], &["--keep-revisions"]] {
+    let high = LUA_END * 7 / 10;
+    for options in [&[][..], &["--above", &high.to_string()], &["--keep-revisions"]] {
         lose_everything(&mut cluster);
         write_config(&cluster.config, &cluster.config_file());
         let args = [&["--name", "learner1", "--yes"], options].concat();
@@ -126,8 +148,10 @@ fn a_recovered_cluster_continues_above_all_earlier_revisions() {
         );
         cluster.start_processes(&processes(cluster.names()));
         if options.is_empty() {
-            assert!(revision(&cluster) > seen + FAR);
+            assert!((seen + FAR..high).contains(&revision(&cluster)));
             assert_compacted(&cluster, seen + 1);
+        } else if options[0] == "--above" {
+            assert!(revision(&cluster) > high);
         } else {
             assert_eq!(revision(&cluster), saved);
         }

@@ -151,7 +151,7 @@ impl Reader {
         let refused = prints(&as_team.replace(" a/", " b/"));
         assert_eq!(refused.matches("Error: etcdserver: permission denied").count(), 2, "{refused}");
         assert_eq!(self.shell(etcdctl, ""), "a/colour\nblue\n");
-        assert_eq!(self.shell(paxosd, ""), "blue\n");
+        assert_eq!(self.shell(paxosd, ""), "blue");
         let (without, _) = etcdctl.split_once('\\').unwrap();
         assert!(prints(&format!("{without} get a/colour")).contains("user name is empty"));
     }

@@ -137,7 +137,7 @@ kind: PersistentVolume
 metadata: {name: machine$machine-$volume}
 spec:
   storageClassName: $class
-  capacity: {storage: 5Gi}
+  capacity: {storage: 6Gi}
   accessModes: [$mode]
   local: {path: /run/volumes/$volume}
   nodeAffinity:

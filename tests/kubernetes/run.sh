@@ -224,13 +224,21 @@ repository
     soon config-applied paxosd_in client1 logs client1
 
     shown 'kubectl apply -f k8s/more/acceptor4.yaml'
-    entry=$(grep '^  - {name: acceptor4, ' "$root/docs/operate/kubernetes.md")
-    sed -i "s/^  - {name: acceptor3, .*/$entry/" config/cluster.yaml
+    shown 'kubectl apply -f k8s/more/learner3.yaml'
+    grep -E '^  - \{name: (acceptor4|learner3), ' "$root/docs/operate/kubernetes.md" >entries
+    sed -i '/^  - {name: client2, /r entries' config/cluster.yaml
+    shown 'k8s/configmap.sh'
+    kubectl delete pods -n paxos --all --grace-period=1
+    soon 'vote: acceptor1, acceptor2, acceptor3, acceptor4' paxosd_in proposer1 members
+    expect 'learners that count: learner1, learner2, learner3'
+    soon '12 of 12 nodes healthy' paxosd_in client1 status
+    sed -i -E '/^  - \{name: (acceptor3|learner3), /d' config/cluster.yaml
     shown 'k8s/configmap.sh'
     soon 'that you can delete: acceptor3' paxosd_in proposer1 members
     shown 'kubectl exec -n paxos deploy/proposer1 -- /usr/local/bin/paxosd members'
     expect 'acceptors that vote: acceptor1, acceptor2, acceptor4'
     shown 'kubectl delete deployment,service,pvc -n paxos -l app=acceptor3'
+    kubectl delete -f k8s/more/learner3.yaml
     all_well
     # The page says this in words.
     cp k8s/more/acceptor4.yaml k8s/overlays/minikube/
@@ -246,7 +254,10 @@ repository
     shown '# copy the five volumes here'
     expect_values hello 'with one acceptor missing'
 
+    # As after an upgrade from a release with smaller volumes. Those here cannot grow.
+    sed -i 's/storage: 5Gi/storage: 6Gi/' k8s/base/04-learners.yaml
     shown './deploy-paxos-k8s.sh --without learner2'
+    expect 'learner1-data keeps its 5Gi'
     all_well
     remove_everything
 

@@ -137,9 +137,12 @@ const WRONG: &[Wrong] = &[
     Wrong {
         alert: "PaxosdCertificateExpires",
         // The time of these tests begins at 0.
-        changes: &[("paxosd_certificate_expiry", "learner1", "31536000x10 86400x50")],
+        changes: &[
+            ("paxosd_certificate_expiry", "learner1", "31536000x10 86400x50"),
+            ("paxosd_certificate_renewal", "acceptor1", "69120x10 1x50"),
+        ],
         name: None,
-        value: "1",
+        value: "2",
     },
     Wrong {
         alert: "PaxosdSecondProcess",
@@ -231,12 +234,20 @@ impl Series {
             ("commands_total", r#"result="unknown""#, "0x60"),
             ("config_refused", "", "0x60"),
             ("credentials_refused", "", "0x60"),
-            // Nodes without TLS show 0.
-            ("certificate_expiry_timestamp_seconds", "", has(has_disk, "31536000x60")),
             ("twins", "", "0x60"),
             ("log_lines_dropped_total", "", "0x60"),
         ] {
             self.add(scraper, node, metric, labels, values);
+        }
+        let (expiry, renewal) = match node.role {
+            // A certificate for a day; a node of an earlier release; no TLS.
+            Role::Acceptor => ("86400x60", Some("69120x60")),
+            Role::Learner => ("31536000x60", None),
+            Role::Proposer | Role::Client => ("0x60", Some("0x60")),
+        };
+        self.add(scraper, node, "certificate_expiry_timestamp_seconds", "", expiry);
+        if let Some(renewal) = renewal {
+            self.add(scraper, node, "certificate_renewal_timestamp_seconds", "", renewal);
         }
     }
 

@@ -366,7 +366,7 @@ fn a_whole_that_does_not_hold_together() {
         ("Namespace", "paxos", level, json!("baseline"), "not restricted"),
         ("ConfigMap", "paxos-config", "/data/cluster.yaml", json!("x"), "run k8s/configmap.sh"),
         ("ConfigMap", "paxos-config", "/immutable", json!(true), "ever see a change"),
-        (budget, "acceptors", "/spec/minAvailable", json!(1), "keeps 1, not 2"),
+        (budget, "acceptors", "/spec/minAvailable", json!(2), "keeps 2, not \"51%\""),
         (budget, "clients", "/spec/minAvailable", json!("50%"), "keeps \"50%\", not 1"),
         (budget, "acceptors", "/spec/selector/matchLabels/role", json!("learner"), "selects {"),
         ("Service", "client1", "/metadata/namespace", json!("default"), "is in namespace"),

@@ -14,6 +14,7 @@ mod memory;
 mod overlays;
 mod rules;
 mod set;
+mod volumes;
 
 use paxosd::cli::args::{Cli, Verb};
 use rules::{Flavour, complaints};
@@ -70,13 +71,31 @@ fn kustomize_is_told_of_every_file() {
 }
 
 #[test]
-fn another_acceptor_is_like_the_others() {
-    let third = read("k8s/base/03-acceptors.yaml").replace("acceptor3", "acceptor4");
-    let mut expected = Set::parse(&third.replace("4003", "4004").replace("\"6\"", "\"11\""));
-    let name = |object: &serde_json::Value| object["metadata"]["name"].as_str().map(str::to_owned);
-    expected.0.retain(|it| name(it).is_some_and(|name| name.starts_with("acceptor4")));
-    assert_eq!(expected.0.len(), 3, "a Service, a claim and a Deployment");
-    assert_eq!(Set::parse(&read("k8s/more/acceptor4.yaml")).0, expected.0);
+fn another_acceptor_or_learner_is_like_the_others() {
+    for (file, changes) in [
+        ("03-acceptors", [("acceptor3", "acceptor4"), ("4003", "4004"), ("\"6\"", "\"11\"")]),
+        ("04-learners", [("learner2", "learner3"), ("5002", "5003"), ("\"8\"", "\"12\"")]),
+    ] {
+        let (text, new) = (read(&format!("k8s/base/{file}.yaml")), changes[0].1);
+        let text = changes.iter().fold(text, |text, (old, new)| text.replace(old, new));
+        let mut expected = Set::parse(&text).0;
+        expected.retain(|it| it["metadata"]["name"].as_str().is_some_and(|it| it.starts_with(new)));
+        assert_eq!(expected.len(), 3, "a Service, a claim and a Deployment");
+        assert_eq!(Set::parse(&read(&format!("k8s/more/{new}.yaml"))).0, expected);
+    }
+}
+
+#[test]
+fn a_drain_leaves_a_majority_of_any_number_of_acceptors() {
+    let three = Set::parse(&read("k8s/overlays/three/shared.yaml"));
+    for (set, name) in [(base(), "acceptors"), (three, "machines")] {
+        let budget = &set.get("PodDisruptionBudget", name).expect("a budget")["spec"];
+        let percent = budget["minAvailable"].as_str().and_then(|it| it.strip_suffix('%'));
+        let percent: u64 = percent.and_then(|it| it.parse().ok()).expect("a percentage");
+        for count in 1..=15 {
+            assert_eq!((count * percent).div_ceil(100), count / 2 + 1, "{count} {name}");
+        }
+    }
 }
 
 #[test]

@@ -58,6 +58,23 @@ fn every_overlay_keeps_every_rule() {
 
 #[test]
 #[ignore = "needs kubectl"]
+fn a_component_keeps_the_released_sizes_of_the_volumes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    // kustomize takes only relative paths.
+    std::os::unix::fs::symlink(path("k8s"), dir.path().join("k8s")).expect("a link");
+    for (overlay, expected) in [("minikube", &[1, 1, 1, 4, 4][..]), ("three", &[5, 5, 5])] {
+        let text =
+            format!("resources: [k8s/overlays/{overlay}]\ncomponents: [k8s/smaller-volumes]");
+        std::fs::write(dir.path().join("kustomization.yaml"), text).expect("a file");
+        let set = rendered(dir.path().to_str().expect("a path in UTF-8"));
+        let claims = set.of("PersistentVolumeClaim");
+        let sizes: Vec<u64> = claims.map(|claim| super::volumes::size(claim) >> 30).collect();
+        assert_eq!(sizes, expected, "{overlay}");
+    }
+}
+
+#[test]
+#[ignore = "needs kubectl"]
 fn kustomize_leaves_the_base_as_it_is() {
     let set = rendered("k8s/base");
     let sorted = |Set(objects): Set| {

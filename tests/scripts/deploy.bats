@@ -101,6 +101,25 @@ in_order() {
     no_calls '^minikube'
 }
 
+@test "outside of Minikube it warns first and last if anybody could write" {
+    local warning='Whoever reaches them can read and write everything'
+    warnings() { deploy "$@" 2>&1 | grep -c "$warning" || true; }
+    [ "$(warnings --registry registry.example.com)" -eq 0 ]
+    cat "$ROOT"/k8s/base/{01-configmap,07-nodeport-services}.yaml >"$BATS_TEST_TMPDIR/open"
+    sed '1i---' "$BATS_TEST_TMPDIR/open" >>"$STANDIN/manifests"
+    run deploy --registry registry.example.com
+    [ "$status" -eq 0 ]
+    [[ $output == *"$warning"*'Building the image'*'Next:'*"$warning"* ]]
+    [ "$(warnings)" -eq 0 ]
+    # As k8s/tls is rendered: while tokens are being switched on, and afterwards.
+    printf '        - name: PAXOSD__API__TOKENS_FILE\n          value: ""\n' >>"$STANDIN/manifests"
+    [ "$(warnings --registry registry.example.com)" -eq 2 ]
+    sed -i '$s#""#/etc/paxosd-access/tokens.yaml#' "$STANDIN/manifests"
+    [ "$(warnings --registry registry.example.com)" -eq 0 ]
+    sed -i '$d; s/# tokens_file:/tokens_file:/' "$STANDIN/manifests"
+    [ "$(warnings --registry registry.example.com)" -eq 0 ]
+}
+
 # ready NAME...: these Deployments are there, each with its pod.
 ready() {
     touch "$STANDIN/minikube" "$STANDIN/namespace"
@@ -135,6 +154,53 @@ applied() { grep -c '^kubectl apply' "$STANDIN/calls"; }
     no_calls 'gone'
 }
 
+# in_staging NAME...: these nodes are ready, in the namespace that the overlay names.
+in_staging() {
+    ready "$@"
+    sed -i 's/namespace: paxos$/namespace: staging/' "$STANDIN/manifests"
+    printf staging >"$STANDIN/namespace"
+}
+
+@test "in the namespace of an overlay, too, the nodes are updated one by one" {
+    in_staging acceptor1 acceptor2
+    run deploy --tag 7 --timeout 5
+    [ "$status" -eq 0 ]
+    in_order 'name acceptor1' 'get deployments -n staging' 'annotate -n staging .*acceptor1' \
+        '^kubectl apply' 'name acceptor2' 'annotate -n staging .*acceptor2'
+    no_calls '-n paxos'
+    [[ $output == *'export PAXOS_NAMESPACE=staging'* ]]
+}
+
+@test "nothing is applied if it is unclear which namespace is meant" {
+    in_staging acceptor1
+    PAXOS_NAMESPACE=live run deploy
+    [ "$status" -eq 1 ]
+    [[ $output == *'is for the namespace staging, but PAXOS_NAMESPACE is live'* ]]
+    document Deployment acceptor2 paxos-node:latest >>"$STANDIN/manifests"
+    run deploy
+    [ "$status" -eq 1 ]
+    [[ $output == *'must be in one namespace'* ]]
+    sed -i '/namespace:/d' "$STANDIN/manifests"
+    run deploy
+    [ "$status" -eq 1 ]
+    [[ $output == *'must be in one namespace'* ]]
+    no_calls 'apply|build'
+}
+
+@test "cleanup follows the overlay or the variable, and spares a namespace that others use" {
+    in_staging acceptor1
+    printf 'acceptor1 paxosd\nshop web proxy\n' >"$STANDIN/programs"
+    PAXOS_NAMESPACE=staging run cleanup --yes
+    [ "$status" -eq 4 ]
+    [[ $output == *'the namespace staging also runs: shop.'* ]]
+    no_calls 'delete'
+    sed -i /shop/d "$STANDIN/programs"
+    run cleanup --yes --overlay production
+    [ "$status" -eq 0 ]
+    in_order 'delete deployments -l role=client -n staging' 'delete namespace staging'
+    no_calls '(-n|namespace) paxos'
+}
+
 @test "the programs come before the configuration, which they alone may know" {
     ready acceptor1 acceptor2
     {
@@ -151,6 +217,28 @@ applied() { grep -c '^kubectl apply' "$STANDIN/calls"; }
     : >"$STANDIN/calls"
     run deploy --tag 8
     in_order 'applied ConfigMap' 'name acceptor1' 'name acceptor2'
+}
+
+@test "a volume that cannot grow keeps its size, and the upgrade goes on" {
+    ready learner1
+    local name
+    for name in learner{1,2,3}-data; do
+        document PersistentVolumeClaim "$name"
+        printf '  resources:\n    requests:\n      storage: 5Gi\n'
+    done >>"$STANDIN/manifests"
+    printf 'learner1-data 4Gi\nlearner2-data 5Gi\n' >"$STANDIN/sizes"
+    sizes() { sed -n 's/^      storage: //p' "$STANDIN/applied" | xargs; }
+    run deploy --tag 7
+    [ "$status" -eq 0 ]
+    [ "$(grep -c 'keeps its' <<<"$output")" -eq 1 ]
+    [[ $output == *'learner1-data keeps its 4Gi, because Kubernetes cannot change it to 5Gi'* ]]
+    [ "$(sizes)" = '4Gi 5Gi 5Gi' ]
+    calls 'annotate .*learner1'
+    rm "$STANDIN/applied"
+    touch "$STANDIN/expands"
+    run deploy --tag 7
+    [[ $status -eq 0 && $output != *'keeps its'* ]]
+    [ "$(sizes)" = '5Gi 5Gi 5Gi' ]
 }
 
 @test "an image that is new under its old name is taken up by nodes that run" {

@@ -10,7 +10,7 @@ load blocks
 # shellcheck disable=SC2016 # The patterns are for commands as the documents show them.
 ELSEWHERE=(
     'cargo *' '.ci/run or scripts/long.sh runs them, or the whole that they are a part of'
-    'PAXOSD_E2E_*=[14] cargo *' 'scripts/long.sh suites'
+    'PAXOSD_E2E_*=[14] cargo *' 'scripts/long.sh suites year'
     'scripts/check.sh' '.ci/run runs its commands'
     '.ci/run*' 'this test is a part of it'
     'scripts/long.sh *' 'too long for the gate'
@@ -20,10 +20,12 @@ ELSEWHERE=(
     'target/optimized/release/paxosd *' 'the same'
     'sudo kubeadm *' 'tests/kubernetes/run.sh'
     'sudo * /etc/kubernetes/*' 'a machine that kubeadm sets up'
+    'while pgrep -x kube-apiserver*' 'the same; here it would wait for the test of Kubernetes'
     'sudo *' 'tests/package/run.sh, on three containers with systemd'
     'journalctl *' 'the same'
     'paxosd init *' 'the same'
     '* paxosd-cluster/*' 'the same'
+    'paxosd certs paxosd-cluster*' 'tests/e2e/machines/certificates.rs'
     '*"$PAXOSD_TOKEN_FILE"*' 'the same'
     '* --cacert "$PAXOSD_CA_FILE" *' 'the same'
     'tar -xzf paxosd-*' 'the same'
@@ -153,10 +155,6 @@ run_block() {
     [[ -n $script ]] || return 0
     [[ $script == ./run.sh* ]] || runs || ./run.sh >/dev/null 3>&-
     printf '\n%s (after %s s):\n%s' "$1" "$SECONDS" "$script"
-    # A detour from the outage in the block before lasts a moment. No reader types so fast.
-    if [[ $script == 'paxosd why'* ]]; then
-        timeout 10 sh -c 'until paxosd why >/dev/null; do sleep 0.2; done' || true
-    fi
     # Without `export`, only curl gets this token.
     bash -euo pipefail -c "PAXOSD_TOKEN=any; $script" 3>&-
 }
@@ -191,10 +189,22 @@ start_old_etcd() {
         printf 'this fails: %s\n' "${failed[@]}"
         return 1
     }
-    # What they send twice under one key is there once.
-    for value in '"invoice 17"' '"pedido 18"' '{"order": 3}'; do
+    # What they send twice under one key, or right after an outage, is there once.
+    for value in '"invoice 17"' '"pedido 18"' '{"order": 3}' '"written again"'; do
         [ "$(paxosd read --all | grep -cxF -- "$value")" -eq 1 ]
     done
+}
+
+@test "the tutorial writes again after an outage, with the timeouts that a reader has" {
+    local block
+    # With longer ones, client nodes would not notice the outage.
+    sed -i 's/^  heartbeat_ms: 200$/  heartbeat_ms: 50/; s/^  timeout_ms: 2000$/  timeout_ms: 300/' \
+        config/cluster.yaml
+    ./run.sh 3>&-
+    while IFS= read -r -d $'\036' block <&4; do
+        [[ $block != *'written again'* ]] || run_block tutorial "$block"
+    done 4< <(blocks "$ROOT/docs/start/tutorial.md")
+    paxosd read | grep -xF '"written again"'
 }
 
 @test "the script of the page about locks writes only while it has the lock" {
@@ -231,12 +241,12 @@ more() {
     paxosd dev start acceptor1 3>&-
     paxosd status | grep ' 2 of 3 acceptors vote'
     shown 'paxosd members replace acceptor1'
-    until_true 10 eval 'paxosd status | grep " 3 of 3 acceptors vote"'
+    paxosd members | grep -x 'acceptors that vote: acceptor1, acceptor2, acceptor3'
     more 11
     more 12
-    until_true 10 eval 'paxosd status | grep "^acceptor 12 .* 12 "'
+    until_true 10 eval 'paxosd status | grep "^acceptor12 .* 12 "'
     shown 'paxosd members replace acceptor1 acceptor4'
     shown 'paxosd members add acceptor4 acceptor5'
-    paxosd members | grep -x 'acceptors that vote: acceptor2, acceptor3, acceptor 11, acceptor 12'
+    paxosd members | grep -x 'acceptors that vote: acceptor2, acceptor3, acceptor11, acceptor12'
     paxosd send 'with other acceptors'
 }

@@ -17,7 +17,7 @@ table() {
 }
 
 @test "no message is missing and none is without use" {
-    cat "$ROOT"/*.sh "$ROOT"/scripts/{lib,target,survey,pods}.sh |
+    cat "$ROOT"/*.sh "$ROOT"/scripts/{lib,target,survey,pods,overlay}.sh |
         grep -v "^ *#" >"$BATS_TEST_TMPDIR/code"
     table en | cut -f1 | sort -u >"$BATS_TEST_TMPDIR/keys"
     # Every word that could be a key stands in one of these.

@@ -49,6 +49,22 @@ fuller_than() { (($(screen | grep -c .) > $1)); }
     [[ $output == *'  | 20'* && $output != *state_hash=* ]]
 }
 
+@test "-k shows the logs of the local cluster only while it watches that cluster" {
+    PAXOSD_CONFIG=$SUITE/cluster.yaml run monitor -n -l -k
+    [[ $output == *'  | 20'* ]]
+    # Nodes of the same names: at other addresses, and of another cluster.
+    local edit
+    for edit in 's/host: 127.0.0.1/host: localhost/' 's/^  name: .*/  name: elsewhere/'; do
+        sed "$edit" "$SUITE/cluster.yaml" >"$BATS_TEST_TMPDIR/other.yaml"
+        PAXOSD_CONFIG=$BATS_TEST_TMPDIR/other.yaml run monitor -n -l -k
+        [[ $output == *'has not started this learner1'* && $output != *'  | 20'* ]]
+    done
+    # What a cluster at the same addresses has left behind.
+    cp -r "$PAXOSD_DATA"/{cluster.dev.yaml,logs} "$BATS_TEST_TMPDIR/"
+    PAXOSD_DATA=$BATS_TEST_TMPDIR PAXOSD_CONFIG=$SUITE/cluster.yaml run monitor -n -l -k
+    [[ $output == *'has not started this learner1'* && $output != *'  | 20'* ]]
+}
+
 @test "without a terminal each look is a block, every interval" {
     # Without the function between: what is killed is the script, and not a shell that waits for it.
     "$ROOT/monitor.sh" -p -i 1 >"$BATS_TEST_TMPDIR/out" 3>&- &

@@ -172,6 +172,25 @@ PAXOSD
     [ "$status" -eq 0 ]
 }
 
+@test "start takes a node that was added to the live file, and makes its certificate" {
+    own_cluster
+    local live=$PAXOSD_DATA/cluster.dev.yaml port page
+    port=$(sed -n 's/.*name: client2.*monitor_port: \([0-9]*\).*/\1/p' "$PAXOSD_CONFIG")
+    "$PAXOSD_BIN" dev --tls --data "$PAXOSD_DATA" </dev/null >/dev/null 2>&1 3>&- &
+    until_true 60 well
+    local node="name: learner3, id: 11, role: learner, host: 127.0.0.1"
+    sed -i "/^nodes:/a - {$node, api_port: $((port + 1))}" "$live"
+    run "$ROOT/run.sh" start learner3
+    [[ $status -eq 4 && $output == *monitor_port* ]]
+    sed -i "/name: learner3/s/}/, monitor_port: $((port + 2))}/" "$live"
+    "$ROOT/run.sh" start learner3
+    until_true 60 eval 'paxosd members | grep "^learners that count: .*learner3"'
+    page=$("$PAXOSD_BIN" dev status --data "$PAXOSD_DATA" | grep '^http://')
+    [[ $(curl -s "${page}cluster?fresh=true") == *'"name":"learner3"'* ]]
+    [[ $("$ROOT/run.sh" kill learner3) == 'learner3 (pid '*') was killed' ]]
+    "$ROOT/run.sh" stop
+}
+
 @test "a cluster of its own: start, first value once, stop, start, stop" {
     own_cluster
     run "$ROOT/run.sh" --local 3>&-

@@ -35,6 +35,17 @@ on_target() { export PAXOS_TARGET=$1; }
     [[ $output == *'| what deploy/client1 printed'* ]]
 }
 
+@test "the scripts find a cluster in the namespace that PAXOS_NAMESPACE names" {
+    printf staging >"$STANDIN/namespace"
+    export PAXOS_NAMESPACE=staging
+    on_target k8s
+    [[ $("$ROOT/run.sh") == *'found the namespace staging'* ]]
+    "$ROOT/paxos-client.sh" write 'in staging'
+    [[ $("$ROOT/monitor.sh" -n -k -c) == *'| what deploy/client1 printed'* ]]
+    calls 'exec -i -n staging .* send'
+    no_calls '(-n|namespace) paxos'
+}
+
 @test "pods that are not upgraded yet show the same" {
     on_target k8s
     "$ROOT/paxos-client.sh" -c client1 write $'a\t"b","learned_at":"c"'
@@ -93,6 +104,7 @@ on_target() { export PAXOS_TARGET=$1; }
 
 @test "containers of Compose are found by their service, whatever they are called" {
     on_target compose
+    printf '%s id-other paxosd second\n' client2 learner1 >>"$STANDIN/containers"
     run "$ROOT/paxos-client.sh" -c client2 write 'by compose'
     [ "$status" -eq 0 ]
     calls 'exec -i id-client2 /usr/local/bin/paxosd send - --node client2'

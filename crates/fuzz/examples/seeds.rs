@@ -352,12 +352,19 @@ fn to_proposers() -> Vec<Message> {
         ToProposer::Resign { ballot },
         ToProposer::Submit { session: name().session, number: 3, commands },
         ToProposer::ResolveSlots { from_slot: slot, through: slot },
-        ToProposer::Delivered { learner: LearnerId(node(7)), slot, format: None, quota: None },
+        ToProposer::Delivered {
+            learner: LearnerId(node(7)),
+            slot,
+            format: None,
+            quota: None,
+            file: None,
+        },
         ToProposer::Delivered {
             learner: LearnerId(node(7)),
             slot,
             format: Some(FormatVersion::NEWEST),
             quota: Some(Quota::NEW),
+            file: None,
         },
         ToProposer::Stored { learner: LearnerId(node(7)), nonce: 8 },
         ToProposer::AskEpoch,
@@ -453,7 +460,8 @@ fn epoch() -> Epoch {
 /// The epoch after [`epoch`].
 fn later() -> Epoch {
     let founded = epoch().digest();
-    let succession = Succession { number: 2, founded, seal: Slot::new(3), ballot: ballot() };
+    let succession =
+        Succession { number: 2, founded, seal: Slot::new(3), ballot: ballot(), file: None };
     Epoch { succession: Some(succession), ..epoch() }
 }
 

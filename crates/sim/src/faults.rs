@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use paxosd_core::paxos::journal::{JournalError, StorageError};
 use paxosd_core::paxos::proposer::Members;
-use paxosd_core::types::{AcceptorId, FormatVersion, LearnerId, NodeId, Role, StorageId};
+use paxosd_core::types::{
+    AcceptorId, FormatVersion, LearnerId, NodeId, ProposerId, Role, StorageId,
+};
 use rand::RngExt;
 
 use crate::disk::{Disk, SimStorage};
-use crate::host::{Arrival, Host};
+use crate::host::{Arrival, Host, ids};
 use crate::kv::KvCallers;
 use crate::network::Route;
 use crate::options::{FaultKind, Options};
+use crate::report::PROPOSERS;
 use crate::rng::{Of, SimRng};
 use crate::trace::Kind;
 use crate::world::{Doom, Happening, Liveness, Node, World};
@@ -78,6 +81,9 @@ impl World {
         }
         if self.options.edits_file && number % 4 == 2 {
             self.edit_file(&mut rng.fork(number));
+        }
+        if self.options.edits_file && number % 4 == 1 {
+            self.move_leader(&mut rng.fork(number));
         }
         if self.strike(kind, &mut rng) {
             *self.counters.faults.entry(kind.name()).or_default() += 1;
@@ -179,8 +185,17 @@ impl World {
         };
         let leaders = self.nodes.iter().filter(|(_, node)| is_leader(node));
         let Some(leader) = rng.any(leaders.map(|(&id, _)| id)) else { return false };
+        self.on_members_command();
         self.give(leader, Arrival::ChangeMembers(members));
         true
+    }
+
+    /// Asks all proposers to let one of them lead.
+    fn move_leader(&mut self, rng: &mut SimRng) {
+        let Some(successor) = self.any_up(rng, proposes) else { return };
+        for proposer in ids(PROPOSERS, self.options.proposers, |id| id) {
+            self.give(proposer, Arrival::HandOver(ProposerId(successor)));
+        }
     }
 
     fn any_up(&self, rng: &mut SimRng, of: impl Fn(Role) -> bool) -> Option<NodeId> {
@@ -493,6 +508,7 @@ impl World {
         }
         let mut missing = self.workload.missing();
         missing.extend(self.keys.iter().flat_map(KvCallers::missing));
+        missing.extend(self.is_edit_overdue().then(|| "the file is not applied".to_owned()));
         for (id, node) in &self.nodes {
             if let Some(lack) = self.lack(node.host.as_ref()) {
                 missing.push(format!("node {id} {lack}"));
@@ -507,6 +523,7 @@ impl World {
         self.workload.has_given_up()
             || self.nodes.values().all(|node| self.lack(node.host.as_ref()).is_none())
                 && has_seen_all()
+                && !self.is_edit_overdue()
     }
 
     fn lack(&self, host: Option<&Host>) -> Option<String> {

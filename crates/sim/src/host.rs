@@ -118,6 +118,8 @@ pub(crate) enum Arrival {
     Forget(u64),
     /// The operator wants the node to leave.
     Leave,
+    /// The operator wants this proposer to lead.
+    HandOver(ProposerId),
     /// The operator wants other members.
     ChangeMembers(Members),
     /// It knows of other nodes now.
@@ -258,6 +260,10 @@ impl ProposerHost {
                 Arrival::Readable(node, format) => proposer::Input::Readable(node, format),
                 Arrival::LinkDown(node) => proposer::Input::LinkDown(node),
                 Arrival::Leave => proposer::Input::Leave,
+                Arrival::HandOver(successor) => {
+                    proposer.hand_over(now, successor).ok();
+                    continue;
+                }
                 Arrival::Known(known) => proposer::Input::Peers(known.peers(self.near.clone())),
                 Arrival::ChangeMembers(members) => {
                     let epoch = proposer.epoch().map_or(0, |epoch| epoch.number);
@@ -410,6 +416,7 @@ impl AcceptorHost {
                 | Arrival::Forget(_)
                 | Arrival::Leave
                 | Arrival::ChangeMembers(_)
+                | Arrival::HandOver(_)
                 | Arrival::Timer => {}
             }
         }
@@ -539,6 +546,7 @@ impl ClientHost {
                 | Arrival::Read(_)
                 | Arrival::Forget(_)
                 | Arrival::ChangeMembers(_)
+                | Arrival::HandOver(_)
                 | Arrival::Leave => {
                     continue;
                 }

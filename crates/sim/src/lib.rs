@@ -17,7 +17,8 @@
 //! - `split`: partitions that last, and what must work meanwhile.
 //! - `kv`: the callers that use keys, leases and locks, and the rules for these.
 //! - `restored`: what a cluster begins with, if it was restored from a backup.
-//! - `oracle`: the rules. `verdicts`: those for what learners say about a write.
+//! - `oracle`: the rules. `verdicts`: those for what learners say about a write. `formats`: that
+//!   for refusals because of the format version.
 //! - [`linearizable`]: checks histories, of the simulated cluster or of any other.
 //! - [`runner`]: runs many seeds on all cores.
 //! - [`minimise`]: shrinks a failing run.
@@ -28,6 +29,7 @@
 mod detours;
 pub mod disk;
 mod faults;
+mod formats;
 mod gossip;
 mod happening;
 mod host;

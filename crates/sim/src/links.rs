@@ -15,6 +15,7 @@ use crate::world::{Happening, Liveness, World, number};
 impl World {
     pub(crate) fn send(&mut self, from: NodeId, epoch: Option<EpochId>, outbound: Outbound) {
         let (to, mut message) = outbound.into_parts();
+        self.formats.on_send(from, &message, self.format, &mut self.oracle);
         if self.programs.get(&from).is_some_and(|&program| program < FormatVersion::MEMBERS) {
             if let Message::Proposer(ToProposer::Identity(identity)) = &mut message {
                 identity.nonce = 0;

@@ -635,6 +635,7 @@ impl Oracle {
                 // They have no outcome, and batches of their own.
                 Operation::RaiseFormat { .. }
                 | Operation::Seal { .. }
+                | Operation::RecordFile { .. }
                 | Operation::Skip { .. }
                 | Operation::Keys { .. } => {}
                 Operation::Open => {

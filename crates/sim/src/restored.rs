@@ -7,8 +7,8 @@ use paxosd_core::paxos::log_file::{Entry, LogFile, StoredEntry};
 use paxosd_core::paxos::state_machine::StateMachine;
 use paxosd_core::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey,
-    Incarnation, Index, LearnerId, LogLimits, NodeId, Operation, ProposerId, Sequence, SessionId,
-    StorageId,
+    Incarnation, Index, LearnerId, LogLimits, NodeId, Operation, ProposerId, Revision, Sequence,
+    SessionId, StorageId,
 };
 use rand::RngExt;
 use uuid::Uuid;
@@ -46,13 +46,16 @@ impl World {
         let skips = rng.random_bool(0.5);
         let skip_to = skips.then(|| log.index().plus(rng.random_range(2..=SKIPPED_MAX)));
         let continuation = Continuation { skip_to, keeps_revisions: rng.random_bool(0.2) };
-        entries.extend(continuation.deliver(&mut log, 0));
+        // Some operators name a revision that callers have seen, on either side of the two rates.
+        let seen = [0, 0, 1 << 44, 1 << 48].get(rng.random_range(0..4_usize)).copied();
+        let seen = Revision::new(seen.unwrap_or(0));
+        entries.extend(continuation.deliver_above(&mut log, seen, 0));
         let answered = skip_to.map_or(log.index(), Index::previous);
         let Some(node) = self.nodes.get(&learner.node()) else { return };
         let mut files = SimStorage(Rc::clone(&node.disk));
         let id = node.disk.borrow().id;
         let (store, _) = LogFile::open(id, files.clone(), None).expect("the disk is empty");
-        let backup = Backup::open(&backup[..]).expect("the backup is whole");
+        let backup = Backup::open(&backup[..]).expect("the backup is whole").continuing_above(seen);
         let filled = load(store, &mut files, CLUSTER, backup, continuation, 0);
         filled.expect("simulated files can be written");
         node.disk.borrow_mut().settle();
@@ -63,7 +66,7 @@ impl World {
         self.oracle.on_restored(&delivered, answered);
         if let Some(keys) = self.keys.as_mut().filter(|_| !continuation.keeps_revisions) {
             // Another cluster began with the same backup a moment ago, and had the same callers.
-            keys.on_answered_elsewhere(log.jump().revision_at(CLOCK_MS - 1));
+            keys.on_answered_elsewhere(log.jump().revision_at(CLOCK_MS - 1).max(seen));
         }
     }
 

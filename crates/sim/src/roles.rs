@@ -51,7 +51,10 @@ impl World {
                 format_max: self.programs.get(&me.node()).copied().unwrap_or_default(),
             },
         };
-        let proposer = Proposer::new(config, self.now, seed);
+        let mut proposer = Proposer::new(config, self.now, seed);
+        if options.edits_file {
+            proposer.set_file(self.listing_of(me.node()));
+        }
         start_proposer(
             proposer.with_command_bytes_max(options.command_bytes_max()),
             self.file_of(me.node()),

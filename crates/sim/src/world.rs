@@ -20,6 +20,7 @@ use rand::RngExt;
 
 use crate::disk::{Disk, Full};
 use crate::faults::Budget;
+use crate::formats::Formats;
 pub(crate) use crate::happening::Happening;
 use crate::host::{Arrival, Host, Output, SharedDisk, ids};
 use crate::kv::KvCallers;
@@ -111,6 +112,7 @@ pub(crate) struct World {
     pub(crate) split: Option<Split>,
     pub(crate) files: MemberFiles,
     pub(crate) verdicts: Verdicts,
+    pub(crate) formats: Formats,
     queue: Queue,
     elections: u64,
     /// Faults drawn by now.
@@ -147,6 +149,7 @@ impl World {
             split: None,
             files: MemberFiles::default(),
             verdicts: Verdicts::default(),
+            formats: Formats::default(),
             queue: Queue::default(),
             elections: 0,
             strikes: 0,
@@ -532,6 +535,7 @@ impl World {
                 Output::Delivered(delivered) => {
                     self.oracle.on_delivered(LearnerId(id), &delivered);
                     self.on_keys_delivered(&delivered);
+                    self.on_file_delivered(&delivered);
                     self.verdicts.on_delivered(&delivered, &mut self.oracle);
                     self.on_format(delivered.format);
                     self.counters.slots = self.counters.slots.max(delivered.slot.get());

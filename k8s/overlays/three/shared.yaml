@@ -24,7 +24,8 @@ kind: PodDisruptionBudget
 metadata:
   name: machines
 spec:
-  minAvailable: 2
+  # Kubernetes rounds up, so this is a majority of any number of machines.
+  minAvailable: "51%"
   selector:
     matchLabels:
       role: machine

@@ -1,6 +1,7 @@
 //! Short forms of `/view-logs`, for those who poll the status of the cluster. They ask all nodes
 //! each second, so these answers must be cheap.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::{Response, StatusCode};
@@ -10,15 +11,19 @@ use tokio::time::{sleep, timeout};
 
 use super::AdminService;
 use crate::api::problem::stopping;
+use crate::api::request::millis;
 use crate::api::response::Fields;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Problem, Query};
 use crate::node::acceptor::AcceptorState;
 use crate::node::capacity::capacity;
 use crate::node::learner::{Origin, Wanted};
+use crate::node::limits::watches_used;
+use crate::node::proposer::file;
 use crate::node::ring::{Entry, Sample};
 use crate::paxos::log_file::ValueAt;
 use crate::survey::cluster::Value;
+use crate::survey::limits::Used;
 use crate::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
 
 /// How many values a learner shows.
@@ -66,17 +71,20 @@ impl AdminService {
             Fields::of(json!({}))
         } else if query.flag("brief", false)? {
             let state = self.brief_state().await.ok_or_else(stopping)?;
-            let state = self.with_members(state);
+            let state = self.with_members(state).with("node_id", &self.shared.me.id.get());
+            let edit = file::pending(&self.shared, &self.roles, &self.gossip).await;
+            let state = state.with("file", &edit);
             let state = state.with("is_cut_off", &self.shared.is_cut_off());
             let detours: Vec<u8> =
                 self.shared.peers.detours().into_keys().map(NodeId::get).collect();
-            let state = state.with("detours", &detours);
+            let state = state.with("detours", &detours).with("linked", &self.linked());
             let state = state.with("checks", &self.checks().await);
             let state = state.with("format_version_max", &FormatVersion::NEWEST.get());
             let state = state.with("credentials", &self.shared.access.report());
             let state = state.with("twins", &self.shared.links.twins().all());
             let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);
             let state = state.with("files", &*self.shared.disk.report());
+            let state = state.with("limits", &self.limits());
             let ends_s = self.shared.access.certificate_ends_s();
             self.shared.metrics.gauges().certificate_ends.set(ends_s);
             state.with("metrics", &self.shared.metrics.brief())
@@ -89,11 +97,24 @@ impl AdminService {
             from_slot: query.parse("from_slot")?.unwrap_or(0),
             every: query.parse("every")?.unwrap_or(1).max(1),
         };
-        let wait = Duration::from_millis(query.parse("wait_ms")?.unwrap_or(0)).min(WAIT_MAX);
+        let wait = Duration::from_millis(millis(query, "wait_ms")?.unwrap_or(0)).min(WAIT_MAX);
         let events = self.next_events(&wanted, wait).await;
         let lines: Vec<_> = events.iter().map(Entry::line).collect();
         let body = state.with("name", &self.shared.me.name).with("events", &lines);
         Ok(Some(json_answer(StatusCode::OK, &body)))
+    }
+
+    /// How much the callers use of what they share.
+    pub(super) fn limits(&self) -> Vec<Used> {
+        let mut all = self.shared.ports.used();
+        all.extend((self.shared.me.role == Role::Client).then(watches_used));
+        all
+    }
+
+    /// The ids of the nodes that this one has a link to.
+    fn linked(&self) -> Vec<u8> {
+        let known: Vec<NodeId> = self.shared.peers.known().0.keys().copied().collect();
+        known.into_iter().filter(|it| self.shared.peers.is_up(*it)).map(NodeId::get).collect()
     }
 
     /// Returns the `wanted` events. If there are none, waits for new ones.
@@ -128,6 +149,11 @@ impl AdminService {
         let Some(epoch) = epoch.as_ref() else { return state };
         let voters: Vec<u8> = epoch.acceptors.keys().map(|it| it.node().get()).collect();
         let learners: Vec<u8> = epoch.learners.iter().map(|it| it.node().get()).collect();
+        let members = epoch.acceptors.keys().map(|it| it.node());
+        let members = members.chain(epoch.learners.iter().map(|it| it.node()));
+        let named = members.clone().map(|node| (self.shared.name_of(node), node.get()));
+        let state = state.with("member_names", &named.collect::<BTreeMap<_, _>>());
+        let state = state.with("unlisted", &self.shared.unlisted(members));
         let state = state.with("epoch_number", &epoch.number());
         state.with("voters", &voters).with("counted_learners", &learners)
     }
@@ -151,11 +177,14 @@ impl AdminService {
                 };
                 let missing = voters.iter().filter(|acceptor| is_missing(acceptor));
                 let missing = missing.map(|acceptor| self.shared.name_of(acceptor.node()));
+                let listed: Vec<u8> =
+                    self.shared.config().nodes.iter().map(|node| node.id.get()).collect();
                 Fields::of(json!({
                     "is_leader": status.is_leader,
                     "in_election": status.in_election,
                     "current_leader": status.leader.map(|ballot| ballot.proposer.node().get()),
                     "first_unchosen_slot": status.first_unchosen.get(),
+                    "listed": listed,
                     "epoch_number": 0,
                     "voters": [],
                     "missing_acceptors":
@@ -190,6 +219,7 @@ impl AdminService {
                     "oldest_index": status.oldest_index.get(),
                     "not_serving_because": *learner.fault.borrow(),
                     "is_stranded": *learner.stranded.borrow(),
+                    "join_marker": self.shared.join_marker.get().map(|it| it.to_string_lossy()),
                 }));
                 state.with("recent_learned_values", &self.cut_values(status.delivered_index).await)
             }

@@ -1,5 +1,7 @@
 //! `/health`, `/livez` and `/readyz`: whether this node works.
 
+use std::sync::atomic::Ordering;
+
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use serde::Serialize;
@@ -10,7 +12,7 @@ use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Query};
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
-use crate::node::client::{LOADING, NOT_CAUGHT_UP};
+use crate::node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
 use crate::types::{FormatVersion, Role};
 
 /// Why an acceptor with an empty directory is not healthy.
@@ -49,7 +51,7 @@ impl AdminService {
             "id": self.shared.me.id.get(),
             "name": self.shared.me.name,
             "version": env!("CARGO_PKG_VERSION"),
-            "format_version": self.format().await.map(FormatVersion::get),
+            "format_version": self.format().await,
             "format_version_max": FormatVersion::NEWEST.get(),
             "checks": checks,
         });
@@ -62,15 +64,26 @@ impl AdminService {
         json_answer(status, &body)
     }
 
-    /// The format version in force. Clients do not know it.
-    async fn format(&self) -> Option<FormatVersion> {
-        if let Some(acceptor) = &self.roles.acceptor {
-            return Some(acceptor.status().format);
+    /// The format version in force.
+    async fn format(&self) -> Option<u32> {
+        let format = match self.shared.me.role {
+            Role::Proposer => self.roles.proposer_status().await?.format,
+            Role::Acceptor => self.roles.acceptor.as_ref()?.status().format,
+            Role::Learner => self.roles.learner_status().await?.format,
+            Role::Client => return self.format_of_learners().await,
+        };
+        Some(format.get())
+    }
+
+    /// A client has no log, so it asks a learner. The version only rises, so it stops asking at the
+    /// newest one.
+    async fn format_of_learners(&self) -> Option<u32> {
+        if self.reported_format.load(Ordering::Relaxed) < FormatVersion::NEWEST.get() {
+            let learners = LearnerClient::new(self.shared.clone(), self.roles.gateway.clone()?);
+            let reported = learners.format_version().await.unwrap_or(0);
+            self.reported_format.fetch_max(reported, Ordering::Relaxed);
         }
-        if let Some(status) = self.roles.learner_status().await {
-            return Some(status.format);
-        }
-        Some(self.roles.proposer_status().await?.format)
+        Some(self.reported_format.load(Ordering::Relaxed)).filter(|format| *format > 0)
     }
 
     /// Alive as long as the role's event loop responds. Other faults do not count here, because a

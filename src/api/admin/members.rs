@@ -11,18 +11,19 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::api::problem::stopping;
-use crate::api::request::{json_body, parse_object, timeout_or};
+use crate::api::request::{json_body, millis, parse_object, timeout_or};
 use crate::api::response::HttpResult;
-use crate::http::body::json as json_answer;
+use crate::http::body::{check_json, json as json_answer};
 use crate::http::{Caller, Problem, Query};
 use crate::node::Shared;
 use crate::node::gossip::{Call, GossipHandle};
-use crate::node::proposer::ProposerHandle;
-use crate::node::proposer::file::pending_edit;
+use crate::node::proposer::{ProposerHandle, file};
 use crate::paxos::edits::{Edit, Edits};
-use crate::paxos::proposer::{ChangeMembers, ChangeRefusal, ChangeStatus, Members, ProposerStatus};
+use crate::paxos::proposer::{
+    ChangeMembers, ChangeRefusal, ChangeStatus, HandOverRefusal, Members, ProposerStatus,
+};
 use crate::survey::id_in;
-use crate::types::{AcceptorId, Epoch, LearnerId, NodeId, Role};
+use crate::types::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId, Role};
 
 /// How often a change is polled until it is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,6 +50,14 @@ struct MembersBody {
     /// The number of the epoch that the caller has seen. Default: the current epoch.
     #[serde(default)]
     epoch: Option<u64>,
+}
+
+/// Who is to lead.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LeaderBody {
+    /// A proposer by name or id, or its machine.
+    leader: String,
 }
 
 /// Serves `/members` on a proposer.
@@ -80,11 +89,11 @@ impl MembersService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         self.check_admin_calls(&request)?;
-        let timeout_ms = Query::of(request.uri()).parse("timeout_ms")?;
+        let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
         let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
         let body = json_body(&self.shared, &mut request).await?;
         let wanted: MembersBody = parse_object(&body)?;
-        let (present, _) = self.membership().await?;
+        let (present, status) = self.membership().await?;
         let acceptors = |names: &[String]| {
             let ids = self.resolve(Role::Acceptor, names, &present)?;
             Ok::<_, Problem>(ids.into_iter().map(AcceptorId).collect::<BTreeSet<_>>())
@@ -114,13 +123,116 @@ impl MembersService {
                 ChangeRefusal::OtherEpoch(_) | ChangeRefusal::Busy | ChangeRefusal::Nobody => false,
             };
             if !can_pass || Instant::now() >= elected_by {
-                return Err(self.refused(&refusal));
+                let problem = self.refused(&refusal);
+                return Err(if refusal == ChangeRefusal::Busy {
+                    let waits = self.waits_for(&status);
+                    problem.detail(format!("another change is under way, and {waits}"))
+                } else {
+                    problem
+                });
             }
             sleep(POLL_INTERVAL).await;
         }
+        self.until_changed(epoch, &request.members, deadline).await
+    }
+
+    /// Applies the file of this leader, although too few proposers of the recorded file have it.
+    /// Answers when the change is over. The caller chooses no members, so this needs no
+    /// `api.admin_calls`.
+    pub(in crate::api) async fn apply_file(&self, request: Request<Incoming>) -> HttpResult {
+        check_json(request.headers())?;
+        let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
+        let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
+        let begun_by = deadline.min(Instant::now() + ELECTION_MAX);
+        loop {
+            let (epoch, status) = self.membership().await?;
+            if !status.is_leader {
+                return Err(self.refused(&ChangeRefusal::NotLeader));
+            }
+            let plan = file::plan(&self.shared, &self.proposer, &self.gossip, &epoch).await;
+            let Some(plan) = plan.filter(|plan| plan.edit.next != Members::of(&epoch)) else {
+                return self.members().await;
+            };
+            let Edit { next, waits_for } = plan.edit.clone();
+            let is_under_way = status.change.is_some_and(|it| !it.is_over && it.members == next);
+            let begun = self.proposer.follow_file(plan.confirmed()).await.ok_or_else(stopping)?;
+            let Some(refusal) = begun.err().filter(|_| !is_under_way) else {
+                return self.until_changed(epoch.number(), &next, deadline).await;
+            };
+            // The other proposers report their files once a second.
+            if Instant::now() < begun_by {
+                sleep(POLL_INTERVAL).await;
+            } else if waits_for.is_empty() {
+                return Err(self.refused(&refusal));
+            } else {
+                return Err(Problem::conflict("The file cannot be applied yet")
+                    .detail(format!(
+                        "it waits for {}",
+                        self.names(waits_for.into_iter()).join(", ")
+                    ))
+                    .hint("give all nodes the same file, and start those that it lists"));
+            }
+        }
+    }
+
+    /// Lets another proposer lead. Answers when it does.
+    pub(in crate::api) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
+        self.check_admin_calls(&request)?;
+        let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
+        let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
+        let LeaderBody { leader } = parse_object(&json_body(&self.shared, &mut request).await?)?;
+        let successor = self.proposer_called(&leader)?;
+        let name = self.shared.name_of(successor);
+        let before = self.shared.leader();
+        if let Err(refusal) =
+            self.proposer.hand_over(ProposerId(successor)).await.ok_or_else(stopping)?
+        {
+            let refusal = match refusal {
+                HandOverRefusal::NotLeader => ChangeRefusal::NotLeader,
+                HandOverRefusal::Unreachable => {
+                    return Err(Problem::conflict("That proposer does not answer")
+                        .detail(format!("the leader has no link to {name}"))
+                        .hint("start it, or name another one"));
+                }
+                HandOverRefusal::Busy | _ => ChangeRefusal::Busy,
+            };
+            return Err(self.refused(&refusal));
+        }
+        loop {
+            let leader = self.shared.leader();
+            if leader.is_some_and(|ballot| ballot.proposer.node() == successor) {
+                return self.members().await;
+            }
+            if leader > before || Instant::now() >= deadline {
+                return Err(Problem::gateway_timeout("That proposer has not taken over")
+                    .detail(format!("{name} was asked to lead, and does not"))
+                    .hint(format!("`paxosd logs {name}` shows whether it reaches the acceptors")));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The proposer with this name or id, or that of the machine with this name.
+    fn proposer_called(&self, name: &str) -> Result<NodeId, Problem> {
+        let of_machine = self.shared.config().machine(name).map(|it| it.node_name(Role::Proposer));
+        let mut known: BTreeSet<NodeId> =
+            self.shared.peers.known().with_role(Role::Proposer).map(|peer| peer.id).collect();
+        known.insert(self.shared.me.id);
+        let (wanted, id) = (of_machine.as_deref().unwrap_or(name), name.parse().ok());
+        let is_it = |node: &NodeId| self.shared.name_of(*node) == wanted || id == Some(node.get());
+        known.iter().copied().find(is_it).ok_or_else(|| {
+            let known = self.names(known.into_iter()).join(", ");
+            Problem::unprocessable("There is no such proposer").detail(format!(
+                "there is no proposer or machine `{name}`; this node knows {known}"
+            ))
+        })
+    }
+
+    /// Waits for the end of a change from `epoch` to the members `next`.
+    async fn until_changed(&self, epoch: u64, next: &Members, deadline: Instant) -> HttpResult {
         loop {
             let (now, status) = self.membership().await?;
-            if now.number() > epoch && Members::of(&now) != request.members {
+            if now.number() > epoch && Members::of(&now) != *next {
                 return Err(self.refused(&ChangeRefusal::OtherEpoch(now.number())));
             }
             if now.number() > epoch {
@@ -162,20 +274,10 @@ impl MembersService {
 
     async fn members_body(&self, epoch: &Epoch, status: &ProposerStatus) -> Value {
         let edits = self.proposer.edits().await;
-        let edit = match &edits {
-            Some(edits) => pending_edit(edits, &self.shared, &self.gossip, epoch).await,
-            None => None,
-        };
-        let (unused, waiting) =
-            self.other_acceptors(epoch, status, edits.as_ref(), edit.as_ref()).await;
-        let edit = edit.map(|edit| {
-            let (added, removed) = edit.against(epoch);
-            json!({
-                "adds": self.names(added.into_iter()),
-                "removes": self.names(removed.into_iter()),
-                "waits_for": self.names(edit.waits_for.into_iter()),
-            })
-        });
+        let plan = file::plan(&self.shared, &self.proposer, &self.gossip, epoch).await;
+        let edit = plan.as_ref().map(|plan| &plan.edit);
+        let (unused, waiting) = self.other_acceptors(epoch, status, edits.as_ref(), edit).await;
+        let edit = plan.and_then(|plan| file::shown(&self.shared, &plan, epoch));
         let change = status.change.as_ref().map(|change| {
             json!({
                 "acceptors": self.names(change.members.acceptors.iter().map(|it| it.node())),
@@ -186,8 +288,12 @@ impl MembersService {
         });
         // Another leader may still begin an epoch with acceptors that this one does not name.
         let is_known = status.is_settled && status.change.as_ref().is_none_or(|it| it.is_over);
-        let learners = self.shared.peers.known().learners();
+        let known = self.shared.peers.known();
+        let learners = known.learners();
+        let members = epoch.acceptors.keys().map(|it| it.node());
+        let members = members.chain(epoch.learners.iter().map(|it| it.node()));
         json!({
+            "unlisted": self.shared.unlisted(members.chain(known.0.keys().copied())),
             "epoch": epoch.number(),
             "unused_acceptors": is_known.then(|| self.names(unused.into_iter())),
             "waiting_acceptors": self.names(waiting.into_iter()),
@@ -255,7 +361,7 @@ impl MembersService {
             known.iter().find(is_it).copied().ok_or_else(|| {
                 let known = self.names(known.iter().copied()).join(", ");
                 Problem::unprocessable(format!("There is no {} `{name}`", role.as_str()))
-                    .detail(format!("this node knows {known}"))
+                    .detail(format!("there is no {role} `{name}`; this node knows {known}"))
                     .hint("add the node to the configuration, and start it")
             })
         };
@@ -269,8 +375,10 @@ impl MembersService {
                 let problem = Problem::unavailable("This proposer does not lead", Duration::ZERO)
                     .leader(leader.map(|node| u64::from(node.get())));
                 match leader {
-                    Some(leader) => problem.hint(format!("ask {}", self.shared.name_of(leader))),
-                    None => problem.hint("wait until there is a leader"),
+                    Some(leader) => problem
+                        .detail(format!("the leader is {}", self.located([leader].into_iter())))
+                        .hint(format!("ask {}", self.shared.name_of(leader))),
+                    None => problem.detail(self.no_leader()).hint("wait until there is a leader"),
                 }
             }
             ChangeRefusal::OtherEpoch(_) => Problem::conflict("The members have changed meanwhile")
@@ -291,7 +399,7 @@ impl MembersService {
     }
 
     fn given_up(&self, change: &ChangeStatus) -> Problem {
-        let silent = self.names(change.silent.iter().map(|it| it.node())).join(", ");
+        let silent = self.located(change.silent.iter().map(|it| it.node()));
         Problem::unavailable("The members have not changed", Duration::from_secs(1))
             .detail(format!("these acceptors do not answer: {silent}"))
             .hint("start them, or leave them out")
@@ -299,7 +407,30 @@ impl MembersService {
 
     fn waits_for(&self, status: &ProposerStatus) -> String {
         let waits = status.change.iter().flat_map(waited_for);
-        format!("the leader waits for {}", self.names(waits).join(", "))
+        match self.located(waits) {
+            nodes if nodes.is_empty() => "the leader is completing it".to_owned(),
+            nodes => format!("the leader waits for {nodes}"),
+        }
+    }
+
+    /// Why there is no leader, as far as the links of this proposer tell.
+    fn no_leader(&self) -> String {
+        let epoch = self.shared.epoch.borrow().clone();
+        let acceptors = epoch.iter().flat_map(|epoch| epoch.acceptors.keys()).map(|it| it.node());
+        match self.located(acceptors.filter(|node| !self.shared.peers.is_up(*node))) {
+            down if down.is_empty() => "there is no leader".to_owned(),
+            down => format!("there is no leader, and these acceptors do not answer: {down}"),
+        }
+    }
+
+    /// The names of `nodes` with their machines, such as `acceptor3 on machine3`.
+    fn located(&self, nodes: impl Iterator<Item = NodeId>) -> String {
+        let config = self.shared.config();
+        let located = self.names(nodes).into_iter().map(|name| match config.machine_of(&name) {
+            Some(machine) => format!("{name} on {}", machine.name),
+            None => name,
+        });
+        located.collect::<Vec<_>>().join(", ")
     }
 }
 

@@ -1,15 +1,16 @@
 //! `/metrics`: sets the gauges from the state of the roles, and writes all metrics.
 
 use hyper::Response;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::HeaderMap;
 
-use super::AdminService;
+use super::{AdminService, exposition};
 use crate::http::Body;
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
 use crate::node::capacity::key_store;
+use crate::survey::limits::Used;
 
 impl AdminService {
-    pub(in crate::api) async fn metrics(&self) -> Response<Body> {
+    pub(in crate::api) async fn metrics(&self, request: &HeaderMap) -> Response<Body> {
         let metrics = &self.shared.metrics;
         let gauges = metrics.gauges();
         metrics.files().set(&self.shared.disk.report());
@@ -18,7 +19,9 @@ impl AdminService {
         gauges.leader_id.set(leader.map_or(0, |leader| i64::from(leader.get())));
         gauges.cut_off.set(i64::from(self.shared.is_cut_off()));
         gauges.detours.set(u64::try_from(self.shared.peers.detours().len()).unwrap_or(u64::MAX));
+        gauges.limit_used.set(self.limits().iter().map(Used::percent).max().unwrap_or(0));
         gauges.certificate_ends.set(self.shared.access.certificate_ends_s());
+        gauges.certificate_due.set(self.shared.access.certificate_due_s());
         if let Some(ballot) = self.shared.leader_seen() {
             gauges.ballot_round.set(ballot.round);
         }
@@ -62,9 +65,6 @@ impl AdminService {
         if let Some(status) = self.roles.gateway_status().await {
             metrics.queue("commands_open", status.gateway.in_flight);
         }
-        let mut response = Response::new(Body::full(metrics.text()));
-        let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-        response
+        exposition::respond(request, metrics.text())
     }
 }

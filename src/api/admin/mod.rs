@@ -3,6 +3,7 @@
 mod backup;
 mod brief;
 mod cluster;
+mod exposition;
 mod gossip;
 mod health;
 mod logs;
@@ -12,6 +13,7 @@ mod scrub;
 mod state;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 pub(super) use self::backup::backup;
 pub(crate) use self::cluster::start_surveys;
@@ -27,10 +29,12 @@ pub(super) struct AdminService {
     shared: Arc<Shared>,
     roles: Roles,
     gossip: GossipHandle,
+    /// On a client: the highest format version that a learner has reported, or 0.
+    reported_format: AtomicU32,
 }
 
 impl AdminService {
     pub(super) const fn new(shared: Arc<Shared>, roles: Roles, gossip: GossipHandle) -> Self {
-        Self { shared, roles, gossip }
+        Self { shared, roles, gossip, reported_format: AtomicU32::new(0) }
     }
 }

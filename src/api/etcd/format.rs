@@ -15,6 +15,7 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::api::response::CountedAs;
 use crate::budget::hold;
 use crate::etcd::messages::TxnRequest;
 use crate::etcd::{Error, Frames, frame, message_in, unframe, weigh_json, weigh_txn};
@@ -79,13 +80,15 @@ impl Format {
 
     /// An answer with an error instead of a message.
     pub(super) fn refuse(self, error: &Error) -> Response<Body> {
+        let status = StatusCode::from_u16(error.code.status());
+        let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         match self {
-            Self::Json => {
-                let status = StatusCode::from_u16(error.code.status());
-                let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-                json_bytes(status, written(&error.to_json()).into())
+            Self::Json => json_bytes(status, written(&error.to_json()).into()),
+            Self::Grpc => {
+                let mut response = grpc::refusal(error.code.number(), &error.text);
+                response.extensions_mut().insert(CountedAs(status));
+                response
             }
-            Self::Grpc => grpc::refusal(error.code.number(), &error.text),
         }
     }
 }

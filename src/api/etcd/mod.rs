@@ -2,6 +2,7 @@
 //! messages, and the other files answer them with a [`KvClient`].
 
 mod admin;
+mod chunks;
 mod error;
 mod format;
 mod health;
@@ -21,10 +22,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, ORIGIN};
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Version};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::chunks::Chunks;
 use self::error::error_of;
 pub(super) use self::error::{refused, revoked};
 pub(super) use self::format::Format;
@@ -249,12 +251,14 @@ impl Etcd {
         let (shared, ending) = (self.service.shared.clone(), answers.clone());
         let bytes_max = self.request_bytes_max();
         let stream: Pin<Box<dyn Future<Output = ()> + Send>> = if rpc == Rpc::Watch {
+            let has_chunks = format == Format::Json && request.version() == Version::HTTP_11;
+            let chunks = has_chunks.then(Chunks::default);
             // With JSON, all requests are there before the first answer.
             let requests = match format {
                 Format::Json => Requests::of_json(&self.body(format, &mut request).await?)?,
                 Format::Grpc => Requests::of_grpc(request.into_body(), bytes_max),
             };
-            Box::pin(self.watch(requests, answers, terms.needs_leader))
+            Box::pin(self.watch(requests, answers, chunks, terms.needs_leader))
         } else if rpc == Rpc::LeaseKeepAlive {
             Box::pin(self.keep_alive(Requests::of_grpc(request.into_body(), bytes_max), answers))
         } else if rpc == Rpc::Snapshot {

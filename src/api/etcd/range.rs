@@ -3,19 +3,20 @@
 use std::mem::take;
 
 use bytes::Bytes;
-use hyper::Response;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, HeaderMap};
+use hyper::{Response, StatusCode};
 use prost::Message as _;
 
-use super::Etcd;
 use super::format::{Answers, Format};
 use super::terms::Terms;
+use super::{Etcd, EtcdService, refused};
 use crate::budget::{Budgets, hold};
 use crate::etcd::Error;
 use crate::etcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse};
 use crate::etcd::ranges::{
     around_grpc, around_json, before_streamed_part, decode_part, part_in_json, totals,
 };
+use crate::http::access::Denial;
 use crate::http::body::{BodyError, BodySender, JSON};
 use crate::http::{Body, PollOnWake, grpc};
 use crate::kv::{Entry, Range, RangeAnswer};
@@ -29,6 +30,32 @@ const MESSAGE_BYTES: usize = 64 << 10;
 
 /// Chunks of an answer that wait for the connection.
 const CHUNKS_WAITING_MAX: usize = 2;
+
+impl EtcdService {
+    /// The answer to a `Range` whose caller may read nothing.
+    pub(in crate::api) async fn refuse_range(
+        &self,
+        headers: &HeaderMap,
+        denial: &Denial,
+    ) -> Response<Body> {
+        let is_for_rights = match denial {
+            Denial::UnknownCertificate(_) => true,
+            Denial::Other(problem) => problem.status() == StatusCode::FORBIDDEN,
+            Denial::NoTls => false,
+        };
+        if is_for_rights && let Err(error) = self.check_quorum().await {
+            return Format::of(headers).refuse(&error);
+        }
+        refused(headers, denial)
+    }
+
+    /// Call this before a range gets "permission denied". etcd asks the quorum first, so
+    /// `etcdctl endpoint health` takes that error for a sign of health.
+    async fn check_quorum(&self) -> Result<(), Error> {
+        self.kv.revision(true, self.shared.client_timeout()).await?;
+        Ok(())
+    }
+}
 
 impl Etcd {
     /// Answers with one message.
@@ -77,7 +104,11 @@ impl Etcd {
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {
         let is_linearizable = !request.serializable;
         let range = Range::try_from(request)?;
-        self.scope.check_read(&range.keys)?;
+        let allowed = self.scope.check_read(&range.keys);
+        if allowed.is_err() && is_linearizable {
+            Box::pin(self.service.check_quorum()).await?;
+        }
+        allowed?;
         Ok(self.service.kv.range(range, is_linearizable, self.timeout()).await?)
     }
 

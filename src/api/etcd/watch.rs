@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Etcd;
 use super::admin::NO_LEADER;
+use super::chunks::Chunks;
 use super::format::{Answers, Format, Requests};
 use super::lease::stopped;
 use crate::budget::hold;
@@ -52,6 +53,8 @@ struct Stream {
     member: Member,
     watches: WatchStream,
     writer: WatchWriter,
+    /// Present if the caller sees where chunks end.
+    chunks: Option<Chunks>,
     /// The watches by their numbers, until their last answer is written.
     open: BTreeMap<u64, Open>,
     /// The number of each of them by its id. Absent once the caller has canceled it.
@@ -70,6 +73,7 @@ impl Etcd {
         self,
         requests: Requests<WatchRequest>,
         mut answers: Answers,
+        chunks: Option<Chunks>,
         needs_leader: bool,
     ) {
         let closing = self.service.shared.closing.clone();
@@ -79,6 +83,7 @@ impl Etcd {
                 watches: self.service.kv.open_watches(needs_leader)?,
                 etcd: self,
                 writer: WatchWriter::new(answers.format() == Format::Json),
+                chunks,
                 open: BTreeMap::new(),
                 numbers: BTreeMap::new(),
                 next_id: 0,
@@ -132,8 +137,10 @@ impl Stream {
             }
             self.write_refusals();
             let bytes = self.writer.take();
-            if !bytes.is_empty() {
-                answers.send_encoded(hold(bytes, receipt)).await;
+            match &mut self.chunks {
+                _ if bytes.is_empty() => {}
+                Some(chunks) => chunks.send(hold(bytes, receipt), answers).await,
+                None => answers.send_encoded(hold(bytes, receipt)).await,
             }
         }
     }
@@ -241,6 +248,9 @@ impl Stream {
             }
             Notice::Piece(id, Piece::Begin { revision, encoded_len }) => {
                 let Open { id, may_split } = self.open(id);
+                if let Some(chunks) = &mut self.chunks {
+                    chunks.expect(encoded_len);
+                }
                 return self.writer.begin(self.head(id, revision), encoded_len, may_split);
             }
             Notice::Piece(_, piece) => {

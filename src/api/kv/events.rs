@@ -7,10 +7,9 @@ use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 
 use super::event_text::EventText;
-use super::json::decoded;
 use super::{KvService, allowed};
 use crate::api::problem::RETRY;
-use crate::api::request::timeout_of;
+use crate::api::request::{first_event, millis, timeout_of};
 use crate::api::response::{HttpResult, abort_unless};
 use crate::budget::hold;
 use crate::http::body::BodySender;
@@ -39,8 +38,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let query = Query::of(request.uri());
-        let option = |name| query.get(name).map(decoded);
-        let keys = match (option("key"), option("prefix")) {
+        let keys = match (query.bytes("key"), query.bytes("prefix")) {
             (Some(key), None) if !key.is_empty() => KeyRange::One(key),
             (None, prefix) => KeyRange::prefix(prefix.unwrap_or_default()),
             (Some(_), _) => {
@@ -50,10 +48,9 @@ impl KvService {
             }
         };
         allowed(scope, |it| it.check_read(&keys))?;
-        let resumed = sse::last_event_id(request.headers()).map(|last| last.saturating_add(1));
-        let from = resumed.or(query.parse("from")?).map(Revision::new);
+        let from = first_event(request)?.map(Revision::new);
         let timeout = timeout_of(&self.shared, query)?;
-        let progress_ms = query.parse::<u64>("progress_ms")?;
+        let progress_ms = millis(query, "progress_ms")?;
         let progress_ms = progress_ms.map(|it| it.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
         let quiet = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut stream = self.kv.open_watches(false)?;

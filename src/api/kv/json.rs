@@ -3,7 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hyper::header::{ETAG, HeaderValue};
+use hyper::header::{
+    CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderValue,
+    X_CONTENT_TYPE_OPTIONS,
+};
 use hyper::{Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
@@ -17,7 +20,7 @@ use crate::types::Revision;
 
 /// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
 pub(in crate::api) fn key_in(uri: &Uri) -> Bytes {
-    decoded(uri.path().strip_prefix("/keys/").unwrap_or_default())
+    percent_decode_str(uri.path().strip_prefix("/keys/").unwrap_or_default()).collect()
 }
 
 /// Checks that the caller may read what a `GET` of `uri` asks for: one key, or a prefix.
@@ -26,14 +29,9 @@ pub(super) fn check_read(scope: &Scope, uri: &Uri) -> Result<(), Problem> {
         return Ok(());
     }
     let key = key_in(uri);
-    let prefix = || decoded(Query::of(uri).get("prefix").unwrap_or_default());
+    let prefix = || Query::of(uri).bytes("prefix").unwrap_or_default();
     let keys = if key.is_empty() { KeyRange::prefix(prefix()) } else { KeyRange::One(key) };
     allowed(scope, |it| it.check_read(&keys))
-}
-
-/// The bytes that a part of a URL stands for.
-pub(in crate::api) fn decoded(text: &str) -> Bytes {
-    percent_decode_str(text).collect::<Vec<u8>>().into()
 }
 
 /// The read of one key: of its newest version, unless the query names a revision.
@@ -46,6 +44,22 @@ pub(in crate::api) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Pr
 pub(in crate::api) fn one(key: &[u8], found: &RangeAnswer) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| no_key(key))?;
     Ok(with_etag(json_answer(StatusCode::OK, &describe(entry, true)), entry.modified()))
+}
+
+/// The same with only the value, as it is. Anybody may have stored it, so a browser must not take
+/// it for a page or a script of this site.
+pub(super) fn raw_value(key: &[u8], found: &RangeAnswer) -> HttpResult {
+    let entry = found.entries.first().ok_or_else(|| no_key(key))?;
+    let mut response = Response::new(Body::full(Bytes::copy_from_slice(entry.value())));
+    for (name, value) in [
+        (CONTENT_TYPE, "application/octet-stream"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (CONTENT_DISPOSITION, "attachment"),
+        (CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    Ok(with_etag(response, entry.modified()))
 }
 
 /// A key as an object: with `value` if it is text, else with `value_base64`.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::json::name;
@@ -12,6 +13,7 @@ use super::{KvService, allowed};
 use crate::api::problem::RETRY;
 use crate::api::request::{is_linearizable, json_body, timeout_of};
 use crate::api::response::HttpResult;
+use crate::config::Unit;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
 use crate::kv;
@@ -21,14 +23,29 @@ use crate::kv::{
 use crate::node::client::CallError;
 use crate::paxos::state_machine::Outcome;
 
-/// New ids are below this, because JavaScript and many other programs read larger numbers wrongly.
-const ID_END: u64 = 1 << 53;
+/// New ids are below this, because Lua writes only 14 digits of a number.
+const ID_END: u64 = 100_000_000_000_000;
 
 /// The body of a request for a lease.
 #[derive(Deserialize)]
 struct GrantBody {
     /// In seconds.
+    #[serde(deserialize_with = "seconds")]
     ttl: u64,
+}
+
+/// Reads a number of seconds, or a duration such as `"15m"`.
+fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    let read = match Value::deserialize(from)? {
+        Value::String(text) => Unit::Seconds.read(&text),
+        other @ (Value::Null
+        | Value::Bool(_)
+        | Value::Number(_)
+        | Value::Array(_)
+        | Value::Object(_)) => other.as_u64().ok_or_else(|| "it is not a whole number".to_owned()),
+    };
+    let example = Unit::Seconds.example();
+    read.map_err(|why| D::Error::custom(format!("ttl: {why}; write seconds, or {example}")))
 }
 
 impl KvService {

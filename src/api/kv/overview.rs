@@ -5,7 +5,7 @@ use hyper::body::Incoming;
 use hyper::{Request, StatusCode, Uri};
 use serde_json::{Value, json};
 
-use super::json::{check_read, decoded, describe, name, with_bytes};
+use super::json::{check_read, describe, name, with_bytes};
 use super::stored::{bytes_of, limit_of, page};
 use super::{KvService, StoreService, allowed};
 use crate::api::response::HttpResult;
@@ -86,7 +86,7 @@ impl StoreService {
     }
 
     async fn lease_page(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let (limit, prefix) = (limit_of(query)?, decoded(query.get("prefix").unwrap_or_default()));
+        let (limit, prefix) = (limit_of(query)?, query.bytes("prefix").unwrap_or_default());
         let after = query.parse("after")?.and_then(LeaseId::new);
         let store = self.store(query).await?;
         let read = move || {
@@ -99,7 +99,7 @@ impl StoreService {
     }
 
     async fn lock_page(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let option = |name| decoded(query.get(name).unwrap_or_default());
+        let option = |name| query.bytes(name).unwrap_or_default();
         let (limit, prefix, after) = (limit_of(query)?, option("prefix"), option("after"));
         let store = self.store(query).await?;
         let read = move || {

@@ -7,12 +7,12 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, Uri};
 
 use super::KvService;
-use super::json::{check_read, key_in, one, range_of};
+use super::json::{check_read, key_in, one, range_of, raw_value};
 use crate::api::request::{is_linearizable, timeout_of};
 use crate::api::response::{HttpResult, served_by};
 use crate::http::{Body, Problem, Query};
 use crate::kv::{Lookup, LookupContent, LookupResult, Scope};
-use crate::node::client::UseHttp;
+use crate::node::client::{CallError, UseHttp};
 
 impl KvService {
     /// One key goes over a link if it can. All else goes over HTTP: learners have the same paths.
@@ -24,10 +24,24 @@ impl KvService {
         check_read(scope, request.uri())?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
-        match self.read_over_link(key_in(request.uri()), query, timeout).await {
+        let key = key_in(request.uri());
+        if query.flag("raw", false)? {
+            return Box::pin(self.read_raw(key, query, timeout)).await;
+        }
+        match self.read_over_link(key, query, timeout).await {
             Ok(response) => Ok(response),
             Err(use_http) => self.forward(use_http, request.uri()).await,
         }
+    }
+
+    /// It is not forwarded, because a released learner would ignore the option.
+    async fn read_raw(&self, key: Bytes, query: Query<'_>, timeout: Duration) -> HttpResult {
+        let lookup = Lookup::Range(range_of(key.clone(), query)?);
+        let found = self.kv.look_up(&lookup, is_linearizable(query)?, timeout).await?;
+        let LookupContent::Range(found) = found.content else {
+            return Err(CallError::UnreadableAnswer.into());
+        };
+        raw_value(&key, &found)
     }
 
     /// Lets a learner answer a `GET` of `uri`. It does so with the rights of this node.

@@ -6,7 +6,7 @@ use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 
-use super::json::{check_read, decoded, describe, key_in, list, one, range_of, with_bytes};
+use super::json::{check_read, describe, key_in, list, one, range_of, raw_value, with_bytes};
 use super::{StoreService, allowed};
 use crate::api::problem::refused;
 use crate::api::request::{is_linearizable, timeout_of};
@@ -34,8 +34,9 @@ impl StoreService {
     ) -> HttpResult {
         check_read(scope, request.uri())?;
         let (key, query) = (key_in(request.uri()), Query::of(request.uri()));
+        let answer = if query.flag("raw", false)? { raw_value } else { one };
         let store = self.store(query).await?;
-        one(&key, &store.range(&range_of(key.clone(), query)?).map_err(refused)?)
+        answer(&key, &store.range(&range_of(key.clone(), query)?).map_err(refused)?)
     }
 
     /// The keys with a prefix, a page of them.
@@ -48,7 +49,7 @@ impl StoreService {
         let with_values = query.flag("values", true)?;
         let with_folders = query.flag("folders", false)?;
         let limit = limit_of(query)?;
-        let option = |name| decoded(query.get(name).unwrap_or_default());
+        let option = |name| query.bytes(name).unwrap_or_default();
         let (prefix, after) = (option("prefix"), option("after"));
         allowed(scope, |it| it.check_read(&KeyRange::prefix(prefix.clone())))?;
         let at = query.parse("revision")?.map(Revision::new);

@@ -216,7 +216,7 @@ fn bad(why: &str) -> Problem {
 }
 
 /// The transaction was applied, but its answer cannot be built any more.
-fn lost(revision: Revision) -> Problem {
+pub(super) fn lost(revision: Revision) -> Problem {
     let outcome = Outcome::Keys { before: revision, after: revision };
     Problem::gone("The answer is lost")
         .outcome(outcome)

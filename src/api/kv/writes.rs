@@ -7,6 +7,7 @@ use hyper::{Request, StatusCode};
 use serde_json::json;
 
 use super::json::{key_in, no_key, with_etag};
+use super::txn::lost;
 use super::{KvService, allowed};
 use crate::api::request::{any_body, timeout_of};
 use crate::api::response::HttpResult;
@@ -18,6 +19,7 @@ use crate::kv::{
     Relation, Scope, Target, Txn, TxnAnswer,
 };
 use crate::node::client::Changed;
+use crate::paxos::state_machine::Outcome;
 use crate::types::Revision;
 
 impl KvService {
@@ -51,6 +53,35 @@ impl KvService {
             return Err(no_key(&key));
         }
         Ok(json_answer(StatusCode::OK, &json!({ "revision": revision.get() })))
+    }
+
+    /// Deletes all keys with a prefix, in one revision.
+    pub(in crate::api) async fn delete_keys(
+        &self,
+        scope: &Scope,
+        request: Request<Incoming>,
+    ) -> HttpResult {
+        let query = Query::of(request.uri());
+        // An unset variable in a script must not delete everything.
+        let prefix = query.bytes("prefix").filter(|it| !it.is_empty()).ok_or_else(|| {
+            Problem::bad_request("Bad query")
+                .detail("there is no key in the path, and `prefix` is missing or empty")
+                .outcome(Outcome::NotApplied)
+                .hint(
+                    "name a key or a prefix; only POST /txn deletes all keys, with an empty prefix",
+                )
+        })?;
+        let delete = Op::Delete(Delete { keys: KeyRange::prefix(prefix), returns_previous: false });
+        let change = allowed(scope, |it| it.confine(kv::Request::Txn(Txn::of(vec![delete]))))?;
+        let Changed { answer, after, .. } =
+            self.kv.change(change, timeout_of(&self.shared, query)?).await?;
+        let Some(kv::Answer::Txn(TxnAnswer { answers, .. })) = answer else {
+            return Err(lost(after));
+        };
+        let [OpAnswer::Delete(DeleteAnswer { count, .. })] = answers[..] else {
+            return Err(lost(after));
+        };
+        Ok(json_answer(StatusCode::OK, &json!({ "revision": after.get(), "deleted": count })))
     }
 
     /// Applies `op` if the conditions of the request hold. Returns the answer to it, unless that is

@@ -33,7 +33,7 @@ use super::send::Written;
 use super::write::key_of;
 use super::{ListService, Write};
 use crate::api::problem::{RETRY, not_applied, stopping};
-use crate::api::request::check_coding;
+use crate::api::request::{check_coding, millis};
 use crate::api::response::HttpResult;
 use crate::budget::{Budgets, MemoryBudget, OwnedPermit, Permit};
 use crate::http::body::{BodySender, DISCARD_BYTES_MAX, NDJSON, discard, incomplete, with_ok};
@@ -147,7 +147,7 @@ impl ListService {
         check_coding(request.headers())?;
         let query = Query::of(request.uri());
         let limits = self.shared.config().limits.clone();
-        let (wait, timeout_ms) = (query.flag("wait", true)?, query.parse("timeout_ms")?);
+        let (wait, timeout_ms) = (query.flag("wait", true)?, millis(query, "timeout_ms")?);
         let key = key_of(request.headers())?.map(Cow::into_owned);
         let is_waited_for = request.headers().contains_key(EXPECT);
         let (sender, replies) = mpsc::channel(LINES_IN_FLIGHT_MAX);

@@ -8,6 +8,7 @@ mod responses;
 mod send;
 mod stream;
 mod values;
+mod watch;
 mod write;
 
 use std::sync::Arc;

@@ -9,9 +9,10 @@ use hyper::{Request, Response, StatusCode};
 
 use super::ValuesService;
 use crate::api::problem::RETRY;
+use crate::api::request::first_event;
 use crate::api::response::{HttpResult, abort_unless};
 use crate::http::body::{BodySender, JSON, json_bytes};
-use crate::http::{Body, Problem, Query, sse};
+use crate::http::{Body, Problem, sse};
 use crate::node::learner::{Caller, Plan, Text};
 use crate::types::Index;
 
@@ -56,8 +57,7 @@ impl ValuesService {
     /// Streams values as they are delivered.
     pub(in crate::api) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let learner = self.learner.serving_for(false)?;
-        let resumed = sse::last_event_id(request.headers()).map(|last| last.saturating_add(1));
-        let from: Option<u64> = resumed.or(Query::of(request.uri()).parse("from")?);
+        let from = first_event(request)?;
         let from = from.map_or_else(|| learner.delivered.borrow().next(), Index::new);
         let from = from.max(Index::FIRST);
         self.learner.check_kept(from).await?;

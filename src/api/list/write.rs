@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::api::problem::too_large;
-use crate::api::request::parse_object;
+use crate::api::request::{millis, parse_object};
 use crate::config::Limits;
 use crate::http::{Problem, Query};
 use crate::types::{Batch, IdempotencyKey, Operation};
@@ -78,7 +78,7 @@ impl Write {
             values: values.collect(),
             key,
             wait: query.flag("wait", true)?,
-            timeout_ms: query.parse("timeout_ms")?,
+            timeout_ms: millis(query, "timeout_ms")?,
             is_list,
         })
     }

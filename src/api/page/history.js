@@ -182,6 +182,10 @@ export class Slot {
     delivered = new Map();
     /** The highest index of the list after this slot. */
     index = null;
+    /** How many values it added to the list. Older learners do not tell. */
+    values = null;
+    /** The revision of the keys after this slot, if it changed any. */
+    revision = null;
     /** The node that answered whoever wrote the value, and when. */
     answeredBy = null;
     answeredAt = null;
@@ -213,6 +217,8 @@ export class Slot {
             case "deliver":
                 this.delivered.set(event.node, event.at);
                 this.index = event.index ?? this.index;
+                this.values = event.values ?? this.values;
+                this.revision = event.revision ?? this.revision;
                 break;
             case "answer":
                 this.answeredBy = event.node;
@@ -225,6 +231,11 @@ export class Slot {
     get took() {
         if (this.proposedAt === null || this.answeredAt === null) return null;
         return Math.max(0, this.answeredAt - this.proposedAt);
+    }
+
+    /** Whether it changed keys, and added nothing to the list. */
+    get isOfKeys() {
+        return this.revision !== null && this.values === 0;
     }
 
     /** Whether a majority has voted for it. */

@@ -17,6 +17,12 @@ const fits = (nodes, one, many) => (nodes.length === 1 ? one : many);
 
 const all = (nodes) => list(nodes.map((node) => node.name));
 
+/** The machines of `nodes`, each once; a node without a machine stands for itself. */
+const whole = (nodes) => [...new Set(nodes.map((node) => node.machine ?? node.name))];
+
+/** What a command calls a node: its name, or its id if nobody knows the name. */
+const argument = (node) => (node.name.includes(" ") ? node.id : node.name);
+
 const SILENT = ["down", "no answer"];
 
 /**
@@ -43,7 +49,7 @@ function start(nodes, last = "e") {
     if (silent.length === 0) return "Abra os nós para ver os motivos.";
     const are = (state) => silent.every((node) => node.state === state);
     const verb = are("paused") ? "Retome" : are("no answer") ? "Reinicie" : "Inicie";
-    return `${verb} ${list(silent.map((node) => node.name), last)}.`;
+    return `${verb} ${list(whole(silent), last)}.`;
 }
 
 /** For each kind of finding: what is wrong, and what to do, told of its nodes and its number. */
@@ -122,14 +128,30 @@ export const FINDINGS = {
         `${node.name} só alcança ${all(others)} por meio de outro nó.`,
         "Verifique a rede e os firewalls entre eles.",
     ],
+    limit_near: (nodes, value) => [
+        `Os programas usam ${value}% das conexões ou das observações de ${all(nodes)}.`,
+        "Faça os programas compartilharem conexões e observações, ou aumente os limites.",
+    ],
+    link_down: (nodes) => [
+        `Há nós sem ligação com ${all(nodes)}. Ela pode fazer falta quando uma máquina falhar.`,
+        "Verifique a rede e os firewalls entre eles, e dê o mesmo arquivo a todos os nós.",
+    ],
+    no_spare_machine: (nodes) => [
+        `O cluster não sobrevive à perda da máquina de ${all(nodes)}.`,
+        "Distribua esses nós por mais máquinas. `paxosd why` dá os detalhes.",
+    ],
+    edit_waits: (nodes) => [
+        `A configuração mudou, mas os membros ainda não: ${all(nodes)}.`,
+        "`paxosd why` diz o que falta.",
+    ],
     member_unlisted: (nodes) => [
         `${all(nodes)} ${fits(nodes, "ainda é membro, mas não responde e não está",
             "ainda são membros, mas não respondem e não estão")} na configuração.`,
         "Ponha cada um de volta na configuração e inicie-o. Ou remova de vez: " +
-            `\`paxosd members remove ${nodes.map((node) => node.id).join(" ")}\`.`,
+            `\`paxosd members remove ${nodes.map(argument).join(" ")}\`.`,
     ],
     machine_down: (nodes) => {
-        const machines = [...new Set(nodes.map((node) => node.machine ?? node.name))];
+        const machines = whole(nodes);
         return [
             `${list(machines)} ${fits(machines, "está", "estão")} fora do ar.`,
             `Inicie o paxosd em ${list(machines)} ou verifique a rede. \`paxosd why\` dá os detalhes.`,
@@ -187,7 +209,8 @@ export const FINDINGS = {
     ],
     learner_not_counted: (nodes) => [
         `Learners que não contam como cópia: ${all(nodes)}.`,
-        "`paxosd members add NOME` muda isso. Um learner que só atende leituras não precisa contar.",
+        `\`paxosd members add ${whole(nodes).join(" ")}\` muda isso. ` +
+            "Um learner que só atende leituras não precisa contar.",
     ],
     memory_too_small: (nodes, value) => [
         `Com o armazenamento cheio, ${all(nodes)} pode precisar de ${value} MiB de memória, e tem menos.`,
@@ -261,7 +284,8 @@ export const EVENTS = {
     accept: ({ slot }) => `salvou o slot ${slot} e vota nele`,
     trim: ({ slot }) => `apaga os votos até o slot ${slot}, que os learners já têm`,
     learn: ({ slot }) => `contou os votos da maioria no slot ${slot}`,
-    deliver: ({ slot }) => `entrega o slot ${slot}`,
+    deliver: ({ slot, revision }) =>
+        revision ? `entrega o slot ${slot}: altera chaves, revisão ${revision}` : `entrega o slot ${slot}`,
     fetch: ({ slot }) => `busca o slot ${slot} e os seguintes`,
     fill: ({ slot }) => `pede ao líder que resolva o slot ${slot}`,
     session: () => "abriu uma sessão com o cluster",

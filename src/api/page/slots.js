@@ -51,8 +51,9 @@ export function show(cluster, history, replay) {
     strip.scrollLeft = strip.scrollWidth;
 }
 
-/** Whether a slot holds no value: then the index does not grow. */
+/** Whether a slot has written nothing. Older learners tell that only by an index that does not grow. */
 function isEmpty(slot, before) {
+    if (slot.values !== null) return slot.values === 0 && slot.revision === null;
     if (slot.index === 0) return true;
     return before?.number === slot.number - 1 && before.index !== null && before.index === slot.index;
 }
@@ -82,6 +83,7 @@ function updateTile(tile, { slot, isEmpty: hasNoValue }, acceptors) {
 
 function indexText(slot, hasNoValue) {
     if (slot.index === null) return say(slot.isChosen ? "decided" : "open");
+    if (slot.isOfKeys) return say("slot_keys", { revision: count(slot.revision) });
     return hasNoValue ? say("no_value") : say("index", { index: count(slot.index) });
 }
 
@@ -106,6 +108,7 @@ function describe(slot, replay) {
         title: say("slot", { slot: count(slot.number) }),
         facts: [
             [say("slot_index"), slot.isChosen ? known(slot.index) : say("open")],
+            [say("slot_revision"), slot.revision === null ? null : count(slot.revision)],
             [say("slot_value"), values.map((value) => visible(value.text)).join("\n") || null],
             [
                 say("slot_ballot"),

@@ -18,6 +18,9 @@ const NAMED_MAX = 4;
 /** So many slots between two ways mean that values were left out. */
 const SKIPPED_MIN = 3;
 
+/** Above so many writes a second, the node leaves out the events of some slots. */
+const BUSY_PER_S = 10;
+
 /** More lines than this between two lanes are thinned out. */
 const LINES_MAX = 40;
 
@@ -73,11 +76,18 @@ export class Ways {
         const slot = wanted ? this.#history.slot(wanted.slot) : this.#newest();
         if (!slot?.isWhole || !isSettled(slot)) return null;
         this.#wanted = null;
-        // A few slots hold notes of the cluster; more were skipped.
-        const isSampled = this.#lastSlot > 0 && slot.number - this.#lastSlot > SKIPPED_MIN;
+        const isSampled = this.#lastSlot > 0 && this.#skippedBefore(slot) >= SKIPPED_MIN;
         this.#lastSlot = Math.max(this.#lastSlot, slot.number);
         this.#shown = slot.number;
         return this.#write(slot, isSampled);
+    }
+
+    /** About how many slots since the last way are not shown. Those of the leases' clock do not count. */
+    #skippedBefore(slot) {
+        const isBusy = this.#cluster.rates?.writes_per_s > BUSY_PER_S;
+        if (isBusy) return slot.number - this.#lastSlot - 1;
+        const isBetween = ({ number }) => this.#lastSlot < number && number < slot.number;
+        return this.#history.slots(100).filter(isBetween).length;
     }
 
     #newest() {
@@ -105,7 +115,7 @@ export class Ways {
             },
             { text: this.#voters("step_vote", voters), legs: [], active: voters },
             {
-                text: say(slot.index === null ? "step_learn_only" : "step_learn", facts),
+                text: say(learnStep(slot), { ...facts, revision: count(slot.revision) }),
                 legs: pairs(voters, learners),
                 active: voters,
             },
@@ -147,6 +157,12 @@ export class Ways {
         const facts = { acceptors: names(voters), count: count(voters.length), need };
         return say(isShort ? key : `${key}_many`, facts);
     }
+}
+
+function learnStep(slot) {
+    if (slot.isOfKeys) return "step_learn_keys";
+    if (slot.values === 0) return "step_learn_nothing";
+    return slot.index === null ? "step_learn_only" : "step_learn";
 }
 
 function isSettled(slot) {

@@ -115,6 +115,14 @@ const TEXTS = {
         "The learners count the votes and add the value to the list, at index {index}.",
         "Os learners contam os votos e põem o valor na lista, no índice {index}.",
     ],
+    step_learn_keys: [
+        "The learners count the votes and change the keys, in revision {revision}.",
+        "Os learners contam os votos e alteram as chaves, na revisão {revision}.",
+    ],
+    step_learn_nothing: [
+        "The learners count the votes and apply the request. It changes no key and no value.",
+        "Os learners contam os votos e aplicam o pedido. Ele não altera chaves nem valores.",
+    ],
     step_answer: [
         "{client} answers: the value is stored.",
         "{client} responde: o valor está gravado.",
@@ -188,6 +196,7 @@ const TEXTS = {
     slots_none: ["No slot yet.", "Ainda não há slots."],
     slot: ["Slot {slot}", "Slot {slot}"],
     index: ["index {index}", "índice {index}"],
+    slot_keys: ["revision {revision}", "revisão {revision}"],
     no_value: ["no value", "sem valor"],
     open: ["not decided yet", "ainda em aberto"],
     decided: ["decided", "decidido"],
@@ -197,6 +206,7 @@ const TEXTS = {
     slot_ballot_note: ["{ballot}, of {leader}", "{ballot}, de {leader}"],
     slot_votes: ["Votes", "Votos"],
     slot_index: ["Index", "Índice"],
+    slot_revision: ["Revision of the keys", "Revisão das chaves"],
     slot_value: ["Value", "Valor"],
     slot_story: ["What happened", "O que aconteceu"],
     show_way: ["Show its way", "Mostrar o caminho"],

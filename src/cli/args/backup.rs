@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::{GatewayArgs, UrlArgs};
+use crate::kv::RAISE_MAX;
 
 /// What to import.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// The file.
+    /// The file. `-` reads lines of JSON from standard input.
     pub file: PathBuf,
-    /// Replace keys that exist with another value. Without this, they stay as they are.
+    /// Replace keys that exist with another value or lease. Without this, they stay as they are.
     #[arg(long)]
     pub overwrite: bool,
     /// Only read the file, and say what it contains.
@@ -36,7 +37,7 @@ pub struct BackupArgs {
     /// The configuration file. Its learners are asked. Default: see --url.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Ask only this learner.
+    /// Ask only this learner, or that of this machine.
     #[arg(long)]
     pub name: Option<String>,
     /// Take what one learner has; the newest writes may be missing.
@@ -90,11 +91,11 @@ pub struct RecoverArgs {
 #[derive(Debug, Args)]
 pub struct FounderArgs {
     /// The configuration file of the new cluster. Default: `PAXOSD_CONFIG`, or else
-    /// config/cluster.yaml.
+    /// config/cluster.yaml, or else /etc/paxosd/cluster.yaml.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The name of the learner in the configuration. Default: `PAXOSD_NAME`, `NODE_ID`, or `name`
-    /// in the file.
+    /// The name of the learner or its machine. Default: `PAXOSD_NAME`, `NODE_ID`, or `name` in the
+    /// file.
     #[arg(long)]
     pub name: Option<String>,
     /// The index of the next value. The indices before it that are missing stay without a value.
@@ -109,4 +110,14 @@ pub struct FounderArgs {
     /// running watchers miss changes. Use it only if no program remembers a revision.
     #[arg(long)]
     pub keep_revisions: bool,
+    /// Let the keys continue above this revision, the highest one that callers have seen.
+    ///
+    /// Use it if the cluster had a restore, a recovery or an import after this data was saved.
+    #[arg(
+        long,
+        value_name = "REVISION",
+        conflicts_with = "keep_revisions",
+        value_parser = clap::value_parser!(u64).range(..=RAISE_MAX)
+    )]
+    pub above: Option<u64>,
 }

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::Format;
+use super::InUnit;
 use crate::cli::endpoint::Endpoint;
+use crate::config::Unit;
 
 /// The URLs of a cluster, for the verbs that need more of its nodes than the clients.
 #[derive(Debug, Args)]
@@ -14,7 +16,7 @@ pub struct UrlArgs {
     ///
     /// Repeat it to name more nodes, which are tried in turn. Without it, the cluster is that of
     /// --config, or else of `PAXOSD_ENDPOINTS` (URLs, separated by commas), or else of the file
-    /// `PAXOSD_CONFIG`, or else that of `paxosd dev`.
+    /// `PAXOSD_CONFIG` or /etc/paxosd/cluster.yaml, or else that of `paxosd dev`.
     #[arg(long = "url", value_name = "URL", conflicts_with = "config", global = true)]
     pub urls: Vec<Endpoint>,
 }
@@ -33,7 +35,7 @@ pub struct MembersArgs {
         long,
         value_name = "MS",
         default_value_t = 30_000,
-        value_parser = clap::value_parser!(u64).range(1..=3_600_000),
+        value_parser = InUnit(Unit::Milliseconds, clap::value_parser!(u64).range(1..=3_600_000)),
         global = true
     )]
     pub timeout_ms: u64,
@@ -67,12 +69,19 @@ pub enum MembersOrder {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
+    /// Apply the edit of the leader's file, although the earlier proposers are gone.
+    Apply,
+    /// Move the leader, for example before you stop its machine.
+    Lead {
+        /// The proposer that is to lead, by name or id, or its machine.
+        name: String,
+    },
 }
 
 /// Whose events to show.
 #[derive(Debug, Args)]
 pub struct LogsArgs {
-    /// The names of the nodes. Default: all nodes.
+    /// The names of the nodes or machines. Default: all nodes.
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
     /// Go on with new events as they happen, until Ctrl-C. If a node stops, wait for it.
@@ -97,7 +106,7 @@ pub struct LogsArgs {
 /// What to get, and from whom.
 #[derive(Debug, Args)]
 pub struct GetArgs {
-    /// The name of the node.
+    /// The name of the node, or of a machine for its client.
     pub name: String,
     /// The path, with its query, such as /health. Put it in quotes if it has a `?` or `&`.
     pub path: String,
@@ -120,7 +129,7 @@ pub struct GetArgs {
         long,
         value_name = "MS",
         default_value_t = 5_000,
-        value_parser = clap::value_parser!(u64).range(1..=3_600_000)
+        value_parser = InUnit(Unit::Milliseconds, clap::value_parser!(u64).range(1..=3_600_000))
     )]
     pub timeout_ms: u64,
 }
@@ -184,10 +193,10 @@ pub struct HealthArgs {
     #[arg(long, value_name = "URL")]
     pub url: Option<Endpoint>,
     /// The configuration file that lists the node. Default: the cluster of `PAXOSD_ENDPOINTS` or
-    /// `PAXOSD_CONFIG`, or else that of `paxosd dev`, or else config/cluster.yaml.
+    /// `PAXOSD_CONFIG`, or else that of `paxosd dev`, config/cluster.yaml or the installed file.
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     pub config: Option<PathBuf>,
-    /// The name of the node. Default: `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.
+    /// The name of the node or machine. Default: `PAXOSD_NAME`, `NODE_ID`, or `name` in the file.
     #[arg(long, conflicts_with = "url")]
     pub name: Option<String>,
     /// Check all nodes of this host, as `paxosd run --host` runs them.

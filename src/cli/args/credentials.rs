@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+use super::InUnit;
+use crate::config::Unit;
 use crate::http::Right;
 
 /// Whom the token is for.
@@ -33,11 +35,12 @@ pub struct TokenArgs {
 /// Which certificates to make.
 #[derive(Debug, Args)]
 pub struct CertsArgs {
-    /// The directory for the certificates and keys. It is made if it does not exist.
+    /// The directory for the certificates and keys, or that of init. It is made if it does not
+    /// exist.
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
-    /// The configuration file, which lists the nodes. Default: `PAXOSD_CONFIG`, or else the local
-    /// cluster.
+    /// The configuration file, which lists the nodes. Default: that of init in DIR, or else
+    /// `PAXOSD_CONFIG`, or else the installed or the local cluster.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Make only the certificates of these nodes or machines. A node need not be in the
@@ -57,16 +60,25 @@ pub struct CertsArgs {
         long,
         value_name = "N",
         default_value_t = 365,
-        value_parser = clap::value_parser!(u32).range(1..=3650)
+        value_parser = InUnit(Unit::Days, clap::value_parser!(u32).range(1..=3650))
     )]
     pub days: u32,
     /// More names and addresses at which callers reach the nodes, such as that of a load balancer.
-    /// A renewed certificate keeps those that it had.
+    /// A renewed certificate keeps those that it had, and a new node gets those of most others.
     #[arg(long = "host", value_name = "HOST,HOST", value_delimiter = ',')]
     pub hosts: Vec<String>,
     /// Do not keep the names that an earlier --host has added.
     #[arg(long)]
     pub forget_hosts: bool,
+    /// Replace the CA in DIR while the cluster runs.
+    ///
+    /// Each call takes one of three steps, and says which files to install. It first checks that
+    /// all nodes have those of the last step.
+    #[arg(long, conflicts_with_all = ["nodes", "callers"])]
+    pub new_ca: bool,
+    /// Take the next step of --new-ca without asking the nodes.
+    #[arg(long, requires = "new_ca")]
+    pub unchecked: bool,
 }
 
 /// What a caller may do.

@@ -10,7 +10,7 @@ use super::DATA_DEFAULT;
 #[derive(Debug, Args)]
 pub struct RunArgs {
     /// The configuration file. The node follows its changes while it runs. Default:
-    /// `PAXOSD_CONFIG`, or else config/cluster.yaml.
+    /// `PAXOSD_CONFIG`, or else config/cluster.yaml, or else /etc/paxosd/cluster.yaml.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The name of this node or machine in the configuration, or several nodes of one host.
@@ -51,19 +51,19 @@ pub struct DevArgs {
 /// Commands for a running `paxosd dev`, from another terminal.
 #[derive(Debug, Subcommand)]
 pub enum Order {
-    /// Start a node that was stopped or killed, or that crashed.
+    /// Start a node that has ended, or that was added to cluster.dev.yaml in the directory.
     Start {
-        /// The name of the node.
+        /// The name of the node or machine.
         name: String,
     },
     /// Kill a node at once, like kill -9.
     Kill {
-        /// The name of the node.
+        /// The name of the node or machine.
         name: String,
     },
     /// Stop a node, or the whole cluster.
     Stop {
-        /// The name of the node. Without it, all nodes stop.
+        /// The name of the node or machine. Without it, all nodes stop.
         name: Option<String>,
     },
     /// List the nodes and their process ids.
@@ -73,7 +73,8 @@ pub enum Order {
 /// What to check.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// The configuration file. Default: `PAXOSD_CONFIG`, or else config/cluster.yaml. The files of
-    /// tokens, keys and certificates that it names are checked too, if they are on this machine.
+    /// The configuration file. Default: `PAXOSD_CONFIG`, or else config/cluster.yaml, or else
+    /// /etc/paxosd/cluster.yaml. The files of tokens, keys and certificates that it names are
+    /// checked too, if they are on this machine.
     pub file: Option<PathBuf>,
 }

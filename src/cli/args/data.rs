@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+use super::InUnit;
 use crate::cli::endpoint::Endpoint;
+use crate::config::Unit;
 
 /// The nodes to ask: options that `send`, `read`, `keys` and `bench` share.
 #[derive(Debug, Args)]
@@ -19,17 +21,17 @@ pub struct GatewayArgs {
     /// A configuration file. Its client nodes are asked.
     #[arg(long, value_name = "FILE", conflicts_with = "urls")]
     pub config: Option<PathBuf>,
-    /// Ask only this node of the configuration.
+    /// Ask only this node or machine of the cluster.
     ///
     /// Clients take all requests, proposers take writes, learners take reads.
-    #[arg(long, value_name = "NAME", conflicts_with = "urls")]
+    #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
     /// How long to wait, in milliseconds.
     #[arg(
         long,
         value_name = "MS",
         default_value_t = 5_000,
-        value_parser = clap::value_parser!(u64).range(1..=3_600_000)
+        value_parser = InUnit(Unit::Milliseconds, clap::value_parser!(u64).range(1..=3_600_000))
     )]
     pub timeout_ms: u64,
     /// How to print the answer.

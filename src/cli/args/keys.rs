@@ -2,7 +2,9 @@
 
 use clap::{Args, Subcommand};
 
+use super::InUnit;
 use super::{GatewayArgs, ImportArgs};
+use crate::config::Unit;
 
 /// What to do with keys.
 #[derive(Debug, Args)]
@@ -43,12 +45,15 @@ pub enum KeysOrder {
         gateways: GatewayArgs,
     },
     /// Print the value of a key.
+    ///
+    /// A file or a pipe gets exactly the bytes of the value.
     #[command(after_help = example!(
         "paxosd keys get config/port --revision 7"
         "paxosd keys get config/port --output json   # with its revision and lease"
     ))]
     Get {
         /// The key.
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         key: String,
         /// Print the value as it was at this revision.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -131,8 +136,28 @@ pub enum KeysOrder {
         #[command(flatten)]
         gateways: GatewayArgs,
     },
-    /// Copy the keys of an etcd, out of a file of `etcdctl snapshot save`.
+    /// Write the keys in a file of `paxosd keys export` or of `etcdctl snapshot save`.
     Import(ImportArgs),
+    /// Print keys and values as lines of JSON, for `paxosd keys import`.
+    ///
+    /// All lines are of one revision.
+    #[command(after_help = example!("paxosd keys export config/ > config.jsonl"))]
+    Export {
+        /// Only keys that begin like this.
+        #[arg(default_value = "")]
+        prefix: String,
+        /// Print the keys as they were at this revision.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        revision: Option<u64>,
+        /// Print what one learner has; new changes may be missing.
+        ///
+        /// The learner does not ask the acceptors, so this works without a quorum.
+        #[arg(long)]
+        stale: bool,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
 }
 
 /// What to do with leases.
@@ -150,7 +175,7 @@ pub enum LeasesOrder {
     #[command(after_help = example!("paxosd leases grant 30"))]
     Grant {
         /// How long it lasts without a renewal, in seconds.
-        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(1..)))]
         ttl: u64,
         /// The nodes to ask.
         #[command(flatten)]

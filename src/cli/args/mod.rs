@@ -14,6 +14,7 @@ mod credentials;
 mod daemon;
 mod data;
 mod keys;
+mod units;
 
 use std::ffi::OsString;
 
@@ -25,10 +26,12 @@ pub use self::credentials::*;
 pub use self::daemon::*;
 pub use self::data::*;
 pub use self::keys::*;
+pub(super) use self::units::InUnit;
 pub use super::bench::args::{Api, BenchArgs, Work};
 pub use super::init::InitArgs;
 pub use super::lock::{LockArgs, UnderArgs};
 use super::manual::{CompletionsArgs, ManArgs};
+use crate::config::Unit;
 
 /// The end of every `--help`.
 const EXIT_CODES: &str = "\
@@ -204,6 +207,7 @@ pub enum Verb {
         "paxosd members add acceptor4 acceptor5       # from three to five, at once"
         "paxosd members remove acceptor5 learner5     # its machine goes away"
         "paxosd members remove machine5               # the same, with `machines:`"
+        "paxosd members lead proposer2                # moves the leader"
     ))]
     Members(MembersArgs),
     /// Check whether one node, or all nodes of a host, are healthy: exit code 0 or 1.
@@ -287,6 +291,8 @@ pub enum Verb {
     /// If the directory has a CA, it is used again. So this also renews the certificates. Other
     /// commands show the certificate in `PAXOSD_CERT_FILE`, with the key in `PAXOSD_KEY_FILE`.
     #[command(after_help = example!(
+        "paxosd certs paxosd-cluster            # renew those that init has made"
+        "paxosd certs paxosd-cluster --new-ca   # replace their CA, step by step"
         "paxosd certs tls --config config/cluster.yaml"
         "paxosd certs callers --caller orders"
     ))]
@@ -312,7 +318,7 @@ pub enum Verb {
     #[command(hide = true, after_help = example!("paxosd sleep 3"))]
     Sleep {
         /// How long.
-        #[arg(value_parser = clap::value_parser!(u64).range(..=3_600))]
+        #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(..=3_600)))]
         seconds: u64,
     },
 }
@@ -392,7 +398,7 @@ mod tests {
         assert!(parse(&["read", "--url", "a:1", "--config", "f"]).is_err());
         assert!(parse(&["read", "--from", "0"]).is_err());
         assert!(parse(&["read", "--node", "client1", "--config", "f"]).is_ok());
-        assert!(parse(&["read", "--node", "client1", "--url", "a:1"]).is_err());
+        assert!(parse(&["read", "--node", "client1", "--url", "a:1"]).is_ok());
     }
 
     #[test]

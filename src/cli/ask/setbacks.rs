@@ -36,8 +36,10 @@ impl Setbacks {
         let may_go_on = refusal.exit == Exit::Unavailable
             || refusal.exit == Exit::Unknown && self.effect == Effect::Idempotent;
         self.answered.push(position);
-        // What a later node says does not tell what an earlier one did.
-        let weight = |it: &Failure| (it.exit == Exit::Unknown, it.exit != Exit::Unavailable);
+        // What a later node says does not tell what an earlier one did, or why the leader refused.
+        let weight = |it: &Failure| {
+            (it.exit == Exit::Unknown, it.exit != Exit::Unavailable, !is_from_follower(it))
+        };
         if self.refusal.as_ref().is_none_or(|earlier| weight(earlier) <= weight(&refusal)) {
             self.refusal = Some(refusal);
         }
@@ -80,6 +82,12 @@ impl Setbacks {
         let told = |(name, error): &(Option<String>, ClientError)| why(name.as_deref(), error);
         let silence = self.silence.iter().map(told).collect::<Vec<_>>().join("\n  ");
         match self.refusal {
+            Some(mut refusal) if is_from_follower(&refusal) && !self.in_doubt => {
+                if !silence.is_empty() {
+                    refusal.message = format!("{}\n  {silence}", refusal.message);
+                }
+                refusal.about("no leader has answered").hint("`paxosd why` says what to do")
+            }
             Some(mut refusal) => {
                 if self.in_doubt {
                     refusal.exit = Exit::Unknown;
@@ -179,6 +187,12 @@ fn refusal(effect: Effect, endpoint: &Endpoint, reply: &Reply) -> Failure {
     Failure { exit, message, hint, body: Some(reply.body.clone()) }
 }
 
+/// Whether a proposer has refused only because it does not lead.
+fn is_from_follower(failure: &Failure) -> bool {
+    let problem = failure.body.as_ref().and_then(|it| serde_json::from_slice::<Problem>(it).ok());
+    problem.is_some_and(|it| it.error.as_deref() == Some("This proposer does not lead"))
+}
+
 fn exit_of(effect: Effect, status: StatusCode, outcome: Option<&str>) -> Exit {
     let unknown = match effect {
         Effect::None => Exit::Unavailable,
@@ -217,6 +231,24 @@ mod tests {
             let status = StatusCode::from_u16(status).unwrap();
             assert_eq!(exit_of(effect, status, outcome), exit, "{effect:?} {status} {outcome:?}");
         }
+    }
+
+    #[test]
+    fn the_reason_of_the_leader_counts_wherever_it_is_asked() {
+        let follower = r#"{"error":"This proposer does not lead","hint":"ask proposer1"}"#;
+        let leader = r#"{"error":"The members have not changed"}"#;
+        let said = |bodies: &[&'static str]| {
+            let mut setbacks = Setbacks::new(Effect::Write);
+            for body in bodies {
+                let (status, headers) = (StatusCode::SERVICE_UNAVAILABLE, hyper::HeaderMap::new());
+                let reply = Reply { status, headers, body: (*body).into() };
+                setbacks.on_reply(0, &"a:1".parse().unwrap(), &reply);
+            }
+            setbacks.sum_up().to_string()
+        };
+        assert!(said(&[leader, follower]).starts_with("The members have not changed"));
+        assert!(said(&[follower, leader]).starts_with("The members have not changed"));
+        assert!(said(&[follower]).ends_with("hint: `paxosd why` says what to do"));
     }
 
     #[test]

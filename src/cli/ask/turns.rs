@@ -110,8 +110,6 @@ mod tests {
     use super::*;
     use crate::cli::exit::Exit;
 
-    const TIMEOUT: Duration = Duration::from_millis(900);
-
     #[tokio::test]
     async fn a_request_that_is_safe_to_repeat_passes_nodes_that_fail_in_any_way() {
         for effect in [Effect::None, Effect::Idempotent] {
@@ -162,9 +160,11 @@ mod tests {
             "starts" => behave("busy", endpoint, left).await,
             _ => Ok(Ok(())),
         };
+        // Only a node that hangs needs the timeout. Elsewhere, a stalled test must not reach it.
+        let timeout = Duration::from_millis(if names.contains(&"hangs") { 900 } else { 60_000 });
         let outcome = match effect {
-            Effect::Write => at_most_once(turns, TIMEOUT, probe, attempt).await,
-            Effect::None | Effect::Idempotent => hedged(&turns, TIMEOUT, effect, attempt).await,
+            Effect::Write => at_most_once(turns, timeout, probe, attempt).await,
+            Effect::None | Effect::Idempotent => hedged(&turns, timeout, effect, attempt).await,
         };
         (outcome.map(|(at, ())| at).map_err(|it| it.sum_up().exit), sent_to.take().join(" "))
     }

@@ -39,7 +39,7 @@ pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
     }
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let mut learners = match &args.name {
-        Some(name) => vec![nodes.named(name)?],
+        Some(name) => vec![nodes.one(name, Role::Learner)?],
         None => nodes.with_role(Role::Learner).collect(),
     };
     let mut stream = Stream::open(&nodes, &mut learners, args.stale).await?;

@@ -3,6 +3,8 @@
 use clap::{Args, ValueEnum};
 
 use crate::cli::args::GatewayArgs;
+use crate::cli::args::InUnit;
+use crate::config::Unit;
 
 /// The load, and the cluster to test.
 #[derive(Debug, Args)]
@@ -31,7 +33,7 @@ pub struct BenchArgs {
         long,
         value_name = "S",
         default_value_t = 10,
-        value_parser = clap::value_parser!(u64).range(1..=86_400)
+        value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(1..=86_400))
     )]
     pub seconds: u64,
     /// Stop after N requests instead. There is no warm-up then.
@@ -42,7 +44,7 @@ pub struct BenchArgs {
         long,
         value_name = "S",
         default_value_t = 1,
-        value_parser = clap::value_parser!(u64).range(0..=3_600)
+        value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(0..=3_600))
     )]
     pub warmup_seconds: u64,
     /// Send N requests a second, however fast the answers come.
@@ -56,7 +58,7 @@ pub struct BenchArgs {
         long,
         value_name = "BYTES",
         default_value_t = 128,
-        value_parser = clap::value_parser!(u32).range(20..=16_777_216)
+        value_parser = InUnit(Unit::Bytes, clap::value_parser!(u32).range(20..=16_777_216))
     )]
     pub value_bytes: u32,
     /// How many values to write in one request.
@@ -88,7 +90,7 @@ pub struct BenchArgs {
 /// What a load consists of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Work {
-    /// Write values.
+    /// Write values. They stay in the real list, unless --api says otherwise.
     Write,
     /// Read the newest value (linearizable).
     Read,

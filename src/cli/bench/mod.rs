@@ -24,7 +24,7 @@ use self::load::{Load, Schedule};
 use self::report::Report;
 use self::tally::Tally;
 use self::work::Requests;
-use super::args::{Api, BenchArgs, Format};
+use super::args::{Api, BenchArgs, Format, Work};
 use super::ask::http_client_of;
 use super::endpoint::{Gateways, find_gateways};
 use super::exit::{Exit, Failure};
@@ -52,6 +52,12 @@ pub(super) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
     if args.api == Api::EtcdGrpc && tls.now().is_some() {
         let failure = Failure::new(Exit::Usage, "--api etcd-grpc works only without TLS");
         return Err(failure.hint("use --api etcd-json"));
+    }
+    if args.api == Api::List && matches!(args.work, Work::Write | Work::Mixed) {
+        output::complain(
+            "warning: this appends to the real list of the cluster, and the values stay there\n  \
+             --api etcd-json writes keys below paxosd-bench/ instead, which you can delete",
+        );
     }
     // Clients that are named by URL say nothing about the acceptors.
     let disks = match config {

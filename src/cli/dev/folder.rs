@@ -12,7 +12,7 @@ use crate::cli::exit::{Exit, Failure};
 use crate::config::Config;
 
 /// The directories that do not belong to a node.
-pub(super) const OWN: [&str; 3] = [LOGS, RUN, TLS];
+const OWN: [&str; 3] = [LOGS, RUN, TLS];
 
 const LOGS: &str = "logs";
 const RUN: &str = "run";
@@ -35,6 +35,16 @@ fn config_head(file: Option<&Path>) -> String {
         "# The nodes of this local cluster read this file, and follow its changes while they run.\n\
          # `paxosd dev` writes it anew at each start. To keep a change,\n# {keep}.\n"
     )
+}
+
+/// Checks that no node of `config` would get one of our own directories.
+pub(super) fn check_names(config: &Config) -> Result<(), Failure> {
+    let Some(name) = OWN.into_iter().find(|name| config.named(name).is_some()) else {
+        return Ok(());
+    };
+    let message =
+        format!("a node cannot be called {name}: `paxosd dev` uses that directory itself");
+    Err(Failure::new(Exit::Refused, message).hint("give it another name"))
 }
 
 /// The directory that `--data` names.

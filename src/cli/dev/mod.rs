@@ -155,13 +155,7 @@ fn for_folder(base: &Config, folder: &Folder) -> Result<Config, Failure> {
             node.monitor_port = written.monitor_port;
         }
     }
-    if let Some(node) = config.nodes.iter().find(|node| folder::OWN.contains(&node.name.as_str())) {
-        let message = format!(
-            "a node cannot be called {}: `paxosd dev` uses that directory itself",
-            node.name
-        );
-        return Err(Failure::new(Exit::Refused, message).hint("give it another name"));
-    }
+    folder::check_names(&config)?;
     // Each node gets its name as an option, and the cluster has no other nodes.
     config.name = None;
     config.seeds.clear();
@@ -174,8 +168,9 @@ fn chosen(config: &Config, processes: &[Process], only: &[String]) -> Result<Vec
     if only.is_empty() {
         return Ok(processes.iter().map(|process| process.name.clone()).collect());
     }
+    let only: Vec<String> = only.iter().flat_map(|name| process::meant(processes, name)).collect();
     let mut names = Vec::new();
-    for name in only {
+    for name in &only {
         let Some(process) = process::find(processes, name) else {
             return Err(Failure::new(Exit::Usage, no_such_node(config, name)));
         };

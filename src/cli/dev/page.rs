@@ -11,7 +11,7 @@ use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, ORIGIN};
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::json;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -50,7 +50,7 @@ pub(super) type Paused = Arc<Mutex<BTreeSet<String>>>;
 /// The nodes of a local cluster.
 #[derive(Debug)]
 struct Nodes {
-    config: Config,
+    config: watch::Receiver<Config>,
     paused: Paused,
 }
 
@@ -58,7 +58,7 @@ impl Source for Nodes {
     async fn plan(&self) -> Plan {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        let mut plan = Plan::of(&self.config, rfc3339(unix_ms));
+        let mut plan = Plan::of(&self.config.borrow(), rfc3339(unix_ms));
         plan.controls = true;
         let paused = self.paused.lock().unwrap_or_else(PoisonError::into_inner);
         for target in &mut plan.nodes {
@@ -101,25 +101,26 @@ struct PageServer {
     paused: Paused,
 }
 
-/// Serves the page of the cluster `config` until `closing` is cancelled. Returns its address, or
+/// Serves the page of the cluster `live` until `closing` is cancelled. Returns its address, or
 /// `None` if it cannot be served. The cluster works without it.
 pub(super) async fn start(
-    config: &Config,
+    live: watch::Receiver<Config>,
     client: &HttpClient,
     paused: Paused,
     orders: mpsc::Sender<Asked>,
     closing: CancellationToken,
     tasks: &TaskTracker,
 ) -> Option<Address> {
-    let listener = listen(config).await?;
+    let config = live.borrow().clone();
+    let listener = listen(&config).await?;
     let address = Address::from(listener.local_addr().ok()?);
-    let nodes = Nodes { config: config.clone(), paused: paused.clone() };
+    let nodes = Nodes { config: live, paused: paused.clone() };
     let page = PageServer {
         live: Live::new(nodes, client.clone(), closing.clone(), tasks.clone()),
         router: Router::new(ROUTES).ok()?,
         orders,
         client: client.clone(),
-        config: config.clone(),
+        config,
         paused,
     };
     tasks.spawn(serve(listener, || LIMITS, Arc::new(page), closing, tasks.clone()));
@@ -329,7 +330,8 @@ mod tests {
         }
         let (orders, mut asked) = mpsc::channel(1);
         let (client, paused) = (anonymous_client(Tls::default()), Paused::default());
-        let page = start(&config, &client, paused, orders, closing.clone(), &tasks).await.unwrap();
+        let live = watch::channel(config.clone()).1;
+        let page = start(live, &client, paused, orders, closing.clone(), &tasks).await.unwrap();
         let origin = format!("http://{page}");
 
         let sent = post(&page, "/send?timeout_ms=7", &origin).await;

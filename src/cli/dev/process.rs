@@ -10,9 +10,15 @@ pub(super) struct Process {
     /// The name of its node, or the host of its nodes.
     pub(super) name: String,
     pub(super) nodes: Vec<NodeConfig>,
+    /// The machine of its nodes, if the file has machines.
+    machine: Option<String>,
 }
 
 impl Process {
+    fn of(node: &NodeConfig, machine: Option<String>) -> Self {
+        Self { name: node.name.clone(), nodes: vec![node.clone()], machine }
+    }
+
     /// Whether it is called `name`, or runs the node with this name.
     fn answers_to(&self, name: &str) -> bool {
         self.name == name || self.nodes.iter().any(|node| node.name == name)
@@ -35,8 +41,8 @@ pub(super) fn processes(written: &Config, config: &Config) -> Vec<Process> {
         if let Some((_, process)) = beside {
             process.nodes.push(node.clone());
         } else {
-            let process = Process { name: node.name.clone(), nodes: vec![node.clone()] };
-            processes.push((host, process));
+            let machine = written.machine_of(&node.name).map(|it| it.name.clone());
+            processes.push((host, Process::of(node, machine)));
         }
     }
     for (host, process) in &mut processes {
@@ -46,6 +52,25 @@ pub(super) fn processes(written: &Config, config: &Config) -> Vec<Process> {
         }
     }
     processes.into_iter().map(|(_, process)| process).collect()
+}
+
+/// Takes the addresses of the `live` file, and adds a process for each new node. The process of a
+/// removed node stays, because it may still run.
+pub(super) fn follow(processes: &mut Vec<Process>, live: &Config) {
+    for node in &live.nodes {
+        let mut known = processes.iter_mut().flat_map(|process| &mut process.nodes);
+        match known.find(|it| it.name == node.name) {
+            Some(known) => known.clone_from(node),
+            None => processes.push(Process::of(node, None)),
+        }
+    }
+}
+
+/// The names of the processes of the machine `name`. Without such a machine, only `name`.
+pub(super) fn meant(processes: &[Process], name: &str) -> Vec<String> {
+    let its = processes.iter().filter(|process| process.machine.as_deref() == Some(name));
+    let names: Vec<String> = its.map(|process| process.name.clone()).collect();
+    if names.is_empty() { vec![name.to_owned()] } else { names }
 }
 
 /// The process that is called `name`, or runs the node with this name.

@@ -5,26 +5,28 @@ use std::fs;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::child::{Child, Ended};
 use super::control::{self, Asked, Reply, Request};
-use super::folder::Folder;
+use super::folder::{self, Folder};
 use super::page::{self, Paused};
 use super::ports;
 use super::process::{self, Process};
+use crate::cli::certs;
 use crate::cli::endpoint::{no_such_node, shipped_dev};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
 use crate::cli::survey::{headline, survey, table};
 use crate::config::{Config, Env};
 use crate::http::{Address, HttpClient};
-use crate::survey::{Cluster, health_problem};
+use crate::survey::{Cluster, Kind, health_problem};
 use crate::types::Role;
 
 /// How often a starting cluster is checked.
@@ -38,6 +40,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long one node may take to become healthy after its start.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the other nodes may then take to work with it.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What is found for a moment after a node's start, until links are up and a leader is elected.
+const REJOINING: [Kind; 4] = [Kind::NoLeader, Kind::CutOff, Kind::ClientCutOff, Kind::Detour];
 
 /// How long all nodes may take to stop cleanly.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,6 +78,8 @@ pub(super) struct Parts {
 struct Supervisor {
     folder: Folder,
     config: Config,
+    /// Tells the page when `config` changes.
+    shown: watch::Sender<Config>,
     processes: Vec<Process>,
     colour: bool,
     /// Those that were started, by their names. Only the latest one of each name.
@@ -105,10 +115,12 @@ pub(super) async fn run(
     let serving = tokio::spawn(control::serve(listener, orders.clone(), tasks.clone()));
     let (ended, ends) = mpsc::channel(ENDS_MAX);
     let (closing, paused) = (CancellationToken::new(), Paused::default());
-    let page = page::start(&config, &client, paused.clone(), orders, closing.clone(), &tasks).await;
+    let (shown, live) = watch::channel(config.clone());
+    let page = page::start(live, &client, paused.clone(), orders, closing.clone(), &tasks).await;
     let mut supervisor = Supervisor {
         folder,
         config,
+        shown,
         processes,
         colour,
         children: BTreeMap::new(),
@@ -204,9 +216,9 @@ impl Supervisor {
                 () = signals.next() => return Stop::Signal,
                 Some((request, reply)) = asked.recv() => match request {
                     Request::StopAll => return Stop::Order(reply),
-                    Request::Start { node } => self.start(&node, reply),
-                    Request::Kill { node } => self.kill(&node, reply),
-                    Request::Stop { node } => self.stop(&node, reply),
+                    Request::Start { node } => self.for_each(&node, reply, Self::start),
+                    Request::Kill { node } => self.for_each(&node, reply, Self::kill),
+                    Request::Stop { node } => self.for_each(&node, reply, Self::stop),
                     Request::Pause { node } => drop(reply.send(self.pause(&node))),
                     Request::Resume { node } => drop(reply.send(self.resume(&node))),
                     Request::Status => drop(reply.send(Reply::done(self.processes()))),
@@ -246,20 +258,61 @@ impl Supervisor {
         say(&format!("{text}\n  start it again with `paxosd dev start {name}{flag}`"));
     }
 
+    /// Carries out `order` for each process that `name` means, and joins the replies.
+    fn for_each(
+        &mut self,
+        name: &str,
+        reply: oneshot::Sender<Reply>,
+        order: fn(&mut Self, &str, oneshot::Sender<Reply>),
+    ) {
+        let mut parts = Vec::new();
+        for name in process::meant(&self.processes, name) {
+            let (reply, replied) = oneshot::channel();
+            order(self, &name, reply);
+            parts.push(replied);
+        }
+        self.tasks.spawn(async move {
+            let parts: Vec<Reply> = join_all(parts).await.into_iter().flatten().collect();
+            let done = parts.iter().all(|part| part.done);
+            let texts: Vec<String> = parts.into_iter().map(|part| part.text).collect();
+            drop(reply.send(Reply { done, text: texts.join("\n") }));
+        });
+    }
+
     fn start(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
         match self.begin(name) {
             Ok((child, process)) => {
                 say(&format!("{} (pid {}) has started", child.name, child.pid));
                 let (client, folder) = (self.client.clone(), self.folder.clone());
+                let config = self.config.clone();
                 self.tasks.spawn(async move {
-                    drop(reply.send(first_health(&client, &process, &child, &folder).await));
+                    let started = first_health(&client, &process, &child, &folder).await;
+                    tokio::select! {
+                        () = rejoined(&client, &config) => {}
+                        _ = child.end() => {}
+                        () = sleep(REJOIN_TIMEOUT) => {}
+                    }
+                    drop(reply.send(started));
                 });
             }
             Err(refusal) => drop(reply.send(refusal)),
         }
     }
 
+    /// Reads the file of the nodes again, because somebody may have added one.
+    fn follow_file(&mut self) -> Result<(), Failure> {
+        let config = Config::load(&self.folder.config_file(), &Env::new())?;
+        folder::check_names(&config)?;
+        certs::for_added(&self.folder.dir().join(folder::TLS), &config)?;
+        process::follow(&mut self.processes, &config);
+        self.shown.send_replace(config.clone());
+        self.config = config;
+        Ok(())
+    }
+
     fn begin(&mut self, name: &str) -> Result<(Child, Process), Reply> {
+        // The node could not start with a wrong file either.
+        self.follow_file().map_err(|failure| Reply::refused(failure.to_string()))?;
         let Some(process) = process::find(&self.processes, name).cloned() else {
             return Err(Reply::refused(no_such_node(&self.config, name)));
         };
@@ -520,6 +573,18 @@ async fn first_health(
             Reply::refused(text)
         }
         () = sleep(NODE_TIMEOUT) => Reply::done(format!("{said} is running, but not ready yet")),
+    }
+}
+
+/// Waits until the nodes that run work together. Without a quorum, client nodes refuse writes at
+/// once, and they go on so until the next election: a script's next write would fail.
+async fn rejoined(client: &HttpClient, config: &Config) {
+    loop {
+        let findings = survey(client, config, &Env::new()).await.findings;
+        if !findings.iter().any(|found| REJOINING.iter().any(|kind| kind.word() == found.kind)) {
+            return;
+        }
+        sleep(LOOK_INTERVAL).await;
     }
 }
 

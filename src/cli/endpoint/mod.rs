@@ -2,9 +2,11 @@
 //!
 //! - `nodes`: all nodes of that cluster. `discover` finds them from a URL.
 //! - `ask`: asks nodes for their report on the whole cluster.
+//! - `installed`: the file of a machine where paxosd is installed.
 
 mod ask;
 mod discover;
+mod installed;
 mod nodes;
 
 use std::fmt;
@@ -17,7 +19,7 @@ pub(super) use self::nodes::{Node, Nodes, Source};
 use super::args::GatewayArgs;
 use super::exit::{Exit, Failure};
 use super::token::PAXOSD_CA_FILE;
-use crate::config::{Config, Entrance, Env, NodeConfig, variable};
+use crate::config::{Config, Entrance, Env, MachineConfig, NodeConfig, variable};
 use crate::http::{Address, ClusterId};
 use crate::types::Role;
 
@@ -25,7 +27,7 @@ use crate::types::Role;
 const SHIPPED: &str = include_str!("../../../config/cluster.yaml");
 
 /// The usual path of the configuration file.
-const USUAL_FILE: &str = "config/cluster.yaml";
+pub(super) const USUAL_FILE: &str = "config/cluster.yaml";
 
 const PAXOSD_CONFIG: &str = "PAXOSD_CONFIG";
 const PAXOSD_ENDPOINTS: &str = "PAXOSD_ENDPOINTS";
@@ -114,27 +116,34 @@ impl FromStr for Endpoint {
     }
 }
 
-/// The configuration file of a node: `flag`, else `PAXOSD_CONFIG`, else the usual one.
+/// The configuration file of a node: `flag`, else `PAXOSD_CONFIG`, else the usual or the installed
+/// one.
 pub(super) fn config_file(flag: Option<&Path>, env: &Env) -> PathBuf {
-    named_file(flag, env).unwrap_or_else(|| PathBuf::from(USUAL_FILE))
+    let found = || [USUAL_FILE, installed::FILE].into_iter().find(|it| Path::new(it).exists());
+    named_file(flag, env).unwrap_or_else(|| found().unwrap_or(USUAL_FILE).into())
 }
 
-/// Whether `flag` or `PAXOSD_CONFIG` names a configuration file.
-pub(super) fn is_file_named(flag: Option<&Path>, env: &Env) -> bool {
-    named_file(flag, env).is_some()
+/// Whether a file describes the cluster to ask. Otherwise it is the local one.
+pub(super) fn has_file(flag: Option<&Path>, env: &Env) -> bool {
+    cluster_file(flag, env).is_some()
+}
+
+/// The file of the cluster to ask: `flag`, else `PAXOSD_CONFIG`, else the installed one.
+fn cluster_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
+    named_file(flag, env).or_else(installed::of_cluster)
 }
 
 fn named_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
     flag.map(Path::to_path_buf).or_else(|| variable(env, PAXOSD_CONFIG).map(PathBuf::from))
 }
 
-/// The configuration from which a local cluster is made, and its file: as [`config_file`] says, or
-/// the built-in one without a file.
+/// The configuration from which a local cluster is made, and its file: `flag`, else
+/// `PAXOSD_CONFIG`, else the usual one, else the built-in one.
 pub(super) fn dev_base(
     flag: Option<&Path>,
     env: &Env,
 ) -> Result<(Config, Option<PathBuf>), Failure> {
-    let file = config_file(flag, env);
+    let file = named_file(flag, env).unwrap_or_else(|| USUAL_FILE.into());
     if named_file(flag, env).is_some() || file.exists() {
         return Ok((Config::load(&file, env)?, Some(file)));
     }
@@ -148,18 +157,23 @@ pub(super) fn shipped_dev() -> Result<Config, Failure> {
     Ok(Config::parse(USUAL_FILE.to_owned(), SHIPPED.to_owned(), &Env::new())?.for_dev()?)
 }
 
-/// The cluster to ask: that of `flag`, else of `PAXOSD_CONFIG`, else the local one.
+/// The cluster to ask: that of `flag`, else of `PAXOSD_CONFIG`, else the installed one, else the
+/// local one.
 pub(super) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
-    match named_file(flag, env) {
-        Some(file) => Ok(Config::load(&file, env)?),
-        None => shipped_dev(),
-    }
+    let Some(file) = cluster_file(flag, env) else { return shipped_dev() };
+    Config::load(&file, env).map_err(|errors| match named_file(flag, env) {
+        Some(_) => errors.into(),
+        None => Failure::from(errors).hint(
+            "this is the installed file; only root and the user paxosd may read one of init. \
+             --config or --url names another cluster",
+        ),
+    })
 }
 
-/// The name of the cluster that the nodes of `config` must belong to. It is known only if a file
-/// was named: `paxosd dev` may run a cluster with any name.
+/// The name of the cluster that the nodes of `config` must belong to. It is known only if it has
+/// a file: `paxosd dev` may run a cluster with any name.
 pub(super) fn told_cluster(config: &Config, flag: Option<&Path>, env: &Env) -> Option<ClusterId> {
-    named_file(flag, env).map(|_| ClusterId::new(&config.cluster.name))
+    cluster_file(flag, env).map(|_| ClusterId::new(&config.cluster.name))
 }
 
 /// The URLs that name the cluster: `urls`, or else `PAXOSD_ENDPOINTS` unless `flag` names a file.
@@ -172,6 +186,19 @@ pub(super) fn told_urls(
         return Ok(Some(urls.to_vec()));
     }
     variable(env, PAXOSD_ENDPOINTS).filter(|_| flag.is_none()).map(listed).transpose()
+}
+
+/// The machine that `flag` or else `PAXOSD_NAME` names, if it names one. Also returns `env` for
+/// the nodes of that machine, whose names are others.
+pub(super) fn own_machine<'c>(
+    config: &'c Config,
+    flag: Option<&str>,
+    env: &Env,
+) -> Option<(&'c MachineConfig, Env)> {
+    let machine = config.machine(flag.or(variable(env, PAXOSD_NAME))?)?;
+    let mut env = env.clone();
+    env.retain(|variable, value| variable != PAXOSD_NAME || *value != machine.name);
+    Some((machine, env))
 }
 
 /// The error for a node that `config` does not list.
@@ -232,7 +259,7 @@ pub(super) async fn find_gateways(
         return Ok(Gateways { endpoints, path, config });
     };
     let nodes = Nodes::find(&args.urls, args.config.as_deref(), env).await?;
-    let node = nodes.named(name)?;
+    let node = nodes.one(name, Role::Client)?;
     let path = path_of(node.role).ok_or_else(|| {
         let roles: Vec<&str> = calls.iter().map(|(role, _)| role.as_str()).collect();
         let message =

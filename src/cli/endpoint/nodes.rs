@@ -48,8 +48,8 @@ pub(in crate::cli) struct Node {
 
 impl Nodes {
     /// The cluster at `urls`, or else that of the file `flag`, of `PAXOSD_ENDPOINTS`, of
-    /// `PAXOSD_CONFIG`, or else the local one. If the URLs lead to no cluster, this fails: it never
-    /// takes another cluster instead.
+    /// `PAXOSD_CONFIG`, the installed one, or else the local one.
+    /// If the URLs lead to no cluster, this fails: it never takes another cluster instead.
     pub(in crate::cli) async fn find(
         urls: &[Endpoint],
         flag: Option<&Path>,
@@ -60,7 +60,7 @@ impl Nodes {
         };
         // A file that lists these very addresses means the same cluster. It also has the CA and the
         // key of the nodes, and it helps when the nodes at the URLs are down.
-        let file = super::is_file_named(None, env).then(|| cluster(None, env).ok()).flatten();
+        let file = super::has_file(None, env).then(|| cluster(None, env).ok()).flatten();
         match file.filter(|config| urls.iter().all(|url| lists(config, url))) {
             Some(config) => Self::of(config, None, env),
             None => discover::nodes_at(urls, env).await,
@@ -97,12 +97,31 @@ impl Nodes {
         }
     }
 
+    /// The node with this name or id, or the nodes of the machine with this name.
+    pub(in crate::cli) fn called(&self, name: &str) -> Result<Vec<&Node>, Failure> {
+        let machine = self.machines().into_iter().find(|machine| machine.name == name);
+        let Some(machine) = machine else { return Ok(vec![self.named(name)?]) };
+        Ok(self.all.iter().filter(|node| machine.nodes.contains(&node.name)).collect())
+    }
+
+    /// The node with this name or id. Of a machine, it is the node with `role`.
+    pub(in crate::cli) fn one(&self, name: &str, role: Role) -> Result<&Node, Failure> {
+        let found = self.called(name)?.into_iter().find(|node| node.role == role);
+        found.map_or_else(|| self.named(name), Ok)
+    }
+
     /// The node with this name or id.
     pub(in crate::cli) fn named(&self, name: &str) -> Result<&Node, Failure> {
         let by_id = || self.all.iter().find(|node| node.id.to_string() == name);
         self.all.iter().find(|node| node.name == name).or_else(by_id).ok_or_else(|| {
             let names: Vec<&str> = self.all.iter().map(|node| node.name.as_str()).collect();
-            let message = format!("there is no node `{name}`; the nodes are {}", names.join(", "));
+            let machines: Vec<String> = self.machines().into_iter().map(|it| it.name).collect();
+            let (names, machines) = (names.join(", "), machines.join(", "));
+            let message = if machines.is_empty() {
+                format!("there is no node `{name}`; the nodes are {names}")
+            } else {
+                format!("there is no machine or node `{name}`; there are {machines}, with {names}")
+            };
             Failure::new(Exit::Usage, message)
         })
     }

@@ -1,10 +1,11 @@
 //! The text of the configuration that `paxosd init` writes, and its later edits.
 
+use super::numbers::Ids;
 use crate::cli::exit::{Exit, Failure};
 use crate::config::{Config, Env, MachineConfig};
 
 /// Where the machines have their files.
-pub(super) const ETC: &str = "/etc/paxosd";
+pub(in crate::cli) const ETC: &str = "/etc/paxosd";
 
 /// The configuration of a new cluster, with TLS and tokens.
 pub(super) fn create(file: &str, cluster: &str, hosts: &[String]) -> Result<Config, Failure> {
@@ -29,7 +30,7 @@ tls:
 machines:
 {}",
         quoted(cluster),
-        lines("  ", 1, hosts)?
+        lines("  ", (1, Ids::default()), hosts)?
     );
     Ok(Config::parse(file.to_owned(), text, &Env::new())?)
 }
@@ -52,9 +53,11 @@ pub(super) fn edit(
         text.iter().position(is_its).ok_or_else(unusual)
     };
     let last = line_of(&old.machines.last().ok_or_else(unusual)?.name)?;
+    let ports = super::ports::inherited(old, removed);
     let removed = removed.map(line_of).transpose()?;
     let indent = text.get(last).and_then(|line| line.split_once('-')).unwrap_or_default().0;
-    let added = lines(indent, first, hosts)?;
+    let added =
+        lines(indent, (first, Ids::of(old)), hosts)?.replace("}\n", &format!("{ports}}}\n"));
     text.insert(last + 1, added);
     if let Some(removed) = removed {
         text.remove(removed);
@@ -67,7 +70,7 @@ fn machine_in(line: &str) -> Option<MachineConfig> {
     serde_yaml::from_str::<Vec<MachineConfig>>(line).ok()?.pop()
 }
 
-fn lines(indent: &str, first: u64, hosts: &[String]) -> Result<String, Failure> {
+fn lines(indent: &str, (first, mut ids): (u64, Ids), hosts: &[String]) -> Result<String, Failure> {
     let mut lines = Vec::new();
     for (number, host) in (first..).zip(hosts) {
         if hosts.iter().filter(|it| it.eq_ignore_ascii_case(host)).count() > 1 {
@@ -75,8 +78,9 @@ fn lines(indent: &str, first: u64, hosts: &[String]) -> Result<String, Failure> 
                 .hint("each machine needs a host of its own; `paxosd dev` runs a local cluster"));
         }
         let host = quoted(host);
-        lines
-            .push(format!("{indent}- {{name: machine{number}, host: {host}, number: {number}}}\n"));
+        let ids = ids.take(number)?.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default();
+        let fields = format!("name: machine{number}, host: {host}, number: {number}{ids}");
+        lines.push(format!("{indent}- {{{fields}}}\n"));
     }
     Ok(lines.concat())
 }

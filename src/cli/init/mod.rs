@@ -1,21 +1,24 @@
 //! `paxosd init`: writes the files of a secured cluster, with a directory for each machine.
 //!
 //! ```text
-//!  admin/      cluster.yaml, tokens.yaml, token, env, and tls/ with the CA and all certificates
+//!  admin/      cluster.yaml, tokens.yaml, token, env, last-number, and tls/ with all certificates
 //!  machine1/   cluster.yaml, tokens.yaml, ca.crt, machine1.crt, machine1.key
+//!  machine4/   the same, and machine4.joins if it was added later
 //! ```
 //!
 //! `admin` has the originals. `file` writes the text of the configuration.
 
 mod args;
 mod file;
+mod numbers;
+mod ports;
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{self, Path};
 
 pub use self::args::InitArgs;
-use self::file::ETC;
+pub(super) use self::file::ETC;
 use super::certs::{self, CA_FILE};
 use super::exit::{Exit, Failure};
 use super::{output, token};
@@ -25,6 +28,10 @@ use crate::http::access::Tokens;
 
 const CONFIG: &str = "cluster.yaml";
 const TOKENS: &str = "tokens.yaml";
+
+/// The text of the file that marks a machine which was added later.
+const JOINS: &str = "While this file lies beside the configuration, this machine only joins a \
+                     cluster.\nIt forms no empty one. A backup can be restored on it.\n";
 
 /// Writes the files, and prints the next commands.
 pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
@@ -42,11 +49,16 @@ pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
     let names: Vec<String> = added.iter().map(|machine| machine.name.clone()).collect();
     certs::for_machines(&admin.join("tls"), &config, &names)?;
     for machine in added {
-        create_machine(&admin, &args.dir.join(&machine.name), machine, &config)?;
+        let dir = args.dir.join(&machine.name);
+        create_machine(&admin, &dir, machine, &config)?;
+        if !is_new {
+            certs::write(&dir, &Config::join_marker_name(&machine.name), JOINS)?;
+        }
     }
     for dir in kept.iter().map(|it| args.dir.join(&it.name)).filter(|dir| dir.is_dir()) {
         certs::write(&dir, CONFIG, config.text())?;
     }
+    numbers::note(&args.dir, &config)?;
     // Last, so that the machines are listed only when they have their files.
     certs::write(&admin, CONFIG, config.text())?;
     output::line(&next_steps(&args.dir, kept, added, is_new))
@@ -66,10 +78,7 @@ fn edited(args: &InitArgs, file: &str) -> Result<Config, Failure> {
         return Err(Failure::new(Exit::Refused, format!("{} is missing", ca.display()))
             .hint("put the certificate and the key of the cluster's CA there"));
     }
-    // A machine that has left keeps its number: it may still run, and has a valid certificate.
-    let had_files = |number: &u64| args.dir.join(format!("admin/tls/machine{number}.crt")).exists();
-    let used = (1..=MachineConfig::NUMBER_MAX).filter(had_files);
-    let last = used.chain(old.machines.iter().map(MachineConfig::number)).max().unwrap_or(0);
+    let last = numbers::last(&args.dir, &old);
     file::edit(file, &old, (last + 1, &args.hosts), args.replace.as_deref())
 }
 
@@ -109,7 +118,7 @@ fn create_machine(
     certs::write(dir, CONFIG, config.text())
 }
 
-fn create_dir(dir: &Path) -> Result<(), Failure> {
+pub(super) fn create_dir(dir: &Path) -> Result<(), Failure> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))
 }
@@ -144,7 +153,7 @@ fn next_steps(dir: &Path, kept: &[MachineConfig], added: &[MachineConfig], is_ne
 }
 
 /// `path` as one word of a shell.
-fn for_shell(path: &Path) -> String {
+pub(super) fn for_shell(path: &Path) -> String {
     let text = path.display().to_string();
     if text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it)) {
         return text;

@@ -1,11 +1,13 @@
-//! `paxosd keys`: writes, prints, lists, deletes, watches, compacts and imports keys.
+//! `paxosd keys`: writes, prints, lists, deletes, watches, compacts, exports and imports keys.
 
 pub(super) mod change;
+mod export;
 mod import;
 pub(super) mod watch;
 
 use std::fmt::Display;
-use std::io::{self, Read};
+use std::io::{self, IsTerminal as _, Read};
+use std::str::Utf8Chunk;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,6 +21,7 @@ use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysOrder, OverviewArgs};
 use crate::cli::ask::{Failover, hints};
 use crate::cli::endpoint::Call;
 use crate::cli::exit::{Exit, Failure};
+use crate::cli::input::INPUT_BYTES_MAX;
 use crate::cli::output;
 use crate::config::Env;
 use crate::http::Reply;
@@ -29,9 +32,6 @@ const CALLS: [Call; 1] = [(Role::Client, "")];
 /// What is written in a URL as something else.
 pub(in crate::cli) const SPECIAL: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-
-/// The most bytes that are read from standard input. No node takes more.
-const INPUT_BYTES_MAX: u64 = 256 << 20;
 
 /// The most keys of one answer.
 const PAGE_KEYS_MAX: u64 = 10_000;
@@ -97,9 +97,9 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             if gateways.output == Format::Json {
                 return output::raw(reply);
             }
-            let found: KeyFields = read(&reply?)?;
-            let mut value = found.bytes_of_value()?;
-            if found.value.is_some() && !value.ends_with(b"\n") {
+            let mut value = read::<KeyFields>(&reply?)?.bytes_of_value()?;
+            // So that the prompt begins on a line of its own.
+            if io::stdout().is_terminal() && !value.ends_with(b"\n") {
                 value.push(b'\n');
             }
             output::data(&value)
@@ -114,6 +114,10 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
         }
         KeysOrder::Watch { prefix, from, gateways } => {
             watch::watch(&prefix, from, &gateways, env).await
+        }
+        KeysOrder::Export { prefix, revision, stale, gateways } => {
+            let listing = Listing { prefix, with_values: true, revision };
+            export::export(&mut nodes(&gateways, env).await?, listing, stale).await
         }
         KeysOrder::Import(args) => import::import(&args, env).await,
     }
@@ -169,9 +173,12 @@ fn with_option(path: String, name: &str, value: Option<impl Display>) -> String 
     format!("{path}{mark}{name}={value}")
 }
 
-/// A key or a value as a part of one line.
+/// A key or a value as a part of one line. Bytes that are not UTF-8 become \x escapes.
 pub(super) fn shown(bytes: &[u8]) -> String {
-    output::printable(&String::from_utf8_lossy(bytes)).into_owned()
+    let chunk = |chunk: Utf8Chunk<'_>| {
+        format!("{}{}", output::printable(chunk.valid()), chunk.invalid().escape_ascii())
+    };
+    bytes.utf8_chunks().map(chunk).collect()
 }
 
 /// Reads the leases or the locks that `args` ask for from `path`.
@@ -230,6 +237,11 @@ mod tests {
     fn a_key_keeps_its_slashes_in_a_path() {
         assert_eq!(path("config/my db?"), "/keys/config/my%20db%3F");
         assert_eq!(path("größe"), "/keys/gr%C3%B6%C3%9Fe");
+    }
+
+    #[test]
+    fn keys_that_are_no_text_look_different() {
+        assert_eq!([shown(b"a\xfe\n"), shown(b"a\xff")], ["a\\xfe\\u000a", "a\\xff"]);
     }
 
     #[test]

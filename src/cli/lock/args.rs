@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::cli::args::GatewayArgs;
+use crate::cli::args::InUnit;
+use crate::config::Unit;
 
 /// Which lock to hold, and what to do meanwhile.
 #[derive(Debug, Args)]
@@ -20,11 +22,15 @@ pub struct LockArgs {
         long,
         value_name = "S",
         default_value_t = 15,
-        value_parser = clap::value_parser!(u64).range(5..=86_400)
+        value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(5..=86_400))
     )]
     pub ttl: u64,
     /// How long to wait for the lock, in seconds. Default: until it is free.
-    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+    #[arg(
+        long,
+        value_name = "S",
+        value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(..=31_536_000))
+    )]
     pub wait: Option<u64>,
     /// The nodes to ask.
     #[command(flatten)]

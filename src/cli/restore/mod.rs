@@ -9,14 +9,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::args::{FounderArgs, RestoreArgs};
 use super::backup::{input, keys_in, unusable};
-use super::endpoint::config_file;
+use super::endpoint::{config_file, own_machine};
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::{Config, Env, Origin};
+use crate::config::{Config, Env};
+use crate::paxos::state_machine::Jump;
 use crate::storage::{
     Backup, BackupError, Continuation, Identity, RestoreError, check_target, restore_directory,
 };
-use crate::types::{Index, Role};
+use crate::types::{Index, Revision, Role};
 
 /// Restores the backup.
 pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
@@ -42,6 +43,8 @@ pub(super) struct Founder {
     /// The size of a segment, and the time.
     pub(super) settings: (u64, u64),
     pub(super) continuation: Continuation,
+    /// The highest revision that callers have seen, if the operator has named it.
+    above: Option<Revision>,
     /// The configuration of the new cluster.
     pub(super) config: Config,
 }
@@ -50,9 +53,13 @@ impl Founder {
     /// Finds it in the configuration of the new cluster.
     pub(super) fn of(args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
         let file = config_file(args.config.as_deref(), env);
-        let origin = Origin::new(file, env.clone(), args.name.clone());
-        let config = origin.parse(origin.read()?)?;
-        let node = origin.identify(&config)?;
+        let config = Config::load(&file, env)?;
+        let node = match own_machine(&config, args.name.as_deref(), env) {
+            Some((machine, env)) => {
+                config.identify(Some(&machine.node_name(Role::Learner)), &env)?
+            }
+            None => config.identify(args.name.as_deref(), env)?,
+        };
         if node.role != Role::Learner {
             let message = format!("{} is no learner", node.name);
             return Err(Failure::new(Exit::Usage, message).hint("name a learner with --name"));
@@ -70,6 +77,7 @@ impl Founder {
                 skip_to: args.skip_to.map(Index::new),
                 keeps_revisions: args.keep_revisions,
             },
+            above: args.above.map(Revision::new),
             config,
         })
     }
@@ -85,13 +93,29 @@ impl Founder {
         self.continuation.skip_to.unwrap_or_else(|| newest.next())
     }
 
-    /// Says with which revisions the keys continue.
-    pub(super) const fn revisions(&self) -> &'static str {
+    /// Says with which revisions the keys continue, if the newest one is `newest`. `redo` is what
+    /// the operator must do before another option can take effect.
+    pub(super) fn revisions(&self, newest: Revision, redo: &str) -> String {
         if self.continuation.keeps_revisions {
-            "The keys continue with the next revision, which callers may have seen before."
-        } else {
-            "The keys continue at a far higher revision, and all earlier ones are compacted."
+            return "The keys continue with the next revision, which callers may have seen before."
+                .to_owned();
         }
+        let above = self.above.map(|it| format!(" above {it}")).unwrap_or_default();
+        let mut text = format!(
+            "The keys continue at a far higher revision{above}, and all earlier ones are compacted."
+        );
+        if self.above.is_none() {
+            text = format!(
+                "{text}\nPrograms may have seen even higher ones if the cluster had a restore, a \
+                 recovery or an import after this data was saved, above all a restore by the \
+                 release 29557ec. Then {redo}, and run this again with --above REVISION."
+            );
+        }
+        if Jump::may_be_long(self.above.unwrap_or_default().max(newest), self.settings.1) {
+            text += "\nRevisions can have more than 14 digits, so programs in Lua, such as \
+                     APISIX, can miss changes.";
+        }
+        text
     }
 
     /// Gives it everything that `backup` contains. `broken` makes the failure for a bad backup.
@@ -101,6 +125,7 @@ impl Founder {
         broken: impl Fn(BackupError) -> Failure,
     ) -> Result<(), Failure> {
         let next = self.next(backup.contents().index);
+        let backup = backup.continuing_above(self.above.unwrap_or_default());
         let keys =
             restore_directory(&self.path, &self.identity, backup, self.continuation, self.settings)
                 .map_err(|error| refused(error, broken))?;
@@ -109,7 +134,7 @@ impl Founder {
              {next}.\nIt has {}. {}",
             self.name,
             keys_in(&keys),
-            self.revisions()
+            self.revisions(keys.revision(), &format!("delete {}", self.path.display()))
         ))
     }
 }

@@ -1,16 +1,16 @@
 //! `paxosd send --lines`: writes each line of a file as a value, with many values in one request.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{INPUT_BYTES_MAX, Sender, as_json, as_text, fate, is_in_doubt};
+use super::{Sender, as_json, fate, is_in_doubt};
 use crate::cli::args::Format;
 use crate::cli::exit::{Exit, Failure};
+use crate::cli::input::Lines;
 use crate::cli::output;
-use crate::config::Encoding;
 use crate::http::Reply;
 
 /// The most values in one request. How a file is split depends only on its lines: if they are sent
@@ -35,14 +35,10 @@ struct Batch {
 
 /// Splits an input into batches.
 pub(super) struct Batches {
-    input: Box<dyn BufRead>,
-    /// Known after the first line.
-    encoding: Option<Encoding>,
+    lines: Lines,
     is_json: bool,
     /// Lines before this one are skipped.
     from_line: u64,
-    /// How many lines were read.
-    line: u64,
     /// A line that was read, but did not fit into the last batch.
     ahead: Option<(u64, Box<RawValue>)>,
 }
@@ -114,7 +110,7 @@ pub(super) fn open(name: &str, is_json: bool, from_line: u64) -> Result<Batches,
 
 impl Batches {
     fn new(input: Box<dyn BufRead>, is_json: bool, from_line: u64) -> Self {
-        Self { input, encoding: None, is_json, from_line, line: 0, ahead: None }
+        Self { lines: Lines::new(input), is_json, from_line, ahead: None }
     }
 
     fn next(&mut self) -> Result<Option<Batch>, Failure> {
@@ -141,95 +137,21 @@ impl Batches {
         if let Some(ahead) = self.ahead.take() {
             return Ok(Some(ahead));
         }
-        while let Some(text) = self.text()? {
+        while let Some(text) = self.lines.text()? {
+            let line = self.lines.number();
             let is_empty = if self.is_json { text.trim().is_empty() } else { text.is_empty() };
-            if !is_empty && self.line >= self.from_line {
+            if !is_empty && line >= self.from_line {
                 let value = as_json(text, self.is_json).map_err(|mut failure| {
-                    failure.message = format!("line {}: {}", self.line, failure.message);
+                    failure.message = format!("line {line}: {}", failure.message);
                     failure.hint(
                         "with --json each line is a JSON value of its own; leave it out to send \
                          lines as strings",
                     )
                 })?;
-                return Ok(Some((self.line, value)));
+                return Ok(Some((line, value)));
             }
         }
         Ok(None)
-    }
-
-    /// The next line, without its line end.
-    fn text(&mut self) -> Result<Option<String>, Failure> {
-        let mut bytes = Vec::new();
-        self.read_line(&mut bytes).map_err(|error| Failure::io("read the lines", &error))?;
-        if bytes.is_empty() {
-            return Ok(None);
-        }
-        self.line += 1;
-        let line = self.line;
-        let encoding = match self.encoding {
-            Some(encoding) => encoding,
-            None => self.begin(&mut bytes)?,
-        };
-        // A line that is too long was not read to its end; `as_text` refuses it.
-        let is_long = u64::try_from(bytes.len()).is_ok_and(|length| length > INPUT_BYTES_MAX);
-        // Without any newline, the first line is the whole file.
-        if line == 1 && !bytes.contains(&b'\n') && bytes.trim_ascii_end().contains(&b'\r') {
-            let message = "line 1: the lines of this file end with a carriage return alone";
-            return Err(Failure::new(Exit::Usage, message).hint("save it with line feeds"));
-        }
-        let mut text = if encoding == Encoding::Utf8 || is_long {
-            as_text(format_args!("line {line}: it"), bytes)?
-        } else {
-            encoding.decode(&bytes).map_err(|error| {
-                Failure::new(Exit::Usage, format!("line {line}: {error}"))
-                    .hint("save the file as UTF-8")
-            })?
-        };
-        for end in ['\n', '\r'] {
-            if text.ends_with(end) {
-                text.pop();
-            }
-        }
-        Ok(Some(text))
-    }
-
-    /// Finds the encoding from the first line, and removes the byte order mark.
-    fn begin(&mut self, bytes: &mut Vec<u8>) -> Result<Encoding, Failure> {
-        let (encoding, mark) = Encoding::marked(bytes).unwrap_or((Encoding::Utf8, 0));
-        self.encoding = Some(encoding);
-        drop(bytes.drain(..mark));
-        // It is refused and not decoded: a value may contain zero bytes, although that is rare.
-        let looks_like = |it: &[u8]| Encoding::guessed(it) != Encoding::Utf8;
-        let mut pairs = bytes.chunks_exact(2);
-        if encoding == Encoding::Utf8 && bytes.len() > 2 && pairs.all(looks_like) {
-            let message = "line 1: it looks like UTF-16, but has no byte order mark";
-            return Err(Failure::new(Exit::Usage, message).hint("save the file as UTF-8"));
-        }
-        Ok(encoding)
-    }
-
-    /// Reads the bytes of a line and its line end; none at the end of the input.
-    fn read_line(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
-        let mut input = (&mut self.input).take(INPUT_BYTES_MAX + 1);
-        while input.read_until(b'\n', bytes)? > 0 {
-            let encoding = self.encoding.or(Encoding::marked(bytes).map(|(encoding, _)| encoding));
-            // In UTF-16 a newline has two bytes, and both must match.
-            let is_whole = match encoding {
-                None | Some(Encoding::Utf8) => true,
-                Some(Encoding::Utf16Be) => {
-                    bytes.len().is_multiple_of(2) && bytes.ends_with(b"\0\n")
-                }
-                Some(Encoding::Utf16Le) if bytes.len().is_multiple_of(2) => false,
-                Some(Encoding::Utf16Le) => {
-                    input.by_ref().take(1).read_to_end(bytes)?;
-                    bytes.ends_with(b"\n\0")
-                }
-            };
-            if is_whole {
-                break;
-            }
-        }
-        Ok(())
     }
 }
 

@@ -2,7 +2,6 @@
 
 mod lines;
 
-use std::fmt;
 use std::io::{self, Read};
 
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use super::args::{Format, SendArgs};
 use super::ask::{Effect, Failover, hints};
 use super::endpoint::Call;
 use super::exit::{Exit, Failure};
+use super::input::{INPUT_BYTES_MAX, as_text};
 use super::output;
 use crate::config::Env;
 use crate::http::Reply;
@@ -27,9 +27,6 @@ pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempote
 
 /// The roles that take values, and their paths.
 const CALLS: [Call; 2] = [(Role::Client, "/send"), (Role::Proposer, "/propose")];
-
-/// The most bytes that are read from standard input; no cluster can be configured to take more.
-const INPUT_BYTES_MAX: u64 = 256 << 20;
 
 /// The body of a request.
 #[derive(Serialize)]
@@ -152,19 +149,6 @@ fn standard_input() -> Result<String, Failure> {
         .read_to_end(&mut bytes)
         .map_err(|error| Failure::io("read standard input", &error))?;
     as_text("standard input", bytes)
-}
-
-/// `bytes` as text; `what` names the input in errors.
-fn as_text(what: impl fmt::Display, bytes: Vec<u8>) -> Result<String, Failure> {
-    if u64::try_from(bytes.len()).is_ok_and(|length| length > INPUT_BYTES_MAX) {
-        let message = format!("{what} has more than {INPUT_BYTES_MAX} bytes");
-        return Err(Failure::new(Exit::Usage, message));
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let at = error.utf8_error().valid_up_to();
-        Failure::new(Exit::Usage, format!("{what} is not UTF-8 at byte {at}"))
-            .hint("save text as UTF-8; encode other bytes first, as with base64")
-    })
 }
 
 #[cfg(test)]

@@ -48,7 +48,7 @@ impl Config {
                      use another id"
                 ),
                 None if node.role == Role::Acceptor => {
-                    let name = &node.name;
+                    let name = self.machine_of(&node.name).map_or(&node.name, |it| &it.name);
                     format!(
                         "does not vote; let it vote with `paxosd members add {name}`, or remove it"
                     )
@@ -61,8 +61,10 @@ impl Config {
         }
         // A missing learner is not an error, because the other nodes may know it from gossip.
         for acceptor in epoch.acceptors.keys().filter(|it| self.node(it.node()).is_none()) {
-            let message =
-                format!("a voting member is missing; list the acceptor with id {acceptor} again");
+            let name =
+                self.usual_name(acceptor.node()).map(|name| format!("the machine of {name}"));
+            let name = name.unwrap_or_else(|| format!("the acceptor with id {acceptor}"));
+            let message = format!("a voting member is missing; list {name} again");
             unlike.push(self.source.error(&list, message));
         }
         unlike.into_iter()

@@ -37,6 +37,21 @@ pub struct Guard {
     pub nodes: Vec<ListedNode>,
     /// The hosts of the machines, if a certificate needs no other name to be that of a machine.
     pub hosts: Vec<String>,
+    /// What the certificate of a node that is not listed allows.
+    pub unlisted: UnlistedRights,
+}
+
+/// What the certificate of a node allows if the configuration does not list that node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UnlistedRights {
+    /// Everything, because such nodes may join.
+    #[default]
+    All,
+    /// Only the calls between nodes, because an unlisted machine may still be a member.
+    BetweenNodes,
+    /// Nothing.
+    Nothing,
 }
 
 /// A call that was let in. [`Guard::still_allows`] checks it again when the files change.
@@ -106,17 +121,21 @@ impl Guard {
             return Ok(Identity::Anybody.admission(needs, Proof::default()));
         }
         let proof = Proof::read(request.headers(), secured);
-        if self.needs_tls && needs == Needs::Node && !self.is_node(&proof) {
+        if self.needs_tls && needs == Needs::Node && !self.is_node(&proof, needs) {
             let shown = proof.certificate.map_or("none".to_owned(), |it| it.to_string());
             return Err(Problem::forbidden("Certificate required")
                 .detail(format!(
                     "only nodes make this call, and they show their certificate; this caller has \
                      {shown}"
                 ))
-                .hint("a node's certificate has its name, its host, localhost and 127.0.0.1")
+                .hint(if self.unlisted == UnlistedRights::All {
+                    "a node's certificate has its name, its host, localhost and 127.0.0.1"
+                } else {
+                    "the configuration of this node must list the caller's machine"
+                })
                 .into());
         }
-        let identity = self.identify(&proof)?;
+        let identity = self.identify(&proof, needs)?;
         let is_sent_unasked = match identity {
             Identity::Token(_) => proof.is_password,
             Identity::Certificate(_) | Identity::Vouched(_) => true,
@@ -137,7 +156,7 @@ impl Guard {
     #[must_use]
     pub fn still_allows(&self, admission: &Admission) -> bool {
         admission.needs.is_open()
-            || self.identify(&admission.proof).is_ok_and(|identity| {
+            || self.identify(&admission.proof, admission.needs).is_ok_and(|identity| {
                 identity.check(admission.needs).is_ok()
                     && identity.scope().includes(&admission.scope)
             })
@@ -150,8 +169,8 @@ impl Guard {
     }
 
     /// A token wins over a caller's certificate, as in etcd.
-    fn identify<'a>(&'a self, proof: &'a Proof) -> Result<Identity<'a>, Denial> {
-        if self.is_node(proof) {
+    fn identify<'a>(&'a self, proof: &'a Proof, needs: Needs) -> Result<Identity<'a>, Denial> {
+        if self.is_node(proof, needs) {
             return Ok(Identity::Node);
         }
         if !self.is_on() {
@@ -169,7 +188,8 @@ impl Guard {
             }
         }
         let is_vouched = |it: &&Certificate| self.issuers.as_ref().is_some_and(|ca| ca.issued(it));
-        let Some(certificate) = proof.certificate.as_deref().filter(is_vouched) else {
+        let certificate = proof.certificate.as_deref().filter(|it| !self.is_of_former_machine(it));
+        let Some(certificate) = certificate.filter(is_vouched) else {
             return Err(self.unidentified(proof).into());
         };
         let name = certificate.common_name();
@@ -178,12 +198,33 @@ impl Guard {
         account.map(Identity::Certificate).ok_or_else(|| Denial::UnknownCertificate(name.clone()))
     }
 
-    fn is_node(&self, proof: &Proof) -> bool {
+    fn is_node(&self, proof: &Proof, needs: Needs) -> bool {
         let Some(certificate) = &proof.certificate else { return false };
+        let admits_unlisted = match self.unlisted {
+            UnlistedRights::All => true,
+            UnlistedRights::BetweenNodes => needs == Needs::Node,
+            UnlistedRights::Nothing => false,
+        };
         // The callers' CA may stand below that of the nodes.
         let is_of_no_caller = || self.issuers.as_ref().is_some_and(|ca| !ca.issued(certificate));
         certificate.has_names_of_a_node(&self.nodes)
-            || self.hosts.iter().any(|host| certificate.is_of(host)) && is_of_no_caller()
+            && (admits_unlisted || self.is_listed(certificate))
+            || self.hosts.iter().any(|host| certificate.is_of(host))
+                && is_of_no_caller()
+                && !self.is_of_former_machine(certificate)
+    }
+
+    fn is_listed(&self, certificate: &Certificate) -> bool {
+        self.nodes.iter().any(|node| certificate.is_of(&node.name))
+    }
+
+    /// Whether `certificate` names the nodes of a machine that is not listed. Another machine may
+    /// have its host now.
+    fn is_of_former_machine(&self, certificate: &Certificate) -> bool {
+        let is_no_host = |name: &str| !self.hosts.iter().any(|it| it.eq_ignore_ascii_case(name));
+        self.unlisted != UnlistedRights::All
+            && certificate.machine_nodes().any(is_no_host)
+            && !self.is_listed(certificate)
     }
 
     fn of_secret(&self, hash: &Hash) -> Option<Identity<'_>> {

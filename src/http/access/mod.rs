@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
 
 pub use self::denial::Denial;
-pub use self::guard::{Admission, Guard, out_of_scope};
+pub use self::guard::{Admission, Guard, UnlistedRights, out_of_scope};
 pub use self::tokens::{Entry, Tokens, is_name};
 
 /// A shorter secret could be guessed.
@@ -72,7 +72,7 @@ pub enum Needs {
 
 impl Needs {
     /// Whether the caller need not say who it is.
-    const fn is_open(self) -> bool {
+    pub(crate) const fn is_open(self) -> bool {
         matches!(self, Self::Nothing | Self::Encryption)
     }
 }

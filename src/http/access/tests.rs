@@ -210,6 +210,34 @@ fn only_a_certificate_of_the_nodes_ca_with_the_names_of_a_node_makes_a_node() {
 }
 
 #[test]
+fn the_certificate_of_a_removed_machine_opens_nothing_although_another_one_has_its_host() {
+    let nodes = Authority::new();
+    let hosts = ["10.0.0.3".to_owned(), "127.0.0.1".to_owned()];
+    let listed = vec![ListedNode { name: "client4".to_owned(), hosts }];
+    let by_name = Guard { needs_tls: true, nodes: listed, ..guard() };
+    let (apart, same) = (nodes.certify_beside(&Authority::new()), nodes.certify_beside(&nodes));
+    let by_host = Guard {
+        issuers: apart.issuers().cloned(),
+        hosts: vec!["10.0.0.3".to_owned()],
+        ..by_name.clone()
+    };
+    let issuers = same.issuers().cloned();
+    let vouched = Guard { tokens: None, needs_certificate: true, issuers, ..by_name.clone() };
+    for (guard, certificates) in [(by_name, &apart), (by_host, &apart), (vouched, &same)] {
+        let rights = |unlisted, name| {
+            let names = [name, "10.0.0.3", "localhost", "127.0.0.1"];
+            let request = showing(certificates, &nodes.issue_to("x", &names, &[]));
+            let guard = Guard { unlisted, ..guard.clone() };
+            [READ, Needs::Node].map(|needs| guard.admit(needs, &request).is_ok())
+        };
+        assert_eq!(rights(UnlistedRights::Nothing, "client4"), [true, true]);
+        assert_eq!(rights(UnlistedRights::Nothing, "client3"), [false, false]);
+        assert_eq!(rights(UnlistedRights::BetweenNodes, "client3"), [false, true]);
+        assert_eq!(rights(UnlistedRights::All, "client3"), [true, true]);
+    }
+}
+
+#[test]
 fn a_common_name_counts_only_from_the_ca_of_the_callers() {
     let (nodes, callers) = (Authority::new(), Authority::new());
     let certificates = nodes.certify_beside(&callers);

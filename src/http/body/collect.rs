@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::UNCOUNTED_BYTES_MAX;
 use crate::budget::{Budgets, MemoryBudget, Permit};
-use crate::http::http2::UNREAD_BYTES_MAX;
+use crate::http::http2::unread_bytes_max;
 
 /// How a body waits for memory.
 #[derive(Debug, Clone, Copy)]
@@ -126,7 +126,7 @@ pub(super) async fn take(
         return Some(permit);
     }
     let _unread = match wait.queue {
-        Some(queue) => Some(queue.try_take(usize::try_from(UNREAD_BYTES_MAX).ok()?)?),
+        Some(queue) => Some(queue.try_take(unread_bytes_max(bytes))?),
         None => None,
     };
     timeout(wait.timeout, budget.take(bytes)).await.ok()

@@ -31,7 +31,7 @@ use self::unread::{Parts, Unread};
 use super::grpc;
 use super::poll_on_wake::PollOnWake;
 use super::server::{
-    Activity, Answering, ServerLimits, Service, Wire, drain, record_tls, too_many_connections,
+    Answering, Seat, ServerLimits, Service, Wire, drain, record_tls, too_many_connections,
 };
 use super::stream::Stream;
 use super::tls::{Secured, Tls};
@@ -49,11 +49,26 @@ pub(super) const HTTP2: &[u8] = b"h2";
 const REQUESTS_MAX: u32 = 4096;
 
 /// Bytes of one body that a caller may send before anybody reads them.
-pub(super) const UNREAD_BYTES_MAX: u32 = 64 << 10;
+const UNREAD_BYTES_MAX: u32 = 64 << 10;
 
-/// The window of the connection is large enough for all its bodies. Bodies that wait for memory
-/// could fill a smaller one, and those that have the memory could then never finish. `body` limits
-/// how many bodies may wait.
+/// The same for a caller that is far away, where each window takes a long round trip. Fewer of
+/// these bodies can wait for memory.
+const FAR_UNREAD_BYTES_MAX: u32 = 1 << 20;
+
+tokio::task_local! {
+    /// The window of the request that this task serves.
+    static WINDOW: u32;
+}
+
+/// How many bytes of a body of `bytes` can arrive while this task does not read it.
+pub(super) fn unread_bytes_max(bytes: usize) -> usize {
+    let window = WINDOW.try_with(|window| *window).unwrap_or(UNREAD_BYTES_MAX);
+    let bytes = u32::try_from(bytes).unwrap_or(window).clamp(UNREAD_BYTES_MAX, window);
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+/// The window of the connection is larger than all that `body` lets wait for memory. Such bodies
+/// could fill a smaller one, and those that have the memory could then never finish.
 const ALL_UNREAD_BYTES_MAX: u32 = REQUESTS_MAX * UNREAD_BYTES_MAX;
 
 /// Requests that arrive together with their cancellation, in one turn of the connection's task.
@@ -86,8 +101,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a connection needs from its server.
 pub(super) struct Http2 {
-    /// Whether it is busy, idle or evicted.
-    pub(super) activity: Arc<Activity>,
+    /// Its place at the port.
+    pub(super) seat: Arc<Seat>,
     /// The limits of the port.
     pub(super) limits: ServerLimits,
     /// How long it may have no request.
@@ -105,23 +120,16 @@ pub(super) struct Http2 {
 }
 
 impl Http2 {
-    /// Serves a connection until it ends. One that `is_served` has a slot; others get a 503.
-    pub(super) async fn serve<S: Service>(self, stream: Stream, service: Arc<S>, is_served: bool) {
-        let Self {
-            activity,
-            limits,
-            idle_timeout,
-            shutdown,
-            tracker,
-            tls,
-            secured,
-            is_plain_allowed,
-        } = self;
-        let unread = Unread::default();
+    /// Serves a connection until it ends. One that gets no slot ends after its first answer.
+    pub(super) async fn serve<S: Service>(self, stream: Stream, service: Arc<S>, is_far: bool) {
+        let Self { seat, limits, idle_timeout, shutdown, tracker, tls, secured, is_plain_allowed } =
+            self;
+        let (unread, activity) = (Unread::default(), seat.activity.clone());
         let (its, parts, shown) = (activity.clone(), unread.clone(), secured.clone());
         // Cancelled when a caller without a slot has its answer.
         let refused = CancellationToken::new();
-        let (refusal, certificates) = (refused.clone(), tls.clone());
+        let (certificates, has_slot) = (tls.clone(), seat.has_slot());
+        let refusal = refused.clone();
         let answer = service_fn(move |mut request: Request<Incoming>| {
             name_host(&mut request);
             record_tls(&mut request, shown.as_ref(), is_plain_allowed, &certificates);
@@ -129,15 +137,17 @@ impl Http2 {
             let is_head = request.method() == Method::HEAD;
             let is_grpc = grpc::is_declared(request.headers());
             // In a box, because hyper moves this future several times.
-            let call = is_served.then(|| Box::pin(Arc::clone(&service).call(request)));
-            if !is_served {
-                refusal.cancel();
-            }
+            let call = seat.passes(&mut request);
+            let call = call.then(|| Box::pin(Arc::clone(&service).call(request)));
+            let above_limit = (!has_slot).then(|| (seat.clone(), refusal.clone()));
             async move {
                 let mut answer = match call {
                     Some(call) => call.await,
                     None => too_many_connections(limits.connections_max),
                 };
+                if let Some((_, refusal)) = above_limit.filter(|(seat, _)| !seat.has_slot()) {
+                    refusal.cancel();
+                }
                 if is_grpc {
                     answer = grpc::with_status(answer);
                 }
@@ -156,7 +166,8 @@ impl Http2 {
             }
         });
         let running = Arc::default();
-        let connection = builder(Tasks { tracker, running: Arc::downgrade(&running) })
+        let window = if is_far { FAR_UNREAD_BYTES_MAX } else { UNREAD_BYTES_MAX };
+        let connection = builder(Tasks { tracker, running: Arc::downgrade(&running), window })
             .serve_connection(Repaired::new(Wire::for_http2(stream, activity.clone())), answer);
         let mut connection = pin!(connection);
         let mut must_end = PollOnWake::new(async {
@@ -200,13 +211,14 @@ impl Http2 {
 
 /// Sets every limit that hyper offers, so that none depends on its defaults.
 fn builder(tasks: Tasks) -> http2::Builder<Tasks> {
+    let window = tasks.window;
     let mut builder = http2::Builder::new(tasks);
     builder
         .timer(TokioTimer::new())
         .auto_date_header(false)
         .max_concurrent_streams(REQUESTS_MAX)
         .initial_connection_window_size(ALL_UNREAD_BYTES_MAX)
-        .initial_stream_window_size(UNREAD_BYTES_MAX)
+        .initial_stream_window_size(window)
         .max_frame_size(u32::from(FRAME_BYTES_MAX))
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_send_buf_size(UNSENT_BYTES_MAX)
@@ -247,6 +259,8 @@ struct Tasks {
     tracker: TaskTracker,
     /// The connection owns them, so they end with it.
     running: Weak<Mutex<Running>>,
+    /// Bytes of each body that may arrive unread.
+    window: u32,
 }
 
 impl<F> Executor<F> for Tasks
@@ -255,6 +269,7 @@ where
 {
     fn execute(&self, request: F) {
         let Some(running) = self.running.upgrade() else { return };
+        let request = WINDOW.scope(self.window, request);
         lock(&running).spawn(self.tracker.track_future(request).in_current_span());
     }
 }

@@ -20,7 +20,8 @@ use tracing::{Instrument as _, debug, info, warn};
 
 use super::twins::{Claimant, KNOWS_TWINS, Twins};
 use super::{
-    Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, notice_silence,
+    CALLED, Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, field,
+    notice_silence,
 };
 use crate::http::body::Body;
 use crate::http::poll_on_wake::PollOnWake;
@@ -114,6 +115,8 @@ enum End {
     Displaced,
     #[error("another process runs as this node, and the peer must look for that one")]
     Twin,
+    #[error("the machine of the peer is not listed any more")]
+    Out,
     #[error("this node is stopping")]
     Stopped,
 }
@@ -155,8 +158,9 @@ impl<D: Deliver> InboundLinks<D> {
 
     /// Answers a request for a link. Either it returns 101 and reads frames from then on, or it
     /// returns an error that says why not: 426 for another protocol or version, 409 for another
-    /// cluster, this node's own id or a twin, 400 for headers that are missing or malformed, 403
-    /// for the certificate of another node, 503 while the caller may be a twin.
+    /// cluster, another node at this address, this node's own id or a twin,
+    /// 400 for headers that are missing or malformed, 403
+    /// for the certificate of another node, 503 while the caller may be a twin, or is not listed.
     ///
     /// HTTP/1.0 has no upgrades. Such a request only asks who is here, and gets 200.
     pub fn accept(self: &Arc<Self>, request: &mut Request<Incoming>) -> Response<Body> {
@@ -164,6 +168,7 @@ impl<D: Deliver> InboundLinks<D> {
         let secured = request.extensions().get::<Secured>().cloned();
         let is_question = request.version() == Version::HTTP_10;
         let checked = self.check(request.headers()).and_then(|peer| {
+            self.config.listed.refusal(peer.node).map_or(Ok(()), Err)?;
             self.check_certificate(&peer, secured.as_ref())?;
             if !is_question {
                 let caller = Claimant::of(&peer, request.headers(), request.extensions().get());
@@ -228,6 +233,15 @@ impl<D: Deliver> InboundLinks<D> {
                 .detail(format!("this node has the id {} too", me.node))
                 .hint("give each node an id of its own"));
         }
+        // The link would replace the good one of the same caller.
+        if let Ok(called) = field(headers, CALLED, str::parse::<u8>)
+            && called != me.node.get()
+        {
+            let name = self.config.names.of(me.node);
+            return Err(
+                Problem::conflict("Another node").detail(format!("{name} answers at this address"))
+            );
+        }
         Ok(peer)
     }
 
@@ -281,6 +295,7 @@ impl<D: Deliver> InboundLinks<D> {
                 biased;
                 () = self.shutdown.cancelled() => End::Stopped,
                 () = claim.replaced.cancelled() => End::Replaced,
+                () = self.config.listed.until_out(node) => End::Out,
                 () = self.twins.displaces(node, peer.incarnation) => End::Displaced,
                 // A released program keeps a link that is up, even if the address has changed.
                 () = self.twins.until_twin_itself(), if peer.format < KNOWS_TWINS => End::Twin,
@@ -302,6 +317,7 @@ impl<D: Deliver> InboundLinks<D> {
             | End::Replaced
             | End::Displaced
             | End::Twin
+            | End::Out
             | End::Stopped => {
                 info!(%node, %name, link = link.0, %end, "inbound link is down");
             }

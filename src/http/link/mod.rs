@@ -30,6 +30,7 @@ use hyper::rt::{Read, Write};
 use hyper::upgrade::Upgraded;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_util::bytes::Bytes;
 use tokio_util::codec::LengthDelimitedCodec;
 
@@ -39,8 +40,10 @@ pub use twins::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
 
 use super::address::Address;
 use super::identity::CLUSTER;
+use super::problem::Problem;
 use super::shared_ports::SharedPorts;
 use super::stream::Stream;
+use crate::gossip::Admitted;
 use crate::types::{FormatVersion, Incarnation, NodeId, Role};
 
 /// The path that opens a link.
@@ -54,6 +57,9 @@ const ROLE: HeaderName = HeaderName::from_static("paxos-role");
 const INCARNATION: HeaderName = HeaderName::from_static("paxos-incarnation");
 const VERSION: HeaderName = HeaderName::from_static("paxos-version");
 const FORMAT: HeaderName = HeaderName::from_static("paxos-format");
+
+/// The node that the dialler wants. Released programs do not send it.
+const CALLED: HeaderName = HeaderName::from_static("paxos-called");
 
 /// How long a peer may be silent. The connection ends if the peer does not acknowledge data for
 /// this long, does not read for this long while data waits, or does not answer keep-alive probes.
@@ -107,12 +113,39 @@ impl fmt::Debug for NodeNames {
 pub struct Listed {
     look_up: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
     shared_ports: SharedPorts,
+    admitted: watch::Receiver<Admitted>,
 }
 
 impl Listed {
     /// Nodes that `look_up` gives.
     pub fn new(look_up: impl Fn() -> BTreeMap<NodeId, String> + Send + Sync + 'static) -> Self {
-        Self { look_up: Arc::new(look_up), shared_ports: SharedPorts::default() }
+        let (_, admitted) = watch::channel(Admitted::default());
+        Self { look_up: Arc::new(look_up), shared_ports: SharedPorts::default(), admitted }
+    }
+
+    /// The same nodes, in a cluster that lets only the `admitted` ones take part.
+    pub(crate) fn admitting(self, admitted: watch::Receiver<Admitted>) -> Self {
+        Self { admitted, ..self }
+    }
+
+    /// The refusal for a call of `node`, if it may not take part.
+    fn refusal(&self, node: NodeId) -> Option<Problem> {
+        (!self.admitted.borrow().contains(node)).then(|| {
+            // A client node passes this on, and its callers should try another one.
+            Problem::unavailable("This machine is not listed", Duration::from_secs(1))
+                .detail(
+                    "the configuration of the called node does not list the calling machine; give \
+                     it the new file, or stop paxosd on a machine that was removed",
+                )
+                .hint("call another machine")
+        })
+    }
+
+    /// Completes when `node` may not take part any more.
+    async fn until_out(&self, node: NodeId) {
+        if self.admitted.clone().wait_for(|it| !it.contains(node)).await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// The same nodes, some of which are called through `shared_ports`.

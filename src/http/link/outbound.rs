@@ -26,7 +26,7 @@ use super::connection::Connection;
 use super::socket::LinkSocket;
 use super::twins::{IS_TWIN, KNOWS_TWINS, TWIN_PAUSE, Twins};
 use super::{
-    Identity, IdentityError, LinkEvent, Listed, NodeNames, PROTOCOL, bare, notice_silence,
+    CALLED, Identity, IdentityError, LinkEvent, Listed, NodeNames, PROTOCOL, bare, notice_silence,
 };
 use crate::budget::{Budgets, MemoryBudget};
 use crate::http::access::Bearer;
@@ -521,6 +521,7 @@ pub(super) async fn dial(
     }
     let mut request = request(address, config)?;
     twins.write_address(request.headers_mut());
+    request.headers_mut().insert(CALLED, HeaderValue::from(u16::from(node.get())));
     call(node, address, config, |mut sender| async move {
         let answer = sender.send_request(request).await?;
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS {

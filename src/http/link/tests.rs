@@ -523,14 +523,13 @@ async fn a_peer_that_does_not_belong_is_told_why() {
 }
 
 #[tokio::test]
-async fn a_link_to_the_wrong_node_is_closed() {
-    let (one, mut two) = (Node::start(1).await, Node::start(2).await);
-    one.links.set_address(id(3), two.server.address.clone());
-    // The second node accepts the link. It sees the link end as soon as the first node knows which
-    // node it has reached.
-    let link = two.inbound_up(1).await;
-    assert_eq!(two.event().await, LinkEvent::InboundDown { node: id(1), link });
-    assert_eq!(one.links.send(id(3), Bytes::new()), Err(SendError::Down(id(3))));
+async fn a_call_for_the_former_node_at_an_address_ends_no_link_of_the_new_one() {
+    let (one, mut two, _) = pair().await;
+    let config = config(identity(1));
+    let refusal = dial(id(3), &two.server.address, &config, &twins(&config)).await.unwrap_err();
+    assert!(refusal.to_string().contains("refuses the link: 409"), "{refusal}");
+    one.links.send(id(2), Bytes::from("still here")).unwrap();
+    assert_eq!(two.frame().await.1, "still here");
     one.stop().await;
     two.stop().await;
 }

@@ -207,10 +207,13 @@ impl Twins {
         headers.insert(INCARNATION, HeaderValue::from(self.0.incarnation.0));
     }
 
-    /// The refusal of a call, if its headers name a known twin. It remembers nothing, because the
-    /// caller has not proved anything yet.
+    /// The refusal of a call, if its headers name a known twin, or a node that is out. It remembers
+    /// nothing, because the caller has not proved anything yet.
     pub(in crate::http) fn refusal(&self, headers: &HeaderMap) -> Option<Problem> {
         let node = NodeId::new(field(headers, NODE, str::parse).ok()?).ok()?;
+        if let Some(refusal) = self.0.listed.refusal(node) {
+            return Some(refusal);
+        }
         let incarnation = Incarnation(field(headers, INCARNATION, str::parse).ok()?);
         let table = self.0.table.borrow();
         let other = table.nodes.get(&node)?.others.get(&incarnation)?;

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response, Version};
+use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioTimer;
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
@@ -20,8 +21,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use super::handshake::open;
-use super::slots::{Activity, Answering, ConnectionSlot};
+use super::handshake::{Opened, open};
+use super::seat::Seat;
+use super::slots::{Activity, Answering};
 use super::wire::Wire;
 use super::{ServerLimits, Service};
 use crate::http::body::Body;
@@ -39,6 +41,10 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// is no longer trusted.
 pub(super) const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a stopping server waits for a request after a connection was opened or last used. A
+/// caller that sends one request after the other cannot know that it is too late for the next one.
+const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// How long the last responses of a closing connection may take. They may be streams.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -52,35 +58,30 @@ pub(super) struct Connection<S> {
     pub(super) limits: ServerLimits,
     pub(super) shutdown: CancellationToken,
     pub(super) tracker: TaskTracker,
-    /// Without a slot, the connection gets a 503, unless it becomes a link.
-    pub(super) slot: Option<ConnectionSlot>,
+    pub(super) seat: Arc<Seat>,
 }
 
 impl<S: Service> Connection<S> {
     /// Serves the connection until it ends.
-    pub(super) async fn run(self, stream: TcpStream) {
-        let Self { service, limits, shutdown, tracker, slot } = self;
-        let is_served = slot.is_some();
-        // A connection without a slot is never evicted: it ends soon anyway.
-        let activity =
-            slot.as_ref().map_or_else(|| Arc::new(Activity::new()), ConnectionSlot::activity);
+    pub(super) async fn run(self, stream: TcpStream, from: Option<IpAddr>) {
+        let Self { service, limits, shutdown, tracker, seat } = self;
+        let (is_served, activity) = (seat.has_slot(), seat.activity.clone());
         set_options(&stream, limits.stall_timeout);
         let tls = service.tls();
         let must_encrypt = || tls.now().is_some_and(|it| it.mode() == TlsMode::Required);
         let is_plain_allowed = !must_encrypt();
-        let from = stream.peer_addr().ok().map(|from| link::CalledFrom(from.ip()));
         let timeout = if is_served { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
         let certificates = tls.now();
         let opened = tokio::select! {
             biased;
-            () = shutdown.cancelled() => None,
             opened = open(stream, certificates.as_deref(), &activity, timeout) => opened,
+            () = too_late(&shutdown, &activity) => None,
         };
-        let Some((stream, is_http2)) = opened else { return };
+        let Some(Opened { stream, is_http2, is_far }) = opened else { return };
         let secured = certificates.as_ref().and_then(|it| it.caller_on(&stream));
         if is_http2 {
             let connection = Http2 {
-                activity,
+                seat,
                 limits,
                 idle_timeout: timeout,
                 shutdown,
@@ -89,7 +90,7 @@ impl<S: Service> Connection<S> {
                 secured,
                 is_plain_allowed,
             };
-            return connection.serve(stream, service, is_served).await;
+            return connection.serve(stream, service, is_far).await;
         }
         let is_outdated = AtomicBool::new(false);
         let has_expired = || {
@@ -100,12 +101,12 @@ impl<S: Service> Connection<S> {
         let answer = service_fn(|mut request: Request<Incoming>| {
             record_tls(&mut request, secured.as_ref(), is_plain_allowed, &tls);
             if let Some(from) = from.filter(|_| is_link(&request)) {
-                request.extensions_mut().insert(from);
+                request.extensions_mut().insert(link::CalledFrom(from));
             }
             // The next request may be on its way already, so it is still answered.
             let must_end = if secured.is_some() { has_expired() } else { must_encrypt() };
-            let busy = activity.busy();
-            let call = if !is_served && !is_link(&request) {
+            let (busy, shutdown) = (activity.busy(), &shutdown);
+            let call = if !is_link(&request) && !seat.passes(&mut request) {
                 Err(too_many_connections(limits.connections_max))
             } else if let Err(problem) = check_host(&request) {
                 Err(problem.into_response())
@@ -119,18 +120,14 @@ impl<S: Service> Connection<S> {
                     Err(refusal) => refusal,
                 };
                 let mut answer = answer.map(|body| Answering::new(body, busy));
-                if must_end {
+                let is_upgrade = answer.status() == StatusCode::SWITCHING_PROTOCOLS;
+                if must_end || (shutdown.is_cancelled() || !is_served) && !is_upgrade {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
                 Ok::<_, Infallible>(answer)
             }
         });
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(timeout)
-            .max_buf_size(BUFFER_BYTES_MAX)
-            .serve_connection(wire, answer)
-            .with_upgrades();
+        let connection = builder(timeout).serve_connection(wire, answer).with_upgrades();
         let mut connection = pin!(connection);
         let must_end = PollOnWake::new(async {
             tokio::select! {
@@ -145,14 +142,39 @@ impl<S: Service> Connection<S> {
             biased;
             ended = connection.as_mut() => ended,
             () = must_end => {
-                connection.as_mut().graceful_shutdown();
-                drain(connection, &shutdown, limits).await
+                let last_requests = async {
+                    // The next response tells the caller that the connection ends.
+                    tokio::select! {
+                        biased;
+                        ended = connection.as_mut(), if shutdown.is_cancelled() => return ended,
+                        () = activity.unused(NEXT_REQUEST_TIMEOUT), if shutdown.is_cancelled() => {}
+                        else => {}
+                    }
+                    connection.as_mut().graceful_shutdown();
+                    connection.await
+                };
+                drain(last_requests, &shutdown, limits).await
             }
         };
         if let Err(error) = ended {
             debug!(%error, "a connection broke");
         }
     }
+}
+
+fn builder(header_read_timeout: Duration) -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(header_read_timeout)
+        .max_buf_size(BUFFER_BYTES_MAX);
+    builder
+}
+
+/// Completes when a stopping server waits no longer for the first request of a connection.
+async fn too_late(shutdown: &CancellationToken, activity: &Activity) {
+    shutdown.cancelled().await;
+    activity.unused(NEXT_REQUEST_TIMEOUT).await;
 }
 
 /// Lets a connection that takes no more requests finish its responses, up to a timeout.

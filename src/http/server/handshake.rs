@@ -23,15 +23,25 @@ const PEEK_INTERVAL: Duration = Duration::from_millis(5);
 /// The first byte of a caller that speaks TLS. No HTTP request begins with it.
 pub(super) const TLS_HANDSHAKE: u8 = 0x16;
 
+/// A TLS handshake takes one round trip. If it takes this long, the caller counts as far away.
+const FAR: Duration = Duration::from_millis(10);
+
+/// A connection that is ready for its first request.
+pub(super) struct Opened {
+    pub(super) stream: Stream,
+    pub(super) is_http2: bool,
+    /// Without TLS, nothing shows the distance.
+    pub(super) is_far: bool,
+}
+
 /// Waits up to `timeout` for the caller's first bytes, and does the TLS handshake if they start
-/// one. Returns the stream and whether the caller speaks HTTP/2, or `None` if the connection ended
-/// first.
+/// one. Returns `None` if the connection ended first.
 pub(super) async fn open(
     stream: TcpStream,
     certificates: Option<&Certificates>,
     activity: &Activity,
     timeout: Duration,
-) -> Option<(Stream, bool)> {
+) -> Option<Opened> {
     let mut first = [0; PREFACE.len()];
     let begin = Instant::now();
     let first = loop {
@@ -60,8 +70,10 @@ pub(super) async fn open(
     activity.renew();
     let certificates = certificates.filter(|_| first.first() == Some(&TLS_HANDSHAKE));
     let Some(certificates) = certificates else {
-        return Some((Stream::Plain(stream), first == PREFACE));
+        let is_http2 = first == PREFACE;
+        return Some(Opened { stream: Stream::Plain(stream), is_http2, is_far: false });
     };
+    let hello_at = Instant::now();
     let opened = tokio::select! {
         biased;
         opened = certificates.accept(stream, HANDSHAKE_TIMEOUT) => opened?,
@@ -69,5 +81,5 @@ pub(super) async fn open(
     };
     activity.renew();
     let is_http2 = opened.is_http2();
-    Some((opened, is_http2))
+    Some(Opened { stream: opened, is_http2, is_far: hello_at.elapsed() >= FAR })
 }

@@ -1,10 +1,11 @@
 //! The HTTP server. It accepts connections up to a limit, and serves each in its own task.
 //!
 //! A connection takes one of the `slots`, goes through the `handshake`, and is then served by
-//! `connection`, which reads and writes through a `wire`.
+//! `connection`, which reads and writes through a `wire`. Its `seat` counts it for its caller.
 
 mod connection;
 mod handshake;
+mod seat;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -12,12 +13,12 @@ mod wire;
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -26,14 +27,17 @@ use tracing::{Instrument as _, debug, warn};
 
 use self::connection::Connection;
 pub(super) use self::connection::{drain, record_tls, too_many_connections};
-use self::slots::ConnectionSlots;
-pub(super) use self::slots::{Activity, Answering};
+pub(crate) use self::seat::Claim;
+pub(super) use self::seat::Seat;
+pub(super) use self::slots::Answering;
+use self::slots::ConnectionSlot;
+pub(crate) use self::slots::{ConnectionSlots, RESERVE};
 pub(super) use self::wire::Wire;
 use super::body::Body;
 use super::tls::Tls;
 
 /// How many connections above the limit one port keeps open. They get a 503, unless another node
-/// asks for a link.
+/// asks for a link, or the service has a reserve for their callers.
 pub const REFUSALS_MAX: usize = 32;
 
 /// How often the number of connections is compared with the limit while no new ones arrive. The
@@ -88,14 +92,39 @@ pub async fn serve<S: Service>(
     shutdown: CancellationToken,
     tracker: TaskTracker,
 ) {
-    let slots = ConnectionSlots::default();
+    serve_fairly(listener, limits, service, None, (shutdown, tracker)).await;
+}
+
+/// The same. With `shared` slots, the service also gets the requests above the limit, and must make
+/// the [`Claim`] of each request that has one.
+pub(crate) async fn serve_fairly<S: Service>(
+    listener: TcpListener,
+    limits: impl Fn() -> ServerLimits + Send + 'static,
+    service: Arc<S>,
+    shared: Option<ConnectionSlots>,
+    (shutdown, tracker): (CancellationToken, TaskTracker),
+) {
+    let slots = shared.clone().unwrap_or_default();
+    let start = |stream: TcpStream, limits: ServerLimits, slot| {
+        let from = stream.peer_addr().ok().map(|from| from.ip());
+        let seat = Seat::new(slot, shared.clone(), (limits.connections_max, from));
+        let place = Arc::downgrade(&seat);
+        let connection = Connection {
+            service: Arc::clone(&service),
+            limits,
+            shutdown: shutdown.clone(),
+            tracker: tracker.clone(),
+            seat,
+        };
+        (tracker.spawn(connection.run(stream, from).in_current_span()), place)
+    };
     let mut refusals = Refusals::default();
     let mut is_full = false;
     let mut is_failing = false;
     loop {
         let accepted = tokio::select! {
             biased;
-            () = shutdown.cancelled() => return,
+            () = shutdown.cancelled() => break,
             accepted = listener.accept() => accepted,
             () = sleep(CHECK_INTERVAL) => {
                 slots.evict_idle(limits().connections_max);
@@ -132,19 +161,33 @@ pub async fn serve<S: Service>(
                 warn!(connections_max = limits.connections_max, "all connections are in use");
             }
         }
-        let connection = Connection {
-            service: Arc::clone(&service),
-            limits,
-            shutdown: shutdown.clone(),
-            tracker: tracker.clone(),
-            slot,
-        };
-        let is_refused = connection.slot.is_none();
-        let task = tracker.spawn(connection.run(stream).in_current_span());
+        let is_refused = slot.is_none();
+        let task = start(stream, limits, slot);
         if is_refused {
             refusals.add(task).await;
         }
     }
+    let limits = limits();
+    for (stream, slot) in last_connections(listener, || slots.take(limits.connections_max)) {
+        start(stream, limits, Some(slot));
+    }
+}
+
+/// Closes `listener`, and returns the connections that wait there while there are slots. Their
+/// callers may have sent requests already, and closing would reset them.
+fn last_connections(
+    listener: TcpListener,
+    take_slot: impl Fn() -> Option<ConnectionSlot>,
+) -> Vec<(TcpStream, ConnectionSlot)> {
+    // The runtime may not have noticed all of them yet, so this asks the kernel.
+    let Ok(listener) = listener.into_std() else { return Vec::new() };
+    let next = || {
+        let slot = take_slot()?;
+        let (stream, _) = listener.accept().ok()?;
+        stream.set_nonblocking(true).ok()?;
+        Some((TcpStream::from_std(stream).ok()?, slot))
+    };
+    std::iter::from_fn(next).collect()
 }
 
 /// Whether the error is about a single connection, and not the listener. After any other error the
@@ -160,17 +203,19 @@ fn concerns_one_connection(error: &io::Error) -> bool {
 
 /// The connections above the limit, oldest first.
 #[derive(Debug, Default)]
-struct Refusals(VecDeque<JoinHandle<()>>);
+struct Refusals(VecDeque<(JoinHandle<()>, Weak<Seat>)>);
 
 impl Refusals {
     /// Adds a connection. If there are too many, it closes the oldest, so that silent callers
     /// cannot keep other nodes out. It waits until that one is closed, so the limit always holds.
-    async fn add(&mut self, connection: JoinHandle<()>) {
+    async fn add(&mut self, connection: (JoinHandle<()>, Weak<Seat>)) {
         // This gives the connection time to respond before newer ones push it out.
         yield_now().await;
+        self.0.retain(|(task, _)| !task.is_finished());
         self.0.push_back(connection);
         if self.0.len() > REFUSALS_MAX
-            && let Some(oldest) = self.0.pop_front()
+            && let Some((oldest, seat)) = self.0.pop_front()
+            && !seat.upgrade().is_some_and(|seat| seat.has_slot())
         {
             oldest.abort();
             drop(oldest.await);

@@ -15,6 +15,7 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::seat::Holder;
 use crate::http::body::{Body, BodyError};
 
 /// One slot in this many is kept free for new callers, as long as there are idle connections to
@@ -28,14 +29,20 @@ const FREE_MAX: usize = 32;
 /// way. The newest connections are kept as long, for their first request.
 const GRACE_PERIOD: Duration = Duration::from_millis(200);
 
+/// How many connections above the limit are served, if their callers have few others. A small
+/// port gets at most as many as its limit.
+pub(crate) const RESERVE: usize = 64;
+
 /// The connections of one port.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ConnectionSlots(Arc<Mutex<Taken>>);
+pub(crate) struct ConnectionSlots(Arc<Mutex<Taken>>);
 
 #[derive(Debug, Default)]
 struct Taken {
     next: u64,
     activities: BTreeMap<u64, Arc<Activity>>,
+    /// How many connections each known caller has.
+    holders: BTreeMap<Holder, usize>,
 }
 
 /// The right of one connection to be served. Dropping it frees the slot.
@@ -44,6 +51,7 @@ pub(super) struct ConnectionSlot {
     slots: ConnectionSlots,
     number: u64,
     activity: Arc<Activity>,
+    holder: Option<Holder>,
 }
 
 /// Whether a connection is busy, idle or evicted.
@@ -73,15 +81,48 @@ pub(in crate::http) struct Busy(Arc<Activity>);
 impl ConnectionSlots {
     /// A slot, if fewer than `most` are taken.
     pub(super) fn take(&self, most: usize) -> Option<ConnectionSlot> {
+        self.take_for(Arc::new(Activity::new()), |taken| taken.activities.len() < most)
+    }
+
+    /// A slot above `most`, unless the reserve is used up or `holder` has half of all slots.
+    pub(super) fn take_reserved(
+        &self,
+        most: usize,
+        holder: &Holder,
+        activity: Arc<Activity>,
+    ) -> Option<ConnectionSlot> {
+        self.take_for(activity, |taken| {
+            let held = taken.holders.get(holder).copied().unwrap_or(0);
+            taken.activities.len() < most + RESERVE.min(most) && 2 * held < most
+        })
+    }
+
+    fn take_for(
+        &self,
+        activity: Arc<Activity>,
+        may: impl FnOnce(&Taken) -> bool,
+    ) -> Option<ConnectionSlot> {
         let mut taken = lock(&self.0);
-        if taken.activities.len() >= most {
+        if !may(&taken) {
             return None;
         }
-        let (number, activity) = (taken.next, Arc::new(Activity::new()));
+        let number = taken.next;
         taken.next += 1;
         taken.activities.insert(number, Arc::clone(&activity));
         drop(taken);
-        Some(ConnectionSlot { slots: self.clone(), number, activity })
+        Some(ConnectionSlot { slots: self.clone(), number, activity, holder: None })
+    }
+
+    /// How many connections have an open request. The others give way to new callers.
+    pub(crate) fn busy(&self) -> usize {
+        lock(&self.0).activities.values().filter(|activity| activity.is_busy()).count()
+    }
+
+    /// The caller with the most connections, and their number.
+    pub(crate) fn largest_holder(&self) -> Option<(String, usize)> {
+        let taken = lock(&self.0);
+        let (holder, count) = taken.holders.iter().max_by_key(|(_, count)| **count)?;
+        Some((holder.to_string(), *count))
     }
 
     /// Evicts idle connections until some of `most` slots are free. Those that have been idle
@@ -120,11 +161,29 @@ impl ConnectionSlot {
     pub(super) fn activity(&self) -> Arc<Activity> {
         Arc::clone(&self.activity)
     }
+
+    /// Counts the connection for `holder`, unless it counts for somebody already.
+    pub(super) fn count_for(&mut self, holder: Holder) {
+        if self.holder.is_none() {
+            *lock(&self.slots.0).holders.entry(holder.clone()).or_default() += 1;
+            self.holder = Some(holder);
+        }
+    }
+
+    pub(super) const fn is_counted(&self) -> bool {
+        self.holder.is_some()
+    }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        lock(&self.slots.0).activities.remove(&self.number);
+        let mut taken = lock(&self.slots.0);
+        taken.activities.remove(&self.number);
+        if let Some(holder) = self.holder.take()
+            && let Some(count @ 2..) = taken.holders.remove(&holder)
+        {
+            taken.holders.insert(holder, count - 1);
+        }
     }
 }
 
@@ -224,7 +283,7 @@ impl Drop for Busy {
 }
 
 /// Ignores poisoning: no update of a state can panic halfway.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

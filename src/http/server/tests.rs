@@ -1,6 +1,7 @@
 //! Tests the server with callers that write raw bytes.
 
 use std::future::pending;
+use std::io::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -8,6 +9,8 @@ use tokio::net::TcpStream;
 
 use super::connection::LAST_REQUEST_TIMEOUT;
 use super::handshake::{HANDSHAKE_TIMEOUT, TLS_HANDSHAKE, open};
+use futures_util::FutureExt as _;
+
 use super::*;
 use crate::http::address::Address;
 use crate::http::bind;
@@ -223,6 +226,29 @@ async fn a_request_in_flight_is_answered_after_the_shutdown_began() {
     let answer = raw.read_to_end().await;
     assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("{}\n"), "{answer}");
     server.stop().await;
+}
+
+#[tokio::test]
+async fn a_request_on_its_way_at_the_shutdown_is_answered_and_ends_the_connection() {
+    let server = Server::start(Responder(|_| async { ok() })).await;
+    let mut used = Raw::open(&server.address).await;
+    used.write(GET).await;
+    used.read_answer().await;
+    // The server has no turn to accept this one before the shutdown.
+    let Address { host, port } = &server.address;
+    let mut waiting = std::net::TcpStream::connect((host.as_str(), *port)).unwrap();
+    server.shutdown.cancel();
+    sleep(Duration::from_millis(20)).await;
+    used.write(GET).await;
+    waiting.write_all(GET.as_bytes()).unwrap();
+    let first = used.read_to_end().await;
+    server.stop().await;
+    for answer in [first, io::read_to_string(waiting).unwrap()] {
+        assert!(
+            answer.contains("HTTP/1.1 200 ") && answer.contains("connection: close"),
+            "{answer}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -466,5 +492,32 @@ async fn a_header_that_does_not_arrive_ends_the_connection() {
     let mut raw = Raw::open(&server.address).await;
     raw.write("GET / HTTP/1.1\r\nhost:").await;
     raw.read_to_end().await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_caller_with_a_slow_handshake_may_send_a_mebibyte_at_once() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let (authority, tls) = (Authority::new(), Tls::default());
+    let own = authority.issue("node", |_| {});
+    tls.set(Some(authority.certify(TlsMode::Required, Some(own))));
+    let server = Server::start(Encrypted(tls, Arc::new(Responder(async |_| ok())))).await;
+    let stream = TcpStream::connect((&*server.address.host, server.address.port)).await.unwrap();
+    let connector = tokio_rustls::TlsConnector::from(authority.client(vec![b"h2".to_vec()]));
+    let mut connecting = connector.connect("node".try_into().unwrap(), stream);
+    // This sends the first message. The server shares this thread, so it cannot have answered.
+    assert!((&mut connecting).now_or_never().is_none());
+    sleep(Duration::from_millis(100)).await;
+    let mut caller = connecting.await.unwrap();
+    caller.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+
+    let mut head = [0; 9];
+    in_time(caller.read_exact(&mut head)).await.unwrap();
+    let mut settings = vec![0; head[2].into()];
+    caller.read_exact(&mut settings).await.unwrap();
+    let window = settings.chunks(6).find_map(|it| it.strip_prefix(&[0, 4])).unwrap();
+    assert_eq!(window, (1_u32 << 20).to_be_bytes());
+    drop(caller);
     server.stop().await;
 }

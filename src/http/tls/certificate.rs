@@ -18,6 +18,7 @@ use x509_parser::parse_x509_certificate;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{TlsError, certificates};
+use crate::types::Role;
 
 const LOCALHOST: &str = "localhost";
 
@@ -118,6 +119,15 @@ impl Certificate {
             self.is_of(&node.name) && node.hosts.iter().all(|host| self.is_valid_for(host))
         };
         self.is_of_a_node() && (self.has_usual_names || listed.iter().any(is_its))
+    }
+
+    /// Its names that are like those of a machine's nodes, such as `acceptor3`, if it can be that
+    /// of a node.
+    pub(in crate::http) fn machine_nodes(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().map(String::as_str).filter(|name| {
+            let role = name.trim_end_matches(|it: char| it.is_ascii_digit());
+            self.is_of_a_node() && role != *name && role.parse::<Role>().is_ok()
+        })
     }
 
     /// The common name of its subject. It is empty if there is none, or more than one.

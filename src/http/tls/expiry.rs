@@ -9,8 +9,15 @@ use x509_parser::certificate::X509Certificate;
 
 use super::pem::{decoded, parsed};
 
-/// With fewer days left, a certificate should be replaced.
+/// With fewer days left, a certificate whose whole life is not known should be replaced.
 const DAYS_MIN: u64 = 30;
+
+/// A certificate is due in the last of so many parts of its life. Automatic renewals come earlier:
+/// cert-manager's in the last third.
+const LIFE_PARTS: u64 = 5;
+
+/// A long-lived CA is not due for years.
+const DUE_DAYS_MAX: u64 = 180;
 
 const DAY_S: u64 = 24 * 60 * 60;
 
@@ -38,19 +45,44 @@ pub struct Expiry {
     pub position: Position,
 }
 
+/// When a certificate of a chain should be replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Renewal {
+    /// From when it is due, in seconds since 1970.
+    pub(crate) due_s: u64,
+    pub(crate) expiry: Expiry,
+}
+
+impl Renewal {
+    /// One for each certificate of the PEM text `chain`, and for its CA in `authorities`.
+    pub(crate) fn all(chain: &str, authorities: &str) -> Vec<Self> {
+        let (chain, authorities) = (decoded(chain), decoded(authorities));
+        let (chain, authorities) = (parsed(&chain), parsed(&authorities));
+        let renewals = path(&chain, &authorities).into_iter().map(|(certificate, position)| {
+            let validity = certificate.validity();
+            let [from_s, at_s] = [validity.not_before, validity.not_after]
+                .map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
+            let due_for_s = (at_s.saturating_sub(from_s) / LIFE_PARTS).min(DUE_DAYS_MAX * DAY_S);
+            Self { due_s: at_s - due_for_s, expiry: Expiry { at_s, position } }
+        });
+        // Of two with the same date, the higher one must be replaced first.
+        renewals.rev().collect()
+    }
+
+    /// The first to expire of those `renewals` that are due.
+    pub(crate) fn due(renewals: &[Self]) -> Option<&Expiry> {
+        let due = renewals.iter().filter(|it| it.due_s <= now_s());
+        due.map(|it| &it.expiry).min_by_key(|expiry| expiry.at_s)
+    }
+}
+
 impl Expiry {
     /// The expiry of the PEM text `chain`, with its CA from `authorities`. Certificates that have
     /// not signed the chain do not count, such as a former CA. `None` if there is no certificate.
     #[must_use]
     pub fn of(chain: &str, authorities: &str) -> Option<Self> {
-        let (chain, authorities) = (decoded(chain), decoded(authorities));
-        let (chain, authorities) = (parsed(&chain), parsed(&authorities));
-        let expiries = path(&chain, &authorities).into_iter().map(|(certificate, position)| {
-            let at_s = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
-            Self { at_s, position }
-        });
-        // Of two with the same date, the higher one must be replaced first.
-        expiries.rev().min_by_key(|expiry| expiry.at_s)
+        let expiries = Renewal::all(chain, authorities).into_iter().map(|it| it.expiry);
+        expiries.min_by_key(|expiry| expiry.at_s)
     }
 
     /// Whether the chain has stopped working.
@@ -59,16 +91,21 @@ impl Expiry {
         self.at_s < now_s()
     }
 
-    /// The whole days that are left, if they are so few that somebody should act.
+    /// The whole days that are left, if they are few for a certificate that lasts a year.
     #[must_use]
     pub fn days_if_soon(&self) -> Option<u64> {
-        Some(self.at_s.saturating_sub(now_s()) / DAY_S).filter(|days| *days < DAYS_MIN)
+        Some(self.days()).filter(|days| *days < DAYS_MIN)
+    }
+
+    /// The whole days that are left.
+    pub(crate) fn days(&self) -> u64 {
+        self.at_s.saturating_sub(now_s()) / DAY_S
     }
 
     /// The end of a sentence, such as `expires in 3 days`.
     #[must_use]
     pub fn when(&self) -> String {
-        match self.at_s.saturating_sub(now_s()) / DAY_S {
+        match self.days() {
             _ if self.is_over() => "has expired".to_owned(),
             0 => "expires in less than a day".to_owned(),
             1 => "expires in 1 day".to_owned(),
@@ -83,16 +120,17 @@ impl Position {
     pub const fn cure(&self) -> &'static str {
         match self {
             Self::Own => {
-                "renew it with `paxosd certs DIR --config FILE` or with your own CA, and copy the \
-                 new files to the machines"
+                "renew it with `paxosd certs paxosd-cluster` in the place where you ran init, or \
+                 else with `paxosd certs DIR --config FILE` or your own CA, and copy the new files \
+                 to the machines"
             }
             Self::Intermediate(_) => {
                 "get a new chain from your CA, and write it into tls.certificate_file"
             }
             Self::Ca(_) => {
-                "make a new CA with `paxosd certs DIR --config FILE` in a new directory, or get \
-                 one; add it to tls.ca_file on all machines and for all callers, and then replace \
-                 the certificates of the nodes"
+                "replace the CA with `paxosd certs DIR --new-ca`, which leads through the steps; \
+                 or add your own new CA to tls.ca_file on all machines and for all callers, and \
+                 then replace the certificates of the nodes"
             }
         }
     }
@@ -194,12 +232,43 @@ mod tests {
         assert_eq!(Expiry::of(&own, &format!("{newer}{ca}")).unwrap().days_if_soon(), Some(1));
     }
 
-    /// A certificate that is valid for a little more than `days`.
+    #[test]
+    fn a_certificate_is_due_in_the_last_fifth_of_its_life() {
+        for (life, left, is_due) in [
+            (7, 3, false),
+            (7, 1, true),
+            (90, 20, false),
+            (90, 17, true),
+            (365, 80, false),
+            (365, 70, true),
+            (3650, 190, false),
+            (3650, 170, true),
+        ] {
+            let (own, _) = issue_for(life, "node", left, None);
+            assert_eq!(Renewal::due(&Renewal::all(&own, "")).is_some(), is_due, "{left} of {life}");
+        }
+    }
+
+    #[test]
+    fn a_ca_is_due_although_its_short_lived_certificates_expire_earlier() {
+        let (ca, signer) = issue_for(3650, "root", 100, None);
+        let (own, _) = issue_for(7, "node", 6, Some(&signer));
+        let renewals = Renewal::all(&own, &ca);
+        assert_eq!(Renewal::due(&renewals).unwrap().position, Position::Ca("CN=root".to_owned()));
+    }
+
     fn issue(name: &str, days: u64, by: Option<&Signer>) -> (String, Signer) {
+        issue_for(1000, name, days, by)
+    }
+
+    /// A certificate that is valid for a little more than the last `days` of its `life`.
+    fn issue_for(life: u64, name: &str, days: u64, by: Option<&Signer>) -> (String, Signer) {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = (SystemTime::now() + Duration::from_secs(days * DAY_S + 3600)).into();
+        let end = SystemTime::now() + Duration::from_secs(days * DAY_S + 3600);
+        params.not_before = (end - Duration::from_secs(life * DAY_S)).into();
+        params.not_after = end.into();
         let made = by.map_or_else(|| params.self_signed(&key), |by| params.signed_by(&key, by));
         (made.unwrap().pem(), Issuer::new(params, key))
     }

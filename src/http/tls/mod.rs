@@ -36,6 +36,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::certificate::roots;
 pub use self::certificate::{Certificate, Issuers, ListedNode};
+pub(crate) use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
 use super::http2::PROTOCOLS;
 use super::stream::{Socket, Stream};
@@ -127,7 +128,7 @@ pub struct Certificates {
 struct Node {
     server: Arc<ServerConfig>,
     own: Certificate,
-    expiry: Option<Expiry>,
+    renewals: Vec<Renewal>,
     /// How this node checks the nodes that it calls.
     servers: Arc<dyn ServerCertVerifier>,
     /// The CAs of the nodes, those of the callers, and both together.
@@ -188,8 +189,8 @@ impl Certificates {
         client.resumption = Resumption::disabled();
         let server = server(provider, clients.verifier.clone(), chain, key);
         let server = Arc::new(server.map_err(|error| unusable(&error))?);
-        let expiry = Expiry::of(certificate, &pem.authorities);
-        let node = Some(Node { server, own, expiry, servers, nodes, callers, clients });
+        let renewals = Renewal::all(certificate, &pem.authorities);
+        let node = Some(Node { server, own, renewals, servers, nodes, callers, clients });
         Ok(Self { warned: Mutex::default(), pem, client: Arc::new(client), node, scheme })
     }
 
@@ -293,7 +294,12 @@ impl Certificates {
     /// When the first certificate of this node's chain expires.
     #[must_use]
     pub fn expiry(&self) -> Option<&Expiry> {
-        self.node.as_ref()?.expiry.as_ref()
+        self.renewals().iter().map(|it| &it.expiry).min_by_key(|expiry| expiry.at_s)
+    }
+
+    /// When each certificate of this node's chain should be replaced.
+    pub(crate) fn renewals(&self) -> &[Renewal] {
+        self.node.as_ref().map_or(&[], |node| &node.renewals)
     }
 
     /// Answers a caller who begins with TLS, and has so long for it. `None` if it is refused.
@@ -384,18 +390,27 @@ pub enum Outdated {
 
 /// The certificates that count now, if there are any. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Tls(Arc<watch::Sender<Option<Arc<Certificates>>>>);
+pub struct Tls {
+    certificates: Arc<watch::Sender<Option<Arc<Certificates>>>>,
+    /// An address, and the host whose certificate is expected there.
+    alias: Arc<Mutex<Option<(String, String)>>>,
+}
 
 impl Tls {
     /// Uses `certificates` for new connections from now on.
     pub fn set(&self, certificates: Option<Arc<Certificates>>) {
-        self.0.send_replace(certificates);
+        self.certificates.send_replace(certificates);
     }
 
     /// Those that count now.
     #[must_use]
     pub fn now(&self) -> Option<Arc<Certificates>> {
-        self.0.borrow().clone()
+        self.certificates.borrow().clone()
+    }
+
+    /// Expects the certificate of a host at another address, where that node listens.
+    pub(crate) fn set_alias(&self, address_and_host: Option<(String, String)>) {
+        *self.alias.lock().unwrap_or_else(PoisonError::into_inner) = address_and_host;
     }
 
     /// Completes when a connection must end because of what is known about the other side.
@@ -408,7 +423,7 @@ impl Tls {
                 (Some(_), Some(shown)) => !now.trusts(shown),
             })
         };
-        let mut changes = self.0.subscribe();
+        let mut changes = self.certificates.subscribe();
         tokio::select! {
             () = end_of(shown) => Outdated::Ended,
             // This process has a sender as long as it has the connection.
@@ -431,6 +446,8 @@ impl Tls {
         dial: impl Fn() -> F,
     ) -> io::Result<Stream> {
         let Some(certificates) = self.now() else { return dial().await.map(Stream::Plain) };
+        let alias = self.alias.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let name = alias.as_ref().filter(|(address, _)| address == name).map_or(name, |it| &it.1);
         match certificates.connect(dial().await?, name).await {
             Err(error) if certificates.mode() == TlsMode::Optional && is_no_tls(&error) => {
                 dial().await.map(Stream::Plain)

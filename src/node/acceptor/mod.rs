@@ -348,6 +348,9 @@ impl Worker {
                 self.permits.clear();
                 continue;
             }
+            for (_, request) in &turn {
+                self.shared.ring.expect(&request.message);
+            }
             let was = durable.acceptor().standing();
             let started = std::time::Instant::now();
             let answers;

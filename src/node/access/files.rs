@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use super::Credentials;
 use crate::config::{self, Config, Encoding, NodeConfig};
-use crate::http::access::{NodeKeys, SecretsError, Tokens};
+use crate::http::access::{NodeKeys, SecretsError, Tokens, UnlistedRights};
 use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
 use crate::http::tls::{ListedNode, Pem, TlsError};
 use crate::http::{Certificates, Guard, TlsMode};
-use crate::node::own_host;
+use crate::node::{own_alias, own_host};
 
 /// A file, and the setting or variable that names it.
 #[derive(Debug, Clone)]
@@ -192,6 +192,11 @@ pub(super) fn read_again(
         issuers: certificates.as_ref().and_then(|it| it.issuers().cloned()),
         nodes: config.nodes.iter().map(|node| listed(config, node)).collect(),
         hosts: machines.map(|machine| machine.host.clone()).collect(),
+        unlisted: if config.machines.is_empty() {
+            UnlistedRights::All
+        } else {
+            UnlistedRights::Nothing
+        },
     };
     Ok(Credentials { guard, certificates })
 }
@@ -253,8 +258,12 @@ fn other_key(key: &NamedFile, chain: &NamedFile) -> String {
 
 /// The names that [`checked`] demands of the certificate of `node`.
 fn listed(config: &Config, node: &NodeConfig) -> ListedNode {
-    let hosts = [node.host.clone(), own_host(config.listen_host(node))];
-    ListedNode { name: node.name.clone(), hosts }
+    ListedNode { name: node.name.clone(), hosts: [node.host.clone(), own_name(config, node)] }
+}
+
+/// The name that `node` expects in its certificate when it calls itself.
+fn own_name(config: &Config, node: &NodeConfig) -> String {
+    own_alias(config, node).map_or_else(|| own_host(config.listen_host(node)), |(_, host)| host)
 }
 
 /// The certificates of `node`, if `config` has TLS. They are `known` if the files have not changed.
@@ -276,7 +285,7 @@ pub(super) fn certificates_of(
 }
 
 /// The certificates of `node`. Its own must be valid for its name and its host, by which other
-/// nodes call it, and for the address at which it reaches itself. If the configuration does not
+/// nodes call it, and for the name by which it calls itself. If the configuration does not
 /// list the node, its name does not count, but the certificate must not be that of another node.
 /// That of a machine needs only its host, if callers have another CA.
 fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certificates, TlsError> {
@@ -295,7 +304,7 @@ fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certi
             }
             return Ok(certificates);
         }
-        let reached_at = own_host(config.listen_host(node));
+        let reached_at = own_name(config, node);
         let names = listed.map(|node| &*node.name).into_iter();
         let names: Vec<&str> = names.chain([&*node.host, &*reached_at]).collect();
         certificates.check_own(&names)?;

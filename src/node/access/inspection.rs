@@ -7,7 +7,7 @@ use super::{NOT_VALID_YET, expiry_warning};
 use crate::config::{Config, NodeConfig};
 use crate::http::access::{NodeKeys, SecretsError, Tokens};
 use crate::http::tls::pem::{alternative_names, chain_fault};
-use crate::http::tls::{Expiry, Position, is_not_valid_yet};
+use crate::http::tls::{Position, Renewal, is_not_valid_yet};
 
 /// What is wrong with the files. Each text is there once, even if many nodes share the file.
 #[derive(Debug, Default)]
@@ -61,13 +61,12 @@ impl Inspection {
         if is_not_valid_yet(&chain) {
             add(&mut self.warnings, files.chain.fault(NOT_VALID_YET));
         }
-        if let Some(expiry) = Expiry::of(&chain, &authorities.unwrap_or_default())
-            && let Some(text) = expiry_warning(&expiry)
+        if let Some(expiry) = Renewal::due(&Renewal::all(&chain, &authorities.unwrap_or_default()))
         {
             let is_ca = matches!(expiry.position, Position::Ca(_));
             let file = if is_ca { &files.authorities } else { &files.chain };
             let list = if expiry.is_over() { &mut self.errors } else { &mut self.warnings };
-            add(list, file.fault(&text));
+            add(list, file.fault(&expiry_warning(expiry)));
         }
     }
 

@@ -18,8 +18,10 @@ use tracing::{info, warn};
 use self::files::read_again;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
-use super::Shared;
-use crate::http::tls::{Expiry, is_not_valid_yet};
+use super::{Shared, own_alias};
+use crate::gossip::Admitted;
+use crate::http::access::UnlistedRights;
+use crate::http::tls::{Expiry, Renewal, is_not_valid_yet};
 use crate::http::{Bearer, Certificates, Guard, Tls};
 
 /// How often the files are read.
@@ -98,10 +100,20 @@ impl Access {
         self.expiry().map_or(0, |expiry| i64::try_from(expiry.at_s).unwrap_or(i64::MAX))
     }
 
+    fn renewals(&self) -> Vec<Renewal> {
+        self.tls.now().map(|it| it.renewals().to_vec()).unwrap_or_default()
+    }
+
+    /// From when a certificate of the chain is due, in seconds since 1970; 0 without TLS.
+    pub(crate) fn certificate_due_s(&self) -> i64 {
+        let first = self.renewals().iter().map(|it| it.due_s).min();
+        first.map_or(0, |due_s| i64::try_from(due_s).unwrap_or(i64::MAX))
+    }
+
     /// What surveys need to know about the files.
     #[must_use]
     pub fn report(&self) -> Value {
-        json!({"refused": self.refusal(), "expiry": self.expiry()})
+        json!({"refused": self.refusal(), "expiry": self.expiry(), "renewals": self.renewals()})
     }
 
     /// Notes why the files that a changed configuration names cannot be used, or that they can.
@@ -116,6 +128,14 @@ impl Access {
     fn refusal(&self) -> Option<String> {
         let refusals = self.refusals.read().unwrap_or_else(PoisonError::into_inner);
         refusals.current.clone().or_else(|| refusals.next.clone())
+    }
+
+    /// Gives unlisted nodes these rights, whatever the files say.
+    fn set_unlisted(&self, unlisted: UnlistedRights) {
+        let guard = self.guard();
+        if guard.unlisted != unlisted {
+            self.guard.send_replace(Arc::new(Guard { unlisted, ..(*guard).clone() }));
+        }
     }
 
     /// Uses what was `found` from now on. Returns whether it differs from before.
@@ -139,22 +159,33 @@ impl Access {
 }
 
 /// Follows the files until the node stops.
-pub(super) fn start(shared: &Arc<Shared>) {
+pub(super) fn start(shared: &Arc<Shared>, admitted: watch::Receiver<Admitted>) {
     let (its, stop) = (shared.clone(), shared.stop.clone());
     shared.tracker.spawn(async move {
         let _guard = its.failed.on_panic("watcher of the tokens");
-        stop.run_until_cancelled(follow(&its)).await;
+        stop.run_until_cancelled(follow(&its, admitted)).await;
     });
 }
 
-async fn follow(shared: &Shared) {
+async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
     let mut changes = shared.config_changes();
     let (mut wrong, mut complaint, mut told) = (None, None, None);
     loop {
         let (config, me) = (changes.borrow_and_update().clone(), shared.me.clone());
+        let has_only_listed = admitted.borrow_and_update().has_only_listed();
+        let unlisted = if config.machines.is_empty() {
+            UnlistedRights::All
+        } else if has_only_listed {
+            UnlistedRights::Nothing
+        } else {
+            UnlistedRights::BetweenNodes
+        };
+        shared.access.set_unlisted(unlisted);
+        shared.access.tls.set_alias(own_alias(&config, &me));
         let known = shared.access.tls().now();
         match tokio::task::spawn_blocking(move || read_again(&config, Some(&me), known)).await {
-            Ok(Ok(found)) => {
+            Ok(Ok(mut found)) => {
+                found.guard.unlisted = unlisted;
                 (wrong, complaint) = (None, None);
                 if shared.access.replace(found) {
                     note(shared, "the tokens, keys and certificates of the files are valid now");
@@ -184,6 +215,7 @@ async fn follow(shared: &Shared) {
         tokio::select! {
             () = tokio::time::sleep(LOOK) => {}
             ended = changes.changed() => if ended.is_err() { return },
+            Ok(()) = admitted.changed() => {}
         }
     }
 }
@@ -194,13 +226,12 @@ fn date_warning(certificates: &Certificates) -> Option<String> {
     if is_not_valid_yet(chain) {
         return Some(NOT_VALID_YET.to_owned());
     }
-    certificates.expiry().and_then(expiry_warning)
+    Renewal::due(certificates.renewals()).map(expiry_warning)
 }
 
-fn expiry_warning(expiry: &Expiry) -> Option<String> {
-    expiry.days_if_soon()?;
+fn expiry_warning(expiry: &Expiry) -> String {
     let position = &expiry.position;
-    Some(format!("the {position} of this node {}; {}", expiry.when(), position.cure()))
+    format!("the {position} of this node {}; {}", expiry.when(), position.cure())
 }
 
 fn note(shared: &Shared, text: &str) {

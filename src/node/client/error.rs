@@ -123,7 +123,7 @@ pub enum Rejection {
     #[error("The leader's queue is full")]
     Busy,
     /// The format version in force has no keys.
-    #[error("some nodes run an older version of paxosd")]
+    #[error("some nodes run an older version of paxosd, or have not joined the new cluster yet")]
     OldPrograms,
     /// The format version in force cannot check the lease of a caller with prefixes.
     #[error("a caller with prefixes can use leases only from format version 7 on")]

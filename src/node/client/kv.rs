@@ -102,7 +102,8 @@ impl KvClient {
         found.inspect(|found| self.feed.on_answer(found.revision))
     }
 
-    /// The revision of the keys. A linearizable one covers every change that was confirmed before.
+    /// The revision of the keys. A linearizable one covers every change that was confirmed before,
+    /// and any other one the earlier answers of this node.
     ///
     /// # Errors
     /// When no learner answers within `timeout`.
@@ -113,7 +114,8 @@ impl KvClient {
     ) -> Result<Revision, CallError> {
         let first = KeyRange::One(Bytes::from_static(&[0]));
         let count = Lookup::Range(Range { content: Content::Count, ..Range::of(first) });
-        Ok(self.look_up(&count, is_linearizable, timeout).await?.revision)
+        let found = self.look_up(&count, is_linearizable, timeout).await?;
+        Ok(if is_linearizable { found.revision } else { self.feed.answered() })
     }
 
     async fn find(

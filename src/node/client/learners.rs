@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::messages::STREAM;
 use super::{CallError, LocalLearner};
 use crate::http::{Address, Body, ClientError, HttpClient, Reply};
 use crate::kv::{Lookup, Store};
@@ -113,13 +114,37 @@ impl LearnerClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<(LearnerId, Response<Body>), CallError> {
+        let asked = self.relay(slow, path, timeout + GRACE);
+        self.unless_without_quorum(is_linearizable, timeout, asked).await?
+    }
+
+    /// Forwards `GET path` for a response without an end. It must begin within `timeout`.
+    ///
+    /// # Errors
+    /// When no learner responds.
+    pub(crate) async fn open_stream(
+        &self,
+        path: &str,
+        timeout: Duration,
+    ) -> Result<(LearnerId, Response<Body>), CallError> {
+        let opened = tokio::time::timeout(timeout, self.relay(None, path, STREAM)).await;
+        opened.map_err(|_| CallError::NoLearners)?
+    }
+
+    /// The first final response to `GET path`, or else the last one. It is cut after `lasting`.
+    async fn relay(
+        &self,
+        slow: Option<LearnerId>,
+        path: &str,
+        lasting: Duration,
+    ) -> Result<(LearnerId, Response<Body>), CallError> {
         let asked = self.ask(
             slow,
             |http, learner, address| {
                 let path = path.to_owned();
                 async move {
                     let request = Request::new(Full::default());
-                    Ok((learner, http.proxy(&address, &path, request, timeout + GRACE).await?))
+                    Ok((learner, http.proxy(&address, &path, request, lasting).await?))
                 }
             },
             // Another learner may be less busy, be further ahead, or have deleted less.
@@ -132,11 +157,24 @@ impl LearnerClient {
                 )
             },
         );
-        match self.unless_without_quorum(is_linearizable, timeout, asked).await? {
+        match asked.await {
             Ok(served) | Err(Unanswered { last: Some(served), .. }) => Ok(served),
             Err(Unanswered { strangers, .. }) if strangers.is_empty() => Err(CallError::NoLearners),
             Err(Unanswered { strangers, .. }) => Err(CallError::OtherCluster(strangers)),
         }
+    }
+
+    /// The format version in force at a healthy learner, if one answers soon.
+    pub(crate) async fn format_version(&self) -> Option<u32> {
+        let reply = tokio::time::timeout(2 * HEDGE, self.get("/health", 2 * HEDGE)).await;
+        let health: Value = serde_json::from_slice(&reply.ok()?.ok()?.body).ok()?;
+        health.get("format_version")?.as_u64()?.try_into().ok()
+    }
+
+    /// The learner of this process, if it has one.
+    pub(crate) fn local(&self) -> Option<(LearnerId, LocalLearner)> {
+        let (id, handle) = self.shared.neighbours.learner()?;
+        Some((*id, LocalLearner::new(self.shared.clone(), handle.clone())))
     }
 
     /// The learner of this process, and a copy of its store.
@@ -149,12 +187,10 @@ impl LearnerClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<(LocalLearner, Store), UseHttp> {
-        let neighbour =
-            self.shared.neighbours.learner().filter(|(id, _)| use_http.slow != Some(*id));
-        let (id, handle) = neighbour.ok_or(use_http)?;
-        let learner = LocalLearner::new(self.shared.clone(), handle.clone());
+        let (id, learner) =
+            self.local().filter(|(id, _)| use_http.slow != Some(*id)).ok_or(use_http)?;
         let store = learner.store(is_linearizable, HEDGE.min(timeout / 2)).await;
-        Ok((learner, store.map_err(|_| UseHttp { slow: Some(*id) })?))
+        Ok((learner, store.map_err(|_| UseHttp { slow: Some(id) })?))
     }
 
     /// Sends `GET path` to one learner after the other, until one responds with 200.

@@ -1,8 +1,9 @@
 //! What acceptors and learners share for a disk that is damaged or full.
 //!
 //! The core decides what to check and how to repair it. `scrub` runs the checks, and `space` tells
-//! the leader what the disk can take.
+//! the leader what the disk can take. `glance` notices deleted segments.
 
+mod glance;
 mod scrub;
 mod space;
 
@@ -13,6 +14,7 @@ use anyhow::Context as _;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
+pub(super) use self::glance::Glance;
 pub(super) use self::scrub::{Order, Owner, start_scrubber};
 pub(super) use self::space::SpaceReporter;
 use super::Shared;

@@ -2,9 +2,10 @@
 //!
 //! `start` creates the task. `answers` is its part that serves reads, `watches` serves watches,
 //! `transfer` serves other learners, and `install` takes their snapshots. `repair` does its part
-//! in the repair of damage.
+//! in the repair of damage. `aside` takes long turns on another thread.
 
 mod answers;
+mod aside;
 mod catching_up;
 mod chores;
 mod handle;
@@ -45,6 +46,7 @@ use crate::config::Config;
 pub use crate::former::handlers::*;
 use crate::kv::Store;
 use crate::paxos::codec::snapshot::Snapshot;
+use crate::paxos::event::Event;
 pub use crate::paxos::learner::Known;
 use crate::paxos::learner::{self, Effect, Learner, ReadQueue};
 use crate::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks};
@@ -101,14 +103,23 @@ struct Task {
     /// Learners for whom the log is being read. One that asks again meanwhile gets no second
     /// answer.
     reading_for: BTreeSet<LearnerId>,
+    /// The highest slot that is expected to take long.
+    long_slot: Slot,
+}
+
+/// Where the inputs of the turns come from.
+struct Turns {
+    inbox: mpsc::Receiver<Input<ToLearner, Call>>,
+    /// Those of the next turn.
+    inputs: Vec<Input<ToLearner, Call>>,
 }
 
 impl Task {
-    async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToLearner, Call>>) {
+    async fn run(mut self, inbox: mpsc::Receiver<Input<ToLearner, Call>>) -> Option<()> {
         let _guard = self.shared.failed.on_panic("learner");
         let mut wakeups = Wakeups::new(&self.shared);
         let progress = self.log_writer.progress();
-        let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
+        let mut turns = Turns { inbox, inputs: Vec::with_capacity(INPUTS_PER_TURN) };
         self.set_peers();
         loop {
             let deadline = self.learner.deadline().into_iter().chain(self.watches.deadline()).min();
@@ -116,44 +127,55 @@ impl Task {
                 tokio::select! {
                     biased;
                     () = progress.changed() => self.on_kept(),
-                    _ = inbox.recv_many(&mut inputs, INPUTS_PER_TURN) => {}
+                    _ = turns.inbox.recv_many(&mut turns.inputs, INPUTS_PER_TURN) => {}
                 }
             };
-            match wakeups.next(arrived, deadline).await {
-                Wakeup::Stop => return,
-                Wakeup::Peers => self.set_peers(),
-                Wakeup::Settings(config) => self.set_settings(&config),
-                Wakeup::Inputs => {
-                    let now = self.shared.clock.now();
-                    for input in inputs.drain(..) {
-                        self.take(now, input);
-                    }
-                }
-                Wakeup::Time => self.forget_abandoned(),
+            let wakeup = wakeups.next(arrived, deadline).await;
+            if self.expects_long_turn(&turns.inputs) {
+                (self, turns) = Box::pin(self.turn_aside(wakeup, turns)).await?;
+            } else {
+                self.turn(wakeup, &mut turns).await?;
             }
-            let mut now = self.shared.clock.now();
-            if self.learner.deadline().is_some_and(|deadline| deadline <= now) {
-                self.learner.tick(now, &mut self.out);
-            }
-            loop {
-                self.learner.flush(now, &mut self.out);
-                self.perform().await;
-                self.do_duties().await;
-                if let Some(why) = self.reopening.take() {
-                    let Some(()) = Box::pin(self.reopen(why, &mut inbox)).await else { return };
-                    now = self.shared.clock.now();
-                } else if let Some(arrived) = self.learner.take_arrived() {
-                    let Some(()) = self.install(arrived, &mut inbox).await else { return };
-                    now = self.shared.clock.now();
-                } else if !self.serve_watches(now) {
-                    break;
-                }
-            }
-            self.log_writer.set_needs(self.learner.held_slot(now), self.keys_bytes());
-            self.show_caught_up();
-            self.show_keys();
-            self.write_checkpoint().await;
         }
+    }
+
+    /// Handles a wakeup, and all that follows from it. Returns `None` if the node stops.
+    async fn turn(&mut self, wakeup: Wakeup, Turns { inbox, inputs }: &mut Turns) -> Option<()> {
+        match wakeup {
+            Wakeup::Stop => return None,
+            Wakeup::Peers => self.set_peers(),
+            Wakeup::Settings(config) => self.set_settings(&config),
+            Wakeup::Inputs => {
+                let now = self.shared.clock.now();
+                for input in inputs.drain(..) {
+                    self.take(now, input);
+                }
+            }
+            Wakeup::Time => self.forget_abandoned(),
+        }
+        let mut now = self.shared.clock.now();
+        if self.learner.deadline().is_some_and(|deadline| deadline <= now) {
+            self.learner.tick(now, &mut self.out);
+        }
+        loop {
+            self.learner.flush(now, &mut self.out);
+            self.perform().await;
+            self.do_duties().await;
+            if let Some(why) = self.reopening.take() {
+                Box::pin(self.reopen(why, inbox)).await?;
+                now = self.shared.clock.now();
+            } else if let Some(arrived) = self.learner.take_arrived() {
+                self.install(arrived, inbox).await?;
+                now = self.shared.clock.now();
+            } else if !self.serve_watches(now) {
+                break;
+            }
+        }
+        self.log_writer.set_needs(self.learner.held_slot(now), self.keys_bytes());
+        self.show_caught_up();
+        self.show_keys();
+        self.write_checkpoint().await;
+        Some(())
     }
 
     fn set_settings(&mut self, config: &Config) {
@@ -339,6 +361,8 @@ impl Task {
                     notices::push_fitting(outbound, self.notices_bytes_max, &mut sends);
                 }
                 Effect::Tick(tick) => sends.push(tick.read_at(self.shared.clock.steady_us())),
+                // The ring makes these of the delivery, which also tells what was written.
+                Effect::Event(Event::Learned { .. } | Event::Delivered { .. }) => {}
                 Effect::Event(event) => self.shared.ring.event(event),
                 Effect::Epoch(epoch) => {
                     self.shared.send_now(self.epoch, std::mem::take(&mut sends));
@@ -347,6 +371,7 @@ impl Task {
                     self.log_writer.keep(LogWrite::Epoch(epoch)).await;
                 }
                 Effect::Deliver(mut delivered) => {
+                    self.shared.ring.delivery(&delivered);
                     for changes in std::mem::take(&mut delivered.changes) {
                         self.watches.step(hub::Input::Applied(changes));
                     }

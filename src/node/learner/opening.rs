@@ -63,6 +63,10 @@ pub(super) fn open(
     };
     let mut learner = Learner::new(settings, shared.clock.now(), kept.state);
     learner.keep_parts_on_disk();
+    if let Some(marker) = config.join_marker(&shared.me.name) {
+        shared.join_marker.get_or_init(|| marker);
+        learner.only_join();
+    }
     let marker =
         disk::until_space(|| Marker::restore(directory.path(), &mut learner, log.may_lack_slots()));
     let marker = marker.context("mark the directory as new")?;

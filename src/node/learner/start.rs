@@ -65,6 +65,7 @@ pub fn start(
         stranded: watch::Sender::new(false),
         reading: Arc::new(Semaphore::new(READING_MAX)),
         reading_for: BTreeSet::new(),
+        long_slot: Slot::ZERO,
     };
     task.begin(marks);
     let handle = task.handle(sender.clone());

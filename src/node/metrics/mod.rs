@@ -126,12 +126,16 @@ pub struct Gauges {
     /// When the first certificate of this node's chain expires, in seconds since 1970; 0 without
     /// TLS.
     pub certificate_ends: Gauge,
+    /// From when a certificate of that chain should be replaced, likewise.
+    pub(crate) certificate_due: Gauge,
     /// Whether this node refuses its files of tokens, keys or certificates: 1 or 0.
     pub credentials_refused: Gauge,
     /// Whether this client or proposer reaches no working leader: 1 or 0.
     pub cut_off: Gauge,
     /// How many nodes this one reaches only through another node.
     pub detours: Gauge<u64, AtomicU64>,
+    /// The highest share of a limit that callers use, in percent.
+    pub(crate) limit_used: Gauge<u64, AtomicU64>,
     twins: Gauge,
     acceptors: Gauge,
     acceptors_missing: Gauge,
@@ -236,7 +240,7 @@ impl Metrics {
     /// Counts a command that has an outcome.
     pub fn commit(&self, took: Duration, outcome: Outcome) {
         self.results.get_or_create(&ResultLabels { result: outcome.label() }).inc();
-        if matches!(outcome, Outcome::Applied { .. }) {
+        if matches!(outcome, Outcome::Applied { .. } | Outcome::Keys { .. }) {
             self.commit.observe(took.as_secs_f64());
         }
     }
@@ -430,12 +434,22 @@ impl Gauges {
             self.certificate_ends.clone(),
         );
         registry.register(
+            "certificate_renewal_timestamp_seconds",
+            "From when a certificate of the chain is due, in seconds since 1970; 0 without TLS",
+            self.certificate_due.clone(),
+        );
+        registry.register(
             "credentials_refused",
             "Whether the files of tokens, keys or certificates are refused",
             self.credentials_refused.clone(),
         );
         registry.register("cut_off", "Whether no working leader is in reach", self.cut_off.clone());
         registry.register("detours", "Nodes reached only through others", self.detours.clone());
+        registry.register(
+            "limit_used_percent",
+            "The highest share of connections or watches that callers use",
+            self.limit_used.clone(),
+        );
         registry.register("twins", "Refused processes with the id of a node", self.twins.clone());
         registry.register("acceptors", "Acceptors of the leader", self.acceptors.clone());
         registry.register(

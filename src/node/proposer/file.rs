@@ -1,7 +1,7 @@
 //! Changes the members when an edit of `nodes:` adds or removes acceptors or learners.
 //!
-//! [`Edits`] decides. This task passes on the reports of the proposers, and tells people what the
-//! edit waits for.
+//! [`Edits`] and [`FilePlan`] decide. This task passes on the reports of the proposers, and
+//! tells people what the edit waits for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,16 @@ use crate::config::Config;
 use crate::node::gossip::{Call, GossipHandle};
 use crate::node::{Roles, Shared};
 pub use crate::paxos::edits::Edits;
-use crate::paxos::edits::{Edit, OtherNodes, REPORT_KEY};
-use crate::paxos::proposer::Members;
-use crate::types::{Epoch, LearnerId, NodeId, Role};
+use crate::paxos::edits::{FilePlan, OtherNodes, RECORD_KEY, REPORT_KEY};
+use crate::paxos::proposer::{ChangeRefusal, Members};
+use crate::survey::PendingEdit;
+use crate::types::{Ballot, Epoch, LearnerId, Listing, NodeId, ProposerId, Role};
 
 /// How often a proposer compares its file with those of the others.
 const LOOK: Duration = Duration::from_secs(1);
+
+/// The key under which a proposer publishes the ballot of a leader that its file removes.
+const REMOVED_LEADER_KEY: &str = "file_removes";
 
 /// The kind of its events.
 const FOLLOWS: &str = "file-members";
@@ -32,24 +36,49 @@ pub(super) fn listed(config: &Config) -> Members {
     }
 }
 
+/// The proposers and members that the file lists.
+pub(super) fn listing(config: &Config) -> Listing {
+    config.nodes.iter().map(|node| (node.id, node.role)).collect()
+}
+
 /// What the file asks for and the cluster does not have, by what this node knows now.
-pub(crate) async fn pending_edit(
-    edits: &Edits,
+pub(crate) async fn plan(
     shared: &Shared,
+    proposer: &ProposerHandle,
     gossip: &GossipHandle,
     epoch: &Epoch,
-) -> Option<Edit> {
+) -> Option<FilePlan> {
     let view = gossip.ask(Call::View).await?;
-    let config = shared.config();
-    let proposers = config.with_role(Role::Proposer).map(|node| node.id);
+    let (edits, file) = (proposer.edits().await?, proposer.file().await?);
     let leader = shared.leader().map(|ballot| ballot.proposer.node());
-    let others = OtherNodes {
-        proposers: proposers.filter(|node| *node != shared.me.id).collect(),
-        reports: view.published(REPORT_KEY),
-        up: view.alive(),
-        unlisted_leader: leader.filter(|it| config.node(*it).is_none()),
-    };
-    edits.pending(epoch, &others)
+    let mut proposers = file.listed().with_role(Role::Proposer);
+    let unlisted_leader = leader.filter(|it| !proposers.contains(it));
+    proposers.remove(&shared.me.id);
+    let (reports, up) = (view.published(REPORT_KEY), view.alive());
+    let others = OtherNodes { proposers, reports, up, unlisted_leader };
+    file.plan(epoch, edits.pending(epoch, &others), &others, &view.published(RECORD_KEY))
+}
+
+/// The `plan` as people and programs get it. `None` if it changes no member.
+pub(crate) fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingEdit> {
+    let (added, removed) = plan.edit.against(epoch);
+    (!added.is_empty() || !removed.is_empty()).then(|| PendingEdit {
+        adds: names(shared, &added),
+        removes: names(shared, &removed),
+        waits_for: names(shared, &plan.edit.waits_for),
+        unconfirmed_by: names(shared, &plan.unconfirmed_by),
+    })
+}
+
+/// The edit that the file of this node has and the members lack, if it is a proposer.
+pub(crate) async fn pending(
+    shared: &Shared,
+    roles: &Roles,
+    gossip: &GossipHandle,
+) -> Option<PendingEdit> {
+    let proposer = roles.proposer.as_ref()?;
+    let epoch = proposer.members().await?.0?;
+    shown(shared, &plan(shared, proposer, gossip, &epoch).await?, &epoch)
 }
 
 /// Starts the task of a proposer that reports the members of the file and, on the leader, follows
@@ -67,46 +96,74 @@ async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandl
     loop {
         sleep(LOOK).await;
         let Some((epoch, status)) = proposer.members().await else { return };
-        let (Some(epoch), Some(edits)) = (epoch, proposer.edits().await) else { continue };
-        let report = edits.report(&epoch);
-        if gossip.0.send(Call::Publish(vec![(REPORT_KEY, report)])).await.is_err() {
+        let known = (epoch, proposer.edits().await, proposer.file().await);
+        let (Some(epoch), Some(edits), Some(file)) = known else { continue };
+        let plan = plan(shared, proposer, gossip, &epoch).await;
+        let is_removed = |leader: &Ballot| {
+            plan.as_ref().is_some_and(|plan| plan.needs_successor_of(leader.proposer.node()))
+        };
+        let removed = status.leader.filter(is_removed).map_or(0, Ballot::proposal_number);
+        let reports = vec![
+            (REPORT_KEY, edits.report(&epoch)),
+            (RECORD_KEY, file.report()),
+            (REMOVED_LEADER_KEY, removed.to_string()),
+        ];
+        if gossip.0.send(Call::Publish(reports)).await.is_err() {
             return;
         }
-        let edit = pending_edit(&edits, shared, gossip, &epoch).await;
-        let (added, removed) = edit.as_ref().map(|edit| edit.against(&epoch)).unwrap_or_default();
-        shared.metrics.members_pending(added.len() + removed.len());
-        let Some(edit) = edit.filter(|_| status.is_leader) else {
-            told = None;
-            continue;
+        if let Some(ballot) = status.leader.filter(|_| status.is_leader) {
+            hand_over_if_removed(shared, proposer, gossip, ballot).await;
+        }
+        let edit = plan.as_ref().and_then(|plan| shown(shared, plan, &epoch));
+        shared
+            .metrics
+            .members_pending(edit.as_ref().map_or(0, |it| it.adds.len() + it.removes.len()));
+        let begun = match plan.filter(|plan| status.is_leader && plan.is_ready()) {
+            Some(plan) => proposer.follow_file(plan).await,
+            None => None,
         };
-        let change = described(shared, &added, &removed);
-        let text = if let Some(request) = edit.change(&epoch) {
-            match proposer.change(request).await {
-                Some(Ok(())) => format!("the members change, because the file {change}"),
-                Some(Err(refusal)) => format!("the file {change}, but {refusal}"),
-                None => return,
-            }
-        } else {
-            format!("the file {change}; this waits for {}", names(shared, &edit.waits_for))
-        };
-        if told.as_ref() != Some(&text) {
+        let text = edit.filter(|_| status.is_leader).map(|edit| progress(&edit, begun));
+        if let Some(text) = text.as_ref().filter(|_| text != told) {
             info!(kind = FOLLOWS, "{text}");
             shared.ring.note(FOLLOWS, None, text.clone());
-            told = Some(text);
+        }
+        told = text;
+    }
+}
+
+/// A leader never gets the file that removes it. So it gives way to a proposer that has this file.
+async fn hand_over_if_removed(
+    shared: &Shared,
+    proposer: &ProposerHandle,
+    gossip: &GossipHandle,
+    ballot: Ballot,
+) {
+    let Some(view) = gossip.ask(Call::View).await else { return };
+    let mine = ballot.proposal_number().to_string();
+    for (node, removed) in view.published(REMOVED_LEADER_KEY) {
+        if removed == mine && proposer.hand_over(ProposerId(node)).await == Some(Ok(())) {
+            let text = format!("the file of {} removes this leader", shared.name_of(node));
+            info!(kind = FOLLOWS, "{text}");
+            shared.ring.note(FOLLOWS, None, text);
+            return;
         }
     }
 }
 
-/// For example `adds acceptor4 and removes acceptor1`.
-fn described(shared: &Shared, added: &[NodeId], removed: &[NodeId]) -> String {
-    let part = |verb: &str, nodes: &[NodeId]| {
-        (!nodes.is_empty()).then(|| format!("{verb} {}", names(shared, nodes)))
-    };
-    let parts = [part("adds", added), part("removes", removed)];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(" and ")
+/// How far `edit` is. `begun` is the proposer's answer, if the edit waits for nobody.
+fn progress(edit: &PendingEdit, begun: Option<Result<(), ChangeRefusal>>) -> String {
+    let change = edit.described();
+    match begun {
+        Some(Ok(())) => format!("the members change, because the file {change}"),
+        Some(Err(refusal)) => format!("the file {change}, but {refusal}"),
+        None if edit.waits_for.is_empty() => format!(
+            "the file {change}; this waits for {}, or for `paxosd members apply`",
+            edit.unconfirmed_by.join(", ")
+        ),
+        None => format!("the file {change}; this waits for {}", edit.waits_for.join(", ")),
+    }
 }
 
-fn names<'n>(shared: &Shared, nodes: impl IntoIterator<Item = &'n NodeId>) -> String {
-    let names: Vec<String> = nodes.into_iter().map(|node| shared.name_of(*node)).collect();
-    names.join(", ")
+fn names<'n>(shared: &Shared, nodes: impl IntoIterator<Item = &'n NodeId>) -> Vec<String> {
+    nodes.into_iter().map(|node| shared.name_of(*node)).collect()
 }

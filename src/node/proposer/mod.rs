@@ -14,10 +14,11 @@ use super::wakeups::{Wakeup, Wakeups};
 use crate::config::{Config, Keys};
 pub use crate::former::handlers::*;
 use crate::kv::NamedQuota;
-use crate::paxos::message::ToProposer;
+use crate::paxos::edits::{FilePlan, KnownFile};
+use crate::paxos::message::{Outbound, ToProposer};
 use crate::paxos::proposer::{
-    self, ChangeMembers, ChangeRefusal, Effect, Peers, Proposer, ProposerConfig, ProposerSettings,
-    ProposerStatus,
+    self, ChangeMembers, ChangeRefusal, Effect, HandOverRefusal, Peers, Proposer, ProposerConfig,
+    ProposerSettings, ProposerStatus,
 };
 use crate::types::{
     Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
@@ -34,6 +35,12 @@ pub enum Call {
     Edits(oneshot::Sender<Edits>),
     /// Begin to change the members.
     Change(ChangeMembers, oneshot::Sender<Result<(), ChangeRefusal>>),
+    /// Report the file and the recorded one, if the epoch is known.
+    File(oneshot::Sender<Option<KnownFile>>),
+    /// Begin to apply the file.
+    FollowFile(Box<FilePlan>, oneshot::Sender<Result<(), ChangeRefusal>>),
+    /// Begin to hand over leadership to this proposer.
+    HandOver(ProposerId, oneshot::Sender<Result<(), HandOverRefusal>>),
     /// Hand over leadership and stop. The answer comes when that is done.
     Leave(oneshot::Sender<()>),
 }
@@ -68,6 +75,30 @@ impl ProposerHandle {
     pub async fn change(&self, members: ChangeMembers) -> Option<Result<(), ChangeRefusal>> {
         let (reply, begun) = oneshot::channel();
         self.0.send(Input::Call(Call::Change(members, reply))).await.ok()?;
+        begun.await.ok()
+    }
+
+    /// The file and the recorded one; `None` until the epoch is known, and while the node stops.
+    async fn file(&self) -> Option<KnownFile> {
+        let (reply, file) = oneshot::channel();
+        self.0.send(Input::Call(Call::File(reply))).await.ok()?;
+        file.await.ok()?
+    }
+
+    /// Begins to apply the file, or says why not; `None` while the node stops.
+    pub(crate) async fn follow_file(&self, plan: FilePlan) -> Option<Result<(), ChangeRefusal>> {
+        let (reply, begun) = oneshot::channel();
+        self.0.send(Input::Call(Call::FollowFile(Box::new(plan), reply))).await.ok()?;
+        begun.await.ok()
+    }
+
+    /// Begins to let `successor` lead, or says why not; `None` while the node stops.
+    pub(crate) async fn hand_over(
+        &self,
+        successor: ProposerId,
+    ) -> Option<Result<(), HandOverRefusal>> {
+        let (reply, begun) = oneshot::channel();
+        self.0.send(Input::Call(Call::HandOver(successor, reply))).await.ok()?;
         begun.await.ok()
     }
 
@@ -108,8 +139,9 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         clock_ms_at_zero: shared.clock.unix_ms().saturating_sub(since_zero.unwrap_or(0)),
         settings: settings_of(&config),
     };
-    let proposer = Proposer::new(proposer_config, now, shared.random_seed())
+    let mut proposer = Proposer::new(proposer_config, now, shared.random_seed())
         .with_command_bytes_max(config.command_bytes_max());
+    proposer.set_file(file::listing(&config));
     let task = Task {
         shared: shared.clone(),
         proposer,
@@ -205,6 +237,13 @@ impl Task {
             Input::Call(Call::Change(members, reply)) => {
                 super::answer(reply, self.proposer.change(now, members));
             }
+            Input::Call(Call::File(reply)) => super::answer(reply, self.proposer.file()),
+            Input::Call(Call::FollowFile(plan, reply)) => {
+                super::answer(reply, self.proposer.follow_file(now, &plan));
+            }
+            Input::Call(Call::HandOver(successor, reply)) => {
+                super::answer(reply, self.proposer.hand_over(now, successor));
+            }
             Input::Call(Call::Leave(reply)) => {
                 self.leaving.push(reply);
                 self.proposer.step(now, proposer::Input::Leave, &mut self.out);
@@ -214,6 +253,7 @@ impl Task {
 
     fn set_settings(&mut self, config: &Config) {
         self.edits.follow(file::listed(config), self.proposer.formed());
+        self.proposer.set_file(file::listing(config));
         let input = proposer::Input::Settings(settings_of(config));
         self.proposer.step(self.shared.clock.now(), input, &mut self.out);
         self.set_quota(config);
@@ -245,6 +285,11 @@ impl Task {
 
     fn perform(&mut self) {
         let (mut sends, mut has_left) = (Vec::new(), false);
+        for effect in &self.out {
+            if let Effect::Send(Outbound::Acceptor(_, request)) = effect {
+                self.shared.ring.expect(request);
+            }
+        }
         for effect in self.out.drain(..) {
             match effect {
                 Effect::Send(outbound) => sends.push(outbound),

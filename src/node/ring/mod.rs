@@ -1,6 +1,8 @@
 //! The newest protocol events of this node, for `/view-logs`.
 
 mod sampled;
+mod ticks;
+mod written;
 
 pub use self::sampled::Sample;
 
@@ -10,10 +12,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 use tracing::{info, trace};
 
+use self::ticks::TickSlots;
+use self::written::Written;
 use super::clock::{Clock, rfc3339};
 use crate::config::Config;
 use crate::paxos::event::{Event, Names};
-use crate::types::NodeId;
+use crate::paxos::message::ToAcceptor;
+use crate::paxos::state_machine::Delivered;
+use crate::types::{Ballot, Batch, NodeId, Slot};
 
 /// An event with its number and time.
 #[derive(Debug, Clone)]
@@ -30,8 +36,13 @@ pub struct Entry {
 
 #[derive(Debug, Clone)]
 enum What {
-    Protocol(Event),
-    Note { kind: &'static str, peer: Option<NodeId>, text: String },
+    /// Only a delivery tells what was written.
+    Protocol(Event, Option<Written>),
+    Note {
+        kind: &'static str,
+        peer: Option<NodeId>,
+        text: String,
+    },
 }
 
 /// An event as `/view-logs` shows it.
@@ -46,6 +57,12 @@ pub struct EventLine {
     /// The highest index that a learner has delivered.
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
+    /// How many values a delivered slot has added to the list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    values: Option<u64>,
+    /// The revision after a delivered slot that has changed keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
     text: String,
 }
 
@@ -55,19 +72,21 @@ impl Entry {
     pub fn line(&self) -> EventLine {
         let (seq, at) = (self.seq, rfc3339(self.at_ms));
         match &self.what {
-            What::Protocol(event) => EventLine {
+            What::Protocol(event, written) => EventLine {
                 seq,
                 at,
                 kind: event.kind(),
-                ballot: event.ballot().map(crate::types::Ballot::proposal_number),
-                slot: event.slot().map(crate::types::Slot::get),
+                ballot: event.ballot().map(Ballot::proposal_number),
+                slot: event.slot().map(Slot::get),
                 peer: event.peer().map(NodeId::get),
                 index: if let Event::Delivered { index, .. } = event {
                     Some(index.get())
                 } else {
                     None
                 },
-                text: event.describe(&self.names).to_string(),
+                values: written.as_ref().map(|it| it.values),
+                revision: written.as_ref().and_then(|it| Some(it.keys.as_ref()?.revision.get())),
+                text: self.text(event, written.as_ref()),
             },
             What::Note { kind, peer, text } => EventLine {
                 seq,
@@ -77,8 +96,21 @@ impl Entry {
                 slot: None,
                 peer: peer.map(NodeId::get),
                 index: None,
+                values: None,
+                revision: None,
                 text: text.clone(),
             },
+        }
+    }
+
+    fn text(&self, event: &Event, written: Option<&Written>) -> String {
+        let described = event.describe(&self.names);
+        match (written, event.slot()) {
+            (Some(Written { values: 0, keys: Some(keys) }), Some(slot)) => {
+                format!("delivers slot {slot}: {keys}")
+            }
+            (Some(Written { keys: Some(keys), .. }), _) => format!("{described}, and {keys}"),
+            _ => described.to_string(),
         }
     }
 }
@@ -112,6 +144,7 @@ struct State {
     second: u64,
     highest_slot: u64,
     slots: u64,
+    ticks: TickSlots,
 }
 
 /// Longer texts are cut. Texts of protocol events are always shorter.
@@ -133,6 +166,7 @@ impl Ring {
             second: 0,
             highest_slot: 0,
             slots: 0,
+            ticks: TickSlots::default(),
         };
         let run = clock.unix_ms().saturating_mul(1000);
         let inner = Inner { state: Mutex::new(state), newest: watch::Sender::new(0), run };
@@ -141,7 +175,11 @@ impl Ring {
 
     /// Sets the names of the nodes that event texts use.
     pub fn name_nodes(&self, config: &Config) {
-        let names = config.nodes.iter().map(|node| (node.id, node.name.clone())).collect();
+        self.set_names(config.nodes.iter().map(|node| (node.id, node.name.clone())).collect());
+    }
+
+    /// The same with the names of further nodes.
+    pub(super) fn set_names(&self, names: Names) {
         self.inner.state.lock().unwrap_or_else(PoisonError::into_inner).names = Arc::new(names);
     }
 
@@ -165,7 +203,30 @@ impl Ring {
         } else {
             trace!(kind = event.kind(), "{event}");
         }
-        self.push(What::Protocol(event));
+        self.push(What::Protocol(event, None));
+    }
+
+    /// Adds the events of a slot that this learner has learned and delivered.
+    pub(super) fn delivery(&self, delivered: &Delivered) {
+        let Delivered { slot, ballot, last_index: index, ref batch, .. } = *delivered;
+        self.hide_ticks(slot, ballot, batch);
+        self.event(Event::Learned { ballot, slot });
+        let event = Event::Delivered { slot, ballot, index };
+        trace!(kind = event.kind(), "{event}");
+        self.push(What::Protocol(event, Some(Written::by(delivered))));
+    }
+
+    /// Must see a proposal before its events. If it has only ticks, they are left out.
+    pub(super) fn expect(&self, request: &ToAcceptor) {
+        if let ToAcceptor::Accept { slot, ballot, batch, .. } = request {
+            self.hide_ticks(*slot, *ballot, batch);
+        }
+    }
+
+    fn hide_ticks(&self, slot: Slot, ballot: Ballot, batch: &Batch) {
+        if batch.has_only_ticks() {
+            self.inner.state.lock().unwrap_or_else(PoisonError::into_inner).ticks.add(slot, ballot);
+        }
     }
 
     /// Adds an event that does not come from the protocol.
@@ -218,10 +279,10 @@ impl Ring {
     fn push(&self, what: What) {
         let at_ms = self.clock.unix_ms();
         let mut state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if let What::Protocol(event) = &what
+        if let What::Protocol(event, _) = &what
             && !event.is_notable()
             && let Some(slot) = event.slot()
-            && !state.admits(at_ms / 1000, slot.get())
+            && (state.ticks.hides(event) || !state.admits(at_ms / 1000, slot.get()))
         {
             return;
         }
@@ -262,7 +323,6 @@ pub type Line = EventLine;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Slot;
 
     fn trims(slot: u64) -> Event {
         Event::Trims { slot: Slot::new(slot) }

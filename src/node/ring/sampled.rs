@@ -24,11 +24,11 @@ impl Ring {
     pub fn sampled(&self, wanted: &Sample) -> Vec<Entry> {
         let Sample { since, limit, from_slot, every } = *wanted;
         let is_shown = |(.., what): &&(u64, u64, What)| match what {
-            What::Protocol(event) if !event.is_notable() => {
+            What::Protocol(event, _) if !event.is_notable() => {
                 let slot = event.slot().map_or(0, Slot::get);
                 slot < from_slot || slot.is_multiple_of(every)
             }
-            What::Protocol(_) | What::Note { .. } => true,
+            What::Protocol(..) | What::Note { .. } => true,
         };
         let state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = |kept| state.entry(self.inner.run, kept);

@@ -1,9 +1,10 @@
 //! Fewer copies than the configuration suggests. Once the acceptors have trimmed a write, only the
 //! learners that count are sure to have it.
 
-use super::words::{all_of, arguments, verb};
+use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::survey::ask::Seen;
+use crate::survey::cluster::Severity;
 use crate::types::Role;
 
 impl Picture<'_> {
@@ -12,7 +13,7 @@ impl Picture<'_> {
             self.with_role(Role::Learner).partition(|seen| seen.target.votes);
         let add = format!(
             "`paxosd members add {}`",
-            if others.is_empty() { "NAME".to_owned() } else { arguments(&others) }
+            if others.is_empty() { "NAME".to_owned() } else { self.whole(&others) }
         );
         if let ([only], acceptors @ 2..) = (&counted[..], self.members().count()) {
             let text = format!(
@@ -30,9 +31,22 @@ impl Picture<'_> {
                 verb(&others, "does not count as a copy", "do not count as copies"),
                 verb(&others, "this learner has", "these learners have"),
             );
-            let advice =
-                format!("{add} changes that. A learner that only serves reads need not count.");
-            found.certain.push(finding(Kind::LearnerNotCounted, &others, text, advice));
+            // A machine that votes without a copy counts for writes, but does not protect them.
+            let votes = |name: &String| self.named(name).is_some_and(Seen::is_member);
+            let mut machines = others.iter().filter_map(|seen| self.machine_of(seen));
+            let is_half = machines.any(|machine| machine.nodes.iter().any(votes));
+            let unless =
+                if is_half { "" } else { " A learner that only serves reads need not count." };
+            let mut note = finding(
+                Kind::LearnerNotCounted,
+                &others,
+                text,
+                format!("{}{add} changes that.{unless}", self.unless_removed(&others)),
+            );
+            if is_half {
+                note.severity = Severity::Warning;
+            }
+            found.certain.push(note);
         }
     }
 }

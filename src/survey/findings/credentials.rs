@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::http::tls::{Expiry, Position};
+use crate::http::tls::{Expiry, Position, Renewal};
 use crate::survey::ask::Seen;
 use crate::survey::cluster::Finding;
 
@@ -17,6 +17,7 @@ pub(in crate::survey) struct Credentials {
     /// Why it does not use them as they are.
     refused: Option<String>,
     expiry: Option<Expiry>,
+    renewals: Vec<Renewal>,
 }
 
 impl Picture<'_> {
@@ -50,9 +51,7 @@ impl Picture<'_> {
     fn certificates_expire(&self) -> Vec<Finding> {
         let mut groups = BTreeMap::<Position, (Expiry, Vec<&Seen>)>::new();
         for seen in self.nodes {
-            let Some(expiry) = expiry(seen).filter(|it| it.days_if_soon().is_some()) else {
-                continue;
-            };
+            let Some(expiry) = due(seen) else { continue };
             let group = groups.entry(expiry.position.clone());
             let (first, nodes) = group.or_insert_with(|| (expiry.clone(), Vec::new()));
             first.at_s = first.at_s.min(expiry.at_s);
@@ -64,12 +63,17 @@ impl Picture<'_> {
     }
 }
 
-/// A released node has only the metric, with the date of its own certificate.
-fn expiry(seen: &Seen) -> Option<Expiry> {
+/// The certificate of a node that should be replaced. Released nodes tell only the first expiry,
+/// or only that of their own certificate in a metric.
+fn due(seen: &Seen) -> Option<Expiry> {
     let report = seen.report()?;
+    let Credentials { expiry, renewals, .. } = &report.state.credentials;
+    if !renewals.is_empty() {
+        return Renewal::due(renewals).cloned();
+    }
     let at_s = report.measured.certificate_ends_s;
     let own = (at_s > 0).then_some(Expiry { at_s, position: Position::Own });
-    report.state.credentials.expiry.clone().or(own)
+    expiry.clone().or(own).filter(|it| it.days_if_soon().is_some())
 }
 
 fn expires(expiry: &Expiry, nodes: &[&Seen]) -> Finding {
@@ -81,6 +85,5 @@ fn expires(expiry: &Expiry, nodes: &[&Seen]) -> Finding {
     };
     let (first, rest) = position.cure().split_at(1);
     let advice = format!("{}{rest}. Running nodes follow.", first.to_uppercase());
-    finding(Kind::CertificateEnds, nodes, text, advice)
-        .with_value(expiry.days_if_soon().unwrap_or(0))
+    finding(Kind::CertificateEnds, nodes, text, advice).with_value(expiry.days())
 }

@@ -1,6 +1,6 @@
 //! Damaged files, values that no learner has any more, and states that were outvoted.
 
-use super::words::{argument, list, start};
+use super::words::{argument, list};
 use super::{Findings, Kind, Picture, finding};
 use crate::survey::ask::Seen;
 use crate::survey::cluster::Finding;
@@ -21,7 +21,8 @@ impl Picture<'_> {
                     files.repaired
                 );
                 let advice = format!(
-                    "`paxosd logs {}` names them. If this happens again, replace its disk.",
+                    "`paxosd logs {}` names them. If this happens again, replace its disk. To end \
+                     this note, restart it.",
                     argument(seen)
                 );
                 found.certain.push(
@@ -107,7 +108,7 @@ impl Picture<'_> {
                 later.max(1)
             )
         } else {
-            start(&silent, usize::MAX)
+            self.start(&silent, usize::MAX)
         };
         Some(finding(Kind::ValuesLost, &answering, text, advice).with_value(last))
     }

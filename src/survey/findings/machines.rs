@@ -1,17 +1,52 @@
-//! Reports a machine that is down once, and not once for each of its nodes.
+//! Speaks of whole machines: in advice, and once for a machine that is down.
 
-use super::words::list;
+use std::collections::BTreeSet;
+
+use super::words::{argument, list, start};
 use super::{Findings, Kind, Picture, finding};
 use crate::survey::ask::Seen;
 use crate::survey::cluster::{Finding, Machine};
 
 impl Picture<'_> {
+    /// The machine of a node, if the configuration has one.
+    pub(super) fn machine_of(&self, seen: &Seen) -> Option<&Machine> {
+        self.plan.machines.iter().find(|machine| machine.nodes.contains(&seen.target.name))
+    }
+
+    /// What `paxosd members` takes to add or remove `nodes`: their machines, if they have any. With
+    /// half a machine, the cluster would survive fewer failures than it seems to.
+    pub(super) fn whole(&self, nodes: &[&Seen]) -> String {
+        let name =
+            |seen| self.machine_of(seen).map_or_else(|| argument(seen), |it| it.name.clone());
+        distinct(nodes.iter().copied().map(name)).join(" ")
+    }
+
+    /// Says how to get `enough` of these silent nodes back. A machine starts as a whole.
+    pub(super) fn start(&self, nodes: &[&Seen], enough: usize) -> String {
+        let name = |seen: &&Seen| {
+            let machine = self.machine_of(seen).filter(|machine| self.is_down(machine));
+            machine.map_or(&seen.target.name, |machine| &machine.name).clone()
+        };
+        start(nodes, &distinct(nodes.iter().map(name)), enough)
+    }
+
+    /// Says how to get all of these silent nodes back. They may run behind a firewall.
+    pub(super) fn bring_back(&self, nodes: &[&Seen]) -> String {
+        let start = self.start(nodes, usize::MAX);
+        if nodes.iter().all(|seen| seen.target.is_paused) {
+            return start;
+        }
+        start + " If that does not help, check the network."
+    }
+
+    fn is_down(&self, machine: &Machine) -> bool {
+        machine.nodes.iter().all(|name| self.named(name).is_some_and(Seen::is_silent))
+    }
+
     /// Replaces the warnings about the nodes of machines that are down with one finding. Errors
     /// stay, because they say what no longer works.
     pub(super) fn machines_down(&self, found: &mut Findings) {
-        let is_silent = |name: &String| self.named(name).is_some_and(Seen::is_silent);
-        let down: Vec<&Machine> =
-            self.plan.machines.iter().filter(|it| it.nodes.iter().all(is_silent)).collect();
+        let down: Vec<&Machine> = self.plan.machines.iter().filter(|it| self.is_down(it)).collect();
         let Some(first) = down.first() else { return };
         let is_down = |name: &String| down.iter().any(|machine| machine.nodes.contains(name));
         let is_replaced = |finding: &Finding, kind: Kind| {
@@ -39,4 +74,10 @@ impl Picture<'_> {
         let nodes: Vec<&Seen> = self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();
         found.certain.insert(0, finding(Kind::MachineDown, &nodes, text, advice));
     }
+}
+
+/// `names` in their order, each once.
+fn distinct(names: impl Iterator<Item = String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    names.filter(|name| seen.insert(name.clone())).collect()
 }

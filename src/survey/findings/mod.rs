@@ -6,14 +6,22 @@
 //! - `nodes`: problems of single nodes. `machines`: all nodes of a machine are down.
 //! - `setup`: configuration files, versions, restarts. `space`: the store and the disks.
 //! - `credentials`: tokens, keys and certificates. `twins`: two processes with one id.
+//! - `edits`: the members do not have an edit of the file yet.
+//! - `joining`: new machines do not find their cluster.
+//! - `limits`: callers nearly use up connections or watches.
+//! - `promise`: what must be so before anybody says "All is well".
 //! - `words`: names and reasons as parts of sentences.
 
 mod copies;
 mod credentials;
 mod damage;
 mod directories;
+mod edits;
+mod joining;
+mod limits;
 mod machines;
 mod nodes;
+mod promise;
 mod setup;
 mod space;
 #[cfg(test)]
@@ -151,6 +159,14 @@ kinds! {
     LearnerNotCounted = "learner_not_counted", Info;
     /// A node has repaired damaged files since it started.
     FilesRepaired = "files_repaired", Info;
+    /// The members do not have an edit of the configuration file yet.
+    EditWaits = "edit_waits", Warning;
+    /// Nodes that run have no link to each other. It is a note if only a command misses one.
+    LinkDown = "link_down", Warning;
+    /// The cluster would not survive the loss of one machine.
+    NoSpareMachine = "no_spare_machine", Warning;
+    /// Callers nearly use up the connections or the watches of a node.
+    LimitNear = "limit_near", Warning;
 }
 
 /// The findings of a survey.
@@ -182,12 +198,16 @@ impl Picture<'_> {
         self.ill_nodes(&mut found);
         self.slow_nodes(&mut found);
         self.space(&mut found);
+        self.limits(&mut found);
         self.damage(&mut found);
         self.copies(&mut found);
         self.setup(&mut found);
         self.credentials(&mut found);
         self.twins(&mut found);
         self.machines_down(&mut found);
+        self.unknown_machines(&mut found);
+        self.pending_edit(&mut found);
+        self.promise(&mut found);
         found
     }
 
@@ -202,7 +222,9 @@ impl Picture<'_> {
 
     fn named(&self, name: &str) -> Option<&Seen> {
         // Nodes have different names for a node that their configuration does not list.
-        let has_id = |seen: &Seen| id_in(name) == Some(seen.target.id.get().into());
+        let mut states = self.nodes.iter().filter_map(Seen::state);
+        let id = id_in(name).or_else(|| states.find_map(|it| it.unlisted.get(name).copied()));
+        let has_id = |seen: &Seen| id == Some(seen.target.id.get().into());
         self.nodes.iter().find(|seen| seen.target.name == name || has_id(seen))
     }
 }

@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use super::directories::is_of_a_namesake;
-use super::words::{all_of, argument, arguments, because, start, verb};
+use super::words::{all_of, argument, because, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{ACCESS, CAUGHT_UP, EPOCH, Seen, Silence};
+use crate::survey::ask::{ACCESS, ADDRESS, CAUGHT_UP, EPOCH, Seen, Silence};
 use crate::survey::cluster::Finding;
 use crate::survey::measured::precise;
 use crate::survey::progress::Progress;
@@ -75,6 +75,15 @@ impl Picture<'_> {
                           move the directory of the wrong one away, and start it again.";
             return Some(finding(Kind::LearnerDiverged, &[seen], text, advice));
         }
+        if seen.fails(ADDRESS) {
+            let who = reason?.replacen("address: ", "", 1);
+            let text = format!("{name} is not at its address {}: {who}.", seen.target.ask_at);
+            let advice = format!(
+                "Stop what runs there, and start {}. Or correct the address in the configuration.",
+                self.whole(&[seen])
+            );
+            return Some(finding(Kind::NodeUnhealthy, &[seen], text, advice));
+        }
         if seen.fails(ACCESS) {
             let why = reason?.replacen("access: ", "", 1);
             let text = format!("{name} runs, but cannot be asked: {why}.");
@@ -85,9 +94,12 @@ impl Picture<'_> {
         let argument = argument(seen);
         if seen.target.role == Role::Acceptor && !seen.target.votes {
             let text = format!("{name} runs, but it is not one of the acceptors that vote.");
+            let whole = self.whole(&[seen]);
             let advice = format!(
-                "`paxosd members add {argument}` lets it vote. If you do not need it, stop it and \
-                 remove it from the configuration."
+                "{}`paxosd members add {whole}` lets it vote. If you do not need {}, stop it and \
+                 remove it from the configuration.",
+                self.unless_removed(&[seen]),
+                self.machine_of(seen).map_or("it", |machine| &machine.name)
             );
             return Some(finding(Kind::AcceptorNotVoting, &[seen], text, advice));
         }
@@ -132,7 +144,7 @@ impl Picture<'_> {
             return None;
         }
         let text = format!("{}.{}", because(&silent, ("", "")), self.risk_for_journals(&silent));
-        Some(finding(Kind::NodeDown, &silent, text, start(&silent, usize::MAX)))
+        Some(finding(Kind::NodeDown, &silent, text, self.bring_back(&silent)))
     }
 
     /// What follows if learners that count are among the `silent` nodes: a sentence, or nothing.
@@ -174,7 +186,7 @@ impl Picture<'_> {
         let advice = if self.has_quorum() {
             format!(
                 "{again} Or remove {them} for good: `paxosd members remove {}`.",
-                arguments(&nodes)
+                self.whole(&nodes)
             )
         } else {
             again
@@ -193,7 +205,7 @@ impl Picture<'_> {
         let text = format!("{}. No write waits for {them}.", because(&nodes, ("", "")));
         let advice = format!(
             "{} If you do not need {them}, remove {them} from the configuration.",
-            start(&nodes, usize::MAX)
+            self.start(&nodes, usize::MAX)
         );
         Some(finding(Kind::NodeDown, &nodes, text, advice))
     }
@@ -247,11 +259,13 @@ impl Picture<'_> {
         Some(finding(Kind::ClientCutOff, &nodes, text, advice))
     }
 
-    /// The running nodes that `seen` reaches only through another node.
+    /// The running nodes that `seen` reaches only through another node. Both ends must say so,
+    /// because a leader keeps a detour for a while after the link works again.
     fn detour(&self, seen: &Seen) -> Option<Finding> {
-        let detours = &seen.state()?.detours;
-        let is_far =
-            |it: &&Seen| it.report().is_some() && detours.contains(&it.target.id.get().into());
+        let has_detour = |from: &Seen, to: &Seen| {
+            from.state().is_some_and(|state| state.detours.contains(&to.target.id.get().into()))
+        };
+        let is_far = |it: &&Seen| has_detour(seen, it) && has_detour(it, seen);
         let far: Vec<&Seen> = self.nodes.iter().filter(is_far).collect();
         if far.is_empty() {
             return None;

@@ -172,12 +172,17 @@ fn a_client_without_a_leader_is_cut_off_only_if_the_cluster_has_one() {
 }
 
 #[test]
-fn a_detour_counts_only_if_it_leads_to_a_running_node() {
+fn a_detour_counts_only_if_both_ends_run_and_use_it() {
     let nodes = with(without(&["proposer2"]), "client1", |seen| {
         seen.answer.as_mut().unwrap().state.detours = vec![1, 2];
     });
+    assert!(found(&nodes).iter().all(|finding| finding.kind != Kind::Detour.word()));
+    let client = nodes.iter().find(|seen| seen.target.name == "client1").unwrap().target.id;
+    let nodes = with(nodes, "proposer1", |seen| {
+        seen.answer.as_mut().unwrap().state.detours = vec![client.get().into()];
+    });
     let text = "client1 reaches proposer1 only through another node.";
-    assert_says(&found(&nodes)[1], Kind::Detour, text, "Check the network");
+    assert_says(found(&nodes).last().unwrap(), Kind::Detour, text, "Check the network");
 }
 
 #[test]
@@ -464,4 +469,51 @@ fn every_kind_has_a_word_of_its_own_and_is_explained() {
             "the page cannot translate {word}"
         );
     }
+}
+
+#[test]
+fn a_link_that_only_a_later_leader_needs_is_missed() {
+    let linked = |ids: Vec<u64>| {
+        with(healthy(), "proposer2", |seen| seen.answer.as_mut().unwrap().state.linked = Some(ids))
+    };
+    assert_eq!(found(&linked((1..=10).collect())), []);
+    let text = "proposer2 has no link to acceptor2. The cluster may need it when a machine fails.";
+    let without_one = linked((1..=10).filter(|id| *id != 5).collect());
+    assert_says(&only(&without_one), Kind::LinkDown, text, "Check the network");
+    let restless = Plan { leader_changes: 12, ..plan() };
+    assert_eq!(found_with(&restless, &without_one, &BTreeMap::new())[1].text, text);
+}
+
+#[test]
+fn a_healthy_member_must_show_that_it_is_in_the_newest_epoch() {
+    let nodes = with(healthy(), "proposer1", |seen| {
+        seen.answer.as_mut().unwrap().state.epoch_number = 2;
+    });
+    let nodes = with(nodes, "learner2", |seen| {
+        seen.answer.as_mut().unwrap().state.linked = Some((1..=10).collect());
+    });
+    let text = "learner2 has not joined the newest members yet.";
+    assert_says(&only(&nodes), Kind::NodeUnhealthy, text, "`paxosd logs learner2`");
+}
+
+#[test]
+fn a_host_with_most_acceptors_is_no_spare_one() {
+    let mut nodes = healthy();
+    for seen in &mut nodes {
+        seen.target.api.host.clone_from(&seen.target.name);
+    }
+    assert_eq!(found(&nodes), []);
+    let nodes = with(nodes, "acceptor2", |seen| seen.target.api.host = "acceptor1".to_owned());
+    let text = "If acceptor1 fails, too few acceptors vote: it has acceptor1 and acceptor2.";
+    assert_says(&only(&nodes), Kind::NoSpareMachine, text, "Spread the acceptors");
+}
+
+#[test]
+fn nobody_is_told_to_add_an_acceptor_that_an_edit_has_just_removed() {
+    let nodes = with(healthy(), "acceptor3", |seen| seen.target.votes = false);
+    let nodes = with(nodes, "proposer1", |seen| {
+        seen.answer.as_mut().unwrap().state.listed = Some(vec![1, 2, 3, 4, 5, 7, 8, 9, 10]);
+    });
+    let advice = only(&nodes).advice;
+    assert!(advice.starts_with("If you have removed acceptor3, stop acceptor3. Otherwise `paxosd"));
 }

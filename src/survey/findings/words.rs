@@ -28,19 +28,9 @@ pub(super) fn argument(seen: &Seen) -> String {
     if target.name.contains(' ') { target.id.to_string() } else { target.name.clone() }
 }
 
-/// The same for several nodes.
-pub(super) fn arguments(nodes: &[&Seen]) -> String {
-    nodes.iter().map(|seen| argument(seen)).collect::<Vec<_>>().join(" ")
-}
-
 /// `a, b and c`.
 pub(super) fn all_of(nodes: &[&Seen]) -> String {
     list(&names(nodes), "and")
-}
-
-/// `a, b or c`.
-fn one_of(nodes: &[&Seen]) -> String {
-    list(&names(nodes), "or")
 }
 
 /// The right form of a verb: `one` for a single node, `many` for several.
@@ -67,8 +57,8 @@ pub(super) fn because(nodes: &[&Seen], otherwise: (&'static str, &'static str)) 
     clauses.into_iter().flatten().collect::<Vec<_>>().join(" and ")
 }
 
-/// Says how to get `enough` of these nodes back. None of them answers.
-pub(super) fn start(nodes: &[&Seen], enough: usize) -> String {
+/// Says how to get `enough` of these nodes back, which it calls `names`. None of them answers.
+pub(super) fn start(nodes: &[&Seen], names: &[String], enough: usize) -> String {
     let are_all = |is_so: fn(&Seen) -> bool| nodes.iter().all(|seen| is_so(seen));
     let verb = if are_all(|seen| seen.target.is_paused) {
         "Resume"
@@ -79,8 +69,8 @@ pub(super) fn start(nodes: &[&Seen], enough: usize) -> String {
         "Start"
     };
     match enough {
-        _ if enough >= nodes.len() => format!("{verb} {}.", all_of(nodes)),
-        1 => format!("{verb} {}.", one_of(nodes)),
-        some => format!("{verb} {some} of these nodes: {}.", all_of(nodes)),
+        _ if enough >= names.len() => format!("{verb} {}.", list(names, "and")),
+        1 => format!("{verb} {}.", list(names, "or")),
+        some => format!("{verb} {some} of these nodes: {}.", list(names, "and")),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::words::{all_of, arguments, because, start, verb};
+use super::words::{all_of, because, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::survey::ask::{ACCESS, Seen, Silence};
 use crate::survey::cluster::Finding;
@@ -44,7 +44,12 @@ impl Picture<'_> {
         let proposers: Vec<&Seen> = self.with_role(Role::Proposer).collect();
         if proposers.iter().all(|seen| seen.report().is_none()) && !proposers.is_empty() {
             let text = format!("There is no leader, because {}.", because(&proposers, NO_SERVICE));
-            found.certain.push(finding(Kind::NoProposer, &proposers, text, start(&proposers, 1)));
+            found.certain.push(finding(
+                Kind::NoProposer,
+                &proposers,
+                text,
+                self.start(&proposers, 1),
+            ));
         } else if self.leader.is_none() && is_formed && self.has_quorum() {
             found.certain.push(self.no_leader(&proposers));
         }
@@ -72,6 +77,9 @@ impl Picture<'_> {
         if has_voter || self.was_formed() || !self.members().any(is_new) {
             return None;
         }
+        if let Some(finding) = self.cluster_not_found() {
+            return Some(finding);
+        }
         let mut missing: Vec<&Seen> = self.missing().into_iter().filter(|it| !is_new(it)).collect();
         if missing.is_empty() {
             missing.extend(self.with_role(Role::Learner).filter(|seen| seen.report().is_none()));
@@ -85,8 +93,8 @@ impl Picture<'_> {
         }
         let text =
             format!("The new cluster does not work yet, because {}.", because(&missing, NO_VOTE));
-        let advice =
-            start(&missing, usize::MAX) + " The first time, all acceptors and learners must run.";
+        let advice = self.start(&missing, usize::MAX)
+            + " The first time, all acceptors and learners must run.";
         Some(finding(Kind::NotFormed, &missing, text, advice))
     }
 
@@ -102,10 +110,10 @@ impl Picture<'_> {
             some if some < lacking => {
                 format!(
                     "{} Mend the others too; their own findings say how.",
-                    start(&silent, lacking)
+                    self.start(&silent, lacking)
                 )
             }
-            _ => start(&silent, lacking),
+            _ => self.start(&silent, lacking),
         };
         if missing.len() > 1 && silent.iter().any(|it| matches!(it.answer, Err(Silence::Down))) {
             advice += " If most acceptors are lost for good, `paxosd recover DIR` begins a new \
@@ -172,11 +180,11 @@ impl Picture<'_> {
         let reason = if reason.is_empty() { "learners were away".to_owned() } else { reason };
         let text =
             format!("Writes are refused: the acceptors' journals are full, because {reason}.");
-        finding(Kind::JournalsFull, &lagging, text, Self::help_learners(&lagging))
+        finding(Kind::JournalsFull, &lagging, text, self.help_learners(&lagging))
     }
 
     /// Says how to make the journals shrink again.
-    fn help_learners(lagging: &[&Seen]) -> String {
+    fn help_learners(&self, lagging: &[&Seen]) -> String {
         let silent: Vec<&Seen> = lagging.iter().copied().filter(|seen| seen.is_silent()).collect();
         if silent.is_empty() {
             return "Wait until the learners have caught up. If they do not, look at their disks."
@@ -184,10 +192,10 @@ impl Picture<'_> {
         }
         format!(
             "{} If {} lost for good, start {} empty, or run `paxosd members remove {}`.",
-            start(&silent, usize::MAX),
+            self.start(&silent, usize::MAX),
             verb(&silent, "its disk is", "their disks are"),
             verb(&silent, "it", "them"),
-            arguments(&silent)
+            self.whole(&silent)
         )
     }
 
@@ -202,7 +210,7 @@ impl Picture<'_> {
         let silent: Vec<&Seen> = nodes.iter().copied().filter(|seen| seen.is_silent()).collect();
         let advice = match silent[..] {
             [] => "Mend one of them; their own findings say how.".to_owned(),
-            [..] => start(&silent, 1),
+            [..] => self.start(&silent, 1),
         };
         Some(finding(kind, &nodes, text, advice))
     }
@@ -222,7 +230,7 @@ impl Picture<'_> {
                 missing.iter().copied().filter(|seen| seen.is_silent()).collect();
             let advice = match silent[..] {
                 [] => "Mend it if you can; its own finding says how.".to_owned(),
-                [..] => start(&silent, usize::MAX),
+                [..] => self.bring_back(&silent),
             };
             found.certain.push(finding(Kind::NoSpareAcceptor, &missing, text, advice));
         }
@@ -237,7 +245,7 @@ impl Picture<'_> {
                      writes are refused.",
                     because(&lagging, ("is behind", "are behind"))
                 );
-                let advice = Self::help_learners(&lagging);
+                let advice = self.help_learners(&lagging);
                 let finding = finding(Kind::JournalsFilling, &lagging, text, advice);
                 found.doubtful.push(finding.with_value(percent));
             }

@@ -37,6 +37,15 @@ fn a_call_at_the_wrong_path_node_or_port_is_unimplemented() {
 }
 
 #[test]
+fn a_refused_call_counts_with_the_status_that_it_has_in_json() {
+    let (cluster, connection) = start_with(|_| {});
+    assert_eq!(connection.call(PUT, &()).status().0, 3);
+    assert_eq!(cluster.client(1).post("/v3/kv/put", &json!({})).unwrap().status, 400);
+    let metrics = cluster.client(1).text("/metrics").unwrap();
+    assert!(metrics.contains("{route=\"/v3/kv/put\",code=\"400\"} 2\n"), "{metrics}");
+}
+
+#[test]
 fn the_version_is_one_that_kubeadm_accepts_unless_the_file_names_another() {
     for (named, server, of_cluster) in
         [(None, "3.6.4", "3.6.0"), (Some("3.5.17"), "3.5.17", "3.5.0")]

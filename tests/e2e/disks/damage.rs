@@ -2,6 +2,8 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
+use std::thread::sleep;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,6 +20,9 @@ use crate::segment::like_batches;
 
 /// The field of a checkpoint with the sum of the keys. Released programs do not write it.
 const KEYS_SUM: u32 = 9;
+
+/// A node looks at its segments once a second. It misses only those that it has seen.
+const SEEN_AFTER: Duration = Duration::from_secs(2);
 
 /// Three machines that check their files only on request, and where a read has failed.
 fn without_scrubs() -> Cluster {
@@ -51,7 +56,12 @@ fn a_value_that_looks_like_batches_is_no_damage() {
 fn a_read_that_meets_a_lost_write_never_skips_values() {
     let mut cluster = without_scrubs();
     cluster.wait_for_format();
-    let last = append(&cluster, 0, 110);
+    // A learner that lags gets so many slots at once that one batch fills a segment.
+    let last = (0..110).fold(0, |last, _| {
+        let last = append(&cluster, last, 1);
+        let has_it = || (cluster.number("learner2", "delivered_index")? >= last).then_some(last);
+        cluster.poll("learner2 keeps up", has_it)
+    });
     restart(&mut cluster, "learner2", |cluster| {
         // A start reads only the first batch of an old segment.
         let is_second = |(at, it): &(usize, &[u8])| *at > 0 && *it == b"\xffPX\xfe";
@@ -154,19 +164,25 @@ fn one_flipped_bit_on_the_only_other_learner_does_not_block_a_new_one() {
     });
     let last = fill_volumes(&cluster, &LEARNERS[..2]);
     for (folder, part, place) in [("snapshots", "-", 0), ("segments", ".seg", 1)] {
-        for _ in 0..40 {
-            put(&cluster, "churn", &"c".repeat(30_000));
-        }
-        cluster.kill9("learner2");
-        cluster.wipe("learner2");
-        // After a restart, it has no slots in memory.
-        restart(&mut cluster, "learner1", |_| {});
-        cluster.wait_healthy("learner1");
-        flip(&files(&cluster, "learner1", folder, part)[place], 1000);
-        cluster.start_node("learner2");
-        cluster.wait_healthy("learner2");
+        let mut meets_damage = || {
+            for _ in 0..40 {
+                put(&cluster, "churn", &"c".repeat(30_000));
+            }
+            cluster.kill9("learner2");
+            cluster.wipe("learner2");
+            // After a restart, it has no slots in memory.
+            restart(&mut cluster, "learner1", |_| {});
+            cluster.wait_healthy("learner1");
+            let path = files(&cluster, "learner1", folder, part).remove(place);
+            flip(&path, 1000);
+            cluster.start_node("learner2");
+            cluster.wait_healthy("learner2");
+            assert_has_all(&cluster, &LEARNERS[..2], last);
+            // A checkpoint that was due can delete the file before anybody has read it.
+            path.exists() || metric(&cluster, "learner1", "files_repaired") > 0
+        };
+        assert!((0..3).any(|_| meets_damage()), "the damage in {folder} was never read");
         wait_repaired(&cluster, "learner1");
-        assert_has_all(&cluster, &LEARNERS[..2], last);
     }
 }
 
@@ -222,15 +238,40 @@ fn a_volume_that_is_foreign_or_ends_between_batches_gives_no_answer() {
 fn running_nodes_replace_a_lost_folder_of_segments() {
     let cluster = without_scrubs();
     let last = fill_volumes(&cluster, &LEARNERS);
+    sleep(SEEN_AFTER);
     for node in ["acceptor2", "learner2"] {
         fs::rename(
             cluster.data_dir().join(node).join("segments"),
             cluster.data_dir().join(format!("lost-{node}")),
         )
         .unwrap();
-        assert!(done(&cluster, &format!("scrub {node}")).contains("; repaired"));
+        wait_repaired(&cluster, node);
     }
     assert_has_all(&cluster, &LEARNERS, append(&cluster, last, 1));
+}
+
+#[test]
+fn idle_nodes_replace_the_segment_that_was_deleted_under_them() {
+    let cluster = without_scrubs();
+    let last = fill_volumes(&cluster, &LEARNERS);
+    cluster.poll("all is well", || run(&cluster, "why").1.contains("All is well").then_some(()));
+    for node in ["acceptor2", "learner2"] {
+        sleep(SEEN_AFTER);
+        fs::remove_file(files(&cluster, node, "segments", ".seg").pop().unwrap()).unwrap();
+        wait_repaired(&cluster, node);
+    }
+    assert_has_all(&cluster, &LEARNERS, append(&cluster, last, 1));
+}
+
+#[test]
+fn an_idle_node_notices_that_its_directory_is_gone() {
+    let cluster = without_scrubs();
+    let last = fill_volumes(&cluster, &LEARNERS);
+    cluster.poll("all is well", || run(&cluster, "why").1.contains("All is well").then_some(()));
+    sleep(SEEN_AFTER);
+    fs::rename(cluster.data_dir().join("acceptor2"), cluster.data_dir().join("lost")).unwrap();
+    cluster.poll("`why` notices", || (run(&cluster, "why").0 != 0).then_some(()));
+    assert_has_all(&cluster, &["learner1", "learner3"], append(&cluster, last, 1));
 }
 
 #[test]

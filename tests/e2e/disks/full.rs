@@ -49,7 +49,11 @@ fn full_disks_serve_reads_deletions_and_backups_and_resume_by_themselves() {
 #[test]
 #[ignore = "needs root, to mount a small disk"]
 fn a_store_of_two_keys_does_not_fill_a_small_disk() {
-    let (cluster, _disks) = on_small_disks(4, small);
+    let (cluster, _disks) = on_small_disks(4, |config| {
+        small(config);
+        // While a learner lags, a larger journal takes the space that it needs for its checkpoint.
+        config.journal.max_bytes = 1 << 20;
+    });
     put(&cluster, "first", "1");
     for _ in 0..500 {
         put(&cluster, "churn", &"c".repeat(30_000));

@@ -129,7 +129,7 @@ fn restart_all(cluster: &mut Cluster, meanwhile: impl FnOnce(&Cluster)) {
 }
 
 /// Runs a command in the cluster's directory. Returns its exit code and all that it has printed.
-fn run(cluster: &Cluster, line: &str) -> (i32, String) {
+pub(crate) fn run(cluster: &Cluster, line: &str) -> (i32, String) {
     let mut command = Command::new(testkit::program());
     command
         .current_dir(cluster.data_dir())
@@ -144,7 +144,7 @@ fn run(cluster: &Cluster, line: &str) -> (i32, String) {
 }
 
 /// The same for a command that must succeed.
-fn done(cluster: &Cluster, line: &str) -> String {
+pub(crate) fn done(cluster: &Cluster, line: &str) -> String {
     let (code, text) = run(cluster, line);
     assert_eq!(code, 0, "{line}: {text}");
     text

@@ -266,9 +266,10 @@ fn the_keys_of_an_etcd_are_imported() {
     // Again, after a key has changed.
     client.ask("/v3/kv/put", &json!({ "key": STANDARD.encode("key/8"), "value": "bmV3" }));
     let rest = "imported 0 keys with 0 KiB, from revision 9\n301 keys had the same value already\n";
-    let kept = "1 key with another value stayed as before; see --overwrite\n";
+    let kept = "1 key with another value or lease stayed; see --overwrite\n";
+    let leases = leases.replace("the full time", "the time left");
     assert_eq!(import(&[]), format!("{rest}{kept}{leases}"));
-    let replaced = "1 key had another value, which was replaced\n";
+    let replaced = "1 key had another value or lease, which was replaced\n";
     assert_eq!(import(&["--overwrite"]), format!("{rest}{replaced}{leases}"));
     assert_eq!(keys(&client), keys(&etcd));
 }

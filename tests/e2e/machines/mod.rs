@@ -1,7 +1,10 @@
 //! Clusters that `paxosd init` has prepared. Each machine has a loopback address of its own.
 
 mod busy;
+mod certificates;
 mod moving;
+mod names;
+mod replacing;
 mod site;
 
 use std::fs;

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -46,11 +46,15 @@ fn twelve_released_nodes_move_to_machines_and_no_write_fails() {
     }
     site.wait_for("status", "12 of 12 nodes healthy");
     site.ok("keys put first x --timeout-ms 60000");
-    let writing = Arc::new(());
+    let writing = Arc::new(Mutex::new(()));
     let writer = write_while(writing.clone(), site.path(""));
 
     for n in 1..=3 {
-        restart(&mut site, &nodes_of(n), new, &nodes_of(n));
+        // The released program drops a request that is on its way when it stops.
+        let no_write = writing.lock().unwrap();
+        stop(&mut site, &nodes_of(n));
+        drop(no_write);
+        restart(&mut site, &[], new, &nodes_of(n));
         site.wait_for("status", "12 of 12 nodes healthy");
     }
     let machines = |head: &str, ports: &str| {
@@ -99,34 +103,38 @@ fn edit(site: &Site, text: &str) {
     fs::rename(site.path("new"), site.path("cluster.yaml")).unwrap();
 }
 
-/// Stops the processes `before` as systemd does, and starts those `after`.
+/// Stops the processes `before`, and starts those `after`.
 fn restart(site: &mut Site, before: &[String], program: &Path, after: &[String]) {
-    let stopped: Vec<_> = before.iter().map(|name| site.running.remove(name).unwrap()).collect();
+    stop(site, before);
+    for name in after {
+        site.launch(program, name, &site.path(""));
+    }
+}
+
+/// Stops processes as systemd does.
+fn stop(site: &mut Site, names: &[String]) {
+    let stopped: Vec<_> = names.iter().map(|name| site.running.remove(name).unwrap()).collect();
     for process in &stopped {
         kill_process(Pid::from_child(process), Signal::TERM).unwrap();
     }
     for mut process in stopped {
         assert!(process.wait().unwrap().success());
     }
-    for name in after {
-        site.launch(program, name, &site.path(""));
-    }
 }
 
 /// Writes one key after the other while somebody else has `writing`. Each may take ten seconds.
 /// Returns their number.
-fn write_while(writing: Arc<()>, dir: PathBuf) -> thread::JoinHandle<usize> {
+fn write_while(writing: Arc<Mutex<()>>, dir: PathBuf) -> thread::JoinHandle<usize> {
     thread::spawn(move || {
         let put = |number| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
             command.args(["keys", "put", &format!("load/{number}"), "x", "--timeout-ms", "10000"]);
             command.env_clear().env("PAXOSD_CONFIG", "cluster.yaml").current_dir(&dir);
-            let mut output = command.output().unwrap();
-            // A node that stops may close a connection just when a request is on its way.
-            if String::from_utf8_lossy(&output.stderr).contains("connection closed before message")
-            {
-                output = command.output().unwrap();
-            }
+            let turn = writing.lock().unwrap();
+            let output = command.output().unwrap();
+            drop(turn);
+            // The lock is not fair.
+            thread::yield_now();
             assert!(output.status.success(), "{output:?}");
         };
         (0..100_000).take_while(|_| Arc::strong_count(&writing) > 1).map(put).count()

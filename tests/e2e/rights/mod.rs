@@ -2,7 +2,9 @@
 
 mod certificates;
 mod prefixes;
+mod queries;
 mod removal;
+mod shares;
 
 use std::fs;
 use std::process::{Command, Output};

@@ -7,9 +7,33 @@ use serde_json::{Value, json};
 use testkit::etcd::generator::Generator;
 use testkit::etcd::json;
 use testkit::http::TOKEN;
+use testkit::secured::{ask_for_tokens, without_tls};
 
 use super::removal::Stream;
-use super::{TEAM_A, TEAM_B, ask, base64, cluster_of, paxosd};
+use super::{TEAM_A, TEAM_B, ask, base64, cluster_of, paxosd, prepare, set_callers};
+
+/// `etcdctl endpoint health` reads this key, and takes "permission denied" for a sign of health.
+#[test]
+fn a_range_is_denied_only_with_a_quorum() {
+    without_tls("the callers here show tokens of their own");
+    let mut cluster = prepare(|config| {
+        ask_for_tokens(config);
+        config.client.timeout_ms = 2000;
+    });
+    set_callers(&cluster, &[TEAM_A, ("writer", "may: [write]")]);
+    cluster.start_processes(&["acceptor1".into(), "proposer1,learner1,client1".into()]);
+    cluster.wait_for_format();
+    let port = cluster.node("client1").api_port;
+    let status = |token, is_late: bool| {
+        let range = json!({ "key": base64("health"), "serializable": is_late });
+        ask(port, token, "POST /v3/kv/range", &range).status
+    };
+    assert_eq!([status("a", false), status("writer", false)], [403, 403]);
+
+    cluster.kill9("acceptor1");
+    assert_eq!([status("a", false), status("writer", false)], [503, 503]);
+    assert_eq!([status("a", true), status("nobody", false)], [403, 401]);
+}
 
 #[test]
 fn a_prefix_holds_on_every_way_to_a_key() {
@@ -184,7 +208,7 @@ fn a_terminal_gets_control_characters_escaped_and_a_pipe_gets_them_as_they_are()
     let put = json!({ "key": base64("k\u{9b}"), "value": base64(value) });
     assert_eq!(ask(port, TOKEN, "POST /v3/kv/put", &put).status, 200);
     let piped = paxosd(&cluster, "keys get k\u{9b}", &[]);
-    assert_eq!(String::from_utf8(piped.stdout).unwrap(), format!("{value}\n"));
+    assert_eq!(String::from_utf8(piped.stdout).unwrap(), value);
     for line in ["keys get k\u{9b}", "keys get k\u{9b} -o json", "keys list", "get client1 /keys"] {
         let mut script = Command::new("script");
         script.args(["-qec", &format!("'{}' {line}", env!("CARGO_BIN_EXE_paxosd")), "/dev/null"]);

@@ -77,9 +77,9 @@ impl Rules<'_> {
             let Some(budget) = self.set.get("PodDisruptionBudget", &format!("{role}s")) else {
                 continue;
             };
-            let least = if has_votes(role) { nodes.len() / 2 + 1 } else { 1 };
+            let least = if has_votes(role) { json!("51%") } else { json!(1) };
             let minimum = &budget["spec"]["minAvailable"];
-            self.expect(*minimum == json!(least), || {
+            self.expect(*minimum == least, || {
                 format!("PodDisruptionBudget {role}s: keeps {minimum}, not {least}")
             });
             // A drain would wait for ever for a pod that is not ready. The base is also for

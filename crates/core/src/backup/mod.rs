@@ -15,7 +15,7 @@ pub use self::restore::{Continuation, LoadError, load, skip};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
 use crate::paxos::state_machine::{ListCheck, StateMachine, UnreadableSlot};
-use crate::types::{Epoch, FormatVersion, Index, Slot, StorageId};
+use crate::types::{Epoch, FormatVersion, Index, Revision, Slot, StorageId};
 
 /// The first bytes of every backup. The last one is the version.
 const MAGIC: [u8; 8] = *b"PXBACKU1";
@@ -169,6 +169,8 @@ pub struct Backup<R> {
     has_read_values: bool,
     /// A part that was read too early: where it begins, its kind and its payload.
     next: Option<(u64, u8, Bytes)>,
+    /// The highest revision that callers have seen since, as far as the operator knows.
+    seen: Revision,
 }
 
 impl<R: Read> Backup<R> {
@@ -201,7 +203,8 @@ impl<R: Read> Backup<R> {
             log = snapshot.finish().ok_or_else(unreadable)?.into_log();
         }
         let values = ListCheck::before(&log);
-        Ok(Self { input, at, contents, log, values, has_read_values: false, next: Some(next) })
+        let (next, seen) = (Some(next), Revision::ZERO);
+        Ok(Self { input, at, contents, log, values, has_read_values: false, next, seen })
     }
 
     /// What the whole backup contains.

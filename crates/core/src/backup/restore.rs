@@ -6,13 +6,13 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Backup, BackupError, Contents, end_part};
-use crate::kv::Store;
+use crate::kv::{RAISE_MAX, Store};
 use crate::paxos::journal::{JournalError, Storage, StorageError};
 use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::{
     Ballot, Batch, Command, CommandId, Epoch, EpochDigest, FormatVersion, Incarnation, Index,
-    LogLimits, NodeId, Operation, ProposerId, Sequence, SessionId, Slot,
+    LogLimits, NodeId, Operation, ProposerId, Revision, Sequence, SessionId, Slot,
 };
 
 /// Why a backup was not written into a log.
@@ -51,6 +51,19 @@ impl Continuation {
     /// # Panics
     /// When this program cannot read what it writes, which only a bug can cause.
     pub fn deliver(self, log: &mut StateMachine, now_ms: u64) -> Option<Entry> {
+        self.deliver_above(log, Revision::ZERO, now_ms)
+    }
+
+    /// The same for a backup that [continues above](Backup::continuing_above) `seen`.
+    ///
+    /// # Panics
+    /// When this program cannot read what it writes, which only a bug can cause.
+    pub fn deliver_above(
+        self,
+        log: &mut StateMachine,
+        seen: Revision,
+        now_ms: u64,
+    ) -> Option<Entry> {
         // Older programs could not read what follows.
         let needs =
             if self.keeps_revisions { FormatVersion::SNAPSHOTS } else { FormatVersion::KEYS };
@@ -58,9 +71,19 @@ impl Continuation {
         operations.extend(self.skip_to.map(|to| Operation::Skip { to }));
         if !self.keeps_revisions {
             // Callers may know revisions that are not in the backup, even if it has no keys.
-            operations.push(Operation::Keys { request: log.skip_revisions().to_bytes() });
+            let request = log.skip_revisions_above(seen).to_bytes();
+            operations.push(Operation::Keys { request });
         }
         (operations.len() > 1).then(|| deliver_unproposed(log, operations, now_ms))
+    }
+}
+
+impl<R> Backup<R> {
+    /// Lets a cluster that begins with this backup continue above the revision `seen`, unless it
+    /// keeps its revisions. `seen` counts up to [`RAISE_MAX`], so that all jumps fit above it.
+    #[must_use]
+    pub fn continuing_above(self, seen: Revision) -> Self {
+        Self { seen: seen.min(Revision::new(RAISE_MAX)), ..self }
     }
 }
 
@@ -109,7 +132,7 @@ pub fn load<S: Storage, R: Read>(
         (store, _) = store.append(&entries)?;
     }
     let mut log = backup.log().clone();
-    if let Some(entry) = continuation.deliver(&mut log, now_ms) {
+    if let Some(entry) = continuation.deliver_above(&mut log, backup.seen, now_ms) {
         (store, _) = store.append(&[entry])?;
     }
     // Only now the last slot and revision are known.

@@ -182,6 +182,9 @@ pub enum Refusal {
     /// The message is from another cluster.
     #[error("This is another cluster")]
     OtherCluster,
+    /// The cluster has only listed machines, and the sender is on none of them.
+    #[error("The configuration does not list node {0}")]
+    Unlisted(NodeId),
 }
 
 /// The JSON body for a refused message.
@@ -203,7 +206,7 @@ impl Refusal {
             | Self::SenderId(_)
             | Self::SenderRole(_)
             | Self::TooManyNodes => 400,
-            Self::Impostor(_) | Self::Twin(_) | Self::OtherCluster => 409,
+            Self::Impostor(_) | Self::Twin(_) | Self::OtherCluster | Self::Unlisted(_) => 409,
         }
     }
 

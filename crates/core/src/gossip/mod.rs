@@ -15,8 +15,9 @@
 //!
 //! A node is alive as long as its version increases. Repeated messages and wall clocks do not
 //! count. A phi accrual failure detector judges how long a node has been silent. Gossip never
-//! decides who votes, because the epoch does.
+//! decides who votes, because the epoch does. It does tell which machines are out (`admission`).
 
+mod admission;
 mod config;
 mod member;
 mod message;
@@ -36,6 +37,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::types::{Instant, NodeId, Role};
 
+pub use admission::Admitted;
 pub use config::{
     GossipConfig, METADATA_KEY_BYTES_MAX, METADATA_KEYS_MAX, METADATA_VALUE_BYTES_MAX, NUMBER_MAX,
 };
@@ -67,6 +69,8 @@ pub struct Gossip {
     seeds: BTreeSet<Address>,
     /// The other nodes of this process.
     neighbours: BTreeSet<NodeId>,
+    /// Whether the configuration must list all machines.
+    is_closed: bool,
     leader: Option<LeaderHint>,
     /// Exchanges without an answer yet. There is at most one for each address, so that a slow node
     /// does not get more and more.
@@ -111,6 +115,7 @@ impl Gossip {
             seeds: others(seeds, &table.me().member),
             table,
             neighbours: BTreeSet::new(),
+            is_closed: false,
             leader: None,
             in_flight: BTreeMap::new(),
             complaints: BTreeSet::new(),
@@ -144,8 +149,10 @@ impl Gossip {
         let jitter = self.rng.random_range(900..=1100);
         self.next_round = now + self.config.interval * jitter / 1000;
         self.table.beat();
-        let events = self.table.judge(now, &self.config);
+        let mut events = self.table.judge(now, &self.config);
+        events.extend(self.table.forget(Table::is_displaced));
         self.report(events, out);
+        self.forget_outsiders(out);
         let timeout = self.config.exchange_timeout;
         self.in_flight.retain(|_, since| now.since(*since) < timeout);
         let targets = self.calm_targets(now).unwrap_or_else(|| self.targets());
@@ -262,6 +269,9 @@ impl Gossip {
         if message.cluster.as_ref().is_some_and(|cluster| *cluster != self.config.cluster) {
             return Err(Refusal::OtherCluster);
         }
+        if !self.admitted().contains(sender) {
+            return Err(Refusal::Unlisted(sender));
+        }
         if let Some(word) = &message.sender_role {
             let word: String = word.chars().take(32).collect();
             let role: Role = word.parse()?;
@@ -315,7 +325,7 @@ impl Gossip {
         records: &BTreeMap<String, NodeRecord>,
         out: &mut Vec<Effect>,
     ) -> usize {
-        let mut updates = 0;
+        let (mut updates, members) = (0, self.member_ids());
         for (key, wire) in records.iter().take(usize::from(NodeId::MAX)) {
             let record = match Record::check(key, wire) {
                 Ok(record) => record,
@@ -327,6 +337,9 @@ impl Gossip {
                 }
             };
             let member = record.member.clone();
+            if members.is_some_and(|members| !members.admit(&self.table, &member)) {
+                continue;
+            }
             match self.table.on_record(now, &self.config, record) {
                 Ok((is_news, events)) => {
                     updates += usize::from(is_news);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::types::{Instant, NodeId};
+use crate::types::{Bug, Instant, NodeId, planted};
 
 use super::Event;
 use super::config::{GossipConfig, METADATA_KEYS_MAX, NUMBER_MAX};
@@ -195,6 +195,23 @@ impl Table {
             keep
         });
         events
+    }
+
+    /// Forgets the nodes that are not configured, and `are_gone`.
+    pub(super) fn forget(&mut self, are_gone: impl Fn(&Self, &Entry) -> bool) -> Vec<Event> {
+        let gone = self.entries().filter(|entry| !entry.configured && are_gone(self, entry));
+        let gone: Vec<_> = gone.map(|it| (it.member.id, (it.incarnation, it.version))).collect();
+        self.entries.retain(|id, _| gone.iter().all(|(gone, _)| gone != id));
+        self.tombstones.extend(gone.iter().copied());
+        gone.into_iter().map(|(id, _)| Event::Forgotten { id }).collect()
+    }
+
+    /// Whether `entry` is dead, and a configured node has its address now.
+    pub(super) fn is_displaced(&self, entry: &Entry) -> bool {
+        let has_address = |it: &Entry| it.configured && it.member.address == entry.member.address;
+        entry.state == State::Dead
+            && self.entries().any(has_address)
+            && !planted(Bug::CallFormerNode)
     }
 
     pub(super) fn me(&self) -> &Entry {

@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::iter;
+use std::{iter, mem};
 
 use super::versions::{Versions, count, overlaid};
 use super::{
@@ -22,8 +22,11 @@ pub(super) struct Evaluation<'a> {
     at: Revision,
     /// Whether a lease exists.
     is_alive: &'a dyn Fn(LeaseId) -> bool,
+    /// The keys that it has written or deleted one by one.
     written: BTreeMap<Key, Entry>,
-    /// The same in the order in which it was written.
+    /// The ranges that it has deleted. They may have millions of keys, and it writes none of them.
+    deleted: Vec<KeyRange>,
+    /// All changes, in the order in which they were made.
     changes: Vec<Entry>,
     /// By how much the writes let the store grow, and how much they free.
     grown: u64,
@@ -45,6 +48,7 @@ impl<'a> Evaluation<'a> {
             at,
             is_alive,
             written,
+            deleted: Vec::new(),
             changes,
             grown: 0,
             freed: 0,
@@ -122,20 +126,34 @@ impl<'a> Evaluation<'a> {
     }
 
     fn delete(&mut self, delete: &Delete) -> Result<DeleteAnswer, Refusal> {
-        let found: Vec<Entry> = self.entries(&delete.keys).cloned().collect();
-        for entry in &found {
-            self.write(Entry::deletion(entry.key().clone(), self.at.next()), Some(entry));
+        let (mut changes, mut freed) = (mem::take(&mut self.changes), 0);
+        let (first, mut previous) = (changes.len(), Vec::new());
+        for entry in self.entries(&delete.keys) {
+            changes.push(Entry::deletion(entry.key().clone(), self.at.next()));
+            freed += count(entry.bytes());
+            previous.extend(delete.returns_previous.then(|| entry.clone()));
         }
-        let count = count(found.len());
-        let previous = if delete.returns_previous { found } else { Vec::new() };
+        let deletions = changes.get(first..).unwrap_or_default();
+        let count = count(deletions.len());
+        match deletions {
+            [] => {}
+            [only] => self.cover(only.clone()),
+            [..] => self.deleted.push(delete.keys.clone()),
+        }
+        (self.changes, self.freed) = (changes, self.freed + freed);
         previous.iter().try_for_each(|entry| self.answer(entry))?;
         Ok(DeleteAnswer { count, previous })
     }
 
     fn write(&mut self, entry: Entry, before: Option<&Entry>) {
         self.freed += before.map_or(0, |before| count(before.bytes()));
-        self.grown += if entry.is_deletion() { 0 } else { count(entry.bytes()) };
+        self.grown += count(entry.bytes());
         self.changes.push(entry.clone());
+        self.cover(entry);
+    }
+
+    /// Lets later operations see `entry` in place of the version below it.
+    fn cover(&mut self, entry: Entry) {
         let former = self.written.insert(entry.key().clone(), entry);
         assert!(former.is_none(), "a transaction that was checked changes a key once");
     }
@@ -153,12 +171,15 @@ impl<'a> Evaluation<'a> {
     /// The keys in `keys`, with what the transaction has written so far.
     fn entries<'b>(&'b self, keys: &'b KeyRange) -> Box<dyn Iterator<Item = &'b Entry> + 'b> {
         let below = self.versions.range(keys, self.at);
-        if self.written.is_empty() {
+        if self.written.is_empty() && self.deleted.is_empty() {
             return below;
         }
         let Some(bounds) = keys.bounds() else { return Box::new(iter::empty()) };
         let written = self.written.range::<[u8], _>(bounds).map(|(_, entry)| entry);
-        Box::new(overlaid(below, written).filter(|entry| !entry.is_deletion()))
+        let is_gone = |entry: &Entry| {
+            entry.is_deletion() || self.deleted.iter().any(|it| it.contains(entry.key().as_bytes()))
+        };
+        Box::new(overlaid(below, written).filter(move |entry| !is_gone(entry)))
     }
 
     fn answer(&mut self, entry: &Entry) -> Result<(), Refusal> {

@@ -43,6 +43,13 @@ impl History {
         self.revisions.push_back(Revised { revision, entries, bytes_before, replaced_bytes });
     }
 
+    /// The least memory that a revision with these changes adds, whatever they replace.
+    pub(super) fn least_bytes_of(entries: &[Entry]) -> u64 {
+        // A deleted version has the same key as its deletion.
+        let deletions = entries.iter().filter(|entry| entry.is_deletion());
+        deletions.map(|entry| 2 * count(entry.bytes()) + CHANGE_BYTES).sum()
+    }
+
     /// The oldest revision that is still in memory.
     pub(super) fn oldest(&self) -> Option<&Revised> {
         self.revisions.front()

@@ -196,12 +196,20 @@ impl Leases {
         {
             self.set(id, Lease { ttl, due: self.end_of(ttl) });
         }
+        self.ending_by(self.time_us).collect()
+    }
+
+    /// The leases that the next tick can end.
+    pub(super) fn ending_soon(&self) -> impl Iterator<Item = LeaseId> {
+        self.ending_by(self.time_us + TICK_US_MAX)
+    }
+
+    fn ending_by(&self, time_us: u64) -> impl Iterator<Item = LeaseId> {
         let first = (Due::Time(0), LeaseId::LEAST);
-        let ended = self.due.range(first..).map_while(|&(due, id)| match due {
-            Due::Time(at) if at <= self.time_us => Some(id),
+        self.due.range(first..).map_while(move |&(due, id)| match due {
+            Due::Time(at) if at <= time_us => Some(id),
             Due::Time(_) | Due::Tick(_) => None,
-        });
-        ended.collect()
+        })
     }
 
     /// How much is left of a lease, in seconds, rounded down.

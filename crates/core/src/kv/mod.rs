@@ -7,7 +7,7 @@
 //! `short` finds the lookups that are cheap, and `scan` reads ranges of any size. `quota` limits
 //! the size of the store, and `history` counts the bytes of its revisions. `scope` limits a
 //! caller to prefixes. `adoption` builds a store from the keys of an etcd.
-//! `overview` lists folders, leases and locks for people.
+//! `overview` lists folders, leases and locks for people. `long` finds the requests that take long.
 
 mod adoption;
 mod answer;
@@ -16,6 +16,7 @@ mod entry;
 mod evaluation;
 mod history;
 mod leases;
+mod long;
 mod lookup;
 mod overview;
 mod quota;
@@ -411,7 +412,7 @@ impl Store {
         }
         let revision = self.revision().next();
         let mut events = Vec::with_capacity(changes.len());
-        self.versions.commit(revision, changes, |entry, previous| {
+        self.versions.commit((revision, changes), self.history_bytes_max(), |entry, previous| {
             let lease_before = previous.as_ref().and_then(|it| it.head().lease);
             self.leases.attach(entry.key(), lease_before, entry.head().lease);
             events.push(Event { entry: entry.clone(), previous });

@@ -133,6 +133,11 @@ impl Store {
         self.versions.first_within(history_bytes).max(oldest)
     }
 
+    /// [`Store::trim_history`] keeps no more than this, even in an empty store.
+    pub(super) fn history_bytes_max(&self) -> u64 {
+        self.quota.map_or(0, |quota| quota.max_bytes).max(self.limits.history_bytes)
+    }
+
     /// Compacts the history that the store has no room for.
     pub(super) fn trim_history(&mut self) {
         let first = match self.quota {

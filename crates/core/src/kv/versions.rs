@@ -209,18 +209,29 @@ impl Versions {
     }
 
     /// Applies the changes of the next revision. `observe` gets each with the version before it.
+    ///
+    /// The caller must compact the history to `history_bytes_max` before anybody reads it. So a
+    /// larger deletion need not keep what it replaces, which would double the memory for a moment.
     pub(super) fn commit(
         &mut self,
-        revision: Revision,
-        changes: Vec<Entry>,
+        (revision, changes): (Revision, Vec<Entry>),
+        history_bytes_max: u64,
         mut observe: impl FnMut(&Entry, Option<Entry>),
     ) {
         assert!(revision >= self.revision, "revisions only rise");
         self.revision = revision;
         let mut replaced_bytes = 0;
+        let is_readable = History::least_bytes_of(&changes) <= history_bytes_max;
         for change in &changes {
             let replaced = self.add(change.clone());
-            replaced_bytes += replaced.as_ref().map_or(0, bytes_of);
+            if let Some(before) = &replaced {
+                replaced_bytes += bytes_of(before);
+                if is_readable {
+                    self.keep((before.key().clone(), before.modified()), before.clone());
+                } else {
+                    self.dropped.bytes += bytes_of(before);
+                }
+            }
             observe(change, replaced);
         }
         self.changes.push(revision, changes, replaced_bytes);
@@ -235,11 +246,10 @@ impl Versions {
         } else {
             self.bytes += bytes_of(&entry);
             self.sum = self.sum.wrapping_add(entry.digest());
-            self.newest.insert(key.clone(), entry)
+            self.newest.insert(key, entry)
         }?;
         self.bytes -= bytes_of(&before);
         self.sum = self.sum.wrapping_sub(before.digest());
-        self.keep((key, before.modified()), before.clone());
         Some(before)
     }
 
@@ -365,7 +375,7 @@ impl Restoring {
         }
         self.next = here.next();
         self.versions.revision = here;
-        self.versions.commit(here, changes, |_, _| {});
+        self.versions.commit((here, changes), u64::MAX, |_, _| {});
         Some(())
     }
 

@@ -18,6 +18,11 @@ pub enum Event {
         /// The nodes that have not answered.
         missing: Vec<NodeId>,
     },
+    /// No empty cluster is formed, because a learner was made to join one that exists.
+    LearnerJoins {
+        /// The learner.
+        learner: LearnerId,
+    },
     /// The acceptors have joined different epochs before any was in force.
     FormationConflict {
         /// An acceptor that has joined another epoch than this node.
@@ -196,7 +201,7 @@ impl Event {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::EpochKnown { .. } => "epoch",
-            Self::FormationWaits { .. } => "formation-waits",
+            Self::FormationWaits { .. } | Self::LearnerJoins { .. } => "formation-waits",
             Self::FormationConflict { .. } => "formation-conflict",
             Self::RestoredUnlike { .. } => "restored-unlike",
             Self::NotMember { .. } => "not-member",
@@ -244,6 +249,7 @@ impl Event {
             | Self::Answered { ballot, .. } => Some(*ballot),
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
+            | Self::LearnerJoins { .. }
             | Self::FormationConflict { .. }
             | Self::RestoredUnlike { .. }
             | Self::NotMember { .. }
@@ -278,6 +284,7 @@ impl Event {
             Self::Refused { slot, .. } => *slot,
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
+            | Self::LearnerJoins { .. }
             | Self::FormationConflict { .. }
             | Self::RestoredUnlike { .. }
             | Self::NotMember { .. }
@@ -310,6 +317,7 @@ impl Event {
             | Self::Diverged { learner, .. } => Some(learner.node()),
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
+            | Self::LearnerJoins { .. }
             | Self::Asks
             | Self::Prepares { .. }
             | Self::Elected { .. }
@@ -334,6 +342,7 @@ impl Event {
             Self::Elected { ballot, .. } | Self::Follows { ballot } => Some(*ballot),
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
+            | Self::LearnerJoins { .. }
             | Self::FormationConflict { .. }
             | Self::RestoredUnlike { .. }
             | Self::NotMember { .. }
@@ -367,6 +376,7 @@ impl Event {
         match self {
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
+            | Self::LearnerJoins { .. }
             | Self::FormationConflict { .. }
             | Self::RestoredUnlike { .. }
             | Self::NotMember { .. }
@@ -448,7 +458,7 @@ impl Description<'_> {
             StepDown::NoQuorum => {
                 write!(f, "no longer leads with ballot {ballot}: no quorum answers")
             }
-            StepDown::Resigned => write!(f, "no longer leads with ballot {ballot}: it stops"),
+            StepDown::Resigned => write!(f, "no longer leads with ballot {ballot}: it hands over"),
             StepDown::NewEpoch => {
                 write!(f, "no longer leads with ballot {ballot}: the members have changed")
             }
@@ -474,6 +484,11 @@ impl fmt::Display for Description<'_> {
                     missing.iter().map(|id| self.name("node", *id)).collect();
                 write!(f, "the cluster is not formed yet: waiting for {}", missing.join(", "))
             }
+            Event::LearnerJoins { learner } => write!(
+                f,
+                "no new cluster is formed: {} was made to join one, and no node here knows it",
+                self.name("learner", learner.node())
+            ),
             Event::FormationConflict { acceptor } => write!(
                 f,
                 "{} was formed into another cluster before any was in use; delete the directories \

@@ -91,8 +91,13 @@ pub(super) fn epoch() -> Epoch {
 /// The epoch after `epoch`, with these acceptors, whose seal stands in this slot.
 pub(super) fn successor(epoch: &Epoch, acceptors: &[u64], seal: u64) -> Epoch {
     let EpochId { founded, number, .. } = epoch.id();
-    let succession =
-        Succession { number: number + 1, founded, seal: slot(seal), ballot: ballot(5, 1) };
+    let succession = Succession {
+        number: number + 1,
+        founded,
+        seal: slot(seal),
+        ballot: ballot(5, 1),
+        file: None,
+    };
     Epoch {
         acceptors: acceptors.iter().map(|&id| (acceptor(id), directory(id))).collect(),
         succession: Some(succession),

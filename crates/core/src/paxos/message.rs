@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::kv::Quota;
 use crate::types::{
-    AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, EpochId, FormatVersion, Index,
-    LearnerId, NodeId, ProposerId, Role, SessionId, Slot, StorageId,
+    AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, EpochId, FileRecord, FormatVersion,
+    Index, LearnerId, NodeId, ProposerId, Role, SessionId, Slot, StorageId,
 };
 
 use super::codec::command::is_for_keys;
@@ -346,6 +346,8 @@ pub enum ToProposer {
         format: Option<FormatVersion>,
         /// The quota of the keys there. Absent before format version 7.
         quota: Option<Quota>,
+        /// The last record of the configuration file there. Absent before format version 8.
+        file: Option<FileRecord>,
     },
     /// A learner has on disk what [`ToLearner::AwaitStored`] asked for.
     Stored {
@@ -360,6 +362,8 @@ pub enum ToProposer {
     Epoch(Option<Epoch>),
     /// What the disk of the sender can still take. It repeats this until it has enough space.
     Space(Space),
+    /// A learner knows no epoch, and was made to join a cluster that exists.
+    Joins,
 }
 
 /// What the disk of an acceptor or a learner can still take.
@@ -549,9 +553,10 @@ impl ToProposer {
             | Self::LeaderAlive { .. }
             | Self::HeartbeatAck { .. } => Some(Role::Acceptor),
             Self::Heartbeat { .. } | Self::Resign { .. } => Some(Role::Proposer),
-            Self::ResolveSlots { .. } | Self::Delivered { .. } | Self::Stored { .. } => {
-                Some(Role::Learner)
-            }
+            Self::ResolveSlots { .. }
+            | Self::Delivered { .. }
+            | Self::Stored { .. }
+            | Self::Joins => Some(Role::Learner),
             Self::Submit { .. } | Self::AskEpoch | Self::Epoch(_) | Self::Space(_) => None,
         }
     }
@@ -614,6 +619,16 @@ impl Message {
         };
         let is_later = |epoch: &Epoch| epoch.succession.is_some();
         match self {
+            // An older program would drop the file, and compute another digest.
+            Self::Acceptor(ToAcceptor::Begun { epoch })
+            | Self::Proposer(
+                ToProposer::Epoch(Some(epoch))
+                | ToProposer::Identity(Identity { epoch: Some(epoch), .. }),
+            )
+            | Self::Learner(
+                ToLearner::Epoch(Some(epoch))
+                | ToLearner::Identity(Identity { epoch: Some(epoch), .. }),
+            ) if epoch.file().is_some() => FormatVersion::RECORDS,
             Self::Proposer(ToProposer::Identity(identity))
             | Self::Learner(ToLearner::Identity(identity))
                 if identity.epoch.as_ref().is_some_and(is_later) =>
@@ -631,6 +646,7 @@ impl Message {
             Self::Learner(ToLearner::Repair(_)) | Self::Proposer(ToProposer::Space(_)) => {
                 FormatVersion::REPAIRS
             }
+            Self::Proposer(ToProposer::Joins) => FormatVersion::RECORDS,
             // An older program would form another cluster, without what was restored.
             Self::Acceptor(ToAcceptor::Form { epoch }) if is_later(epoch) => {
                 FormatVersion::SNAPSHOTS

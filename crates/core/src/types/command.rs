@@ -9,7 +9,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::{Epoch, FormatVersion, Index, NodeId};
+use super::{Epoch, FileRecord, FormatVersion, Index, NodeId};
 
 /// The id of a gateway's session. Learners remember sessions to apply each command only once.
 ///
@@ -179,6 +179,11 @@ pub enum Operation {
         /// The encoded request.
         request: Bytes,
     },
+    /// Records a configuration file that changes no member. A seal records the others.
+    RecordFile {
+        /// It counts only if it is the next one of the log.
+        record: FileRecord,
+    },
 }
 
 /// An operation with its id and its sender.
@@ -202,6 +207,8 @@ impl Operation {
         match self {
             Self::Open | Self::Write { .. } | Self::Cancel { .. } => FormatVersion::FIRST,
             Self::RaiseFormat { .. } => FormatVersion::new(2),
+            Self::Seal { epoch } if epoch.file().is_some() => FormatVersion::RECORDS,
+            Self::RecordFile { .. } => FormatVersion::RECORDS,
             Self::Seal { .. } => FormatVersion::MEMBERS,
             Self::Skip { .. } => FormatVersion::SNAPSHOTS,
             Self::Keys { .. } => FormatVersion::KEYS,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{AcceptorId, Ballot, LearnerId, Quorum, QuorumError, Slot, StorageId};
+use super::{AcceptorId, Ballot, LearnerId, Listing, Quorum, QuorumError, Slot, StorageId};
 
 /// The voting members of the cluster. Gossip cannot change them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +43,8 @@ pub struct Succession {
     pub seal: Slot,
     /// The ballot at which that slot was first proposed.
     pub ballot: Ballot,
+    /// The configuration file that the seal has applied. The seal of a command has none.
+    pub file: Option<Listing>,
 }
 
 /// How long learners remember keys and sessions. Learners have different clocks, so the limits
@@ -114,11 +116,14 @@ impl Epoch {
         for limit in [idempotency_window, session_window, sessions_max] {
             hash.update(&limit.to_le_bytes());
         }
-        if let Some(Succession { number, founded, seal, ballot }) = self.succession {
+        if let Some(Succession { number, founded, seal, ballot, file }) = self.succession {
             for part in [number, founded.0, seal.get(), ballot.round, ballot.incarnation.0] {
                 hash.update(&part.to_le_bytes());
             }
             hash.update(&[ballot.proposer.node().get()]);
+            if let Some(file) = file {
+                hash.update(file.bytes());
+            }
         }
         EpochDigest(hash.digest())
     }
@@ -138,7 +143,8 @@ impl Epoch {
         restored: EpochDigest,
         (seal, ballot): (Slot, Ballot),
     ) -> Self {
-        let succession = Some(Succession { number: 1, founded: restored, seal, ballot });
+        let succession =
+            Some(Succession { number: 1, founded: restored, seal, ballot, file: None });
         let (acceptors, learners) = (BTreeMap::new(), BTreeSet::new());
         Self { cluster, acceptors, learners, limits, succession }
     }
@@ -169,6 +175,12 @@ impl Epoch {
     #[must_use]
     pub fn seal(&self) -> Slot {
         self.succession.map_or(Slot::ZERO, |it| it.seal)
+    }
+
+    /// The configuration file that the seal before this epoch has applied, if it has.
+    #[must_use]
+    pub const fn file(&self) -> Option<Listing> {
+        if let Some(succession) = self.succession { succession.file } else { None }
     }
 
     /// Whether the acceptor with this directory votes in this epoch.
@@ -295,7 +307,7 @@ mod tests {
     fn later(number: u64, founded: EpochDigest, seal: u64) -> Epoch {
         let proposer = ProposerId(NodeId::new(1).unwrap());
         let ballot = Ballot { round: 5, proposer, incarnation: Incarnation(6) };
-        epoch(Some(Succession { number, founded, seal: Slot::new(seal), ballot }))
+        epoch(Some(Succession { number, founded, seal: Slot::new(seal), ballot, file: None }))
     }
 
     #[test]

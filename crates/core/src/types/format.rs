@@ -33,6 +33,9 @@ impl FormatVersion {
     /// The version in which journals have a salt, and learners repair each other.
     pub const REPAIRS: Self = Self(8);
 
+    /// The version in which the log records the configuration file.
+    pub const RECORDS: Self = Self(8);
+
     /// The highest version that this program reads and writes.
     pub const NEWEST: Self = Self::REPAIRS;
 

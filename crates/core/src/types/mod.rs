@@ -5,6 +5,7 @@ mod ballot;
 mod command;
 mod epoch;
 mod format;
+mod listing;
 mod node;
 mod planted;
 mod quorum;
@@ -20,6 +21,7 @@ pub use epoch::{
     Epoch, EpochDigest, EpochError, EpochId, LogLimits, Membership, Relation, Succession,
 };
 pub use format::FormatVersion;
+pub use listing::{FileRecord, Listing};
 pub use node::{
     AcceptorId, LearnerId, NodeId, NodeIdError, ProposerId, Role, RoleError, StorageId,
 };

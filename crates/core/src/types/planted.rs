@@ -40,6 +40,8 @@ macro_rules! bugs {
 bugs! {
     /// A leader raises the format version although a learner cannot read it.
     RaiseFormatTooEarly,
+    /// A new leader refuses requests to the keys before it knows the format version in force.
+    RefuseUnknownFormat,
     /// An acceptor answers before its journal is synced.
     AnswerBeforeSync,
     /// An acceptor that restarts has forgotten what it promised since its newest segment began.
@@ -112,6 +114,8 @@ bugs! {
 
     /// A cluster is formed although a learner may know an older one.
     FormWithoutLearners,
+    /// An empty cluster is formed with a learner that was made to join another one.
+    FormWhileJoining,
     /// A leader ends the epoch before the learners have on disk what the acceptors will forget.
     SealBeforeStored,
     /// A leader that ends the epoch counts what learners reported before it had asked.
@@ -127,10 +131,28 @@ bugs! {
     /// A new leader proposes nothing until a command comes, so a seal that it has not seen can
     /// still be chosen.
     LeadInSilence,
+    /// A leader that has handed over without stopping never tries to lead again.
+    RestAfterHandOver,
     /// A proposer takes every difference between its file and the members for an edit.
     FollowUneditedFile,
     /// A leader follows an edit of its file before the other proposers have the same file.
     FollowOneFile,
+    /// A leader records an edit that no running proposer has seen, and does not apply it.
+    ForgetEdit,
+    /// A leader applies the recorded file again after a command has changed the members.
+    UndoCommand,
+    /// A seal changes the members for a file, and leaves the record to a later slot.
+    SealWithoutRecord,
+    /// Proposers apply their file although most proposers of the recorded one lack it.
+    FollowWithoutMajority,
+    /// A leader counts what a proposer said about its file before the last record.
+    CountOldFile,
+    /// Nodes go on calling a dead node at an address that another one has now.
+    CallFormerNode,
+    /// A machine that is neither listed nor a member still takes part.
+    AdmitRemoved,
+    /// A machine is out as soon as the file lacks it, although its acceptor still votes.
+    ShutOutMember,
 
     /// A learner adds up votes of different ballots.
     MixBallots,
@@ -266,6 +288,8 @@ bugs! {
     ProgressBelowStart,
     /// The progress of a stream can be lower than a write that its node has answered before.
     ProgressBelowAnswer,
+    /// A watch with a start begins at a lower revision than its node has answered before.
+    CreatedBelowAnswer,
     /// A client node passes on other notices between the pieces of a revision.
     NoticeBetweenPieces,
     /// A stream borrows the whole budget, although its caller does not read.

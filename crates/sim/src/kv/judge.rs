@@ -109,7 +109,7 @@ impl Judge {
         let mut outcomes = mine.deliveries.into_iter();
         for command in slot.batch.commands().flatten() {
             match command.operation {
-                Operation::Seal { .. } => {}
+                Operation::Seal { .. } | Operation::RecordFile { .. } => {}
                 Operation::RaiseFormat { version } => self.on_format(version),
                 Operation::Skip { .. } => self.model.skip_to(self.log.store().revision()),
                 Operation::Open | Operation::Write { .. } | Operation::Cancel { .. } => {

@@ -225,6 +225,7 @@ impl LearnerHost {
                 | Arrival::Request { .. }
                 | Arrival::Cancel { .. }
                 | Arrival::ChangeMembers(_)
+                | Arrival::HandOver(_)
                 | Arrival::Leave => continue,
             };
             for input in inputs {

@@ -17,7 +17,7 @@ use paxosd_core::paxos::log_file::{Entry, LogFile, Retention, Transfer};
 use paxosd_core::paxos::message::{
     Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer, Vote,
 };
-use paxosd_core::paxos::proposer::{Effect, Input, Proposer, ProposerSettings};
+use paxosd_core::paxos::proposer::{Effect, Input, Peers, Proposer, ProposerSettings};
 use paxosd_core::paxos::state_machine::StateMachine;
 use paxosd_core::types::{
     AcceptorId, Ballot, Batch, Bug, Command, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
-use super::repairs;
+use super::{addresses, files, repairs};
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
@@ -53,10 +53,26 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ProposeVoidSeal, play: a_seal_below_a_later_leaders_value_is_void },
     Case { bug: Bug::ProposeTrimmedSeal, play: a_seal_in_a_trimmed_slot_is_over },
     Case { bug: Bug::PrepareBelowSeal, play: phase_1_begins_after_the_seal },
+    Case { bug: Bug::RestAfterHandOver, play: a_leader_that_hands_over_can_lead_again },
     Case { bug: Bug::LeadInSilence, play: a_new_leader_settles_the_members },
     Case { bug: Bug::KeepUncountedVotes, play: votes_count_only_in_their_own_epoch },
     Case { bug: Bug::AnswerAtSeal, play: a_read_that_waits_for_the_seal_asks_again },
     Case { bug: Bug::FormWithoutLearners, play: a_cluster_is_formed_after_the_learners_answered },
+    Case {
+        bug: Bug::FollowWithoutMajority,
+        play: files::an_old_file_of_one_proposer_changes_nothing,
+    },
+    Case { bug: Bug::CountOldFile, play: files::late_gossip_does_not_bring_an_old_file_back },
+    Case { bug: Bug::FormWhileJoining, play: a_machine_that_joins_forms_no_cluster },
+    Case { bug: Bug::CallFormerNode, play: addresses::a_former_node_is_not_called_at_its_address },
+    Case {
+        bug: Bug::AdmitRemoved,
+        play: addresses::a_machine_is_out_when_it_is_neither_listed_nor_a_member,
+    },
+    Case {
+        bug: Bug::ShutOutMember,
+        play: addresses::a_machine_is_out_when_it_is_neither_listed_nor_a_member,
+    },
     Case { bug: Bug::FormBesideRestored, play: a_restored_log_is_not_left_out },
     Case { bug: Bug::ReportReceived, play: a_snapshot_counts_when_it_is_on_disk },
     Case { bug: Bug::ProgressFalls, play: progress_does_not_fall_at_a_failover },
@@ -200,11 +216,27 @@ fn a_new_leader_settles_the_members() {
     let (learner, format) = (ground::learner(), Some(FormatVersion::MEMBERS));
     leader.receive(
         learner.node(),
-        ToProposer::Delivered { learner, slot: Slot::ZERO, format, quota: None },
+        ToProposer::Delivered { learner, slot: Slot::ZERO, format, quota: None, file: None },
     );
     leader.promised(0, vec![accepted(1, ballot(1), &value("chosen", 10))], 0);
     leader.promised(1, vec![], 0);
     assert_eq!(leader.proposed().get(&2), Some(&Batch::noop()), "a seal can still be chosen");
+}
+
+/// The successor may die before it leads.
+fn a_leader_that_hands_over_can_lead_again() {
+    let mut leader = Candidate::new();
+    leader.promised(0, vec![], 0);
+    leader.promised(1, vec![], 0);
+    let (proposer, successor) = (&mut leader.proposer, ground::proposer(1));
+    let peers = Peers { proposers: [successor].into(), ..Peers::default() };
+    for input in [Input::Peers(peers), Input::LinkUp(successor.node())] {
+        proposer.step(NOW, input, &mut Vec::new());
+    }
+    assert_eq!(proposer.hand_over(NOW, successor), Ok(()));
+    proposer.flush(NOW, &mut Vec::new());
+    assert!(!proposer.status(NOW).is_leader, "it has handed over");
+    assert!(proposer.deadline().is_some(), "it never leads again");
 }
 
 /// Execution 3: one vote is no quorum of three acceptors, but it is one of the next epoch.
@@ -269,6 +301,33 @@ fn a_cluster_is_formed_after_the_learners_answered() {
     let (from, message) = (ground::learner().node(), ToProposer::Epoch(None));
     proposer.step(NOW, Input::Received { from, epoch: None, message }, &mut out);
     assert_eq!(forms(&out), ground::ACCEPTORS, "everybody has answered");
+}
+
+/// All machines of the file are new, and the cluster lives on those that they replace.
+fn a_machine_that_joins_forms_no_cluster() {
+    let learner = Learner::new(learner_config(), NOW, None);
+    let mut reader = Reader { learner, ..Reader::new() };
+    reader.learner.only_join();
+    reader.receive(ground::proposer(0).node(), ToLearner::AskEpoch);
+    let mut answers = Vec::new();
+    for effect in reader.out {
+        if let learner::Effect::Send(Outbound::Proposer(_, answer)) = effect {
+            answers.push((ground::learner().node(), answer));
+        }
+    }
+    assert_eq!(answers.len(), 1, "the learner answers");
+    answers.extend((0..ground::ACCEPTORS).map(|place| {
+        (ground::acceptor(place).node(), ToProposer::Identity(ground::identity(place, None)))
+    }));
+    let mut proposer = Proposer::new(ground::proposer_config(0, 1), NOW, [0; 32]);
+    let mut out = Vec::new();
+    for (from, message) in answers {
+        proposer.step(NOW, Input::Received { from, epoch: None, message }, &mut out);
+    }
+    let forms = |effect: &Effect| {
+        matches!(effect, Effect::Send(Outbound::Acceptor(_, ToAcceptor::Form { .. })))
+    };
+    assert!(!out.iter().any(forms), "a machine that joins forms an empty cluster");
 }
 
 /// A learner was restored from a backup, so the new cluster continues after that.
@@ -538,7 +597,8 @@ fn second(places: &[usize], seal: u64) -> Epoch {
     let first = ground::epoch();
     let founded = first.id().founded;
     let acceptors = places.iter().map(|&it| (ground::acceptor(it), ground::directory(it)));
-    let succession = Succession { number: 2, founded, seal: Slot::new(seal), ballot: ballot(1) };
+    let succession =
+        Succession { number: 2, founded, seal: Slot::new(seal), ballot: ballot(1), file: None };
     Epoch { acceptors: acceptors.collect(), succession: Some(succession), ..first }
 }
 

@@ -14,9 +14,11 @@
 //! - [`directed`]: single executions, played by hand with the same nodes.
 
 mod acceptor;
+mod addresses;
 mod catalogue;
 mod cluster;
 pub mod directed;
+mod files;
 mod ground;
 mod lexicon;
 mod proposer;

@@ -146,7 +146,8 @@ impl Kind for Proposers {
             }
             Event::Delivered(slot) => {
                 let learner = ground::learner();
-                let delivered = ToProposer::Delivered { learner, slot, format: None, quota: None };
+                let delivered =
+                    ToProposer::Delivered { learner, slot, format: None, quota: None, file: None };
                 self.receive(machine, learner.node(), machine.proposer.epoch(), delivered);
             }
             Event::Fill => {
@@ -236,7 +237,7 @@ impl Proposers {
         machine.has_changed = true;
         let learner = ground::learner();
         let (slot, format) = (Slot::ZERO, Some(FormatVersion::MEMBERS));
-        let delivered = ToProposer::Delivered { learner, slot, format, quota: None };
+        let delivered = ToProposer::Delivered { learner, slot, format, quota: None, file: None };
         self.receive(machine, learner.node(), machine.proposer.epoch(), delivered);
         let mut asked = self.act(machine, |proposer, _| {
             proposer.change(NOW, ground::change()).expect("an idle leader can change the members");

@@ -92,6 +92,7 @@ impl Cast {
             Operation::Cancel { target } => self.numbered("cancels", target),
             Operation::RaiseFormat { version } => format!("begins format version {version}"),
             Operation::Seal { epoch } => format!("the seal that begins epoch {}", epoch.number()),
+            Operation::RecordFile { record } => format!("record {} of the file", record.number),
             Operation::Skip { to } => format!("leaves out the indices before {to}"),
             Operation::Keys { .. } => self.numbered("request", command.id),
         });

@@ -112,6 +112,7 @@ fn label_to_proposer(cast: &Cast, focus: &Focus, message: &ToProposer) -> String
         ToProposer::Delivered { slot, .. } => format!("Delivered through slot {slot}"),
         ToProposer::Stored { .. } => "I have it on disk".to_owned(),
         ToProposer::Space(space) => format!("Space on my disk: {space:?}"),
+        ToProposer::Joins => "I was made to join".to_owned(),
         ToProposer::AskEpoch => "Which epoch is it?".to_owned(),
         ToProposer::Epoch(epoch) => label_epoch(epoch.as_ref()),
     }
@@ -346,6 +347,7 @@ fn tell(cast: &Cast, event: &Event) -> Option<String> {
         Event::SessionEvicted => "learns that its session was evicted".to_owned(),
         Event::EpochKnown { .. }
         | Event::FormationWaits { .. }
+        | Event::LearnerJoins { .. }
         | Event::FormationConflict { .. }
         | Event::RestoredUnlike { .. }
         | Event::NotMember { .. }
@@ -580,6 +582,20 @@ const RULES: &[(&str, &str)] = &[
          leader adds or removes a node that no edit has added or removed.",
     ),
     (
+        "record and seal share a slot",
+        "The slot that changes the members for a file also records that file. Here it does not, so \
+         a later leader could apply the edit again.",
+    ),
+    (
+        "no edit of the file is forgotten",
+        "When the log records a file, the members have all its edits. Here one is missing, and \
+         nobody will make it any more.",
+    ),
+    (
+        "an unchanged file undoes no command",
+        "A file is applied once. Here the leader applies it again, against a later command.",
+    ),
+    (
         "an edit waits for all proposers",
         "The leader follows an edit of its file only when all proposers have the same file. Here \
          one of them has never had it.",
@@ -613,6 +629,11 @@ const RULES: &[(&str, &str)] = &[
         "a format version begins when all nodes can read it",
         "The log may use a new format only when every acceptor, proposer and learner runs a \
          program that reads it. Here one of them cannot.",
+    ),
+    (
+        "keys are refused only before their format version",
+        "A new leader that does not know the format version yet must let requests to the keys \
+         wait. Here it refuses them, although their version was in force before its election.",
     ),
     (
         "no program misreads a slot",

@@ -25,13 +25,15 @@ spec:
   accessModes: [ReadWriteOnce]
   resources:
     requests:
-      # The acceptor's journal and the learner's log.
-      storage: 5Gi
+      # 1 GiB for the acceptor, and what docs/operate/sizing.md asks for the learner.
+      storage: 6Gi
 ---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: machine
+  labels:
+    role: machine
 spec:
   replicas: 1
   strategy:

@@ -1,9 +1,10 @@
-//! `paxosd keys import`: copies the keys of an etcd out of a file of `etcdctl snapshot save`.
+//! `paxosd keys import`: writes the keys of a file of `etcdctl snapshot save`, or of `lines`.
 //!
-//! First the revision is raised above the file's. Then the keys are written, many in one
-//! transaction (`step`). A key is created only if it does not exist, so the command can be repeated
-//! after an error.
+//! For a snapshot, the revision is first raised above the file's. Then the keys are written, many
+//! in one transaction (`step`). A key is created only if it does not exist, so the command can be
+//! repeated after an error.
 
+mod lines;
 mod step;
 mod summary;
 
@@ -20,7 +21,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use self::step::{Step, request_bytes};
+use self::lines::KeyLines;
+use self::step::{Step, request_bytes, same_lease};
 use self::summary::{Summary, name_of};
 use super::read;
 use crate::cli::args::{Format, ImportArgs};
@@ -32,7 +34,7 @@ use crate::cli::output;
 use crate::config::{Env, Limits};
 use crate::etcd::messages::{
     KeyValue, LeaseGrantRequest, LeaseGrantResponse, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse, RangeRequest, RangeResponse, TxnResponse,
+    LeaseTimeToLiveResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use crate::etcd::{Saved, SavedError};
 use crate::http::HttpClient;
@@ -56,6 +58,8 @@ struct Import<'a> {
     leases: BTreeMap<i64, i64>,
     waiting: Vec<KeyValue>,
     waiting_bytes: usize,
+    /// Keys with leases. They come last, because their time begins then.
+    leased: BTreeMap<Bytes, KeyValue>,
     summary: Summary,
 }
 
@@ -74,43 +78,36 @@ struct Applied {
 
 /// Copies the keys of a file.
 pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
+    let Some(mut lines) = KeyLines::open(&args.file)? else {
+        return import_snapshot(args, env).await;
+    };
+    let mut import = Import::new(args, env).await?;
+    while let Some((key, ttl)) = lines.next().map_err(|failure| import.stopped(failure))? {
+        if let Some(ttl) = ttl {
+            import.leases.insert(key.lease, ttl);
+        }
+        if import.has_lease(key.lease).await.map_err(|failure| import.stopped(failure))? {
+            import.take(key).await?;
+        } else {
+            import.summary.expired += 1;
+        }
+    }
+    import.finish().await
+}
+
+async fn import_snapshot(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
     let broken = |error: SavedError| unusable(&args.file, &error);
     let mut saved = open(&args.file)?;
-    let gateways = find_gateways(&args.gateways, &CALLS, env).await?;
-    let limits = gateways.config.as_ref().map(|config| config.limits.request_bytes);
-    let mut import = Import {
-        args,
-        client: http_client(gateways.config.as_ref(), env)?,
-        endpoints: gateways.endpoints,
-        request_bytes_max: limits.unwrap_or_else(|| Limits::default().request_bytes),
-        leases: saved.leases().clone(),
-        waiting: Vec::new(),
-        waiting_bytes: 0,
-        summary: Summary { revision: saved.revision(), ..Summary::default() },
-    };
+    let mut import = Import::new(args, env).await?;
+    import.leases.clone_from(saved.leases());
+    import.summary.revision = saved.revision();
     if !args.dry_run {
         import.raise_revision().await.map_err(|failure| import.stopped(failure))?;
     }
-    let mut leased = Vec::new();
     for key in saved.keys().map_err(broken)? {
-        match key.map_err(broken)? {
-            key if key.lease == 0 => import.add(key).await?,
-            key => leased.push(key),
-        }
+        import.take(key.map_err(broken)?).await?;
     }
-    import.write().await?;
-    // Keys with leases may be locks, and the oldest one holds its lock. So each gets a revision of
-    // its own, in their order. They come last, because their time begins now.
-    leased.sort_by_key(|key| key.create_revision);
-    for key in leased {
-        import.add(key).await?;
-        import.write().await?;
-    }
-    // Programs renew leases that have no keys yet too.
-    for id in saved.leases().keys() {
-        import.lease(*id).await.map_err(|failure| import.stopped(failure))?;
-    }
-    import.report()
+    import.finish().await
 }
 
 /// Opens the file, and warns if nothing shows that it is unchanged.
@@ -122,7 +119,7 @@ fn open(path: &Path) -> Result<Saved<File>, Failure> {
         let message = format!("{} cannot be imported: it is {what}", path.display());
         return Err(Failure::new(Exit::Error, message).hint(
             "name a file of `etcdctl snapshot save`, or member/snap/db in the directory of an etcd \
-             that does not run",
+             that does not run; `-` reads the lines of `paxosd keys export` from a pipe",
         ));
     }
     let saved = Saved::open(File::open(path).map_err(failed)?);
@@ -142,7 +139,74 @@ fn unusable(file: &Path, error: &SavedError) -> Failure {
     Failure::new(Exit::Error, message).hint(error.hint())
 }
 
-impl Import<'_> {
+impl<'a> Import<'a> {
+    async fn new(args: &'a ImportArgs, env: &Env) -> Result<Self, Failure> {
+        let gateways = find_gateways(&args.gateways, &CALLS, env).await?;
+        let limits = gateways.config.as_ref().map(|config| config.limits.request_bytes);
+        Ok(Self {
+            args,
+            client: http_client(gateways.config.as_ref(), env)?,
+            endpoints: gateways.endpoints,
+            request_bytes_max: limits.unwrap_or_else(|| Limits::default().request_bytes),
+            leases: BTreeMap::new(),
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            leased: BTreeMap::new(),
+            summary: Summary::default(),
+        })
+    }
+
+    /// Takes the next key of the file.
+    async fn take(&mut self, key: KeyValue) -> Result<(), Failure> {
+        // Lines can repeat a key. The last one wins if it may overwrite, and else the first.
+        if !self.args.overwrite && self.leased.contains_key(&key.key) {
+            self.summary.kept += 1;
+            return Ok(());
+        }
+        self.leased.remove(&key.key);
+        if key.lease == 0 {
+            return self.add(key).await;
+        }
+        self.leased.insert(key.key.clone(), key);
+        Ok(())
+    }
+
+    /// Writes the rest, and prints what was done.
+    async fn finish(mut self) -> Result<(), Failure> {
+        self.write().await?;
+        // Keys with leases may be locks, and the oldest one holds its lock. So each gets a revision
+        // of its own, in their order.
+        let mut leased: Vec<KeyValue> = mem::take(&mut self.leased).into_values().collect();
+        leased.sort_by_key(|key| key.create_revision);
+        for key in leased {
+            self.add(key).await?;
+            self.write().await?;
+        }
+        // Programs renew leases that have no keys yet too.
+        for id in self.leases.clone().into_keys() {
+            self.lease(id).await.map_err(|failure| self.stopped(failure))?;
+        }
+        self.report()
+    }
+
+    /// Whether a line can have this lease: it is none, or the file or the cluster has it.
+    async fn has_lease(&mut self, id: i64) -> Result<bool, Failure> {
+        if id == 0 || self.leases.contains_key(&id) {
+            return Ok(true);
+        }
+        let ttl = self.granted_ttl(id).await?;
+        self.leases.extend(ttl.map(|ttl| (id, ttl)));
+        Ok(ttl.is_some())
+    }
+
+    /// How long a lease of the cluster lasts, if it exists.
+    async fn granted_ttl(&mut self, id: i64) -> Result<Option<i64>, Failure> {
+        let ask = LeaseTimeToLiveRequest { ID: id, keys: false };
+        let known: LeaseTimeToLiveResponse =
+            self.call(Effect::None, "/v3/lease/timetolive", &ask).await?;
+        Ok((known.TTL >= 0).then_some(known.grantedTTL))
+    }
+
     /// Raises the revision above the file's, so that watchers of the old etcd list their keys again
     /// and fencing tokens keep rising. Warns if the cluster cannot do that.
     async fn raise_revision(&mut self) -> Result<(), Failure> {
@@ -192,7 +256,9 @@ impl Import<'_> {
             }
             return Ok(());
         }
-        if self.waiting.len() == KEYS_MAX || self.waiting_bytes + bytes > BYTES_MAX {
+        // Lines can repeat a key, and a transaction cannot.
+        let is_repeated = self.waiting.iter().any(|other| other.key == key.key);
+        if is_repeated || self.waiting.len() == KEYS_MAX || self.waiting_bytes + bytes > BYTES_MAX {
             self.write().await?;
         }
         self.waiting_bytes += bytes;
@@ -281,6 +347,11 @@ impl Import<'_> {
     /// Returns whether `step` succeeded, or `None` if the key is too large.
     async fn apply_alone(&mut self, step: Step, key: &KeyValue) -> Result<Option<bool>, Failure> {
         match self.call(step.effect(), "/txn", &step.for_one(key)).await {
+            Ok(Applied { succeeded: true }) if step == Step::Compare => {
+                let ask = TxnRequest { compare: vec![same_lease(key)], ..TxnRequest::default() };
+                let answer: TxnResponse = self.call(Effect::None, "/v3/kv/txn", &ask).await?;
+                Ok(Some(answer.succeeded))
+            }
             Ok(Applied { succeeded }) => Ok(Some(succeeded)),
             Err(failure) if is_too_large(&failure) => Ok(None),
             // A node may close the connection before all of a long request is sent.
@@ -297,15 +368,12 @@ impl Import<'_> {
     /// time. A lease that had ended in etcd is none.
     async fn lease(&mut self, id: i64) -> Result<i64, Failure> {
         let Some(ttl) = self.leases.get(&id).copied() else { return Ok(0) };
-        if !self.summary.leases.contains(&id) && !self.args.dry_run {
-            let ask = LeaseTimeToLiveRequest { ID: id, keys: false };
-            let known: LeaseTimeToLiveResponse =
-                self.call(Effect::None, "/v3/lease/timetolive", &ask).await?;
-            if known.TTL < 0 {
-                let grant = LeaseGrantRequest { TTL: ttl, ID: id };
-                let _: LeaseGrantResponse =
-                    self.call(Effect::Write, "/v3/lease/grant", &grant).await?;
-            }
+        let is_unchecked = !self.summary.leases.contains(&id) && !self.args.dry_run;
+        if is_unchecked && self.granted_ttl(id).await?.is_some() {
+            self.summary.existing_leases.insert(id);
+        } else if is_unchecked {
+            let grant = LeaseGrantRequest { TTL: ttl, ID: id };
+            let _: LeaseGrantResponse = self.call(Effect::Write, "/v3/lease/grant", &grant).await?;
         }
         self.summary.leases.insert(id);
         Ok(id)

@@ -16,7 +16,7 @@ use crate::etcd::messages::{Compare, CompareTarget, KeyValue, PutRequest, Reques
 pub(super) enum Step {
     /// Writes the key. Succeeds if it did not exist.
     Create,
-    /// Succeeds if the key has this value.
+    /// Succeeds if the key has this value and this lease. `for_one` compares only the value.
     Compare,
     /// Writes the key.
     Replace,
@@ -55,6 +55,7 @@ impl Step {
     }
 
     fn txn(self, key: &KeyValue) -> TxnRequest {
+        let same_lease = same_lease(key);
         let KeyValue { key, value, lease, .. } = key.clone();
         let of_key = Compare { key: key.clone(), ..Compare::default() };
         let put = PutRequest { key, value: value.clone(), lease, ..PutRequest::default() };
@@ -66,12 +67,18 @@ impl Step {
             }
             Self::Compare => {
                 let target = CompareTarget::Value;
-                (vec![Compare { target, value: Some(value), ..of_key }], Vec::new())
+                (vec![Compare { target, value: Some(value), ..of_key }, same_lease], Vec::new())
             }
             Self::Replace => (Vec::new(), vec![put]),
         };
         TxnRequest { compare, success, failure: Vec::new() }
     }
+}
+
+/// Holds if the key in the cluster has the lease of `key`, or neither has one.
+pub(super) fn same_lease(key: &KeyValue) -> Compare {
+    let (target, lease) = (CompareTarget::Lease, Some(key.lease));
+    Compare { key: key.key.clone(), target, lease, ..Compare::default() }
 }
 
 /// The length of the longest request for `key` alone, in bytes.

@@ -13,7 +13,7 @@ const NAME_BYTES_MAX: usize = 200;
 /// What was done, or would be done.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Summary {
-    /// The revision of etcd at which the file was saved.
+    /// The revision of etcd at which the file was saved. 0 for lines.
     pub(super) revision: u64,
     /// The revision to which the cluster's was raised before the first key, if it was.
     pub(super) raised_to: Option<u64>,
@@ -26,10 +26,14 @@ pub(super) struct Summary {
     pub(super) replaced: u64,
     /// Keys that have another value, and keep it.
     pub(super) kept: u64,
+    /// Keys that are not written, because their lease has ended.
+    pub(super) expired: u64,
     /// Keys that are too large for the cluster.
     pub(super) left_out: Vec<LeftOut>,
     /// The leases, with and without keys.
     pub(super) leases: BTreeSet<i64>,
+    /// Those among them that the cluster had already. Their time goes on.
+    pub(super) existing_leases: BTreeSet<i64>,
 }
 
 /// A key that is too large.
@@ -65,8 +69,10 @@ impl Summary {
     pub(super) fn text(&self, is_dry: bool) -> String {
         let Self { revision, imported, bytes, unchanged, replaced, kept, leases, .. } = self;
         let begin = if is_dry { "would import" } else { "imported" };
+        let from =
+            if *revision > 0 { format!(", from revision {revision}") } else { String::new() };
         let mut lines = vec![format!(
-            "{begin} {} with {} KiB, from revision {revision}",
+            "{begin} {} with {} KiB{from}",
             counted(*imported, "key"),
             bytes.div_ceil(1024),
         )];
@@ -75,21 +81,29 @@ impl Summary {
         }
         if *replaced > 0 {
             lines.push(format!(
-                "{} had another value, which was replaced",
+                "{} had another value or lease, which was replaced",
                 counted(*replaced, "key")
             ));
         }
         if *kept > 0 {
             let kept = counted(*kept, "key");
-            lines.push(format!("{kept} with another value stayed as before; see --overwrite"));
+            lines.push(format!("{kept} with another value or lease stayed; see --overwrite"));
         }
-        if !leases.is_empty() {
-            let ids: Vec<String> = leases.iter().map(|id| format!("{id:x}")).collect();
-            let count = counted(u64::try_from(ids.len()).unwrap_or(u64::MAX), "lease");
-            lines.push(format!(
-                "{count} with the full time; without a renewal, the keys end with it: {}",
-                ids.join(", ")
-            ));
+        if self.expired > 0 {
+            let expired = counted(self.expired, "key");
+            lines.push(format!("{expired} left out, because the lease has ended"));
+        }
+        // As their source shows them: etcdctl writes them in hexadecimal, and lines do not.
+        let shown = |id: &i64| if *revision > 0 { format!("{id:x}") } else { id.to_string() };
+        let new = leases - &self.existing_leases;
+        for (ids, time) in [(&new, "the full time"), (&self.existing_leases, "the time left")] {
+            if !ids.is_empty() {
+                let count = counted(u64::try_from(ids.len()).unwrap_or(u64::MAX), "lease");
+                let ids = ids.iter().map(shown).collect::<Vec<_>>().join(", ");
+                lines.push(format!(
+                    "{count} with {time}; without a renewal, the keys end with it: {ids}"
+                ));
+            }
         }
         lines.join("\n")
     }
@@ -121,8 +135,8 @@ mod tests {
         let expected = "\
             imported 1 key with 2 KiB, from revision 70\n\
             2 keys had the same value already\n\
-            3 keys had another value, which was replaced\n\
-            4 keys with another value stayed as before; see --overwrite\n\
+            3 keys had another value or lease, which was replaced\n\
+            4 keys with another value or lease stayed; see --overwrite\n\
             2 leases with the full time; without a renewal, the keys end with it: 7, ff";
         assert_eq!(summary.text(false), expected);
         let empty = Summary { revision: 1, ..Summary::default() };

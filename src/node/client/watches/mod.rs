@@ -71,9 +71,15 @@ enum Request {
 }
 
 impl Feed {
-    /// This node tells a caller of `revision`. No later request for progress gets a lower one.
+    /// This node tells a caller of `revision`. No later watch or request for progress gets a lower
+    /// one.
     pub(super) fn on_answer(&self, revision: Revision) {
         self.0.answered.fetch_max(revision.get(), Ordering::Relaxed);
+    }
+
+    /// The highest revision that this node has told a caller.
+    pub(super) fn answered(&self) -> Revision {
+        Revision::new(self.0.answered.load(Ordering::Relaxed))
     }
 
     fn requests(&self, kv: &KvClient) -> &mpsc::Sender<Request> {
@@ -119,6 +125,7 @@ async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
             return;
         }
         let now = shared.clock.now();
+        task.client.on_answer(task.kv.feed.answered());
         asked.drain(..).for_each(|request| task.on_request(now, request));
         arrived.drain(..).for_each(|arrival| task.on_arrival(now, arrival));
         task.end_turn(now);
@@ -134,8 +141,7 @@ impl Task {
             }
             Request::AskProgress(id) => {
                 self.queues.get(&id).inspect(|queue| queue.on_progress_asked());
-                let answered = self.kv.feed.0.answered.load(Ordering::Relaxed);
-                Input::AskProgress(id, Revision::new(answered))
+                Input::AskProgress(id, self.kv.feed.answered())
             }
             Request::Read(id) => {
                 Input::Read(id, self.queues.get(&id).map_or(0, |queue| queue.take_read_bytes()))

@@ -3,6 +3,7 @@
 
 mod history;
 mod leases;
+mod long;
 mod model;
 mod overview;
 mod quota;

@@ -5,7 +5,9 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
-use super::record::{RecordError, put_epoch, take_epoch};
+use super::record::{
+    LATER_EPOCH, RecordError, WITH_FILE, file_record_bytes, put_epoch, take_epoch, take_file_record,
+};
 use crate::types::{
     Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey, Index, NodeId, Operation,
     Sequence, SessionId,
@@ -26,7 +28,7 @@ pub enum DecodeError {
     /// There is no such format version.
     #[error("there is no format version 0")]
     NoFormat,
-    /// The epoch of a seal is malformed.
+    /// The epoch of a seal, or the record of a file, is malformed.
     #[error("the next epoch is malformed: {0}")]
     Epoch(RecordError),
     /// A request to the keys is malformed.
@@ -51,6 +53,11 @@ const RAISE_FORMAT: u8 = 5;
 const SEAL: u8 = 6;
 const SKIP: u8 = 7;
 const KEYS: u8 = 8;
+const SEAL_WITH_FILE: u8 = 9;
+const RECORD_FILE: u8 = 10;
+
+/// The number of a tick among the requests to the keys.
+const TICK: u8 = 6;
 
 /// Where the operation's number stands in a batch: after the length of the first command, its id,
 /// the lowest open sequence and the origin.
@@ -93,7 +100,7 @@ impl Command {
                 out.put_u32_le(version.get());
             }
             Operation::Seal { epoch } => {
-                out.put_u8(SEAL);
+                out.put_u8(if epoch.file().is_some() { SEAL_WITH_FILE } else { SEAL });
                 put_epoch(out, epoch);
             }
             Operation::Skip { to } => {
@@ -103,6 +110,10 @@ impl Command {
             Operation::Keys { request } => {
                 out.put_u8(KEYS);
                 out.put_slice(request);
+            }
+            Operation::RecordFile { record } => {
+                out.put_u8(RECORD_FILE);
+                out.put_slice(&file_record_bytes(*record));
             }
         }
     }
@@ -140,9 +151,14 @@ impl Command {
                     version => Operation::RaiseFormat { version: FormatVersion::new(version) },
                 }
             }
-            SEAL => {
-                let epoch = take_epoch(&mut bytes, true).map_err(DecodeError::Epoch)?;
+            seal @ (SEAL | SEAL_WITH_FILE) => {
+                let layout = if seal == SEAL { LATER_EPOCH } else { WITH_FILE };
+                let epoch = take_epoch(&mut bytes, layout).map_err(DecodeError::Epoch)?;
                 Operation::Seal { epoch }
+            }
+            RECORD_FILE => {
+                let record = take_file_record(&mut bytes).map_err(DecodeError::Epoch)?;
+                Operation::RecordFile { record }
             }
             SKIP => Operation::Skip { to: Index::new(take_u64(&mut bytes)?) },
             KEYS => Operation::Keys { request: std::mem::take(&mut bytes) },
@@ -164,6 +180,7 @@ impl Command {
             | Operation::Cancel { .. }
             | Operation::RaiseFormat { .. }
             | Operation::Seal { .. }
+            | Operation::RecordFile { .. }
             | Operation::Skip { .. } => 0,
         }
     }
@@ -204,7 +221,7 @@ impl Batch {
     /// The epoch that this batch begins, if it is a seal.
     #[must_use]
     pub fn sealed(&self) -> Option<Epoch> {
-        if self.bytes().get(OPERATION_AT) != Some(&SEAL) {
+        if !matches!(self.bytes().get(OPERATION_AT), Some(&(SEAL | SEAL_WITH_FILE))) {
             return None;
         }
         match self.commands().next()?.ok()?.operation {
@@ -213,9 +230,20 @@ impl Batch {
             | Operation::Write { .. }
             | Operation::Cancel { .. }
             | Operation::RaiseFormat { .. }
+            | Operation::RecordFile { .. }
             | Operation::Skip { .. }
             | Operation::Keys { .. } => None,
         }
+    }
+
+    /// Whether it only advances the clock of the leases.
+    #[must_use]
+    pub fn has_only_ticks(&self) -> bool {
+        let is_tick = |Encoded { batch, at }: Encoded<'_>| {
+            let operation = batch.get(at).and_then(|command| command.get(HEAD_BYTES..));
+            matches!(operation, Some([KEYS, TICK, ..]))
+        };
+        !self.is_noop() && self.encoded().all(is_tick)
     }
 
     /// The format version that a program needs to read this batch.
@@ -383,6 +411,23 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    #[test]
+    fn only_a_batch_with_nothing_but_ticks_says_so() {
+        use crate::kv::{LeaseId, Request, Tick};
+
+        let value = write(1, None, vec![b"1".to_vec()]);
+        let of = |request: Request| Command {
+            operation: Operation::Keys { request: request.to_bytes() },
+            ..value.clone()
+        };
+        let tick = || of(Request::Tick(Tick { after: 1, clock: 2, reading_us: 3 }));
+        let renewal = of(Request::Renew(LeaseId::new(6).unwrap()));
+        assert!(Batch::of(&[tick(), tick()]).has_only_ticks());
+        for other in [vec![], vec![tick(), renewal], vec![value.clone(), tick()]] {
+            assert!(!Batch::of(&other).has_only_ticks());
+        }
+    }
+
     fn write(sequence: u64, key: Option<u128>, values: Vec<Vec<u8>>) -> Command {
         Command {
             id: CommandId { session: SessionId(Uuid::from_u128(7)), sequence: Sequence(sequence) },
@@ -410,6 +455,20 @@ mod tests {
         for batch in [Batch::noop(), Batch::of(&[write(1, None, vec![vec![SEAL; 99]])])] {
             assert_eq!(batch.sealed(), None);
         }
+    }
+
+    #[test]
+    fn a_seal_with_a_file_and_a_record_read_back_and_need_format_8() {
+        let listing = crate::types::Listing::from_bytes([0b1110_0100; 25]);
+        let mut epoch = next_epoch();
+        epoch.succession.as_mut().unwrap().file = Some(listing);
+        assert_ne!(epoch.digest(), next_epoch().digest());
+        assert_eq!(Batch::seal(&epoch).sealed().as_ref(), Some(&epoch));
+        let record = crate::types::FileRecord::after(None, epoch.digest(), listing);
+        let command = Command { operation: Operation::RecordFile { record }, ..seal() };
+        assert_eq!(Command::decode(command.to_bytes()).as_ref(), Ok(&command));
+        let formats = [Batch::seal(&next_epoch()), Batch::seal(&epoch), Batch::of(&[command])];
+        assert_eq!(formats.map(|batch| batch.format().get()), [3, 8, 8]);
     }
 
     proptest! {

@@ -6,7 +6,8 @@
 //!
 //! Programs of the first release know only layout 1, so they refuse a directory with later ones.
 //! When a later format version than the first is in force, summaries contain it and have layout 2.
-//! Records that belong to a later epoch than the first one have layout 3.
+//! Records that belong to a later epoch than the first one have layout 3. If they contain an
+//! epoch whose seal has applied a configuration file, they have layout 4.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use uuid::Uuid;
 
 use crate::types::{
-    AcceptorId, Ballot, Batch, Epoch, EpochDigest, FormatVersion, Incarnation, Index, LearnerId,
-    LogLimits, NodeId, ProposerId, Slot, StorageId, Succession,
+    AcceptorId, Ballot, Batch, Epoch, EpochDigest, FileRecord, FormatVersion, Incarnation, Index,
+    LearnerId, Listing, LogLimits, NodeId, ProposerId, Slot, StorageId, Succession,
 };
 
 /// One entry of a journal.
@@ -161,7 +162,10 @@ const VERSION: u8 = 1;
 const WITH_FORMAT: u8 = 2;
 
 /// The layout of a record that belongs to a later epoch than the first one.
-const LATER_EPOCH: u8 = 3;
+pub(super) const LATER_EPOCH: u8 = 3;
+
+/// The layout of a record with an epoch whose seal has applied a configuration file.
+pub(super) const WITH_FILE: u8 = 4;
 
 const ACCEPTOR_SUMMARY: u8 = 1;
 const LEARNER_SUMMARY: u8 = 2;
@@ -223,6 +227,7 @@ impl Record {
             VERSION => true,
             WITH_FORMAT => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY),
             LATER_EPOCH => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH | VOTE),
+            WITH_FILE => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH),
             _ => false,
         };
         if !is_known {
@@ -234,7 +239,7 @@ impl Record {
                 Self::Summary(take_summary(kind, version, &mut bytes)?)
             }
             EPOCH => Self::Epoch {
-                epoch: take_epoch(&mut bytes, is_later)?,
+                epoch: take_epoch(&mut bytes, version)?,
                 active: take_flag(&mut bytes)?,
             },
             PROMISE => Self::Promise { ballot: take_ballot(&mut bytes)? },
@@ -288,6 +293,7 @@ impl Record {
     fn layout(&self) -> u8 {
         match self {
             Self::Summary(summary) => summary.layout(),
+            Self::Epoch { epoch, .. } if epoch.file().is_some() => WITH_FILE,
             Self::Epoch { epoch, .. } if epoch.succession.is_some() => LATER_EPOCH,
             Self::Vote { epoch, .. } if *epoch > 1 => LATER_EPOCH,
             Self::Epoch { .. }
@@ -314,7 +320,9 @@ impl Summary {
             Self::Acceptor { epoch, .. } => epoch.as_ref().map(|(epoch, _)| epoch),
             Self::Learner { epoch, .. } => epoch.as_ref(),
         };
-        if epoch.is_some_and(|epoch| epoch.succession.is_some()) {
+        if epoch.is_some_and(|epoch| epoch.file().is_some()) {
+            WITH_FILE
+        } else if epoch.is_some_and(|epoch| epoch.succession.is_some()) {
             LATER_EPOCH
         } else if self.format() > FormatVersion::FIRST {
             WITH_FORMAT
@@ -356,7 +364,6 @@ fn put_summary(out: &mut BytesMut, summary: &Summary) {
 }
 
 fn take_summary(kind: u8, layout: u8, bytes: &mut Bytes) -> Result<Summary, RecordError> {
-    let is_later = layout == LATER_EPOCH;
     let format = |bytes: &mut Bytes| {
         if layout == VERSION { Ok(FormatVersion::FIRST) } else { take_format(bytes) }
     };
@@ -365,7 +372,7 @@ fn take_summary(kind: u8, layout: u8, bytes: &mut Bytes) -> Result<Summary, Reco
         let promised = if take_flag(bytes)? { Some(take_ballot(bytes)?) } else { None };
         let (trimmed_slot, highest_voted) = (take_slot(bytes)?, take_slot(bytes)?);
         let epoch = if take_flag(bytes)? {
-            Some((take_epoch(bytes, is_later)?, take_flag(bytes)?))
+            Some((take_epoch(bytes, layout)?, take_flag(bytes)?))
         } else {
             None
         };
@@ -379,7 +386,7 @@ fn take_summary(kind: u8, layout: u8, bytes: &mut Bytes) -> Result<Summary, Reco
             format,
         });
     }
-    let epoch = if take_flag(bytes)? { Some(take_epoch(bytes, is_later)?) } else { None };
+    let epoch = if take_flag(bytes)? { Some(take_epoch(bytes, layout)?) } else { None };
     let (slot, index) = (take_slot(bytes)?, take_index(bytes)?);
     Ok(Summary::Learner { storage, epoch, slot, index, format: format(bytes)? })
 }
@@ -415,16 +422,19 @@ pub(super) fn put_epoch(out: &mut BytesMut, epoch: &Epoch) {
     out.put_u64_le(epoch.limits.idempotency_window);
     out.put_u64_le(epoch.limits.session_window);
     out.put_u64_le(epoch.limits.sessions_max);
-    if let Some(Succession { number, founded, seal, ballot }) = epoch.succession {
+    if let Some(Succession { number, founded, seal, ballot, file }) = epoch.succession {
         out.put_u64_le(number);
         out.put_u64_le(founded.0);
         out.put_u64_le(seal.get());
         put_ballot(out, ballot);
+        if let Some(file) = file {
+            out.put_slice(file.bytes());
+        }
     }
 }
 
-/// Reads an epoch. `is_later` says whether it has a succession: every epoch but the first one.
-pub(super) fn take_epoch(bytes: &mut Bytes, is_later: bool) -> Result<Epoch, RecordError> {
+/// Reads an epoch. The `layout` says whether it has a succession, and whether that has a file.
+pub(super) fn take_epoch(bytes: &mut Bytes, layout: u8) -> Result<Epoch, RecordError> {
     let length = usize::from(bytes.try_get_u16_le()?);
     if bytes.len() < length {
         return Err(RecordError::Truncated(length - bytes.len()));
@@ -452,17 +462,39 @@ pub(super) fn take_epoch(bytes: &mut Bytes, is_later: bool) -> Result<Epoch, Rec
         session_window: bytes.try_get_u64_le()?,
         sessions_max: bytes.try_get_u64_le()?,
     };
-    let succession = if is_later { Some(take_succession(bytes)?) } else { None };
+    let succession = (layout >= LATER_EPOCH).then(|| take_succession(bytes, layout)).transpose()?;
     Ok(Epoch { cluster, acceptors, learners, limits, succession })
 }
 
-fn take_succession(bytes: &mut Bytes) -> Result<Succession, RecordError> {
+fn take_succession(bytes: &mut Bytes, layout: u8) -> Result<Succession, RecordError> {
     Ok(Succession {
         number: bytes.try_get_u64_le()?,
         founded: EpochDigest(bytes.try_get_u64_le()?),
         seal: take_slot(bytes)?,
         ballot: take_ballot(bytes)?,
+        file: (layout == WITH_FILE).then(|| take_listing(bytes)).transpose()?,
     })
+}
+
+/// The encoding of `record`, in commands, messages and snapshots.
+pub(in crate::paxos) fn file_record_bytes(record: FileRecord) -> Bytes {
+    let FileRecord { founded, number, listing } = record;
+    [&founded.0.to_le_bytes()[..], &number.to_le_bytes(), listing.bytes()].concat().into()
+}
+
+/// Reads what [`file_record_bytes`] has written.
+pub(in crate::paxos) fn take_file_record(bytes: &mut Bytes) -> Result<FileRecord, RecordError> {
+    Ok(FileRecord {
+        founded: EpochDigest(bytes.try_get_u64_le()?),
+        number: bytes.try_get_u64_le()?,
+        listing: take_listing(bytes)?,
+    })
+}
+
+pub(super) fn take_listing(bytes: &mut Bytes) -> Result<Listing, RecordError> {
+    let mut listing = [0; Listing::BYTES];
+    bytes.try_copy_to_slice(&mut listing)?;
+    Ok(Listing::from_bytes(listing))
 }
 
 fn put_ballot(out: &mut BytesMut, ballot: Ballot) {
@@ -532,7 +564,7 @@ mod tests {
         fn garbage_is_refused_without_a_panic(
             mut bytes in prop::collection::vec(any::<u8>(), 0..200),
             kind in 0..9_u8,
-            layout in VERSION..=LATER_EPOCH,
+            layout in VERSION..=WITH_FILE,
         ) {
             if let [first, version, ..] = &mut bytes[..] {
                 (*first, *version) = (kind, layout);
@@ -625,14 +657,14 @@ mod tests {
     }
 
     fn succession() -> impl Strategy<Value = Succession> {
-        (any::<u64>(), any::<u64>(), slot(), ballot()).prop_map(
-            |(number, founded, seal, ballot)| Succession {
+        (any::<u64>(), any::<u64>(), slot(), ballot(), any::<Option<[u8; Listing::BYTES]>>())
+            .prop_map(|(number, founded, seal, ballot, file)| Succession {
+                file: file.map(Listing::from_bytes),
                 number,
                 founded: EpochDigest(founded),
                 seal,
                 ballot,
-            },
-        )
+            })
     }
 
     fn format() -> impl Strategy<Value = FormatVersion> {

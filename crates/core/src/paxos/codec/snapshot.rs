@@ -106,6 +106,9 @@ pub(in crate::paxos) struct LogBytes {
     /// next jump is then longer than it need be.
     #[prost(uint64, tag = "12")]
     pub(in crate::paxos) jumped_ms: u64,
+    /// The record of the configuration file. From format version 8 on.
+    #[prost(bytes = "bytes", optional, tag = "13")]
+    pub(in crate::paxos) file: Option<Bytes>,
 }
 
 /// The keys, as programs of format version 5 wrote them.

@@ -41,6 +41,8 @@ pub struct Detours {
     up: BTreeSet<NodeId>,
     /// The leader whose heartbeats arrive directly, and the time of the last one.
     heard: Option<(Ballot, Instant)>,
+    /// When this node last sent a heartbeat as the leader.
+    led_at: Option<Instant>,
     way: Way,
     /// When to look for a detour, or to check the one in use.
     check_at: Instant,
@@ -79,6 +81,7 @@ impl Detours {
             helpers: BTreeSet::new(),
             up: BTreeSet::new(),
             heard: None,
+            led_at: None,
             way: Way::Direct,
             check_at: now + timeout,
             tried: BTreeSet::new(),
@@ -124,7 +127,7 @@ impl Detours {
     pub fn send(&mut self, now: Instant, to: NodeId, envelope: Envelope, out: &mut Hops) {
         let is_heartbeat = heartbeat(&envelope.message).is_some();
         if is_heartbeat {
-            // This node is the leader.
+            self.led_at = Some(now);
             self.go_direct(now);
         }
         let Some((_, helper)) = self.routes().find(|&(node, _)| node == to) else {
@@ -155,7 +158,10 @@ impl Detours {
             ToRelay::Seek => self.on_seek(now, from, out),
             ToRelay::Offer { leader } => self.on_offer(now, Detour { helper: from, leader }, out),
             ToRelay::Route { node, leader } if leader == self.me => {
-                self.routes.insert(node, (from, now + self.timeout * ROUTE_TIMEOUTS));
+                // When a leader steps down, some nodes miss it a moment before their helpers do.
+                if self.led_at.is_some_and(|at| now.since(at) < self.timeout) {
+                    self.routes.insert(node, (from, now + self.timeout * ROUTE_TIMEOUTS));
+                }
             }
             ToRelay::Carry { to, envelope } if to == self.me => {
                 self.on_carried(now, from, &envelope);

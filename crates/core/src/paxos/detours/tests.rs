@@ -78,6 +78,20 @@ fn nobody_offers_a_detour_to_a_leader_that_is_silent() {
 }
 
 #[test]
+fn a_leader_that_has_stepped_down_takes_no_detour() {
+    let mut lab = Lab::new();
+    // Its last heartbeat is late at a helper, which then makes an offer.
+    lab.now += 1;
+    let message = Message::Gateway(ToGateway::Leading { ballot: ballot(1, LEADER) });
+    let heartbeat = Envelope::new(node(LEADER), None, message);
+    lab.act(HELPERS[0], |it, now, out| drop(it.receive(now, heartbeat, out)));
+    lab.now += TIMEOUT - 1;
+    lab.act(CLIENT, Detours::tick);
+    assert!(matches!(lab.nodes[&node(CLIENT)].way, Way::Trying(_)));
+    assert_eq!(lab.nodes[&node(LEADER)].routes().count(), 0);
+}
+
+#[test]
 fn a_message_passes_one_helper_at_most() {
     let mut lab = Lab::new();
     let envelope = Box::new(question(CLIENT));

@@ -748,6 +748,7 @@ impl Gateway {
             | Operation::Cancel { .. }
             | Operation::RaiseFormat { .. }
             | Operation::Seal { .. }
+            | Operation::RecordFile { .. }
             | Operation::Skip { .. } => 0,
         };
         let request = Request {

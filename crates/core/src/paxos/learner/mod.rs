@@ -6,7 +6,7 @@
 //! `reads` asks a quorum for each linearizable read. `ticks` lets the time of
 //! the log pass, which ends leases. `audit` compares the state with that of other learners,
 //! and `hashes` does so before format version 8. `repair` fetches values that were lost to damage.
-//! `history` compacts old history of the keys.
+//! `history` compacts old history of the keys. `long` warns of slots that take long to apply.
 //!
 //! The host asks `admission` and `read_queue` which reads it may answer and when, `verdict` what
 //! became of a write, and `entries` what to send to a learner that catches up.
@@ -18,6 +18,7 @@ mod entries;
 mod hashes;
 mod history;
 mod holds;
+mod long;
 mod read_queue;
 mod reads;
 mod repair;
@@ -239,6 +240,7 @@ pub struct Learner {
     /// What was restored from a backup, until this learner knows the first epoch: that epoch,
     /// without the members.
     restored: Option<Epoch>,
+    origin: Origin,
     learners: BTreeSet<LearnerId>,
     proposers: BTreeSet<ProposerId>,
     acceptors: BTreeSet<AcceptorId>,
@@ -270,6 +272,14 @@ pub struct Learner {
     leader: Option<Ballot>,
     audit: Audit,
     mending: Mending,
+}
+
+/// Which cluster a learner without data may become a part of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Any,
+    /// Only one that exists, or begins with a backup.
+    Existing,
 }
 
 /// The state of a learner, for status pages and metrics.
@@ -332,6 +342,7 @@ impl Learner {
             awaited: BTreeMap::new(),
             log: None,
             restored: None,
+            origin: Origin::Any,
             learners: BTreeSet::new(),
             proposers: BTreeSet::new(),
             acceptors: BTreeSet::new(),
@@ -359,6 +370,11 @@ impl Learner {
             learner.log = Some(log);
         }
         learner
+    }
+
+    /// This learner was made to join a cluster that exists. No empty cluster is formed with it.
+    pub fn only_join(&mut self) {
+        self.origin = Origin::Existing;
     }
 
     /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,
@@ -681,6 +697,9 @@ impl Learner {
         }
         out.push(Effect::Send(if self.learners.contains(&LearnerId(from)) {
             Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
+        } else if epoch.is_none() && self.origin == Origin::Existing {
+            // An older proposer does not get this, and waits too.
+            Outbound::Proposer(ProposerId(from), ToProposer::Joins)
         } else {
             Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))
         }));

@@ -41,7 +41,8 @@ impl Learner {
     pub(super) fn delivered_report(&self) -> ToProposer {
         let (learner, slot) = (self.config.me, self.delivered_slot());
         let quota = self.log.as_ref().and_then(|log| log.store().quota());
-        ToProposer::Delivered { learner, slot, format: Some(self.format()), quota }
+        let file = self.log.as_ref().and_then(StateMachine::file);
+        ToProposer::Delivered { learner, slot, format: Some(self.format()), quota, file }
     }
 
     /// The format version in force.

@@ -52,7 +52,13 @@ fn the_proposers_hear_of_a_new_format_version_at_once() {
     let batch = Batch::of(&[Command { operation, ..write(1, 1, &[]) }]);
     lab.tell(ToLearner::Chosen(Accepted { batch, ..accepted(ballot(1, 1), 1) }));
     let format = Some(FormatVersion::KEYS);
-    let report = ToProposer::Delivered { learner: config().me, slot: slot(1), format, quota: None };
+    let report = ToProposer::Delivered {
+        learner: config().me,
+        slot: slot(1),
+        format,
+        quota: None,
+        file: None,
+    };
     assert!(to_proposers(&lab.pass(1)).contains(&(1, report)));
 }
 
@@ -607,8 +613,13 @@ fn proposers_get_a_report_of_what_is_delivered() {
     let mut lab = Lab::formed();
     lab.choose(1);
     let format = Some(FormatVersion::FIRST);
-    let delivered =
-        ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None };
+    let delivered = ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format,
+        quota: None,
+        file: None,
+    };
     let told = to_proposers(&lab.pass(REPORT));
     assert_eq!(told, PROPOSERS.map(|id| (id, delivered.clone())));
     assert_eq!(to_proposers(&lab.step(Input::LinkUp(node(2)))), [(2, delivered)]);

@@ -47,6 +47,7 @@ pub(super) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug)]
 pub(super) struct Leading {
     pub(super) ballot: Ballot,
+    pub(super) elected_at: Instant,
     /// The change of the members that is under way.
     pub(super) change: Option<Box<Change>>,
     /// Whether the last slot contains a seal, which ends the epoch. Nothing may follow it.
@@ -87,6 +88,7 @@ impl Leading {
         let acceptors = quorum.acceptors().clone();
         Self {
             ballot,
+            elected_at: now,
             change: None,
             is_sealed: false,
             open,
@@ -133,6 +135,11 @@ impl Leading {
     /// Whether a slot is chosen in which this leader was the first to propose something.
     pub(super) fn is_settled(&self) -> bool {
         self.first_unchosen() > self.first_own
+    }
+
+    /// Whether a learner has reported every slot that an earlier leader may have chosen.
+    pub(super) fn are_earlier_slots_delivered(&self) -> bool {
+        self.delivered.next() >= self.first_own
     }
 
     /// The first slot in which nothing is proposed yet.
@@ -334,7 +341,7 @@ impl Proposer {
             self.refuse(source, ids, reason, out);
             return;
         }
-        let (reads_keys, is_soon) = (self.reads_keys(), self.reads_keys_soon());
+        let (reads_keys, is_soon) = (self.reads_keys(), self.reads_keys_soon(now));
         let (mut busy, mut unreadable, mut too_large) = (Vec::new(), Vec::new(), Vec::new());
         let (shortage, mut adding) = (self.lacks_space(now, Space::Short), Vec::new());
         for Submission { id, command } in commands {
@@ -413,7 +420,7 @@ impl Proposer {
     }
 
     pub(super) fn refuses_commands(&self, now: Instant) -> Option<RejectReason> {
-        if self.leaving {
+        if self.leaving || self.successor.is_some() {
             return Some(RejectReason::NotLeader { leader: None });
         }
         match &self.phase {

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::types::{
-    AcceptorId, Batch, Bug, Epoch, FormatVersion, Instant, LearnerId, Membership, NodeId, Quorum,
-    Role, Slot, StorageId, Succession, planted,
+    AcceptorId, Batch, Bug, Epoch, FormatVersion, Instant, LearnerId, Listing, Membership, NodeId,
+    Quorum, Role, Slot, StorageId, Succession, planted,
 };
 
 use super::{Effect, Event, Phase, Proposer, StepDown, Stranger};
@@ -103,6 +103,8 @@ pub struct ChangeStatus {
 pub(super) struct Change {
     members: Members,
     renewed: BTreeSet<AcceptorId>,
+    /// The configuration file that the seal records.
+    pub(super) file: Option<Listing>,
     began: Instant,
     /// The number of the round of questions. Answers to earlier rounds do not count.
     nonce: u64,
@@ -123,6 +125,7 @@ impl Change {
         Self {
             members,
             renewed,
+            file: None,
             began: now,
             nonce: 0,
             asked_at: now,
@@ -179,6 +182,7 @@ impl Proposer {
     /// When this proposer cannot begin it now.
     pub fn change(&mut self, now: Instant, request: ChangeMembers) -> Result<(), ChangeRefusal> {
         let format = self.formats.in_force.unwrap_or_default();
+        let file = self.record_of_command(&request.members);
         let (Phase::Leading(leading), Some(membership)) = (&mut self.phase, &self.membership)
         else {
             return Err(ChangeRefusal::NotLeader);
@@ -199,7 +203,7 @@ impl Proposer {
         if members.acceptors.is_empty() || members.learners.is_empty() {
             return Err(ChangeRefusal::Nobody);
         }
-        leading.change = Some(Box::new(Change::new(now, members, renewed)));
+        leading.change = Some(Box::new(Change { file, ..Change::new(now, members, renewed) }));
         self.given_up = None;
         Ok(())
     }
@@ -283,8 +287,13 @@ impl Proposer {
         // One that has joined another cluster cannot join this one.
         let is_free =
             identity.epoch.as_ref().is_none_or(|epoch| epoch.id().shares_cluster(&membership.id()));
+        // Nor can an older program join an epoch that it cannot read.
+        let format = self.formats.readable.get(&identity.acceptor.node());
+        let is_too_old =
+            change.file.is_some() && format.is_some_and(|it| *it < FormatVersion::RECORDS);
         if identity.nonce == change.nonce
             && is_free
+            && !is_too_old
             && change.members.acceptors.contains(&identity.acceptor)
         {
             change.acceptors.insert(identity.acceptor, identity.storage);
@@ -358,6 +367,7 @@ impl Proposer {
             founded: id.founded,
             seal: leading.next_slot(),
             ballot: leading.ballot,
+            file: change.file,
         };
         let epoch = Epoch {
             cluster: present.cluster.clone(),

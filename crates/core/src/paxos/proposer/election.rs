@@ -9,7 +9,45 @@ use crate::types::{AcceptorId, Ballot, Bug, Instant, NodeId, ProposerId, Tally, 
 use super::{Effect, Event, Phase, Proposer, StepDown};
 use crate::paxos::message::{Outbound, Refusal, ToProposer, ToWitness};
 
+/// The reason why a proposer does not hand over leadership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HandOverRefusal {
+    /// Another proposer leads, or nobody.
+    NotLeader,
+    /// The leader is changing the members, or is handing over already.
+    Busy,
+    /// The leader has no link to that proposer.
+    Unreachable,
+}
+
 impl Proposer {
+    /// Finishes the slots in flight, and then lets `successor` lead. This proposer follows it.
+    ///
+    /// # Errors
+    /// When it cannot begin that now.
+    pub fn hand_over(
+        &mut self,
+        now: Instant,
+        successor: ProposerId,
+    ) -> Result<(), HandOverRefusal> {
+        let Phase::Leading(leading) = &mut self.phase else {
+            return Err(HandOverRefusal::NotLeader);
+        };
+        if successor == self.config.me {
+            return Ok(());
+        }
+        if leading.is_draining() || leading.is_sealed || leading.change.is_some() {
+            return Err(HandOverRefusal::Busy);
+        }
+        if !self.peers.proposers.contains(&successor) || !self.up.contains(&successor.node()) {
+            return Err(HandOverRefusal::Unreachable);
+        }
+        leading.drain_until(now + self.config.settings.drain);
+        self.successor = Some(successor);
+        Ok(())
+    }
+
     /// The ballot of the current leader, if it sent a heartbeat within the timeout.
     pub(super) fn leader(&self, now: Instant) -> Option<Ballot> {
         let (ballot, at) = self.followed?;
@@ -107,7 +145,7 @@ impl Proposer {
         }
     }
 
-    /// The leader stops, and has chosen this proposer as its successor.
+    /// The leader hands over, and has chosen this proposer as its successor.
     pub(super) fn on_resign(&mut self, now: Instant, ballot: Ballot, out: &mut Vec<Effect>) {
         self.see(Some(ballot));
         if self.followed.is_some_and(|(followed, _)| followed <= ballot) {
@@ -207,8 +245,8 @@ impl Proposer {
         for acceptor in self.candidates() {
             out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::Resign { ballot })));
         }
-        let successor =
-            self.peers.proposers.iter().copied().find(|other| self.up.contains(&other.node()));
+        let mut others = self.successor.into_iter().chain(self.peers.proposers.iter().copied());
+        let successor = others.find(|other| self.up.contains(&other.node()));
         if let Some(successor) = successor {
             let resign = ToProposer::Resign { ballot };
             out.push(Effect::Send(Outbound::Proposer(successor, resign)));
@@ -216,7 +254,13 @@ impl Proposer {
         self.step_down(now, StepDown::Resigned, out);
         let reason = self.reject_reason(now);
         self.return_queue(&reason, out);
-        out.push(Effect::Left);
+        if self.leaving {
+            out.push(Effect::Left);
+        } else if !planted(Bug::RestAfterHandOver) {
+            // The successor goes first.
+            let timeout = self.config.settings.timeout;
+            self.phase = Phase::Following { ask_at: now + timeout + self.jitter(timeout / 2) };
+        }
     }
 
     pub(super) fn jitter(&mut self, most: Duration) -> Duration {

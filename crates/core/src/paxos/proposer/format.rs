@@ -1,6 +1,7 @@
 //! Raises the format version of the cluster when all its nodes can read a later one.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::types::{
     Batch, Bug, Command, CommandId, FormatVersion, Instant, NodeId, Operation, Sequence, SessionId,
@@ -8,6 +9,9 @@ use crate::types::{
 };
 
 use super::{Effect, Phase, Proposer};
+
+/// How long a new leader expects nodes without a link to appear. Links are dialled more often.
+pub(super) const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Which format versions there are.
 #[derive(Debug, Default)]
@@ -42,15 +46,30 @@ impl Proposer {
         self.formats.in_force >= Some(FormatVersion::KEYS)
     }
 
-    /// Whether that is only a matter of a moment, because all programs know the keys.
-    pub(super) fn reads_keys_soon(&self) -> bool {
-        !self.reads_keys() && self.readable_by_all() >= Some(FormatVersion::KEYS)
+    /// Whether that may be only a matter of a moment. Callers get the refusal as an error, so a
+    /// leader gives it only when it knows the version in force, and cannot raise it.
+    pub(super) fn reads_keys_soon(&self, now: Instant) -> bool {
+        if self.reads_keys() {
+            return false;
+        }
+        let is_readable = |absent| self.readable_with(absent) >= Some(FormatVersion::KEYS);
+        if planted(Bug::RefuseUnknownFormat) {
+            return is_readable(FormatVersion::FIRST);
+        }
+        let Phase::Leading(leading) = &self.phase else { return true };
+        let expects_links = now.since(leading.elected_at) < LINKS_TIMEOUT;
+        // A learner that is behind reports an earlier version than the one in force.
+        !leading.are_earlier_slots_delivered()
+            || self.formats.proposed >= FormatVersion::KEYS
+            || is_readable(if expects_links { FormatVersion::NEWEST } else { FormatVersion::FIRST })
     }
 
     /// Queues or refuses the requests that have waited for their format version, unless it is still
     /// about to come.
     pub(super) fn admit_early(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if self.early.is_empty() || self.reads_keys_soon() && self.refuses_commands(now).is_none() {
+        if self.early.is_empty()
+            || self.reads_keys_soon(now) && self.refuses_commands(now).is_none()
+        {
             return;
         }
         while let Some((source, command)) = self.early.pop() {
@@ -83,12 +102,12 @@ impl Proposer {
     /// The version to put in force, if it is higher than today's.
     pub(super) fn next_format(&self) -> Option<FormatVersion> {
         let in_force = self.formats.in_force?;
-        self.readable_by_all().filter(|version| *version > in_force)
+        self.readable_with(FormatVersion::FIRST).filter(|version| *version > in_force)
     }
 
     /// The highest version that all voting members, proposers and learners can read, if the
-    /// configuration allows it.
-    pub(super) fn readable_by_all(&self) -> Option<FormatVersion> {
+    /// configuration allows it. A node without a link counts as one that reads `absent`.
+    fn readable_with(&self, absent: FormatVersion) -> Option<FormatVersion> {
         let epoch = self.membership.as_ref()?.epoch();
         let acceptors = epoch.acceptors.keys().map(|id| id.node());
         let learners = epoch.learners.union(&self.peers.learners).map(|id| id.node());
@@ -96,7 +115,7 @@ impl Proposer {
         let learners = learners.filter(|_| !planted(Bug::RaiseFormatTooEarly));
         let others =
             acceptors.chain(learners).chain(proposers).filter(|&id| id != self.config.me.node());
-        let readable = |id| self.formats.readable.get(&id).copied().unwrap_or_default();
+        let readable = |id| self.formats.readable.get(&id).copied().unwrap_or(absent);
         Some(others.map(readable).min()?.min(self.config.settings.format_max))
     }
 }

@@ -10,7 +10,8 @@
 //! Members can be replaced, so a file may list acceptors that are all empty although the cluster
 //! lives. That is why no cluster is formed before every learner has said that it knows no epoch.
 //!
-//! A learner that was restored from a backup says with what the new cluster begins.
+//! A learner that was restored from a backup says with what the new cluster begins. Without such
+//! a learner, one that was made to join prevents a new cluster: the old one lives elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +33,8 @@ pub(super) struct Formation {
     unformed: BTreeSet<LearnerId>,
     /// What some of them have restored: an epoch without members.
     restored: BTreeMap<LearnerId, Epoch>,
+    /// Those of them that were made to join a cluster.
+    joining: BTreeSet<LearnerId>,
     pub(super) ask_at: Instant,
     rounds: u64,
     /// The last reported event, to avoid reporting the same one again.
@@ -44,6 +47,7 @@ impl Formation {
             discovery: Discovery::default(),
             unformed: BTreeSet::new(),
             restored: BTreeMap::new(),
+            joining: BTreeSet::new(),
             ask_at: now,
             rounds: 0,
             told: None,
@@ -58,6 +62,7 @@ impl Formation {
     /// A learner has named its epoch, or has said that it knows none.
     pub(super) fn on_told(&mut self, learner: LearnerId, epoch: Option<&Epoch>) {
         self.restored.remove(&learner);
+        self.joining.remove(&learner);
         if let Some(epoch) = epoch.filter(|epoch| epoch.has_members()) {
             self.unformed.remove(&learner);
             self.discovery.hint(epoch);
@@ -146,6 +151,14 @@ impl Proposer {
         }
     }
 
+    /// A learner knows no epoch, and was made to join a cluster.
+    pub(super) fn on_joins(&mut self, now: Instant, learner: LearnerId, out: &mut Vec<Effect>) {
+        let Phase::Forming(formation) = &mut self.phase else { return };
+        formation.on_told(learner, None);
+        formation.joining.insert(learner);
+        self.try_to_form(now, out);
+    }
+
     pub(super) fn try_to_form(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let learners = self.learners_to_ask();
         let Phase::Forming(formation) = &mut self.phase else { return };
@@ -181,6 +194,11 @@ impl Proposer {
             limits: beginning.map_or(self.config.limits, |epoch| epoch.limits),
             succession: beginning.and_then(|epoch| epoch.succession),
         });
+        let is_empty = epoch.succession.is_none() && !planted(Bug::FormWhileJoining);
+        if let Some(&learner) = formation.joining.first().filter(|_| is_empty) {
+            formation.tell(Event::LearnerJoins { learner }, out);
+            return;
+        }
         let mut joined = 0;
         let mut conflict = None;
         for identity in answers {

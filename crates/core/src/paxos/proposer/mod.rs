@@ -4,10 +4,12 @@
 //! decides when to try to lead. `prepare` is phase 1 and `accept` is phase 2 of Paxos Made Simple.
 //! `spares` are the acceptors that get phase-2 requests a little later. `stuck` tells learners
 //! what is chosen if they do not see the votes. `quota` sets the size of the store of keys.
+//! `file` keeps the log's record of the configuration file.
 
 mod accept;
 mod change;
 mod election;
+mod file;
 mod format;
 mod formation;
 mod prepare;
@@ -34,6 +36,8 @@ use crate::types::{
 
 use self::accept::Leading;
 pub use self::change::{ChangeMembers, ChangeRefusal, ChangeStatus, Members};
+pub use self::election::HandOverRefusal;
+use self::file::Files;
 use self::format::Formats;
 use self::formation::Formation;
 use self::prepare::Preparing;
@@ -241,8 +245,11 @@ pub struct Proposer {
     submitted: BTreeMap<NodeId, (SessionId, u64)>,
     nonce: u64,
     leaving: bool,
+    /// The proposer to which this leader is handing over, without stopping.
+    successor: Option<ProposerId>,
     formats: Formats,
     quotas: Quotas,
+    files: Files,
     spaces: Spaces,
     phase: Phase,
 }
@@ -340,8 +347,10 @@ impl Proposer {
             submitted: BTreeMap::new(),
             nonce,
             leaving: false,
+            successor: None,
             formats: Formats::default(),
             quotas: Quotas::default(),
+            files: Files::default(),
             spaces: Spaces::default(),
             phase: Phase::Forming(formation),
         }
@@ -478,6 +487,9 @@ impl Proposer {
         if let ToProposer::Epoch(epoch) = message {
             return self.on_told_epoch(now, from, epoch, out);
         }
+        if matches!(message, ToProposer::Joins) {
+            return self.on_joins(now, LearnerId(from), out);
+        }
         if let ToProposer::Space(space) = message {
             return self.spaces.on_report(now, from, space);
         }
@@ -500,6 +512,7 @@ impl Proposer {
             | ToProposer::Submit { .. }
             | ToProposer::Epoch(_)
             | ToProposer::Space(_)
+            | ToProposer::Joins
             | ToProposer::AskEpoch => {}
             ToProposer::Stored { learner, nonce } => self.on_stored(learner, nonce),
             ToProposer::Promise {
@@ -545,9 +558,11 @@ impl Proposer {
             ToProposer::ResolveSlots { from_slot, through } => {
                 self.on_fill(now, LearnerId(from), from_slot, through, out);
             }
-            ToProposer::Delivered { slot, format, quota, .. } => {
+            ToProposer::Delivered { slot, format, quota, file, .. } => {
                 self.quotas.on_report(slot, quota);
+                self.files.on_report(slot, file);
                 self.on_format(format);
+                self.record_first_file();
                 self.on_delivered(slot);
             }
         }
@@ -726,6 +741,7 @@ impl Proposer {
     /// Ends phase 1 or 2. The caller must set the next phase.
     fn step_down(&mut self, now: Instant, cause: StepDown, out: &mut Vec<Effect>) {
         let phase = std::mem::replace(&mut self.phase, Phase::Left);
+        self.successor = None;
         let reason = self.reject_reason(now);
         if let Phase::Leading(leading) = phase {
             if planted(Bug::ReuseBallot) {

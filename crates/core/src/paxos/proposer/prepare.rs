@@ -318,6 +318,8 @@ impl Proposer {
         self.phase = Phase::Leading(leading);
         self.formats.on_elected();
         self.quotas.on_elected();
+        self.files.on_elected(next_slot.previous());
+        self.record_first_file();
         self.followed = None;
         self.settle_from = None;
         if let Some(epoch) = begins {

@@ -81,6 +81,7 @@ pub(super) fn adds_data(command: &Bytes) -> bool {
             | Operation::Cancel { .. }
             | Operation::RaiseFormat { .. }
             | Operation::Seal { .. }
+            | Operation::RecordFile { .. }
             | Operation::Skip { .. },
         ) => false,
     }

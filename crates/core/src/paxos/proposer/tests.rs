@@ -142,6 +142,21 @@ fn a_cluster_begins_with_what_a_learner_has_restored() {
 }
 
 #[test]
+fn a_learner_that_joins_lets_only_a_restored_cluster_form() {
+    let mut lab = Lab::with(config(1));
+    for id in ACCEPTORS {
+        lab.tell(blank(id));
+    }
+    lab.tell_from(7, ToProposer::Epoch(None));
+    let told = lab.tell_from(8, ToProposer::Joins);
+    assert_eq!(told, [Effect::Event(Event::LearnerJoins { learner: learner(8) })]);
+    let last = (slot(9), ballot(0, 1));
+    let restored = Epoch::restored(CLUSTER.to_owned(), LIMITS, EpochDigest(1), last);
+    let told = lab.tell_from(7, ToProposer::Epoch(Some(restored)));
+    assert_eq!(to_acceptors(&told).len(), ACCEPTORS.len());
+}
+
+#[test]
 fn an_acceptor_of_another_cluster_is_ignored() {
     let mut lab = Lab::unformed();
     let foreign = Epoch { cluster: "eleven".to_owned(), ..epoch() };
@@ -191,7 +206,13 @@ fn an_acceptor_with_a_new_directory_counts_as_missing() {
 fn an_acceptor_that_lost_its_directory_votes_again_after_a_while() {
     let mut lab = Lab::leading();
     let format = Some(FormatVersion::MEMBERS);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format,
+        quota: None,
+        file: None,
+    });
     let after = Duration::from_millis(10 * HEARTBEAT);
     lab.step(Input::Settings(ProposerSettings {
         replace_after: Some(after),
@@ -221,7 +242,13 @@ fn an_acceptor_that_lost_its_directory_votes_again_after_a_while() {
 fn an_acceptor_hears_what_it_answered_and_votes_again_if_it_has_forgotten() {
     let mut lab = Lab::leading();
     let format = Some(FormatVersion::MEMBERS);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format,
+        quota: None,
+        file: None,
+    });
     let ballot = lab.ballot();
     lab.tell(trimmed_promise(6, ballot, 0));
     let replace_after = Some(Duration::from_millis(HEARTBEAT));
@@ -481,6 +508,7 @@ fn phase_1_begins_after_the_last_delivered_slot() {
         slot: slot(40),
         format: None,
         quota: None,
+        file: None,
     });
     let nonce = lab.asks();
     let prepares = lab.unled(nonce);
@@ -856,6 +884,7 @@ fn a_retry_is_not_proposed_while_the_first_attempt_is_open() {
         slot: slot(1),
         format: None,
         quota: None,
+        file: None,
     });
     lab.submit(53, &[write(1, 1, &["a"])]);
     assert_eq!(lab.proposals().last(), Some(&(6, Batch::of(&[write(1, 1, &["a"])]))));
@@ -938,6 +967,7 @@ fn a_slot_stays_in_flight_although_one_learner_has_delivered_it() {
         slot: slot(3),
         format: None,
         quota: None,
+        file: None,
     });
     assert!(!events(&told).iter().any(|it| matches!(it, Event::Proposed { .. })));
     assert_eq!(lab.status().first_unchosen, slot(1));
@@ -1157,6 +1187,30 @@ fn a_follower_stops_at_once() {
 }
 
 #[test]
+fn a_leader_hands_over_to_the_named_proposer_after_its_slots_and_runs_on() {
+    use super::HandOverRefusal::{Busy, Unreachable};
+    use crate::types::ProposerId;
+    let mut lab = Lab::leading();
+    let (ballot, now) = (lab.ballot(), at(lab.now));
+    lab.submit(1, &[write(1, 1, &["a"])]);
+    lab.link_down(2);
+    assert_eq!(lab.proposer.hand_over(now, ProposerId(node(2))), Err(Unreachable));
+    lab.step(Input::LinkUp(node(2)));
+    assert_eq!(lab.proposer.hand_over(now, ProposerId(node(3))), Ok(()));
+    assert_eq!(lab.proposer.hand_over(now, ProposerId(node(2))), Err(Busy));
+    let late = write(1, 2, &["b"]);
+    let reason = RejectReason::NotLeader { leader: None };
+    let told = lab.submit(2, std::slice::from_ref(&late));
+    assert_eq!(to_client(&told), [refused(2, vec![late.id], reason)]);
+    assert!(lab.status().is_leader);
+    lab.choose(1);
+    let resign = Outbound::Proposer(ProposerId(node(3)), ToProposer::Resign { ballot });
+    assert!(lab.seen.contains(&Effect::Send(resign)) && !lab.seen.contains(&Effect::Left));
+    assert_eq!(lab.pass(TIMEOUT - 1), []);
+    assert!(events(&lab.pass(TIMEOUT)).contains(&Event::Asks), "the successor may have died");
+}
+
+#[test]
 fn a_leader_that_is_replaced_while_it_stops_stops_at_once() {
     let mut lab = Lab::leading();
     lab.fill_window();
@@ -1226,6 +1280,7 @@ fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
             slot: slot(found),
             format: None,
             quota: None,
+            file: None,
         });
         lab.promised();
         lab.link_down(6);
@@ -1249,6 +1304,7 @@ fn votes_for_different_values_under_one_ballot_choose_nothing() {
         slot: slot(1),
         format: None,
         quota: None,
+        file: None,
     });
     lab.promised();
     lab.link_down(6);
@@ -1286,6 +1342,7 @@ fn a_slot_to_decide_is_remembered_when_a_rival_interferes() {
         slot: slot(13),
         format: None,
         quota: None,
+        file: None,
     });
     lab.promised();
     lab.link_down(6);
@@ -1335,6 +1392,7 @@ fn an_earlier_slot_is_decided_by_a_new_phase_1_once_per_timeout() {
         slot: slot(13),
         format: None,
         quota: None,
+        file: None,
     });
     lab.promised();
     lab.link_down(6);
@@ -2008,6 +2066,7 @@ fn to_client(effects: &[Effect]) -> Vec<ToGateway> {
 #[test]
 fn requests_to_the_keys_wait_until_all_nodes_can_read_them() {
     let mut lab = Lab::leading();
+    lab.step(Input::Readable(node(7), FormatVersion::FIRST));
     let command = put(1, 11, "a", "1");
     let told = lab.submit(6, std::slice::from_ref(&command));
     assert_eq!(to_client(&told), [refused(6, vec![command.id], RejectReason::OldPrograms)]);
@@ -2016,6 +2075,47 @@ fn requests_to_the_keys_wait_until_all_nodes_can_read_them() {
     }
     assert_eq!(to_client(&lab.submit(7, &[command])), []);
     assert_eq!(lab.proposals(), []);
+}
+
+#[test]
+fn a_new_leader_lets_requests_to_the_keys_wait_until_it_knows_the_format_version() {
+    let mut lab = Lab::preparing();
+    let command = put(1, 11, "a", "1");
+    lab.submit(6, std::slice::from_ref(&command));
+    for id in ACCEPTORS {
+        lab.tell(trimmed_promise(id, lab.ballot(), 5));
+    }
+    // The first learner has lost its newest slots in a crash, and no other node has a link.
+    for (id, number, format) in [(7, 0, FormatVersion::FIRST), (8, 5, FormatVersion::NEWEST)] {
+        wait_for_links(&mut lab);
+        assert_eq!(lab.proposals(), []);
+        let (slot, format) = (slot(number), Some(format));
+        lab.tell(ToProposer::Delivered {
+            learner: learner(id),
+            slot,
+            format,
+            quota: None,
+            file: None,
+        });
+    }
+    assert_eq!(lab.proposals(), [(6, Batch::of(&[command]))]);
+    assert_eq!(to_client(&lab.seen), []);
+}
+
+#[test]
+fn the_first_leader_refuses_requests_to_the_keys_only_if_a_node_stays_away() {
+    let mut lab = Lab::leading();
+    let command = put(1, 11, "a", "1");
+    assert_eq!(to_client(&lab.submit(6, std::slice::from_ref(&command))), []);
+    wait_for_links(&mut lab);
+    assert_eq!(to_client(&lab.seen), [refused(6, vec![command.id], RejectReason::OldPrograms)]);
+}
+
+/// Lets more time pass than a new leader waits for links.
+fn wait_for_links(lab: &mut Lab) {
+    for _ in 0..=super::format::LINKS_TIMEOUT.as_millis() / u128::from(HEARTBEAT) {
+        lab.pass_with_answers(HEARTBEAT);
+    }
 }
 
 #[test]
@@ -2028,7 +2128,13 @@ fn the_first_request_to_the_keys_needs_no_second_attempt_and_no_timer() {
     lab.submit(6, std::slice::from_ref(&command));
     for (number, format) in [(0, FormatVersion::FIRST), (1, FormatVersion::KEYS)] {
         let (slot, format) = (slot(number), Some(format));
-        lab.tell(ToProposer::Delivered { learner: learner(7), slot, format, quota: None });
+        lab.tell(ToProposer::Delivered {
+            learner: learner(7),
+            slot,
+            format,
+            quota: None,
+            file: None,
+        });
         lab.choose(number + 1);
     }
     let proposals = lab.proposals();
@@ -2079,7 +2185,13 @@ fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
     let mut lab = Lab::leading();
     assert_eq!(lab.tell_from(7, tick(1)), [], "it does not know whether all nodes can read it");
     let format = Some(FormatVersion::KEYS);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format,
+        quota: None,
+        file: None,
+    });
     lab.fill_window();
     assert_eq!(lab.tell_from(7, tick(2)), []);
     assert_eq!(lab.tell_from(8, tick(3)), [], "there is one that waits already");
@@ -2106,7 +2218,13 @@ fn a_leader_that_leads_again_repeats_a_format_version_that_was_not_chosen() {
         lab.step(Input::Readable(node(id), FormatVersion::NEWEST));
     }
     let format = Some(FormatVersion::FIRST);
-    lab.tell(ToProposer::Delivered { learner: learner(7), slot: slot(1), format, quota: None });
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format,
+        quota: None,
+        file: None,
+    });
     let raises = |lab: &Lab| {
         let proposals = lab.proposals();
         let commands = proposals.iter().flat_map(|(_, batch)| batch.commands()).flatten();
@@ -2136,6 +2254,7 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
         slot: slot(1),
         format: Some(format),
         quota: None,
+        file: None,
     };
     lab.tell(in_force(first));
     for id in 2..=8 {

@@ -12,8 +12,13 @@ use crate::types::{
     Sequence, SessionId, Slot, planted,
 };
 
-/// The jump for each millisecond. No cluster writes so fast.
-const REVISIONS_PER_MS: u64 = 1_000;
+/// The jump for each millisecond. Hardly a cluster writes so fast for long, and revisions stay
+/// below [`Jump::SHORT_END`] until the year 2083.
+const REVISIONS_PER_MS: u64 = 50;
+
+/// The same for revisions that are not short anyway. The third release always jumps so far, so it
+/// may have restored such a backup before.
+const LONG_REVISIONS_PER_MS: u64 = 1_000;
 
 /// The first jump counts the time since the year 2020. Each later one counts the time since the
 /// jump before it, so all together count each millisecond once.
@@ -39,6 +44,10 @@ pub struct Jump {
 }
 
 impl Jump {
+    /// Revisions below this one have at most 14 digits. Programs in Lua round longer numbers when
+    /// they write JSON.
+    pub const SHORT_END: Revision = Revision::new(100_000_000_000_000);
+
     /// The jump after `from`, if earlier ones have counted the time until `counted_ms`.
     pub(super) fn after(from: Revision, counted_ms: u64) -> Self {
         Self { from, counted_ms: counted_ms.max(CLOCK_MS_MIN) }
@@ -76,7 +85,14 @@ impl Jump {
             0 => clock_ms % WRONG_CLOCK_MS,
             passed_ms => passed_ms,
         };
-        self.from.plus(passed_ms * REVISIONS_PER_MS)
+        let is_short = self.from < Self::SHORT_END;
+        self.from.plus(passed_ms * if is_short { REVISIONS_PER_MS } else { LONG_REVISIONS_PER_MS })
+    }
+
+    /// Whether a jump after `from`, at the time `clock_ms`, can end above [`Self::SHORT_END`].
+    #[must_use]
+    pub fn may_be_long(from: Revision, clock_ms: u64) -> bool {
+        Self::after(from, 0).revision_at(clock_ms) >= Self::SHORT_END
     }
 
     /// What the `leader` proposes when its clock shows `clock_ms`.
@@ -134,16 +150,31 @@ mod tests {
         for backup in [first, second] {
             let [early, late] = [1, 1_001].map(|ms| revision(&restored(&backup, NOW_MS + ms)));
             assert!(early > revision(&backup) + 1_000_000_000);
-            assert_eq!(late - early, 1_000_000);
+            assert_eq!(late - early, 50_000);
         }
     }
 
     #[test]
-    fn a_restore_each_day_for_a_hundred_years_leaves_revisions_that_json_can_tell() {
+    fn a_backup_with_long_revisions_begins_above_its_restore_by_the_third_release() {
+        let mut backup = StateMachine::new(LIMITS);
+        // What that release proposed. The log has the revision, and not the rate.
+        let long = Revision::new(1_000_000_001 + (NOW_MS - CLOCK_MS_MIN) * 1_000);
+        let mut jump = backup.jump().batch(node(1), NOW_MS).commands().next().unwrap().unwrap();
+        jump.operation = Operation::Keys { request: Request::Skip(long).to_bytes() };
+        backup.deliver(slot(1), ballot(5, 1), Batch::of(&[jump])).unwrap();
+        assert_eq!(backup.store().revision(), long);
+
+        let by_third_release = long.get() + 1_000_000_000 + DAY_MS * 1_000;
+        assert_eq!(revision(&restored(&backup, NOW_MS + DAY_MS + 1)), by_third_release + 1_000);
+    }
+
+    #[test]
+    fn a_restore_each_day_leaves_revisions_that_lua_can_tell_for_forty_years_and_json_longer() {
         let mut log = StateMachine::new(LIMITS);
         for day in 0..36_500 {
             let next = restored(&log, NOW_MS + day * DAY_MS);
             assert!(revision(&next) > revision(&log));
+            assert!(day > 40 * 365 || next.store().revision() < Jump::SHORT_END, "{day}");
             log = next;
         }
         assert!(revision(&log) < 1 << 52, "{}", revision(&log));
@@ -156,7 +187,7 @@ mod tests {
             let [one, other] = [wrong, wrong + 1].map(|clock_ms| restored(&backup, clock_ms));
             assert_ne!(revision(&one), revision(&other));
             let jumped = revision(&one) - revision(&backup);
-            assert!((1_000_000_000..5_000_000_000).contains(&jumped), "{wrong}: {jumped}");
+            assert!((1_000_000_000..1_200_000_000).contains(&jumped), "{wrong}: {jumped}");
             assert_eq!(one.jump().counted_ms, NOW_MS);
         }
     }

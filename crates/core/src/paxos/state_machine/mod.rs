@@ -19,9 +19,10 @@ mod tests;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::codec::record::{file_record_bytes, take_file_record};
 use crate::types::{
-    Ballot, Batch, Bug, Command, CommandId, Epoch, FormatVersion, IdempotencyKey, Index, LogLimits,
-    NodeId, Operation, Slot, planted,
+    Ballot, Batch, Bug, Command, CommandId, Epoch, FileRecord, FormatVersion, IdempotencyKey,
+    Index, LogLimits, NodeId, Operation, Revision, Slot, planted,
 };
 
 pub use self::gaps::{Gap, Gaps};
@@ -129,6 +130,8 @@ pub struct StateMachine {
     /// The time that the last [`Jump`] has counted, in milliseconds since 1970, or else 0.
     jumped_ms: u64,
     format: FormatVersion,
+    /// The last record of the configuration file.
+    file: Option<FileRecord>,
 }
 
 impl StateMachine {
@@ -146,6 +149,7 @@ impl StateMachine {
             requests: 0,
             jumped_ms: 0,
             format: FormatVersion::FIRST,
+            file: None,
         }
     }
 
@@ -243,6 +247,12 @@ impl StateMachine {
         self.format
     }
 
+    /// The last record of the configuration file.
+    #[must_use]
+    pub const fn file(&self) -> Option<FileRecord> {
+        self.file
+    }
+
     /// Delivers the batch that was chosen for the next slot.
     ///
     /// # Errors
@@ -276,6 +286,11 @@ impl StateMachine {
                     return Err(UnreadableSlot::Format { slot, version });
                 }
                 self.raise_format(version);
+                skipped.push(position);
+                continue;
+            }
+            self.record_file(&command.operation);
+            if let Operation::RecordFile { .. } = command.operation {
                 skipped.push(position);
                 continue;
             }
@@ -353,6 +368,7 @@ impl StateMachine {
             store: (self.store != Store::default()).then(StoreBytes::default),
             requests: self.requests,
             jumped_ms: self.jumped_ms,
+            file: self.file.map(file_record_bytes),
             keys_hash: match self.keys_hash {
                 0 => Bytes::new(),
                 hash => Bytes::copy_from_slice(&hash.to_le_bytes()),
@@ -378,6 +394,7 @@ impl StateMachine {
         log.sessions = Sessions::restore(snapshot.touches, sessions.map(snapshot::read_session))?;
         log.requests = snapshot.requests;
         log.jumped_ms = snapshot.jumped_ms;
+        log.file = snapshot.file.map(|mut it| take_file_record(&mut it)).transpose().ok()?;
         if !snapshot.keys_hash.is_empty() {
             log.keys_hash = u128::from_le_bytes(snapshot.keys_hash.as_ref().try_into().ok()?);
         }
@@ -463,7 +480,12 @@ impl StateMachine {
     /// The request after which no revision repeats that a caller may know and the log does not.
     #[must_use]
     pub fn skip_revisions(&self) -> Request {
-        Request::Skip(self.store.revision().plus(REVISIONS_SKIPPED))
+        self.skip_revisions_above(Revision::ZERO)
+    }
+
+    /// The same, if callers are known to have seen revisions up to `seen`.
+    pub(crate) fn skip_revisions_above(&self, seen: Revision) -> Request {
+        Request::Skip(self.store.revision().max(seen).plus(REVISIONS_SKIPPED))
     }
 
     /// The jump with which a new cluster begins after this log.
@@ -489,6 +511,20 @@ impl StateMachine {
         Ok(answer)
     }
 
+    /// Keeps the record of the file in `operation`, if it has the next one. The record of a deposed
+    /// leader can be chosen after a newer one. A seal cannot, because it waits for all other slots.
+    fn record_file(&mut self, operation: &Operation) {
+        if let Operation::Seal { epoch } = operation
+            && let Some(listing) = epoch.file()
+        {
+            self.file = Some(FileRecord::after(self.file, epoch.id().founded, listing));
+        } else if let Operation::RecordFile { record } = *operation
+            && record == FileRecord::after(self.file, record.founded, record.listing)
+        {
+            self.file = Some(record);
+        }
+    }
+
     fn apply(&mut self, slot: Slot, command: &Command) -> Outcome {
         if command.operation == Operation::Open {
             self.sessions.open(slot, command, self.age());
@@ -506,6 +542,7 @@ impl StateMachine {
             Operation::Cancel { target } => self.sessions.cancel(*target),
             Operation::RaiseFormat { .. }
             | Operation::Seal { .. }
+            | Operation::RecordFile { .. }
             | Operation::Skip { .. }
             | Operation::Keys { .. } => Outcome::Refused,
         };

@@ -591,6 +591,27 @@ fn a_list_can_continue_at_a_higher_index() {
 }
 
 #[test]
+fn only_the_next_record_of_the_file_counts_and_a_snapshot_has_it() {
+    use crate::types::{FileRecord, Listing};
+    let (founded, listing) = (epoch().digest(), |byte| Listing::from_bytes([byte; 25]));
+    let first = |byte| {
+        let record = FileRecord::after(None, founded, listing(byte));
+        Batch::of(&[Command { operation: Operation::RecordFile { record }, ..open(1) }])
+    };
+    let by_command = successor(&epoch(), &[4], 3);
+    let mut by_file = successor(&by_command, &[5], 4);
+    by_file.succession.as_mut().unwrap().file = Some(listing(3));
+    let mut log = StateMachine::new(LIMITS);
+    let (command, file) = (Batch::seal(&by_command), Batch::seal(&by_file));
+    for (batch, number, byte) in [(first(1), 1, 1), (first(2), 1, 1), (command, 1, 1), (file, 2, 3)]
+    {
+        log.deliver(log.slot().next(), ballot(5, 1), batch).unwrap();
+        log = StateMachine::from_snapshot(LIMITS, log.snapshot()).unwrap();
+        assert_eq!(log.file(), Some(FileRecord { founded, number, listing: listing(byte) }));
+    }
+}
+
+#[test]
 fn the_keys_of_a_restored_list_begin_at_a_high_revision() {
     let revision_with = |operations: Vec<Operation>| {
         let mut log = StateMachine::new(LIMITS);

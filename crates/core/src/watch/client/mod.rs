@@ -82,6 +82,9 @@ pub struct Client {
     streams: BTreeMap<StreamId, Stream>,
     /// The hub has sent all events of current watches through this revision.
     announced: Revision,
+    /// The highest revision that this node has answered, or that any of its hubs has named. A hub
+    /// that is cut off is behind it.
+    newest: Revision,
     /// The part of the budget that no stream has borrowed, in bytes.
     spare: u64,
     /// The watches that the hub has not heard of.
@@ -107,6 +110,7 @@ impl Client {
             failover: Failover::new(&settings),
             streams: BTreeMap::new(),
             announced: Revision::ZERO,
+            newest: Revision::ZERO,
             spare: settings.budget_bytes,
             unsent: BTreeSet::new(),
             creating: BTreeSet::new(),
@@ -157,6 +161,12 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// This node has told a caller of `revision`. No watch that is asked for afterwards begins or
+    /// ends with a lower one: its caller could take that for a restored store.
+    pub fn on_answer(&mut self, revision: Revision) {
+        self.newest = self.newest.max(revision);
     }
 
     /// Ends a round of inputs: looks for a hub, or sends it credit, watches and requests.
@@ -291,12 +301,14 @@ impl Client {
     /// Ends a watch that its caller has canceled, unless it has not begun or is inside a revision.
     fn finish_cancel(&mut self, now: Instant, id: WatchId, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get(&id.stream) else { return };
-        let is_due =
-            stream.watchers.get(&id.number).is_some_and(|it| it.is_canceled && it.is_created);
+        let is_due = stream
+            .watchers
+            .get(&id.number)
+            .is_some_and(|it| it.is_canceled && it.created.is_some());
         if !is_due || stream.unfinished_watch() == Some(id.number) {
             return;
         }
-        let revision = stream.told();
+        let revision = stream.told().max(self.newest);
         self.send(ToHub::Cancel(id), out);
         self.remove_watch(now, id, revision, Notice::Canceled(id, revision), out);
     }

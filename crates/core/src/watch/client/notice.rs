@@ -7,8 +7,9 @@ use crate::watch::{Piece, WatchId, bytes};
 /// What the caller of a stream is told, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// The watch has begun when the keys had this revision. It is the first notice of a watch, and
-    /// the watches of a stream begin in the order of their numbers.
+    /// The watch has begun when the keys had this revision, which covers the earlier answers of
+    /// this node. It is the first notice of a watch, and the watches of a stream begin in the order
+    /// of their numbers.
     Created(WatchId, Revision),
     /// All events that the watch has in one revision. There is at least one.
     Events(WatchId, Vec<Event>),

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use super::stream::{Progress, Watcher};
 use super::{Client, Effect, Notice};
 use crate::kv::Event;
-use crate::types::{Instant, Revision};
-use crate::watch::{ChannelId, Charge, FromHub, Match, StreamId, WatchId};
+use crate::types::{Bug, Instant, Revision, planted};
+use crate::watch::{ChannelId, Charge, FromHub, Match, Piece, StreamId, WatchId};
 
 impl Client {
     pub(super) fn receive(
@@ -27,6 +27,7 @@ impl Client {
         if matches!(message, FromHub::Events { .. } | FromHub::Piece { .. }) {
             self.failover.on_events(now);
         }
+        self.on_answer(reached(&message).unwrap_or_default());
         match message {
             FromHub::Confirmed(revision) | FromHub::Announced(revision) => {
                 self.announced = self.announced.max(revision);
@@ -39,7 +40,8 @@ impl Client {
                     stream.credit.on_short();
                 }
             }
-            FromHub::Compacted { id, revision, oldest } => {
+            FromHub::Compacted { id, oldest, .. } => {
+                let revision = self.newest;
                 self.remove_watch(
                     now,
                     id,
@@ -75,10 +77,15 @@ impl Client {
         self.creating.remove(&id);
         let Some(stream) = self.streams.get_mut(&id.stream) else { return };
         // After a failover, the caller knows already.
-        let Some(watcher) = stream.watchers.get_mut(&id.number).filter(|it| !it.is_created) else {
+        let Some(watcher) = stream.watchers.get_mut(&id.number).filter(|it| it.created.is_none())
+        else {
             return;
         };
-        watcher.is_created = true;
+        // The caller of a watch without a start continues after this revision, so it must be the
+        // hub's. For such a watch, the hub has asked a quorum.
+        let may_be_late = watcher.start.is_some() && !planted(Bug::CreatedBelowAnswer);
+        let revision = if may_be_late { self.newest } else { revision };
+        watcher.created = Some(revision);
         watcher.told_at = now;
         watcher.next.get_or_insert(revision.next());
         stream.tell(now, revision, Notice::Created(id, revision), out);
@@ -144,5 +151,22 @@ impl Client {
 
     pub(super) fn watcher(&mut self, id: WatchId) -> Option<&mut Watcher> {
         self.streams.get_mut(&id.stream)?.watchers.get_mut(&id.number)
+    }
+}
+
+/// A revision that the keys have reached, if `message` names one.
+fn reached(message: &FromHub) -> Option<Revision> {
+    match message {
+        FromHub::Confirmed(revision)
+        | FromHub::Announced(revision)
+        | FromHub::Created(_, revision)
+        | FromHub::Compacted { revision, .. }
+        | FromHub::Piece { piece: Piece::Begin { revision, .. }, .. }
+        | FromHub::Progress(_, revision) => Some(*revision),
+        FromHub::Events { matches, .. } => Some(matches.first()?.event.entry.modified()),
+        FromHub::Current(..)
+        | FromHub::Behind(..)
+        | FromHub::Piece { .. }
+        | FromHub::Returned(..) => None,
     }
 }

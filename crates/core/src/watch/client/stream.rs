@@ -20,8 +20,8 @@ pub(super) struct Watcher {
     /// created a watch that has no start.
     pub(super) next: Option<Revision>,
     pub(super) is_current: bool,
-    /// Whether the caller was told that it has begun.
-    pub(super) is_created: bool,
+    /// The revision with which the caller was told that it has begun.
+    pub(super) created: Option<Revision>,
     /// Whether the caller has canceled it, but cannot be told so yet.
     pub(super) is_canceled: bool,
     /// After this time without a notice, the caller wants to know its position.
@@ -36,7 +36,7 @@ impl Watcher {
             start,
             next: start,
             is_current: false,
-            is_created: false,
+            created: None,
             is_canceled: false,
             quiet,
             told_at: Instant::default(),
@@ -195,7 +195,10 @@ impl Stream {
         for (&number, watcher) in &mut self.watchers {
             let is_due = watcher.quiet.is_some_and(|quiet| now.since(watcher.told_at) >= quiet);
             // Its position is higher if it begins in the future, or has come from a faster hub.
-            let is_reached = || watcher.position(announced) == Some(announced.next());
+            let is_reached = || {
+                watcher.position(announced) == Some(announced.next())
+                    && watcher.created <= Some(announced)
+            };
             if is_due && watcher.is_current && is_reached() {
                 watcher.told_at = now;
                 self.told = self.told.max(announced);

@@ -155,3 +155,30 @@ fn a_node_finds_a_hub_that_takes_three_seconds_to_confirm() {
     }
     assert_eq!(attempts, [0, 1, 3, 6, 10, 14]);
 }
+
+#[test]
+fn at_a_learner_that_is_behind_no_watch_begins_or_ends_below_an_answer_of_its_node() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.apply(&[put("a", 1), put("a", 1), compact(3)]);
+    cluster.learners[0].is_connected = false;
+    cluster.apply(&[put("a", 1), put("a", 1)]);
+    let answered = Revision::new(5);
+    cluster.client.on_answer(answered);
+
+    let [late, gone] = [4, 1].map(|from| cluster.request(stream, "b", Some(from)));
+    cluster.input(client::Input::Cancel(late));
+    let kept = cluster.request(stream, "a", Some(4));
+    cluster.settle();
+
+    let expected = [
+        Notice::Created(late, answered),
+        Notice::Canceled(late, answered),
+        Notice::Created(gone, answered),
+        Notice::Compacted { id: gone, revision: answered, oldest: Revision::new(3) },
+        Notice::Created(kept, answered),
+    ];
+    assert_eq!(cluster.read(stream), expected);
+    cluster.wait(SECOND);
+    assert_eq!(cluster.read_revisions(stream), [4, 5]);
+}

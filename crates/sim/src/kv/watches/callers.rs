@@ -145,6 +145,7 @@ impl Scene<'_> {
                 let from = rng.random_bool(0.6).then_some(Revision::new(from.max(1)));
                 let quiet = rng.random_bool(0.3).then(|| rng.millis(100..=1_000));
                 caller.checker.on_create(id, watch.clone(), from, answered);
+                self.watches.clients.get_mut(&caller.node)?.role.on_answer(answered);
                 Some(Input::Create { id, watch, from, quiet })
             }
             _ => {

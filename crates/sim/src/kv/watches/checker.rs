@@ -99,7 +99,7 @@ impl Checker {
         let may_be_inside = matches!(notice, Notice::Piece(..) | Notice::Ended(_));
         check(!is_inside || may_be_inside, ONE_REVISION, || format!("{notice:?}"))?;
         match notice {
-            Notice::Created(id, revision) => self.on_created(id, revision),
+            Notice::Created(id, revision) => self.on_created(id, revision, model),
             Notice::Events(id, events) => {
                 let is_current = self.begun(id)?.0.is_current;
                 self.on_events(id, events, is_current, model)
@@ -114,13 +114,15 @@ impl Checker {
                 watched.pass(revision, model)
             }
             Notice::Progress(revision) => self.on_progress(revision, model),
-            Notice::Canceled(id, _) => {
+            Notice::Canceled(id, revision) => {
+                self.begun(id)?.0.check_header(revision, model)?;
                 check(self.begun(id)?.0.is_canceled, LIFE, || format!("{id:?} is canceled"))?;
                 self.watches.remove(&id);
                 Ok(())
             }
-            Notice::Compacted { id, oldest, .. } => {
+            Notice::Compacted { id, revision, oldest } => {
                 let (watched, next) = self.begun(id)?;
+                watched.check_header(revision, model)?;
                 let holds = !watched.is_current && next < oldest && oldest <= model.compacted;
                 check(holds, "only a watch that is catching up ends as compacted", || {
                     format!("{watched:?} is told that the history begins at {oldest}")
@@ -149,15 +151,14 @@ impl Checker {
         of_watches.or_else(|| (self.awaited.is_some() && can_progress()).then(|| "progress".into()))
     }
 
-    fn on_created(&mut self, id: WatchId, revision: Revision) -> Result<(), Broken> {
+    fn on_created(&mut self, id: WatchId, revision: Revision, model: &Model) -> Result<(), Broken> {
         self.told = self.told.max(revision);
         let first = self.watches.iter_mut().find(|(_, watched)| watched.next.is_none());
         let Some((_, watched)) = first.filter(|(first, _)| **first == id) else {
             return Err((LIFE, format!("{id:?} begins twice, or out of turn")));
         };
         watched.next = Some(watched.start.unwrap_or(revision.next()));
-        let holds = watched.start.is_some() || revision >= watched.answered;
-        check(holds, LIFE, || format!("{watched:?} begins after {revision}"))
+        watched.check_header(revision, model)
     }
 
     fn on_events(
@@ -249,6 +250,14 @@ impl Watched {
                 previous: previous.filter(|_| *with_previous),
             });
             Some((revision, wanted.collect::<Vec<_>>())).filter(|(_, wanted)| !wanted.is_empty())
+        })
+    }
+
+    /// It begins or ends, and is told that the keys have `revision`.
+    fn check_header(&self, revision: Revision, model: &Model) -> Result<(), Broken> {
+        let holds = (self.answered..=model.revision()).contains(&revision);
+        check(holds, "a watch begins and ends above answered writes", || {
+            format!("{self:?} is told {revision}; the keys have {}", model.revision())
         })
     }
 

@@ -25,7 +25,7 @@ const PAGE: Duration = Duration::from_millis(2);
 /// A hub or a client, with its timer.
 #[derive(Debug)]
 pub(super) struct End<T> {
-    role: T,
+    pub(super) role: T,
     rings_at: Option<Instant>,
 }
 

@@ -20,6 +20,7 @@ pub(super) const IS_LEADER_ALIVE: u8 = 0x22;
 pub(super) const WITNESS_RESIGN: u8 = 0x23;
 
 pub(super) const PROPOSER: u8 = 0x30;
+pub(super) const JOINS: u8 = 0x30;
 pub(super) const PROPOSER_IDENTITY: u8 = 0x31;
 pub(super) const PROMISE: u8 = 0x32;
 pub(super) const PROPOSER_VOTE: u8 = 0x33;

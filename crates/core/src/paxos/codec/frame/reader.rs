@@ -5,6 +5,7 @@ use std::mem;
 use bytes::Bytes;
 
 use crate::kv::Quota;
+use crate::paxos::codec::record::take_file_record;
 use crate::paxos::message::{
     Accepted, Notice, ReadPage, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
     ToWitness,
@@ -243,18 +244,7 @@ impl Reader {
                     through: Slot::new(through),
                 }
             }
-            kind::DELIVERED => {
-                let body::Delivered { learner, slot, format, quota } = self.body()?;
-                let (learner, slot) = (LearnerId(node(learner)?), Slot::new(slot));
-                let quota =
-                    quota.map(|it| Quota { max_bytes: it.max_bytes, history_ms: it.history_ms });
-                ToProposer::Delivered {
-                    learner,
-                    slot,
-                    format: format.map(FormatVersion::new),
-                    quota,
-                }
-            }
+            kind::DELIVERED => self.delivered()?,
             kind::STORED => {
                 let body::Stored { learner, nonce } = self.body()?;
                 ToProposer::Stored { learner: LearnerId(node(learner)?), nonce }
@@ -263,9 +253,22 @@ impl Reader {
                 self.body::<()>()?;
                 ToProposer::AskEpoch
             }
+            kind::JOINS => self.body::<()>().map(|()| ToProposer::Joins)?,
             kind::SPACE => ToProposer::Space(self.body::<SpaceBody>()?.into()),
             kind::PROPOSER_EPOCH => ToProposer::Epoch(self.epoch()?),
             other => return Err(WireError::Kind(other)),
+        })
+    }
+
+    fn delivered(&self) -> Result<ToProposer, WireError> {
+        let body::Delivered { learner, slot, format, quota, file } = self.body()?;
+        let file = file.map(|mut file| take_file_record(&mut file)).transpose();
+        Ok(ToProposer::Delivered {
+            learner: LearnerId(node(learner)?),
+            slot: Slot::new(slot),
+            format: format.map(FormatVersion::new),
+            quota: quota.map(|it| Quota { max_bytes: it.max_bytes, history_ms: it.history_ms }),
+            file: file.map_err(|_| WireError::Missing("file"))?,
         })
     }
 

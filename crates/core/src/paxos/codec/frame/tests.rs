@@ -25,7 +25,7 @@ use super::*;
 
 /// Every kind of message. A number that was removed from this list is never given to another
 /// message.
-const KINDS: [(u8, &str); 52] = [
+const KINDS: [(u8, &str); 53] = [
     (0x11, "Acceptor(Identify"),
     (0x12, "Acceptor(Form"),
     (0x13, "Acceptor(Prepare"),
@@ -38,6 +38,7 @@ const KINDS: [(u8, &str); 52] = [
     (0x21, "Witness(Heartbeat"),
     (0x22, "Witness(IsLeaderAlive"),
     (0x23, "Witness(Resign"),
+    (0x30, "Proposer(Joins"),
     (0x31, "Proposer(Identity"),
     (0x32, "Proposer(Promise"),
     (0x33, "Proposer(Vote"),
@@ -412,16 +413,31 @@ fn vote() -> impl Strategy<Value = Vote> {
     })
 }
 
+fn listing() -> impl Strategy<Value = crate::types::Listing> {
+    any::<[u8; 25]>().prop_map(crate::types::Listing::from_bytes)
+}
+
+fn file_record() -> impl Strategy<Value = crate::types::FileRecord> {
+    (any::<(u64, u64)>(), listing()).prop_map(|((founded, number), listing)| {
+        crate::types::FileRecord { founded: EpochDigest(founded), number, listing }
+    })
+}
+
 fn epoch() -> impl Strategy<Value = Epoch> {
     let limits = any::<(u64, u64, u64)>().prop_map(|(keys, sessions, most)| LogLimits {
         idempotency_window: keys,
         session_window: sessions,
         sessions_max: most,
     });
-    let succession =
-        (any::<(u64, u64)>(), slot(), ballot()).prop_map(|((number, founded), seal, ballot)| {
-            Succession { number, founded: EpochDigest(founded), seal, ballot }
-        });
+    let succession = (any::<(u64, u64)>(), slot(), ballot(), option::of(listing())).prop_map(
+        |((number, founded), seal, ballot, file)| Succession {
+            number,
+            founded: EpochDigest(founded),
+            seal,
+            ballot,
+            file,
+        },
+    );
     (
         ".{0,12}",
         btree_map(acceptor(), storage(), 0..5),
@@ -586,16 +602,22 @@ fn to_proposer() -> impl Strategy<Value = ToProposer> {
         submit(),
         (slot(), slot())
             .prop_map(|(from_slot, through)| ToProposer::ResolveSlots { from_slot, through }),
-        (learner(), slot(), option::of(format()), option::of(any::<(u64, u64)>())).prop_map(
-            |(learner, slot, format, quota)| {
+        (
+            learner(),
+            slot(),
+            option::of(format()),
+            option::of(any::<(u64, u64)>()),
+            option::of(file_record())
+        )
+            .prop_map(|(learner, slot, format, quota, file)| {
                 let quota =
                     quota.map(|(max_bytes, history_ms)| kv::Quota { max_bytes, history_ms });
-                ToProposer::Delivered { learner, slot, format, quota }
-            }
-        ),
+                ToProposer::Delivered { learner, slot, format, quota, file }
+            }),
         (learner(), any::<u64>())
             .prop_map(|(learner, nonce)| ToProposer::Stored { learner, nonce }),
         Just(ToProposer::AskEpoch),
+        Just(ToProposer::Joins),
         prop::sample::select(&[Space::Enough, Space::Short, Space::JournalFull, Space::Exhausted])
             .prop_map(ToProposer::Space),
         option::of(epoch()).prop_map(ToProposer::Epoch),

@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::paxos::codec::record::file_record_bytes;
 use crate::paxos::message::{
     Accepted, Envelope, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness,
 };
@@ -199,7 +200,7 @@ impl Writer<'_> {
                     body::ResolveSlots { from_slot: from_slot.get(), through: through.get() };
                 self.frame(kind::RESOLVE_SLOTS, &body)
             }
-            ToProposer::Delivered { learner, slot, format, quota } => {
+            ToProposer::Delivered { learner, slot, format, quota, file } => {
                 let body = body::Delivered {
                     learner: node_number(learner.node()),
                     slot: slot.get(),
@@ -208,6 +209,7 @@ impl Writer<'_> {
                         max_bytes: it.max_bytes,
                         history_ms: it.history_ms,
                     }),
+                    file: file.map(file_record_bytes),
                 };
                 self.frame(kind::DELIVERED, &body)
             }
@@ -216,6 +218,7 @@ impl Writer<'_> {
                 self.frame(kind::STORED, &body)
             }
             ToProposer::Space(space) => self.frame(kind::SPACE, &SpaceBody::from(*space)),
+            ToProposer::Joins => self.frame(kind::JOINS, &()),
             ToProposer::AskEpoch => self.frame(kind::PROPOSER_ASK_EPOCH, &()),
             ToProposer::Epoch(epoch) => {
                 let body = body::Form { epoch: epoch.as_ref().map(Into::into) };

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::kv;
 use crate::paxos::codec::frame::WireError;
+use crate::paxos::codec::record::take_listing;
 use crate::paxos::state_machine;
 use crate::types::{
     self, AcceptorId, BatchDigest, EpochDigest, Incarnation, Index, LearnerId, LogLimits, NodeId,
@@ -170,6 +171,7 @@ impl From<&types::Succession> for Succession {
             founded: succession.founded.0,
             seal: succession.seal.get(),
             ballot: Some((&succession.ballot).into()),
+            file: succession.file.map(|file| Bytes::copy_from_slice(file.bytes())),
         }
     }
 }
@@ -178,11 +180,13 @@ impl TryFrom<Succession> for types::Succession {
     type Error = WireError;
 
     fn try_from(succession: Succession) -> Result<Self, WireError> {
+        let file = succession.file.map(|mut file| take_listing(&mut file)).transpose();
         Ok(Self {
             number: succession.number,
             founded: EpochDigest(succession.founded),
             seal: Slot::new(succession.seal),
             ballot: present(succession.ballot, "ballot")?,
+            file: file.map_err(|_| WireError::Missing("file"))?,
         })
     }
 }

@@ -62,7 +62,7 @@ pub(super) struct Epoch {
 }
 
 /// How an epoch follows the one before it.
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(super) struct Succession {
     #[prost(uint64, tag = "1")]
     number: u64,
@@ -72,6 +72,8 @@ pub(super) struct Succession {
     seal: u64,
     #[prost(message, optional, tag = "4")]
     ballot: Option<Ballot>,
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    file: Option<Bytes>,
 }
 
 /// An acceptor of an epoch.
@@ -296,7 +298,7 @@ pub(super) struct ResolveSlots {
     pub(super) through: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(super) struct Delivered {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
@@ -306,6 +308,8 @@ pub(super) struct Delivered {
     pub(super) format: Option<u32>,
     #[prost(message, optional, tag = "4")]
     pub(super) quota: Option<Quota>,
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub(super) file: Option<Bytes>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]

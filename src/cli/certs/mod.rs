@@ -1,26 +1,34 @@
-//! `paxosd certs`: makes the certificates of a cluster.
+//! `paxosd certs`: makes and renews the certificates of a cluster.
+//!
+//! - `authority`: the CA. `hosts`: the further names of certificates.
+//! - `directory`: where the files are, and how they get to the machines.
+//! - `new_ca`: the steps that replace the CA.
+
+mod authority;
+mod directory;
+mod hosts;
+mod new_ca;
 
 use std::collections::BTreeSet;
-use std::fs::DirBuilder;
+use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose,
-};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use x509_parser::parse_x509_certificate;
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
+use self::authority::{authority, failed, has_authority, issue};
+use self::directory::{Changed, Directory};
+use self::hosts::LOOPBACK;
+use self::new_ca::CaChange;
 use super::args::CertsArgs;
-use super::backup::Replacement;
-use super::endpoint::cluster;
+use super::backup::{Replacement, counted};
+use super::endpoint::{cluster, has_file};
 use super::exit::{Exit, Failure};
+use super::init::for_shell;
 use super::output;
-use crate::config::{self, Config, Env, TlsMode};
+use super::token::PAXOSD_CA_FILE;
+use crate::config::{self, Config, Env, TlsMode, variable};
 use crate::http::access::is_name;
 use crate::http::tls::pem::{Content, alternative_names};
 use crate::http::tls::{Expiry, Position};
@@ -34,94 +42,162 @@ const CA_DAYS: u32 = 10 * 365;
 pub(super) const CA_FILE: &str = "ca.crt";
 const CA_KEY_FILE: &str = "ca.key";
 
-/// Each certificate is valid for these.
-const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-
 /// Makes a certificate for each node or for some callers, and a CA if there is none yet.
 pub(super) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
-    let config = cluster(args.config.as_deref(), env)?;
-    if !args.callers.is_empty() {
-        return for_callers(args, &config);
+    let directory = Directory::of(&args.dir)?;
+    let file = args.config.clone().or_else(|| directory.config_file());
+    let (config, dir) = (cluster(file.as_deref(), env)?, &directory.tls);
+    if args.new_ca {
+        if !has_file(file.as_deref(), env) {
+            return Err(Failure::new(Exit::Usage, "--new-ca must know the nodes of the cluster")
+                .hint("name its configuration with --config"));
+        }
+        return super::wait_for(
+            CaChange { args, directory: &directory, config: &config, env }.advance(),
+        );
     }
-    let mut nodes = chosen(&config, &args.nodes);
-    let mut kept = BTreeSet::new();
-    for node in nodes.iter_mut().filter(|_| !args.forget_hosts) {
-        // A former host may be the name of a node by now.
-        node.earlier = earlier_hosts(&args.dir, node.name);
-        node.earlier.retain(|host| config.named(host).is_none());
-        kept.extend(node.earlier.iter().filter(|host| !args.hosts.contains(host)).cloned());
-    }
-    make(&args.dir, &config, &nodes, args.days, &args.hosts)?;
-    let count = nodes.len();
-    let owner = if nodes.iter().all(|it| it.nodes.is_empty()) { "node" } else { "machine" };
-    output::line(&format!(
-        "{} has new certificates for {count} {}, valid for {} days.\n\
-         Copy {CA_FILE}, NAME.crt and NAME.key to the machine of each node. Keep {CA_KEY_FILE} in \
-         a safe place: who has it can play any node.",
-        args.dir.display(),
-        if count == 1 { owner.to_owned() } else { format!("{owner}s") },
-        args.days
-    ))?;
-    if !kept.is_empty() {
-        let kept = Vec::from_iter(kept).join(", ");
+    let is_new = !has_authority(dir);
+    let said = if args.callers.is_empty() {
+        let callers = directory.config_file().filter(|_| args.nodes.is_empty());
+        let callers = callers.map(|_| callers_in(dir)).unwrap_or_default();
+        for_nodes(args, &directory, &config, &callers)?
+    } else {
+        for_callers(args, dir, &config)?
+    };
+    if is_new {
         output::line(&format!(
-            "They keep their earlier hosts: {kept}. --forget-hosts drops them."
+            "{} has a new CA. Only those who get its {CA_FILE} accept its certificates. Keep \
+             {CA_KEY_FILE} in a safe place: who has it can play any {}.",
+            dir.display(),
+            if args.callers.is_empty() { "node" } else { "caller" }
         ))?;
     }
-    if let Some(warning) = nodes.first().and_then(|node| ca_warning(&args.dir, node.name)) {
+    output::line(&said)?;
+    if is_new && args.callers.is_empty() {
+        warn_of_second_ca(dir, &config, env);
+    }
+    let nodes = chosen(&config, &args.nodes);
+    let first = args.callers.first().map(String::as_str).or_else(|| Some(nodes.first()?.name));
+    if let Some(warning) = first.and_then(|name| ca_warning(dir, name)) {
         output::complain(&warning);
     }
     Ok(())
 }
 
-/// Makes certificates that are valid only for clients, so that none can be taken for a node's.
-fn for_callers(args: &CertsArgs, config: &Config) -> Result<(), Failure> {
-    let CertsArgs { dir, callers, days, .. } = args;
+/// Makes the certificates of the nodes that `args` choose, and of `callers`. Returns what to do.
+fn for_nodes(
+    args: &CertsArgs,
+    directory: &Directory,
+    config: &Config,
+    callers: &[String],
+) -> Result<String, Failure> {
+    let (dir, days, mut nodes) = (&directory.tls, args.days, chosen(config, &args.nodes));
+    let mut kept = if args.forget_hosts { Vec::new() } else { inherit(dir, config, &mut nodes) };
+    kept.retain(|host| !args.hosts.contains(host));
+    make(dir, config, &nodes, days, &args.hosts)?;
+    let machines: Vec<_> = nodes.iter().filter_map(|it| config.machine(it.name)).collect();
+    let owner = if machines.is_empty() { "node" } else { "machine" };
+    let owners = counted(u64::try_from(nodes.len()).unwrap_or(u64::MAX), owner);
+    let mut lines = vec![format!(
+        "{} has new certificates for {owners}, valid for {days} days.",
+        dir.display()
+    )];
+    if !kept.is_empty() {
+        let kept = kept.join(", ");
+        lines.push(format!("They keep the earlier hosts: {kept}. --forget-hosts drops them."));
+    }
+    if !callers.is_empty() {
+        make_for_callers(dir, config, callers, days)?;
+        let callers = callers.join(", ");
+        lines.push(format!("Give these callers their new NAME.crt and NAME.key: {callers}."));
+    }
+    lines.push(directory.hand_out(&machines, Changed::All)?);
+    Ok(lines.join("\n"))
+}
+
+/// Makes the certificates of the callers that `args` name. Returns what to do.
+fn for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<String, Failure> {
+    let CertsArgs { callers, days, .. } = args;
     for name in callers {
         if !is_name(name) {
             let message = format!("`{name}` is not the name of a caller");
             return Err(Failure::new(Exit::Usage, message)
                 .hint("write 1 to 63 letters, digits and any of `-_.@`"));
         }
-        let old = text_of(dir, &format!("{name}.crt"), Content::Certificates).unwrap_or_default();
         let is_listed = config.named(name).is_some() || config.machine(name).is_some();
-        if name == "ca" || is_listed || !alternative_names(&old).is_empty() {
+        if name == "ca" || is_listed || !names_in(dir, name).is_empty() {
             let message = format!("{name}.crt and {name}.key are the files of a node or of the CA");
             return Err(Failure::new(Exit::Refused, message).hint("give the caller another name"));
         }
     }
-    let ca = authority(dir, &config.cluster.name)?;
-    for name in callers {
-        let mut params = CertificateParams::default();
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        issue(dir, name, params, *days, &ca)?;
-    }
-    output::line(&format!(
+    make_for_callers(dir, config, callers, *days)?;
+    Ok(format!(
         "{} has new certificates for {}, valid for {days} days.\n\
          Give each caller its NAME.crt and NAME.key. The nodes need {CA_FILE} as \
          tls.client_ca_file, unless it is their own CA.",
         dir.display(),
         callers.join(", ")
-    ))?;
-    if let Some(warning) = callers.first().and_then(|name| ca_warning(dir, name)) {
-        output::complain(&warning);
-    }
-    Ok(())
+    ))
 }
 
-/// The names that `--host` has added to the certificate of the node `name` in `dir`. They come
-/// after [`LOOPBACK`]. The host of the configuration comes before, and goes when the node moves.
-fn earlier_hosts(dir: &Path, name: &str) -> Vec<String> {
-    let text = text_of(dir, &format!("{name}.crt"), Content::Certificates).unwrap_or_default();
-    let mut names = alternative_names(&text);
-    let is_loopback = |name: &String| LOOPBACK.contains(&name.as_str());
-    match names.iter().rposition(is_loopback) {
-        Some(last) if names.iter().filter(|it| is_loopback(it)).count() == LOOPBACK.len() => {
-            names.split_off(last + 1)
-        }
-        // Another program has made the certificate.
-        Some(_) | None => names.into_iter().filter(|it| it != name && !is_loopback(it)).collect(),
+/// Makes certificates that are valid only for clients, so that none can be taken for a node's.
+fn make_for_callers(
+    dir: &Path,
+    config: &Config,
+    callers: &[String],
+    days: u32,
+) -> Result<(), Failure> {
+    let ca = authority(dir, &config.cluster.name)?;
+    callers.iter().try_for_each(|name| {
+        let mut params = CertificateParams::default();
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        issue(dir, name, params, days, &ca)
+    })
+}
+
+/// The callers that have a certificate in `dir`.
+fn callers_in(dir: &Path) -> Vec<String> {
+    owners_in(dir).into_iter().filter(|name| names_in(dir, name).is_empty()).collect()
+}
+
+/// Warns if the cluster has another CA than the new one in `dir`.
+fn warn_of_second_ca(dir: &Path, config: &Config, env: &Env) {
+    let file = Path::new(variable(env, PAXOSD_CA_FILE).unwrap_or(&config.tls.ca_file));
+    if file.is_file() && file.canonicalize().ok() != dir.join(CA_FILE).canonicalize().ok() {
+        let has_key = file.with_file_name(CA_KEY_FILE).exists();
+        let own = file.parent().filter(|dir| has_key && !dir.as_os_str().is_empty());
+        output::complain(&format!(
+            "warning: the cluster has another CA, in {}. If you install the new files, its nodes \
+             and callers refuse each other\n  hint: to renew certificates, run `paxosd certs {}` \
+             with the directory of that CA",
+            file.display(),
+            own.map_or_else(|| "DIR".to_owned(), for_shell)
+        ));
     }
+}
+
+/// Gives `nodes` the hosts of the earlier certificates in `dir`, and returns all of these.
+fn inherit(dir: &Path, config: &Config, nodes: &mut [Named<'_>]) -> Vec<String> {
+    let mut all = BTreeSet::new();
+    for node in nodes {
+        node.earlier = hosts::inherited(dir, config, node.name);
+        all.extend(node.earlier.iter().cloned());
+    }
+    all.into_iter().collect()
+}
+
+/// The alternative names in the certificate of `name`. That of a caller has none.
+fn names_in(dir: &Path, name: &str) -> Vec<String> {
+    let text = text_of(dir, &format!("{name}.crt"), Content::Certificates);
+    alternative_names(&text.unwrap_or_default())
+}
+
+/// The nodes, machines and callers that have a certificate and a key in `dir`.
+fn owners_in(dir: &Path) -> BTreeSet<String> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten();
+    let names =
+        files.filter_map(|it| Some(it.file_name().to_str()?.strip_suffix(".crt")?.to_owned()));
+    names.filter(|name| name != "ca" && dir.join(format!("{name}.key")).exists()).collect()
 }
 
 /// A warning if the new certificate of the node `name` stops working early, because of its CA.
@@ -161,13 +237,29 @@ pub(super) fn for_dev(dir: &Path, config: &Config) -> Result<config::Tls, Failur
     })
 }
 
+/// Makes the certificates that nodes of a local cluster lack, if it uses those of [`for_dev`].
+pub(super) fn for_added(dir: &Path, config: &Config) -> Result<(), Failure> {
+    let mut added = chosen(config, &[]);
+    added.retain(|it| !dir.join(format!("{}.crt", it.name)).exists());
+    if added.is_empty() || Path::new(&config.tls.certificate_file) != dir.join("{name}.crt") {
+        return Ok(());
+    }
+    make(dir, config, &added, 365, &[])
+}
+
 /// Makes the certificates of `machines`, and a CA if there is none yet.
 pub(super) fn for_machines(
     dir: &Path,
     config: &Config,
     machines: &[String],
 ) -> Result<(), Failure> {
-    make(dir, config, &chosen(config, machines), 365, &[])
+    let mut machines = chosen(config, machines);
+    let shared = inherit(dir, config, &mut machines).join(", ");
+    make(dir, config, &machines, 365, &[])?;
+    if shared.is_empty() {
+        return Ok(());
+    }
+    output::line(&format!("Like the others, the new certificates are valid for {shared}."))
 }
 
 /// A node or a machine, and the names and addresses at which others call it.
@@ -176,7 +268,7 @@ struct Named<'a> {
     /// The nodes of a machine. Its certificate is theirs too.
     nodes: Vec<String>,
     hosts: Vec<&'a str>,
-    /// Those that `--host` has added to its last certificate.
+    /// Those that `--host` has added to earlier certificates.
     earlier: Vec<String>,
 }
 
@@ -237,82 +329,6 @@ fn make(
     Ok(())
 }
 
-/// Writes a new key and a certificate with the common name `name`.
-fn issue(
-    dir: &Path,
-    name: &str,
-    mut params: CertificateParams,
-    days: u32,
-    ca: &Issuer<'_, KeyPair>,
-) -> Result<(), Failure> {
-    params.distinguished_name = called(name);
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.use_authority_key_identifier_extension = true;
-    last(&mut params, days);
-    let key = KeyPair::generate().map_err(|error| failed(&error))?;
-    let certificate = params.signed_by(&key, ca).map_err(|error| failed(&error))?;
-    write(dir, &format!("{name}.key"), &key.serialize_pem())?;
-    write(dir, &format!("{name}.crt"), &certificate.pem())
-}
-
-/// The CA in `dir`, which is made if there is none.
-fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
-    if !dir.join(CA_FILE).exists() && !dir.join(CA_KEY_FILE).exists() {
-        let mut params = CertificateParams::default();
-        params.distinguished_name = called(&format!("paxosd CA of {cluster}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        last(&mut params, CA_DAYS);
-        let key = KeyPair::generate().map_err(|error| failed(&error))?;
-        let certificate = params.self_signed(&key).map_err(|error| failed(&error))?;
-        write(dir, CA_KEY_FILE, &key.serialize_pem())?;
-        write(dir, CA_FILE, &certificate.pem())?;
-    }
-    let key = text_of(dir, CA_KEY_FILE, Content::Key).map_err(|failure| {
-        failure.hint(format!("renewing needs the {CA_KEY_FILE} that was made with {CA_FILE}"))
-    })?;
-    let key = KeyPair::from_pem(&key).map_err(|error| failed(&error))?;
-    // While the authority is replaced, the file has the certificates of two.
-    let found =
-        CertificateDer::pem_slice_iter(text_of(dir, CA_FILE, Content::Certificates)?.as_bytes())
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
-    let is_of_key = |it: &&CertificateDer<'_>| {
-        parse_x509_certificate(it).is_ok_and(|(_, certificate)| {
-            *certificate.public_key().subject_public_key.data == *key.public_key_raw()
-        })
-    };
-    let certificate = found.iter().find(is_of_key).ok_or_else(|| {
-        let message = format!("{CA_KEY_FILE} belongs to no certificate in {CA_FILE}");
-        Failure::new(Exit::Refused, message)
-            .hint(format!("put the right {CA_KEY_FILE} into {}", dir.display()))
-            .also_hint("with a new directory, `paxosd certs DIR` makes a new CA")
-    })?;
-    Issuer::from_ca_cert_der(certificate, key).map_err(|error| failed(&error))
-}
-
-fn called(name: &str) -> DistinguishedName {
-    let mut names = DistinguishedName::new();
-    names.push(DnType::CommonName, name);
-    names
-}
-
-/// Makes a certificate valid for so many days from now on, and for a day before: clocks differ.
-fn last(params: &mut CertificateParams, days: u32) {
-    let now = SystemTime::now();
-    params.not_before = (now - DAY).into();
-    params.not_after = (now + DAY * days).into();
-}
-
-fn failed(error: &rcgen::Error) -> Failure {
-    Failure::new(Exit::Error, format!("cannot make a certificate: {error}"))
-}
-
 /// Writes a file that only its owner may read. A node that reads it at this moment finds the old
 /// text or the new one.
 pub(super) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
@@ -327,8 +343,6 @@ pub(super) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
     use crate::cli::endpoint::shipped_dev;
     use crate::node::access::read;

@@ -1,9 +1,14 @@
 //! Decides how the members follow an edit of the configuration file.
 //!
-//! Each proposer remembers what changed in its file while it ran, until the cluster has it. A
-//! proposer that starts remembers nothing, so a file that differs from the cluster changes nothing
-//! by itself. By gossip, the proposers tell each other which members their files list. The leader
-//! begins the change when all proposers of its file list the same ones.
+//! An edit is the difference between two files, never that between a file and the members. By
+//! gossip, the proposers tell each other what their files list. The leader begins the change when
+//! all proposers of its file list the same members.
+//!
+//! Each proposer remembers what changed in its file while it ran, until the cluster has it:
+//! [`Edits`]. From format version 8 on, the log also records the file that was last applied, so an
+//! edit counts although no proposer has seen it happen: [`KnownFile`].
+
+mod recorded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,6 +17,7 @@ use std::str::FromStr;
 
 use xxhash_rust::xxh3::Xxh3;
 
+pub use self::recorded::{FilePlan, KnownFile, RECORD_KEY};
 use super::proposer::{ChangeMembers, Members};
 use crate::types::{AcceptorId, Bug, Epoch, LearnerId, NodeId, planted};
 
@@ -346,8 +352,13 @@ mod tests {
         let mut third = epoch(&[4, 5, 6], &[7]);
         let proposer = ProposerId(node(1));
         let ballot = Ballot { round: 1, proposer, incarnation: Incarnation(1) };
-        third.succession =
-            Some(Succession { number: 3, founded: third.digest(), seal: Slot::FIRST, ballot });
+        third.succession = Some(Succession {
+            number: 3,
+            founded: third.digest(),
+            seal: Slot::FIRST,
+            ballot,
+            file: None,
+        });
         late.settle(&third);
         assert_eq!(late.difference(), Difference::default(), "the second epoch may have had it");
         let back = Edits { now: members(&[4, 5, 6], &[7]), ..edited(&[4, 5, 6], &[4, 5]) };

@@ -1,0 +1,149 @@
+# A third learner. It counts when you add it to the ConfigMap; docs/operate/kubernetes.md shows
+# how. For another one, change the name, NODE_ID and the port.
+
+apiVersion: v1
+kind: Service
+metadata:
+  name: learner3
+  namespace: paxos
+  labels:
+    app: learner3
+    role: learner
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app: learner3
+    role: learner
+  ports:
+    - name: api
+      port: 5003
+      targetPort: api
+    - name: monitor
+      port: 8000
+      targetPort: monitor
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: learner3-data
+  namespace: paxos
+  labels:
+    app: learner3
+    role: learner
+spec:
+  accessModes:
+    - ReadWriteOnce
+  resources:
+    requests:
+      storage: 5Gi
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: learner3
+  namespace: paxos
+  labels:
+    app: learner3
+    role: learner
+spec:
+  replicas: 1
+  strategy:
+    type: Recreate
+  revisionHistoryLimit: 3
+  progressDeadlineSeconds: 2100
+  selector:
+    matchLabels:
+      app: learner3
+      role: learner
+  template:
+    metadata:
+      labels:
+        app: learner3
+        role: learner
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: paxosd
+          image: paxos-node:latest
+          imagePullPolicy: IfNotPresent
+          args: [run]
+          env:
+            - name: PAXOSD_NAME
+              value: learner3
+            - name: NODE_ID
+              value: "12"
+            - name: NODE_ROLE
+              value: learner
+            - name: PORT
+              value: "5003"
+            - name: PAXOSD_CONFIG
+              value: /etc/paxosd/cluster.yaml
+            - name: PAXOSD__DATA_DIR
+              value: /var/lib/paxosd
+          ports:
+            - name: api
+              containerPort: 5003
+            - name: monitor
+              containerPort: 8000
+          lifecycle:
+            preStop:
+              exec:
+                command: [/usr/local/bin/paxosd, sleep, "3"]
+          startupProbe:
+            httpGet:
+              path: /livez
+              port: monitor
+            periodSeconds: 2
+            timeoutSeconds: 3
+            failureThreshold: 900
+          livenessProbe:
+            httpGet:
+              path: /livez
+              port: monitor
+            periodSeconds: 5
+            timeoutSeconds: 3
+            failureThreshold: 6
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: monitor
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 2
+          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
+          resources:
+            requests:
+              cpu: 100m
+              memory: 128Mi
+            limits:
+              cpu: "1"
+              memory: 2Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - name: config
+              mountPath: /etc/paxosd
+              readOnly: true
+            - name: data
+              mountPath: /var/lib/paxosd
+      volumes:
+        - name: config
+          configMap:
+            name: paxos-config
+        - name: data
+          persistentVolumeClaim:
+            claimName: learner3-data

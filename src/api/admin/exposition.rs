@@ -1,0 +1,88 @@
+//! Writes metrics in the format that a scraper accepts: `OpenMetrics`, or the older text format of
+//! Prometheus.
+
+use hyper::Response;
+use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, VARY};
+
+use crate::http::Body;
+
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The response with `metrics`, which are in `OpenMetrics`. They stay so unless the caller prefers
+/// text, because released nodes send nothing else.
+pub(super) fn respond(request: &HeaderMap, metrics: String) -> Response<Body> {
+    let prefers_text =
+        quality(request, "text/plain") > quality(request, "application/openmetrics-text");
+    let (kind, text) =
+        if prefers_text { (TEXT, as_text(&metrics)) } else { (OPEN_METRICS, metrics) };
+    let mut response = Response::new(Body::full(text));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(VARY, HeaderValue::from(ACCEPT));
+    response
+}
+
+/// How much `Accept` wants a media type that it names, from 0 to 1. `text/*` names all text.
+fn quality(headers: &HeaderMap, kind: &str) -> f32 {
+    let family = kind.split_once('/').map(|(family, _)| format!("{family}/*")).unwrap_or_default();
+    let accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
+    let qualities = accepted.flat_map(|list| list.split(',')).filter_map(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        parts.next().filter(|it| it.eq_ignore_ascii_case(kind) || *it == family)?;
+        parts.find_map(|it| it.strip_prefix("q=")).map_or(Some(1.0), |it| it.parse().ok())
+    });
+    qualities.fold(0.0, f32::max)
+}
+
+/// The samples are the same in both formats. But the text format has no type `info`, and its
+/// comments have the full name of a sample.
+fn as_text(metrics: &str) -> String {
+    let (mut lines, mut help) = (Vec::new(), "");
+    for line in metrics.lines() {
+        match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+            ["#", "HELP", _, text] => help = text,
+            ["#", "TYPE", name, kind] => {
+                let (suffix, kind) = match kind {
+                    "counter" => ("_total", kind),
+                    "info" => ("_info", "gauge"),
+                    _ => ("", kind),
+                };
+                lines.push(format!("# HELP {name}{suffix} {help}\n# TYPE {name}{suffix} {kind}\n"));
+            }
+            ["#", ..] => {}
+            _ => lines.push(format!("{line}\n")),
+        }
+    }
+    lines.concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scraper_gets_text_only_if_it_prefers_that() {
+        let prometheus = "application/openmetrics-text;version=1.0.0;q=0.5,\
+                          text/plain;version=0.0.4;q=0.3,*/*;q=0.2";
+        for (accept, kind) in [
+            ("text/plain;version=0.0.4", TEXT),
+            ("text/plain;version=0.0.4;q=1,*/*;q=0.1", TEXT),
+            ("application/openmetrics-text; q=0.2, text/*", TEXT),
+            (prometheus, OPEN_METRICS),
+            ("text/plain;q=0", OPEN_METRICS),
+            ("*/*", OPEN_METRICS),
+        ] {
+            let headers = [(ACCEPT, HeaderValue::from_static(accept))].into_iter().collect();
+            assert_eq!(respond(&headers, String::new()).headers()[CONTENT_TYPE], kind, "{accept}");
+        }
+    }
+
+    #[test]
+    fn the_text_format_names_each_sample_in_full() {
+        let open = "# HELP a An a.\n# TYPE a info\na_info{v=\"1\"} 1\n\
+                    # HELP b A b.\n# TYPE b counter\n# UNIT b seconds\nb_total 2\n# EOF\n";
+        let text = "# HELP a_info An a.\n# TYPE a_info gauge\na_info{v=\"1\"} 1\n\
+                    # HELP b_total A b.\n# TYPE b_total counter\nb_total 2\n";
+        assert_eq!(as_text(open), text);
+    }
+}

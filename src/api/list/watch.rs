@@ -1,0 +1,67 @@
+//! `GET /watch` on a client node: passes on a learner's stream of new values.
+
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+use hyper::Request;
+use hyper::body::Incoming;
+use tokio::time::timeout;
+
+use super::{ListService, ValuesService};
+use crate::api::request::{first_event, timeout_of};
+use crate::api::response::{HttpResult, abort_unless, served_by};
+use crate::http::body::BodySender;
+use crate::http::{Body, Query, sse};
+
+/// A learner that sends not even its heartbeat for this long is gone.
+const SILENCE: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
+
+impl ListService {
+    /// The learner of this process serves the stream if it can. The stream ends with its learner,
+    /// and the caller continues with `Last-Event-ID`.
+    pub(in crate::api) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
+        let from = first_event(request)?;
+        let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
+        if let Some((id, learner)) = self.learners.local()
+            && let Ok(response) =
+                ValuesService::new(self.shared.clone(), learner).watch(request).await
+        {
+            return Ok(served_by(&self.shared, id, response));
+        }
+        let path = from.map_or_else(|| "/watch".to_owned(), |from| format!("/watch?from={from}"));
+        let (learner, mut response) = self.learners.open_stream(&path, timeout).await?;
+        if response.status().is_success() {
+            let (to, gone, body) = Body::channel(1);
+            let events = std::mem::replace(response.body_mut(), body);
+            let closing = self.shared.closing.clone();
+            self.shared.tracker.spawn(async move {
+                let mut relay = Relay { to, tail: *b"\n\n" };
+                gone.run_until_cancelled(closing.run_until_cancelled(relay.run(events))).await;
+                // A reader must not take half an event for the end of the stream.
+                abort_unless(relay.tail == *b"\n\n", relay.to);
+            });
+        }
+        Ok(served_by(&self.shared, learner, response))
+    }
+}
+
+/// Copies events to a caller.
+struct Relay {
+    to: BodySender,
+    /// The last two bytes that were sent. An event ends with an empty line.
+    tail: [u8; 2],
+}
+
+impl Relay {
+    /// Goes on until the learner or the caller is gone.
+    async fn run(&mut self, mut events: Body) -> Option<()> {
+        loop {
+            let frame = timeout(SILENCE, events.frame()).await.ok()??.ok()?;
+            let chunk = frame.into_data().ok()?;
+            let last_two = chunk.iter().skip(chunk.len().saturating_sub(2));
+            let tail = last_two.fold(self.tail, |[_, last], byte| [last, *byte]);
+            self.to.send_data(chunk).await.ok()?;
+            self.tail = tail;
+        }
+    }
+}

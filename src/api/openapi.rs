@@ -1,0 +1,141 @@
+//! `GET /openapi.json`: describes the calls that this port serves to callers.
+//!
+//! `openapi.yaml` has our own calls. Those of etcd's API and the rights come from the route table.
+
+use std::sync::LazyLock;
+
+use hyper::{Response, StatusCode};
+use serde_json::{Map, Value, json};
+
+use super::routes::{EVERY_ROLE, Endpoint, MONITOR, Route, role_routes};
+use crate::etcd::Rpc;
+use crate::http::body::json_bytes;
+use crate::http::{Body, Needs};
+use crate::node::Shared;
+use crate::types::Role;
+
+static WRITTEN: LazyLock<Map<String, Value>> = LazyLock::new(|| {
+    serde_yaml::from_str(include_str!("openapi.yaml")).expect("a test reads this file")
+});
+
+pub(super) fn serve(shared: &Shared) -> Response<Body> {
+    let me = &shared.me;
+    let is_machine = me.role == Role::Client && shared.config().machine_of(&me.name).is_some();
+    let roles: &[Role] =
+        if is_machine { &[Role::Client, Role::Learner, Role::Proposer] } else { &[me.role] };
+    json_bytes(StatusCode::OK, describe(roles).to_string().into())
+}
+
+/// The description of a port that serves the routes of `roles`.
+fn describe(roles: &[Role]) -> Value {
+    let mut paths = Map::new();
+    for route @ (method, path, needs, _) in routes(roles) {
+        let Some(Value::Object(mut operation)) = operation(route) else { continue };
+        if needs.is_open() {
+            operation.insert("security".to_owned(), json!([]));
+        }
+        let item = paths.entry(path.replace('*', "")).or_insert_with(|| json!({}));
+        if let Value::Object(item) = item {
+            item.insert(method.as_str().to_ascii_lowercase(), operation.into());
+        }
+    }
+    let mut description = WRITTEN.clone();
+    description.insert("paths".to_owned(), paths.into());
+    if let Some(Value::Object(info)) = description.get_mut("info") {
+        info.insert("version".to_owned(), env!("CARGO_PKG_VERSION").into());
+    }
+    description.into()
+}
+
+fn routes(roles: &[Role]) -> impl Iterator<Item = &'static Route> {
+    let own = roles.iter().copied().flat_map(role_routes);
+    MONITOR.iter().chain(EVERY_ROLE).chain(own).filter(|route| route.2 != Needs::Node)
+}
+
+fn operation((method, path, _, endpoint): &Route) -> Option<Value> {
+    if let Endpoint::Etcd(rpc) = endpoint {
+        return (path.starts_with("/v3/") && *rpc != Rpc::Unknown).then(|| etcd_operation(*rpc));
+    }
+    let item = WRITTEN.get("paths")?.get(path.replace('*', ""))?;
+    item.get(method.as_str().to_ascii_lowercase()).cloned()
+}
+
+/// etcd documents the fields of its messages.
+fn etcd_operation(rpc: Rpc) -> Value {
+    let waits = matches!(rpc, Rpc::Watch | Rpc::Observe | Rpc::Lock | Rpc::Campaign);
+    let is_stream = matches!(
+        rpc,
+        Rpc::RangeStream | Rpc::Snapshot | Rpc::Watch | Rpc::Observe | Rpc::LeaseKeepAlive
+    );
+    let response = if is_stream { "EtcdMessages" } else { "EtcdMessage" };
+    json!({
+        "operationId": format!("etcd{rpc:?}"),
+        "summary": format!("The call {rpc:?} of etcd's API"),
+        "tags": if waits { json!(["etcd", "endless"]) } else { json!(["etcd"]) },
+        "requestBody": { "content": { "application/json": { "schema": { "type": "object" } } } },
+        "responses": {
+            "200": { "$ref": format!("#/components/responses/{response}") },
+            "default": { "$ref": "#/components/responses/EtcdError" },
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use testkit::documents::assert_same;
+
+    use super::*;
+
+    const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
+
+    /// Routes that a program of a caller has no use for.
+    const LEFT_OUT: [&str; 11] = [
+        "GET /",
+        "GET /page/{file}",
+        "GET /deliveries/{client}",
+        "POST /heartbeat",
+        "POST /notify",
+        "POST /prepare",
+        "POST /accept",
+        "POST /learn",
+        "POST /v3/{call}",
+        "POST /grpc.health.v1.Health/Check",
+        "POST /grpc.health.v1.Health/Watch",
+    ];
+
+    fn calls(paths: &Value) -> BTreeSet<String> {
+        let of_path = |(path, item): (&String, &Value)| -> Vec<String> {
+            let methods = item.as_object().unwrap().keys();
+            methods.map(|method| format!("{} {path}", method.to_uppercase())).collect()
+        };
+        paths.as_object().unwrap().iter().flat_map(of_path).collect()
+    }
+
+    #[test]
+    fn the_description_has_exactly_the_routes_for_callers() {
+        let in_table = routes(&ROLES).map(|it| format!("{} {}", it.0, it.1.replace('*', "")));
+        let mut described = calls(&describe(&ROLES)["paths"]);
+        described.extend(calls(&WRITTEN["paths"]));
+        assert!(LEFT_OUT.iter().all(|call| described.insert((*call).to_owned())));
+        assert_same("src/api/openapi.yaml", &in_table.collect(), &described);
+    }
+
+    #[test]
+    fn a_port_describes_only_what_it_serves() {
+        let of_client = calls(&describe(&[Role::Client])["paths"]);
+        assert!(of_client.contains("PUT /keys/{key}") && !of_client.contains("GET /backup"));
+    }
+
+    #[test]
+    fn every_reference_leads_somewhere() {
+        let description = describe(&ROLES);
+        let text = description.to_string();
+        let pointers = text.split("\"$ref\":\"#").skip(1).filter_map(|it| it.split('"').next());
+        assert!(pointers.clone().count() > 100);
+        for pointer in pointers {
+            assert!(description.pointer(pointer).is_some(), "{pointer}");
+        }
+    }
+}

@@ -1,0 +1,1181 @@
+# The calls for callers, without those of etcd's API. openapi.rs serves the ones that a port has,
+# and a test there keeps this file equal to the route table. `.ci/run openapi` compares it with the
+# answers of a cluster.
+openapi: 3.1.0
+info:
+  title: paxosd
+  description: >-
+    A replicated key-value store and an append-only list of JSON values. Each call also takes
+    `?pretty`. An option that asks for a condition, a lifetime or a range gets 400 if the call
+    would ignore it. Other unknown options are ignored.
+  license: {name: MIT, identifier: MIT}
+security: [{}, {token: []}]
+tags:
+  - {name: keys, description: The key-value store.}
+  - {name: leases, description: Keys that are deleted unless somebody renews their lease.}
+  - {name: list, description: The append-only list.}
+  - {name: cluster, description: "Health, status and administration."}
+  - name: etcd
+    description: The same keys with etcd's API in JSON. Its documentation has the fields.
+    externalDocs: {url: "https://etcd.io/docs/v3.6/dev-guide/api_reference_v3/"}
+  - {name: endless, description: Calls that stream or wait without a timeout.}
+
+paths:
+  /keys/{key}:
+    get:
+      operationId: getKey
+      summary: Read a key
+      tags: [keys]
+      parameters:
+        - $ref: "#/components/parameters/key"
+        - name: raw
+          in: query
+          description: Return only the bytes of the value.
+          schema: {type: boolean, default: false}
+        - $ref: "#/components/parameters/revision"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: The key, or with `raw` its value.
+          headers: {ETag: {$ref: "#/components/headers/ETag"}}
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Key"}}
+            application/octet-stream: {}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "410": {$ref: "#/components/responses/Gone"}
+        default: {$ref: "#/components/responses/Problem"}
+    put:
+      operationId: putKey
+      summary: Write a key
+      tags: [keys]
+      parameters:
+        - $ref: "#/components/parameters/key"
+        - name: lease
+          in: query
+          description: Delete the key when this lease ends. Without it, the key has no lease.
+          schema: {type: integer, format: int64}
+        - $ref: "#/components/parameters/ifMatch"
+        - $ref: "#/components/parameters/ifNoneMatch"
+        - $ref: "#/components/parameters/timeout"
+      requestBody:
+        description: The value. It is stored as it is.
+        content: {application/octet-stream: {schema: {type: string, format: binary}}}
+      responses:
+        "200":
+          description: The key is written.
+          headers: {ETag: {$ref: "#/components/headers/ETag"}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}
+        "412": {$ref: "#/components/responses/OtherRevision"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      operationId: deleteKey
+      summary: Delete a key
+      tags: [keys]
+      parameters:
+        - $ref: "#/components/parameters/key"
+        - $ref: "#/components/parameters/ifMatch"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200": {$ref: "#/components/responses/Changed"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "412": {$ref: "#/components/responses/OtherRevision"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        default: {$ref: "#/components/responses/Problem"}
+  /keys:
+    get:
+      operationId: listKeys
+      summary: List keys, a page at a time
+      description: >-
+        If `has_more` is true, continue `after` the last key. For consistent pages, repeat the
+        `revision` of the first.
+      tags: [keys]
+      parameters:
+        - $ref: "#/components/parameters/prefix"
+        - {name: after, in: query, description: Only later keys., schema: {type: string}}
+        - $ref: "#/components/parameters/limit"
+        - name: folders
+          in: query
+          description: List all keys with a further `/` after the prefix as one folder.
+          schema: {type: boolean, default: false}
+        - name: values
+          in: query
+          description: Whether to return the values.
+          schema: {type: boolean, default: true}
+        - $ref: "#/components/parameters/revision"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: A page.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Keys"}}}
+        "410": {$ref: "#/components/responses/Gone"}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      operationId: deleteKeys
+      summary: Delete all keys with a prefix, in one revision
+      tags: [keys]
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string, minLength: 1}}
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: The keys are deleted.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision, deleted]
+                properties:
+                  revision: {$ref: "#/components/schemas/Count"}
+                  deleted: {$ref: "#/components/schemas/Count"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        default: {$ref: "#/components/responses/Problem"}
+  /txn:
+    post:
+      operationId: transaction
+      summary: Read and change several keys together, if conditions hold
+      tags: [keys]
+      parameters: [{$ref: "#/components/parameters/timeout"}]
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                if: {type: array, items: {$ref: "#/components/schemas/Condition"}}
+                then: {type: array, items: {$ref: "#/components/schemas/Operation"}}
+                else: {type: array, items: {$ref: "#/components/schemas/Operation"}}
+            example:
+              if: [{key: leader, exists: false}]
+              then: [{put: {key: leader, value: web1}}]
+              else: [{get: {key: leader}}]
+      responses:
+        "200":
+          description: One of the two branches is applied.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [succeeded, revision, results]
+                properties:
+                  succeeded: {type: boolean, description: Whether the conditions held.}
+                  revision: {$ref: "#/components/schemas/Count"}
+                  results:
+                    type: array
+                    items:
+                      anyOf:
+                        - $ref: "#/components/schemas/Keys"
+                        - $ref: "#/components/schemas/Changed"
+                        - type: object
+                          required: [deleted]
+                          properties: {deleted: {$ref: "#/components/schemas/Count"}}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        default: {$ref: "#/components/responses/Problem"}
+  /watch/keys:
+    get:
+      operationId: watchKeys
+      summary: Stream changes of keys
+      description: >-
+        An event `change` has a `revision` and its `changes`. An event `progress` says up to which
+        revision you have everything.
+      tags: [keys, endless]
+      parameters:
+        - {name: key, in: query, description: Only this key., schema: {type: string, minLength: 1}}
+        - $ref: "#/components/parameters/prefix"
+        - name: from
+          in: query
+          description: The first revision. By default, the next change.
+          schema: {$ref: "#/components/schemas/Count"}
+        - name: progress_ms
+          in: query
+          description: The time without an event after which `progress` comes, from 250 to 15000.
+          schema: {$ref: "#/components/schemas/Count"}
+        - $ref: "#/components/parameters/lastEventId"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200": {$ref: "#/components/responses/Events"}
+        "410": {$ref: "#/components/responses/Gone"}
+        default: {$ref: "#/components/responses/Problem"}
+  /compact:
+    post:
+      operationId: compact
+      summary: Drop the history before a revision
+      tags: [keys]
+      parameters: [{$ref: "#/components/parameters/timeout"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [revision]
+              additionalProperties: false
+              properties: {revision: {$ref: "#/components/schemas/Count"}}
+      responses:
+        "200":
+          description: The history begins at `compacted_revision`.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision, compacted_revision]
+                properties:
+                  revision: {$ref: "#/components/schemas/Count"}
+                  compacted_revision: {$ref: "#/components/schemas/Count"}
+        "410": {$ref: "#/components/responses/Gone"}
+        default: {$ref: "#/components/responses/Problem"}
+  /revision:
+    post:
+      operationId: raiseRevision
+      summary: Raise the revision far above that of another store, and drop the history
+      tags: [keys]
+      parameters: [{$ref: "#/components/parameters/timeout"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [above]
+              properties: {above: {type: integer, minimum: 0, maximum: 4503599627370496}}
+      responses:
+        "200":
+          description: The revision is higher now, or was already.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision, raised]
+                properties:
+                  revision: {$ref: "#/components/schemas/Count"}
+                  raised: {type: boolean}
+        default: {$ref: "#/components/responses/Problem"}
+  /store:
+    get:
+      operationId: getStore
+      summary: How full the store is
+      tags: [keys]
+      parameters:
+        - name: counts
+          in: query
+          description: Also count keys and leases. Not for callers with prefixes.
+          schema: {type: boolean, default: false}
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: Its size.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision, compacted_revision, bytes, bytes_max, history_bytes, is_full]
+                properties:
+                  revision: {$ref: "#/components/schemas/Count"}
+                  compacted_revision: {$ref: "#/components/schemas/Count"}
+                  bytes: {$ref: "#/components/schemas/Count"}
+                  bytes_max: {$ref: "#/components/schemas/Count"}
+                  history_bytes: {$ref: "#/components/schemas/Count"}
+                  is_full: {type: boolean}
+                  count: {type: [integer, "null"]}
+                  leases: {type: [integer, "null"]}
+        default: {$ref: "#/components/responses/Problem"}
+  /store/locks:
+    get:
+      operationId: listLocks
+      summary: List locks and elections, with their holders and first ten waiters
+      tags: [keys]
+      parameters:
+        - $ref: "#/components/parameters/prefix"
+        - {name: after, in: query, description: Only later names., schema: {type: string}}
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: A page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision, has_more, locks]
+                properties:
+                  revision: {$ref: "#/components/schemas/Count"}
+                  has_more: {type: boolean}
+                  locks:
+                    type: array
+                    items:
+                      type: object
+                      required: [holder, waiters, waiter_count]
+                      properties:
+                        name: {type: string}
+                        name_base64: {$ref: "#/components/schemas/Base64"}
+                        holder: {$ref: "#/components/schemas/Key"}
+                        waiters: {type: array, items: {$ref: "#/components/schemas/Key"}}
+                        waiter_count: {$ref: "#/components/schemas/Count"}
+        default: {$ref: "#/components/responses/Problem"}
+  /caller:
+    get:
+      operationId: getCaller
+      summary: Who you are, and which keys you reach
+      tags: [keys]
+      responses:
+        "200":
+          description: Both lists are empty for a caller that reaches all keys.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [name, may_read, may_write, prefixes, read_prefixes]
+                properties:
+                  name: {type: [string, "null"]}
+                  may_read: {type: boolean}
+                  may_write: {type: boolean}
+                  prefixes: {$ref: "#/components/schemas/Names"}
+                  read_prefixes: {$ref: "#/components/schemas/Names"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /leases:
+    post:
+      operationId: grantLease
+      summary: Create a lease
+      tags: [leases]
+      parameters: [{$ref: "#/components/parameters/timeout"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [ttl]
+              properties:
+                ttl:
+                  description: How long it lasts, in seconds or as a duration such as `15m`.
+                  anyOf: [{type: integer, minimum: 1}, {type: string}]
+            example: {ttl: 30}
+      responses:
+        "200": {$ref: "#/components/responses/Held"}
+        default: {$ref: "#/components/responses/Problem"}
+    get:
+      operationId: listLeaseIds
+      summary: List the ids of all leases
+      tags: [leases]
+      parameters:
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: The ids.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [leases]
+                properties: {leases: {type: array, items: {type: integer, format: int64}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /leases/{id}:
+    get:
+      operationId: getLease
+      summary: Describe a lease, with all its keys
+      tags: [leases]
+      parameters:
+        - $ref: "#/components/parameters/lease"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: The lease.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Lease"}}}
+        "404": {$ref: "#/components/responses/NotFound"}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      operationId: renewLease
+      summary: Let the time of a lease begin again
+      tags: [leases]
+      parameters:
+        - $ref: "#/components/parameters/lease"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200": {$ref: "#/components/responses/Held"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      operationId: revokeLease
+      summary: End a lease, and delete its keys
+      tags: [leases]
+      parameters:
+        - $ref: "#/components/parameters/lease"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200": {$ref: "#/components/responses/Changed"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        default: {$ref: "#/components/responses/Problem"}
+  /store/leases:
+    get:
+      operationId: listLeases
+      summary: List leases, each with its first ten keys
+      tags: [leases]
+      parameters:
+        - $ref: "#/components/parameters/prefix"
+        - name: after
+          in: query
+          description: Only higher ids.
+          schema: {type: integer, format: int64}
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: A page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision, has_more, leases]
+                properties:
+                  revision: {$ref: "#/components/schemas/Count"}
+                  has_more: {type: boolean}
+                  leases: {type: array, items: {$ref: "#/components/schemas/Lease"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /send:
+    post:
+      operationId: send
+      summary: Append values to the list
+      tags: [list]
+      parameters:
+        - &idempotency-key
+          name: Idempotency-Key
+          in: header
+          description: A retry with the same key and value is written only once.
+          schema: {type: string, minLength: 1, maxLength: 255}
+        - &wait
+          name: wait
+          in: query
+          description: With `false`, respond at once with 202.
+          schema: {type: boolean, default: true}
+        - $ref: "#/components/parameters/timeout"
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/Write"}}
+          application/x-ndjson: {schema: {type: string, description: One value on each line.}}
+      responses:
+        "200":
+          description: The values are written. A body with lines gets one response on each line.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Written"}}
+            application/x-ndjson: {}
+        "202": {$ref: "#/components/responses/Accepted"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        default: {$ref: "#/components/responses/Problem"}
+  /propose:
+    post:
+      operationId: propose
+      summary: Append values to the list, at a proposer
+      tags: [list]
+      parameters:
+        - *idempotency-key
+        - *wait
+        - name: forward
+          in: query
+          description: With `false`, a follower responds with 403.
+          schema: {type: boolean, default: true}
+        - $ref: "#/components/parameters/timeout"
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Write"}}}
+      responses:
+        "200":
+          description: The values are written.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}
+        "202": {$ref: "#/components/responses/Accepted"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        default: {$ref: "#/components/responses/Problem"}
+  /read:
+    get:
+      operationId: read
+      summary: Read values of the list
+      tags: [list]
+      parameters: &read-options
+        - name: from
+          in: query
+          description: The first index. By default, the newest values are returned.
+          schema: {$ref: "#/components/schemas/Count"}
+        - name: after
+          in: query
+          description: Wait until this index is delivered.
+          schema: {$ref: "#/components/schemas/Count"}
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses: &read-responses
+        "200":
+          description: A page. Continue from `next_index`.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [values, first_index, next_index, delivered_index, consistency]
+                properties:
+                  values: {type: array, items: {}}
+                  first_index: {$ref: "#/components/schemas/Count"}
+                  next_index: {$ref: "#/components/schemas/Count"}
+                  delivered_index: {$ref: "#/components/schemas/Count"}
+                  consistency: {enum: [linearizable, stale]}
+        "410": {$ref: "#/components/responses/Gone"}
+        default: {$ref: "#/components/responses/Problem"}
+  /get-values:
+    get:
+      operationId: getValues
+      summary: Read values of the list, at a learner
+      tags: [list]
+      parameters: *read-options
+      responses: *read-responses
+  /values/{index}:
+    get:
+      operationId: getValue
+      summary: Read one value of the list, with its origin
+      tags: [list]
+      parameters: [{name: index, in: path, required: true, schema: {type: integer, minimum: 1}}]
+      responses:
+        "200":
+          description: The value.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [index, value, slot, proposal_number, request_id, client_id, timestamp]
+                properties:
+                  index: {$ref: "#/components/schemas/Count"}
+                  value: {}
+                  slot: {$ref: "#/components/schemas/Count"}
+                  proposal_number: {$ref: "#/components/schemas/Count"}
+                  request_id: {type: string}
+                  client_id: {type: integer}
+                  timestamp: {type: string}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "410": {$ref: "#/components/responses/Gone"}
+        default: {$ref: "#/components/responses/Problem"}
+  /watch:
+    get:
+      operationId: watchList
+      summary: Stream new values of the list
+      description: The id of an event is the index, and its data is as in `/values/{index}`.
+      tags: [list, endless]
+      parameters:
+        - name: from
+          in: query
+          description: The first index. By default, the next new value.
+          schema: {$ref: "#/components/schemas/Count"}
+        - $ref: "#/components/parameters/lastEventId"
+      responses:
+        "200": {$ref: "#/components/responses/Events"}
+        "410": {$ref: "#/components/responses/Gone"}
+        default: {$ref: "#/components/responses/Problem"}
+  /get-responses:
+    get:
+      operationId: getResponses
+      summary: The newest values that were written through this node
+      tags: [list]
+      responses:
+        "200":
+          description: The values.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [responses]
+                properties:
+                  responses:
+                    type: array
+                    items:
+                      type: object
+                      required: [index, value, request_id, learner_id, proposal_number]
+                      properties:
+                        index: {$ref: "#/components/schemas/Count"}
+                        value: {}
+                        request_id: {type: string}
+                        learner_id: {type: integer}
+                        proposal_number: {$ref: "#/components/schemas/Count"}
+                        learned_at: {type: string}
+                        received_at: {type: string}
+        default: {$ref: "#/components/responses/Problem"}
+  /requests/{id}:
+    get:
+      operationId: getOutcome
+      summary: The outcome of a write
+      tags: [list, keys]
+      parameters:
+        - name: id
+          in: path
+          required: true
+          description: The `request_id` of the write.
+          schema: {type: string, pattern: "^[0-9a-f]{32}-[0-9]+$"}
+      responses:
+        "200":
+          description: What is known. An applied write has its indices, or a revision.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [state]
+                properties:
+                  state: {enum: [applied, not_applied, pending, unknown]}
+                  request_id: {type: string}
+                  first_index: {$ref: "#/components/schemas/Count"}
+                  last_index: {$ref: "#/components/schemas/Count"}
+                  revision: {$ref: "#/components/schemas/Count"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /health:
+    get:
+      operationId: health
+      summary: Whether this node works, with details
+      tags: [cluster]
+      responses:
+        "200": {$ref: "#/components/responses/Health"}
+        "503": {$ref: "#/components/responses/Health"}
+  /livez:
+    get:
+      operationId: live
+      summary: Whether this node runs
+      tags: [cluster]
+      parameters:
+        - &verbose
+          name: verbose
+          in: query
+          description: Also return the checks.
+          schema: {type: boolean, default: false}
+      responses: &probe-responses
+        "200": {$ref: "#/components/responses/Probe"}
+        "503": {$ref: "#/components/responses/Probe"}
+        default: {$ref: "#/components/responses/Problem"}
+  /readyz:
+    get:
+      operationId: ready
+      summary: Whether this node can do its part
+      tags: [cluster]
+      parameters:
+        - *verbose
+        - name: connected
+          in: query
+          description: Also fail while the node is cut off. This is for load balancers.
+          schema: {type: boolean, default: false}
+      responses: *probe-responses
+  /version:
+    get:
+      operationId: etcdVersion
+      summary: The version of etcd whose API this is
+      tags: [etcd]
+      responses:
+        "200":
+          description: The version.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [etcdserver, etcdcluster]
+                properties: {etcdserver: {type: string}, etcdcluster: {type: string}}
+        default: {$ref: "#/components/responses/Problem"}
+  /openapi.json:
+    get:
+      operationId: describe
+      summary: This description
+      tags: [cluster]
+      responses:
+        "200":
+          description: The calls of this port.
+          content: {application/json: {schema: {type: object, required: [openapi, paths]}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /metrics:
+    get:
+      operationId: metrics
+      summary: The metrics of this node
+      tags: [cluster]
+      responses:
+        "200":
+          description: OpenMetrics, unless `Accept` prefers the text format of Prometheus.
+          content: {application/openmetrics-text: {}, text/plain: {}}
+        default: {$ref: "#/components/responses/Problem"}
+  /view-logs:
+    get:
+      operationId: viewLogs
+      summary: The state of this node, and its newest events
+      description: With `?follow=true`, it streams the events.
+      tags: [cluster]
+      parameters:
+        - {name: limit, in: query, schema: {type: integer, minimum: 0, default: 100}}
+        - name: since
+          in: query
+          description: Only events with a higher `seq`, oldest first.
+          schema: {$ref: "#/components/schemas/Count"}
+      responses:
+        "200":
+          description: The other fields depend on the role.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [id, name, role, events]
+                properties:
+                  id: {type: integer}
+                  name: {type: string}
+                  role: {$ref: "#/components/schemas/Role"}
+                  current_leader: {type: [integer, "null"]}
+                  events:
+                    type: array
+                    items:
+                      type: object
+                      required: [seq, at, kind, text]
+                      properties:
+                        seq: {$ref: "#/components/schemas/Count"}
+                        at: {type: string, format: date-time}
+                        kind: {type: string}
+                        text: {type: string}
+        default: {$ref: "#/components/responses/Problem"}
+  /cluster:
+    get:
+      operationId: getCluster
+      summary: The state of all nodes, and what is wrong
+      tags: [cluster]
+      parameters:
+        - name: fresh
+          in: query
+          description: Wait for a survey that is newer than the request.
+          schema: {type: boolean, default: false}
+      responses:
+        "200":
+          description: What `paxosd status` and `paxosd why` show.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [cluster, can_write, leader, quorum, nodes, findings]
+                properties:
+                  cluster: {type: string}
+                  can_write: {type: boolean}
+                  leader: {type: [object, "null"]}
+                  quorum: {$ref: "#/components/schemas/Quorum"}
+                  nodes:
+                    type: array
+                    items:
+                      type: object
+                      required: [name, role, healthy, state]
+                      properties:
+                        name: {type: string}
+                        role: {$ref: "#/components/schemas/Role"}
+                        healthy: {type: boolean}
+                        state: {type: string}
+                  findings:
+                    type: array
+                    items:
+                      type: object
+                      required: [kind, severity, text, advice]
+                      properties:
+                        kind: {type: string}
+                        severity: {type: string}
+                        text: {type: string}
+                        advice: {type: string}
+        default: {$ref: "#/components/responses/Problem"}
+  /cluster/events:
+    get:
+      operationId: watchCluster
+      summary: Stream the events of all nodes
+      tags: [cluster, endless]
+      parameters: [{$ref: "#/components/parameters/lastEventId"}]
+      responses:
+        "200": {$ref: "#/components/responses/Events"}
+        default: {$ref: "#/components/responses/Problem"}
+  /gossip/nodes:
+    get:
+      operationId: listNodes
+      summary: The nodes that gossip knows
+      tags: [cluster]
+      responses:
+        "200":
+          description: The nodes by their ids.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [total, nodes]
+                properties:
+                  total: {$ref: "#/components/schemas/Count"}
+                  leader_id: {type: [integer, "null"]}
+                  nodes: {type: object, additionalProperties: {type: object}}
+        default: {$ref: "#/components/responses/Problem"}
+  /members:
+    get:
+      operationId: getMembers
+      summary: The acceptors that vote, and the learners that count
+      tags: [cluster]
+      responses: &members-responses
+        "200":
+          description: The members.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [epoch, acceptors, learners, leader, is_leader]
+                properties:
+                  epoch: {$ref: "#/components/schemas/Count"}
+                  acceptors: {$ref: "#/components/schemas/Names"}
+                  learners: {$ref: "#/components/schemas/Names"}
+                  leader: {type: [string, "null"]}
+                  is_leader: {type: boolean}
+                  change: {type: [object, "null"]}
+                  file: {type: [object, "null"]}
+                  unlisted: {type: object, additionalProperties: {type: integer}}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      operationId: changeMembers
+      summary: Change the members, at the leader
+      tags: [cluster]
+      parameters: [{$ref: "#/components/parameters/timeout"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [acceptors]
+              additionalProperties: false
+              properties:
+                acceptors: {$ref: "#/components/schemas/Names"}
+                renewed: {$ref: "#/components/schemas/Names"}
+                learners: {$ref: "#/components/schemas/Names"}
+                epoch: {$ref: "#/components/schemas/Count"}
+      responses: *members-responses
+  /members/apply:
+    post:
+      operationId: applyFile
+      summary: Apply the members of the leader's configuration file, at the leader
+      tags: [cluster]
+      parameters: [{$ref: "#/components/parameters/timeout"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object}
+      responses: *members-responses
+  /members/leader:
+    post:
+      operationId: moveLeader
+      summary: Let another proposer lead, at the leader
+      tags: [cluster]
+      parameters: [{$ref: "#/components/parameters/timeout"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [leader]
+              additionalProperties: false
+              properties:
+                leader: {type: string, description: A proposer or its machine.}
+      responses: *members-responses
+  /backup:
+    get:
+      operationId: backup
+      summary: Download a backup
+      tags: [cluster]
+      parameters:
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: A file for `paxosd restore`. A failure breaks the connection.
+          content: {application/octet-stream: {}}
+        default: {$ref: "#/components/responses/Problem"}
+  /scrub:
+    get:
+      operationId: getFiles
+      summary: The state of the files of this node
+      tags: [cluster]
+      responses: &scrub-responses
+        "200":
+          description: What is damaged, and how far the newest scrub is.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [damaged_count, missing_count, is_full, scrub]
+                properties:
+                  damaged_count: {$ref: "#/components/schemas/Count"}
+                  missing_count: {$ref: "#/components/schemas/Count"}
+                  is_full: {type: boolean}
+                  scrub: {type: object}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      operationId: scrub
+      summary: Check all files of this node
+      tags: [cluster]
+      responses: *scrub-responses
+
+components:
+  securitySchemes:
+    token: {type: http, scheme: bearer, description: Needed if the cluster has a file of tokens.}
+  headers:
+    ETag:
+      description: The revision of the key, in quotes.
+      required: true
+      schema: {type: string, pattern: '^"[0-9]+"$'}
+  parameters:
+    key:
+      name: key
+      in: path
+      required: true
+      description: Any bytes, percent-encoded. Slashes may stay as they are.
+      schema: {type: string, minLength: 1}
+      example: color
+    lease: {name: id, in: path, required: true, schema: {type: integer, format: int64}}
+    prefix:
+      name: prefix
+      in: query
+      description: Only keys that begin like this.
+      schema: {type: string}
+    limit:
+      name: limit
+      in: query
+      description: How many to return at most.
+      schema: {type: integer, minimum: 1, maximum: 10000, default: 1000}
+    revision:
+      name: revision
+      in: query
+      description: Read the keys as they were at this revision.
+      schema: {$ref: "#/components/schemas/Count"}
+    consistency:
+      name: consistency
+      in: query
+      description: A stale read works without a quorum, and may miss new writes.
+      schema: {type: string, enum: [linearizable, stale], default: linearizable}
+    timeout:
+      name: timeout_ms
+      in: query
+      description: How long to wait, at most an hour. A duration such as `2s` works too.
+      schema: {type: integer, minimum: 0}
+    ifMatch:
+      name: If-Match
+      in: header
+      description: Only if the key has this revision. `*` means that it must exist.
+      schema: {type: string, pattern: '^(\*|"[1-9][0-9]*")$'}
+    ifNoneMatch:
+      name: If-None-Match
+      in: header
+      description: Only if the key does not exist.
+      schema: {type: string, enum: ["*"]}
+    lastEventId:
+      name: Last-Event-ID
+      in: header
+      description: Continue after this event.
+      schema: {$ref: "#/components/schemas/Count"}
+  responses:
+    Problem:
+      description: An error. After 429 and 503, a write was not applied, and can be sent again.
+      content: &problem {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+    NotFound: {description: It does not exist., content: *problem}
+    Gone: {description: The history or the list does not reach back that far., content: *problem}
+    OtherRevision: {description: The condition does not hold., content: *problem}
+    OutcomeUnknown: {description: The write may have been applied., content: *problem}
+    Changed:
+      description: The change is applied.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}
+    Accepted:
+      description: The write is under way. `/requests/{id}` tells its outcome.
+      content:
+        application/json:
+          schema: {type: object, required: [request_id], properties: {request_id: {type: string}}}
+    Held:
+      description: The lease lasts at least `ttl` seconds from when the request was sent.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [id, ttl]
+            properties:
+              id: {type: integer, format: int64}
+              ttl: {$ref: "#/components/schemas/Count"}
+    Events: {description: Server-sent events., content: {text/event-stream: {}}}
+    Health:
+      description: 200 if all checks pass.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [status, name, role, version, format_version, checks]
+            properties:
+              status: {enum: [healthy, unhealthy]}
+              name: {type: string}
+              role: {$ref: "#/components/schemas/Role"}
+              version: {type: string}
+              format_version: {type: [integer, "null"]}
+              format_version_max: {type: integer}
+              checks: {$ref: "#/components/schemas/Checks"}
+    Probe:
+      description: 200 if all checks pass.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [ok]
+            properties: {ok: {type: boolean}, checks: {$ref: "#/components/schemas/Checks"}}
+    EtcdMessage:
+      description: The response of etcd's API.
+      content: {application/json: {schema: {type: object}}}
+    EtcdMessages:
+      description: One object on each line, with a `result` or an `error`.
+      content: {application/json: {}}
+    EtcdError:
+      description: An error, with the text that etcd has for it.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [code, message]
+            properties: {code: {type: integer}, message: {type: string}}
+  schemas:
+    Count: {type: integer, format: int64, minimum: 0}
+    Base64: {type: string, contentEncoding: base64}
+    Names: {type: array, items: {type: string}}
+    Role: {enum: [proposer, acceptor, learner, client]}
+    Changed:
+      type: object
+      required: [revision]
+      properties: {revision: {$ref: "#/components/schemas/Count"}}
+    Key:
+      description: A key or value that is not UTF-8 comes in base64.
+      type: object
+      required: [revision, created_revision, version]
+      properties:
+        key: {type: string}
+        key_base64: {$ref: "#/components/schemas/Base64"}
+        value: {type: string}
+        value_base64: {$ref: "#/components/schemas/Base64"}
+        revision: {$ref: "#/components/schemas/Count"}
+        created_revision: {$ref: "#/components/schemas/Count"}
+        version: {$ref: "#/components/schemas/Count"}
+        lease: {type: integer, format: int64}
+    Keys:
+      type: object
+      required: [revision, has_more, keys]
+      properties:
+        revision: {$ref: "#/components/schemas/Count"}
+        has_more: {type: boolean}
+        keys:
+          type: array
+          items:
+            anyOf:
+              - $ref: "#/components/schemas/Key"
+              - type: object
+                required: [folder]
+                properties:
+                  folder: {const: true}
+                  key: {type: string}
+                  key_base64: {$ref: "#/components/schemas/Base64"}
+    Condition:
+      description: It needs a key, and holds if all other fields are equal.
+      type: object
+      additionalProperties: false
+      properties:
+        key: {type: string}
+        key_base64: {$ref: "#/components/schemas/Base64"}
+        exists: {type: boolean}
+        value: {type: string}
+        value_base64: {$ref: "#/components/schemas/Base64"}
+        revision: {$ref: "#/components/schemas/Count"}
+        created_revision: {$ref: "#/components/schemas/Count"}
+        version: {$ref: "#/components/schemas/Count"}
+    Operation:
+      type: object
+      minProperties: 1
+      maxProperties: 1
+      additionalProperties: false
+      properties:
+        get: {$ref: "#/components/schemas/Selection"}
+        delete: {$ref: "#/components/schemas/Selection"}
+        put:
+          description: It needs a key and a value.
+          type: object
+          additionalProperties: false
+          properties:
+            key: {type: string}
+            key_base64: {$ref: "#/components/schemas/Base64"}
+            value: {type: string}
+            value_base64: {$ref: "#/components/schemas/Base64"}
+            lease: {type: integer, format: int64}
+    Selection:
+      description: One key, or all keys with a prefix.
+      type: object
+      minProperties: 1
+      maxProperties: 1
+      additionalProperties: false
+      properties:
+        key: {type: string}
+        key_base64: {$ref: "#/components/schemas/Base64"}
+        prefix: {type: string}
+    Lease:
+      type: object
+      required: [id, ttl, left, keys]
+      properties:
+        id: {type: integer, format: int64}
+        ttl: {$ref: "#/components/schemas/Count"}
+        left: {type: integer, description: Roughly the seconds that are left.}
+        key_count: {$ref: "#/components/schemas/Count"}
+        keys:
+          type: array
+          items:
+            type: object
+            properties: {key: {type: string}, key_base64: {$ref: "#/components/schemas/Base64"}}
+    Write:
+      description: One value, or several that are appended together. A value is any JSON but null.
+      oneOf:
+        - {type: object, required: [value], properties: {value: {not: {type: "null"}}}}
+        - type: object
+          required: [values]
+          properties: {values: {type: array, minItems: 1, items: {not: {type: "null"}}}}
+    Written:
+      type: object
+      required: [request_id, index]
+      properties:
+        request_id: {type: string}
+        index: {$ref: "#/components/schemas/Count"}
+        first_index: {$ref: "#/components/schemas/Count"}
+        last_index: {$ref: "#/components/schemas/Count"}
+        slot: {$ref: "#/components/schemas/Count"}
+        proposer_id: {type: integer}
+        proposal_number: {$ref: "#/components/schemas/Count"}
+    Quorum:
+      type: object
+      required: [need, have, missing]
+      properties:
+        need: {$ref: "#/components/schemas/Count"}
+        have: {$ref: "#/components/schemas/Count"}
+        missing: {$ref: "#/components/schemas/Names"}
+    Checks:
+      type: array
+      items:
+        type: object
+        required: [name, ok]
+        properties: {name: {type: string}, ok: {type: boolean}, detail: {type: string}}
+    Problem:
+      description: A problem document of RFC 9457.
+      type: object
+      required: [ok, type, title, status, detail, error]
+      properties:
+        ok: {const: false}
+        type: {type: string}
+        title: {type: string}
+        status: {type: integer}
+        error: {type: string, description: A stable text that programs can compare.}
+        detail: {type: string}
+        hint: {type: string, description: What to do.}
+        outcome: {enum: [applied, not_applied, pending, unknown]}
+        request_id: {type: string}
+        leader: {type: [integer, "null"]}
+        quorum: {$ref: "#/components/schemas/Quorum"}

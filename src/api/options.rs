@@ -1,0 +1,400 @@
+//! Refuses options that ask for a condition, a lifetime or a range which the call would ignore.
+//!
+//! Callers bring them from Consul and etcd v2, or misspell ours. The call would report success and
+//! do something else. All other unknown options are ignored.
+
+use hyper::Request;
+use hyper::header::{CONTENT_RANGE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+
+use super::kv::{Overview, key_in};
+use super::routes::Endpoint;
+use crate::http::{Problem, Query};
+use crate::paxos::state_machine::Outcome;
+
+// The names are in lower case, without `_` and `-`, and have spaces between them. With
+// `=false`, only that value asks for something.
+const CONDITION: &str = "cas prevvalue previndex prevexist prevexists prevrevision revision rev \
+                         modrevision createrevision createdrevision modifyindex index version \
+                         etag if ifmatch ifnonematch ifrevision ifversion ifvalue ifabsent \
+                         ifexists ifnotexists exists absent nx xx expected expectedrevision \
+                         expectedversion expectedindex compare ifindex overwrite=false \
+                         replace=false create=false prevrev modrev ifmodrevision modifiedindex";
+const LOCK: &str = "acquire release session";
+const LIFETIME: &str = "ttl ttlms ttls ttlseconds lease leaseid expire expires expiry expiration \
+                        expireat expiresat expirein expiresin ex px maxage lifetime refresh \
+                        expirationttl keeplease keepttl ignorelease ttlsec ttlsecs";
+/// Many keys in place of one.
+const MANY: &str = "prefix prefixes recurse recursive dir keys separator delimiter rangeend \
+                    fromkey all";
+/// Which keys or values of many.
+const PART: &str = "key keybase64 prefixbase64 start startkey startafter startswith from after \
+                    since offset skip page cursor continue end endkey to until before limit max \
+                    count match pattern glob filter";
+/// In which order, or from which end.
+const ORDER: &str = "order orderby sort sortby sortorder sorttarget reverse desc descending last \
+                     tail newest latest";
+/// Keys by their age.
+const AGE: &str = "minmodrevision maxmodrevision mincreaterevision maxcreaterevision minrevision \
+                   maxrevision";
+/// A moment of the history.
+const PAST: &str = "revision rev modrevision startrevision fromrevision at asof";
+/// A read that waits for a change.
+const WAIT: &str = "wait waitindex index watch";
+
+const USE_HEADERS: &str = "send the header If-Match: \"REVISION\", or If-None-Match: * to only \
+                           create a key; POST /txn also compares values";
+const USE_LEASE: &str = "create a lease with POST /leases and {\"ttl\": SECONDS}, and write the \
+                         key with ?lease=ID";
+const USE_TXN: &str = "put conditions, prefixes and leases into the body of POST /txn";
+const USE_WATCH: &str = "GET /watch/keys waits for changes";
+const USE_PAGES: &str = "choose keys with prefix=TEXT, after=KEY, limit=N and folders=true";
+
+/// What a call does with its options.
+struct Rules {
+    /// The names that it obeys, exactly so, among those in `refuses`.
+    takes: &'static [&'static str],
+    /// Names that it would ignore, each list with the right way.
+    refuses: &'static [(&'static str, &'static str)],
+}
+
+const ANY_WRITE: Rules = Rules {
+    takes: &[],
+    refuses: &[("dryrun dry validateonly", "no call only pretends to write; read first")],
+};
+
+const PUT_KEY: Rules = Rules {
+    takes: &["lease"],
+    refuses: &[
+        (CONDITION, USE_HEADERS),
+        (AGE, USE_HEADERS),
+        (LOCK, "take a lock by writing a key with ?lease=ID and the header If-None-Match: *"),
+        (LIFETIME, USE_LEASE),
+        (MANY, "this call writes one key, and keys need no directories; POST /txn writes several"),
+        ("value", "send the value as the body"),
+        ("ignorevalue", "this call always writes its body; etcd's API can keep the value"),
+    ],
+};
+
+const DELETE_KEY: Rules = Rules {
+    takes: &[],
+    refuses: &[
+        (CONDITION, USE_HEADERS),
+        (AGE, USE_HEADERS),
+        ("value", USE_HEADERS),
+        (LOCK, USE_HEADERS),
+        (LIFETIME, "DELETE /leases/ID deletes the keys of a lease; this call deletes at once"),
+        (MANY, "DELETE /keys?prefix=TEXT deletes all keys with a prefix"),
+        ("end endkey to until", "DELETE /keys?prefix=TEXT deletes all keys with a prefix"),
+    ],
+};
+
+const DELETE_KEYS: Rules = Rules {
+    takes: &["prefix"],
+    refuses: &[
+        (CONDITION, USE_TXN),
+        (AGE, USE_TXN),
+        (ORDER, USE_TXN),
+        (LIFETIME, "DELETE /leases/ID deletes the keys of a lease; this call deletes at once"),
+        (PART, "this call deletes all keys with prefix=TEXT; POST /txn deletes chosen ones"),
+        ("prefix rangeend fromkey folders separator delimiter value suffix", USE_TXN),
+        ("recursive=false recurse=false", "DELETE /keys/KEY deletes one key"),
+    ],
+};
+
+const GET_KEY: Rules = Rules {
+    takes: &["revision", "raw"],
+    refuses: &[
+        (PAST, "write revision=N"),
+        ("version", "write revision=N"),
+        (WAIT, USE_WATCH),
+        (MANY, "GET /keys?prefix=TEXT lists all keys with a prefix"),
+        ("raw", "write raw"),
+    ],
+};
+
+const GET_KEYS: Rules = Rules {
+    takes: &["prefix", "after", "limit", "revision"],
+    refuses: &[
+        (PAST, "write revision=N"),
+        (WAIT, USE_WATCH),
+        (PART, USE_PAGES),
+        ("prefix prefixes separator delimiter rangeend fromkey lease suffix value", USE_PAGES),
+        (ORDER, "keys come in the order of their bytes; etcd's API can sort"),
+        (AGE, "etcd's API chooses keys by their revisions"),
+        ("raw", "GET /keys/KEY?raw returns the value of one key; this path has no key"),
+    ],
+};
+
+const WATCH_KEYS: Rules = Rules {
+    takes: &["key", "prefix", "from"],
+    refuses: &[
+        (PAST, "write from=REVISION, the first revision to get"),
+        ("index waitindex lasteventid", "write from=REVISION, the first revision to get"),
+        (MANY, "write key=KEY or prefix=TEXT"),
+        (PART, "choose changes with key=KEY or prefix=TEXT, and from=REVISION"),
+    ],
+};
+
+const TXN: Rules =
+    Rules { takes: &[], refuses: &[(CONDITION, USE_TXN), (LIFETIME, USE_TXN), (MANY, USE_TXN)] };
+
+const GRANT_LEASE: Rules =
+    Rules { takes: &[], refuses: &[(LIFETIME, "send the body {\"ttl\": SECONDS}")] };
+
+const CHANGE_LEASE: Rules = Rules {
+    takes: &[],
+    refuses: &[
+        (LIFETIME, "a lease keeps its ttl; create another one with POST /leases"),
+        (CONDITION, "calls for a lease have no conditions"),
+    ],
+};
+
+const LEASES: Rules = Rules {
+    takes: &[],
+    refuses: &[
+        (PART, "GET /store/leases takes prefix=TEXT, after=ID and limit=N"),
+        ("prefix", "GET /store/leases takes prefix=TEXT, after=ID and limit=N"),
+    ],
+};
+
+const OVERVIEW: Rules = Rules {
+    takes: &["prefix", "after", "limit"],
+    refuses: &[
+        (PAST, "this call shows only the present"),
+        (PART, "choose with prefix=TEXT, after= and limit=N"),
+        ("prefix name", "choose with prefix=TEXT, after= and limit=N"),
+    ],
+};
+
+const WHOLE_STORE: Rules = Rules {
+    takes: &[],
+    refuses: &[
+        (MANY, "this call always covers all keys"),
+        (PAST, "this call takes no revision in its query"),
+    ],
+};
+
+const APPEND: Rules = Rules {
+    takes: &[],
+    refuses: &[
+        (CONDITION, "the list has no conditions; the header Idempotency-Key makes a retry safe"),
+        ("idempotencykey key requestid", "send Idempotency-Key as a header"),
+        ("after before at", "this call appends at the end of the list"),
+        (LIFETIME, "values of the list have no lifetime of their own; keys have leases"),
+    ],
+};
+
+const READ_LIST: Rules = Rules {
+    takes: &["from", "after", "limit"],
+    refuses: &[
+        (PART, "choose values with from=INDEX and limit=N"),
+        ("index fromindex firstindex nextindex", "choose values with from=INDEX and limit=N"),
+        (ORDER, "values come in the order of the list; choose them with from=INDEX and limit=N"),
+        (PAST, "the list has indices, not revisions; write from=INDEX"),
+        ("waitindex watch", "after=INDEX waits for a value, and GET /watch follows the list"),
+    ],
+};
+
+const WATCH_LIST: Rules = Rules {
+    takes: &["from"],
+    refuses: &[
+        (PART, "write from=INDEX, the first value to get; the stream has no end"),
+        ("index fromindex waitindex lasteventid", "write from=INDEX, the first value to get"),
+        (ORDER, "write from=INDEX, the first value to get"),
+        (MANY, "this call follows the list; GET /watch/keys follows keys"),
+        (PAST, "this call follows the list; GET /watch/keys follows keys"),
+    ],
+};
+
+/// Checks the options and the conditional headers of a call. Its query must be canonical.
+///
+/// # Errors
+/// 400 that names the option and the right way.
+pub(super) fn check<B>(endpoint: Endpoint, request: &Request<B>) -> Result<(), Problem> {
+    let is_write = !request.method().is_safe();
+    if !is_write && request.uri().query().is_none() {
+        return Ok(());
+    }
+    let Some(rules) = rules_of(endpoint, request) else { return Ok(()) };
+    let checked = rules.check(Query::of(request.uri()));
+    if !is_write {
+        return checked;
+    }
+    let checked = checked.and_then(|()| ANY_WRITE.check(Query::of(request.uri())));
+    let checked = checked.and_then(|()| check_headers(endpoint, request));
+    checked.map_err(|problem| problem.outcome(Outcome::NotApplied))
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other calls touch no keys and no values")]
+fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rules> {
+    Some(match endpoint {
+        Endpoint::PutKey => &PUT_KEY,
+        Endpoint::DeleteKey => &DELETE_KEY,
+        Endpoint::DeleteKeys => &DELETE_KEYS,
+        Endpoint::Key => &GET_KEY,
+        Endpoint::ReadKeys if !key_in(request.uri()).is_empty() => &GET_KEY,
+        Endpoint::Keys | Endpoint::ReadKeys => &GET_KEYS,
+        Endpoint::KeyEvents => &WATCH_KEYS,
+        Endpoint::Txn => &TXN,
+        Endpoint::GrantLease => &GRANT_LEASE,
+        Endpoint::RenewLease | Endpoint::RevokeLease => &CHANGE_LEASE,
+        Endpoint::Leases => &LEASES,
+        Endpoint::Overview(Overview::Size)
+        | Endpoint::ReadOverview(Overview::Size)
+        | Endpoint::Compact
+        | Endpoint::RaiseRevision
+        | Endpoint::Backup => &WHOLE_STORE,
+        Endpoint::Overview(_) | Endpoint::ReadOverview(_) => &OVERVIEW,
+        Endpoint::Send | Endpoint::Propose => &APPEND,
+        Endpoint::Read | Endpoint::GetValues => &READ_LIST,
+        Endpoint::Watch | Endpoint::ForwardWatch => &WATCH_LIST,
+        _ => return None,
+    })
+}
+
+impl Rules {
+    fn check(&self, query: Query<'_>) -> Result<(), Problem> {
+        for (name, value) in query.options() {
+            if name == "timeout_ms" {
+                continue;
+            }
+            if self.takes.contains(&name) {
+                if query.get(name) != Some(value) {
+                    return Err(Problem::bad_request("Bad query")
+                        .detail(format!("`{name}` has two values, and this call takes one"))
+                        .hint("make a call for each"));
+                }
+                continue;
+            }
+            let folded = name.to_ascii_lowercase().replace(['_', '-'], "");
+            let names_it = |names: &str| names.split(' ').any(|it| it == folded);
+            // The clients of etcd v2 send these to ask for nothing. But `prevExist=false` asks.
+            let is_text = [CONDITION, PART, "prefix suffix value"].into_iter().any(names_it);
+            let is_off = value.eq_ignore_ascii_case("false") && !is_text
+                || value.is_empty() && names_it("ttl");
+            let is_no = ["false", "no", "0"].iter().any(|it| value.eq_ignore_ascii_case(it));
+            let asks = |names: &str| {
+                let mut if_false = names.split(' ').filter_map(|it| it.strip_suffix("=false"));
+                names_it(names) && !is_off || is_no && if_false.any(|it| it == folded)
+            };
+            if let Some((_, right_way)) = self.refuses.iter().find(|(names, _)| asks(names)) {
+                return Err(Problem::bad_request("Unsupported option")
+                    .detail(format!("this call has no option `{name}`, and would not obey it"))
+                    .member("option", name)
+                    .hint(*right_way));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Only the write of one key obeys a condition in a header.
+fn check_headers<B>(endpoint: Endpoint, request: &Request<B>) -> Result<(), Problem> {
+    let is_of_one_key = matches!(endpoint, Endpoint::PutKey | Endpoint::DeleteKey);
+    let elsewhere = "only PUT and DELETE of one key take it; POST /txn has conditions in its body";
+    for (name, is_obeyed, right_way) in [
+        (IF_MATCH, is_of_one_key, elsewhere),
+        (IF_NONE_MATCH, is_of_one_key, elsewhere),
+        (IF_UNMODIFIED_SINCE, false, "keys have revisions, not times; send If-Match: \"REVISION\""),
+        (CONTENT_RANGE, false, "send the whole value"),
+    ] {
+        if !is_obeyed && request.headers().contains_key(&name) {
+            return Err(Problem::bad_request("Unsupported option")
+                .detail(format!("this call would not obey the header {name}"))
+                .member("option", name.as_str())
+                .hint(right_way));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::routes::api_routes;
+    use crate::types::Role;
+
+    /// The hint with which a client node refuses a call such as `GET /keys?a=b if-match`.
+    #[expect(clippy::unwrap_in_result, reason = "a wrong call is a mistake of the test")]
+    fn refusal(call: &str) -> Option<String> {
+        let mut words = call.split(' ');
+        let request = Request::builder().method(words.next().unwrap()).uri(words.next().unwrap());
+        let request = words.fold(request, |it, header| it.header(header, "1")).body(()).unwrap();
+        let router = api_routes(Role::Client).unwrap();
+        let (_, endpoint) = *router.find(request.method(), request.uri().path()).unwrap().endpoint;
+        let problem = check(endpoint, &request).err()?;
+        assert_eq!(problem.status(), 400);
+        let problem: serde_json::Value = serde_json::from_slice(&problem.to_json()).unwrap();
+        Some(problem["hint"].as_str().unwrap().to_owned())
+    }
+
+    #[test]
+    fn an_option_that_would_be_ignored_is_refused_with_the_right_way() {
+        for (call, way) in [
+            ("PUT /keys/a?ttl=1", "POST /leases"),
+            ("PUT /keys/a?lease_id=7", "?lease=ID"),
+            ("PUT /keys/a?Lease=7", "?lease=ID"),
+            ("PUT /keys/a?cas=0", "If-None-Match"),
+            ("PUT /keys/a?prevExist=false", "If-None-Match"),
+            ("PUT /keys/a?if-revision=7", "If-Match"),
+            ("PUT /keys/a?acquire=x", "take a lock"),
+            ("PUT /keys/a?value=x", "as the body"),
+            ("PUT /keys/a if-unmodified-since", "If-Match"),
+            ("PUT /keys/a content-range", "whole value"),
+            ("DELETE /keys/a?revision=7", "If-Match"),
+            ("DELETE /keys/a?recurse", "DELETE /keys?prefix="),
+            ("DELETE /keys?prefix=a&limit=1", "deletes all keys"),
+            ("DELETE /keys?prefix=a&prefix=b", "a call for each"),
+            ("DELETE /keys?prefix=a if-match", "POST /txn"),
+            ("GET /keys/a?rev=7", "revision=N"),
+            ("GET /keys/a?recursive=true", "GET /keys?prefix="),
+            ("GET /keys/a?index=7&wait=1m", "/watch/keys"),
+            ("GET /keys?start_after=a", "after=KEY"),
+            ("GET /keys/?raw", "has no key"),
+            ("GET /watch/keys?start_revision=7", "from=REVISION"),
+            ("POST /txn?cas=7", "into the body"),
+            ("POST /leases/7?ttl=60", "keeps its ttl"),
+            ("GET /leases?prefix=a", "/store/leases"),
+            ("POST /send?ttl=1", "no lifetime"),
+            ("POST /send if-match", "one key"),
+            ("GET /read?offset=7", "from=INDEX"),
+            ("GET /watch?prefix=a", "/watch/keys"),
+            ("GET /watch?start_revision=7", "/watch/keys"),
+            ("PUT /keys/a?overwrite=False", "If-None-Match"),
+            ("PUT /keys/a?ignore_value=true", "always writes"),
+            ("PUT /keys/a?keep_lease", "?lease=ID"),
+            ("PUT /keys/a?dry_run=1", "pretends"),
+            ("DELETE /keys?prefix=a&dry-run", "pretends"),
+            ("DELETE /keys?prefix=a&recursive=0", "one key"),
+            ("GET /keys?order=desc&limit=1", "can sort"),
+            ("GET /keys?min_mod_revision=7", "by their revisions"),
+            ("POST /send?request_id=7", "as a header"),
+            ("PUT /keys/a?value=false", "as the body"),
+            ("DELETE /keys/a?max_mod_revision=1", "If-Match"),
+            ("DELETE /keys?prefix=a&last=1", "POST /txn"),
+            ("GET /read?last=7", "from=INDEX"),
+        ] {
+            let hint = refusal(call).unwrap_or_else(|| panic!("{call} is taken"));
+            assert!(hint.contains(way), "{call}: {hint}");
+        }
+    }
+
+    #[test]
+    fn our_options_unknown_ones_and_those_that_ask_for_nothing_pass() {
+        for call in [
+            "PUT /keys/a?lease=7&timeout_ms=1&pretty&trace=1&_=17 if-match",
+            "PUT /keys/a?ttl=&dir=false&overwrite=true&dry_run=false",
+            "DELETE /keys/a?recursive=False if-none-match",
+            "DELETE /keys?prefix=a&prefix=a&recurse",
+            "GET /keys/a?raw&revision=7&consistency=stale&quorum=true",
+            "GET /keys?prefix=a&after=b&limit=1&folders=true&values=false&recursive=true",
+            "GET /watch/keys?prefix=a&from=7&progress_ms=250",
+            "GET /store/locks?prefix=a&after=b&limit=1",
+            "POST /send?wait=false",
+            "GET /read?from=1&after=2&limit=3",
+            "GET /health?ttl=1",
+        ] {
+            assert_eq!(refusal(call), None, "{call}");
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Gives new machines the ports of the others.
+
+use crate::config::{Config, MachineConfig};
+
+/// The fields with the ports of the machine that is `replaced` in `old`, or else of its last one.
+/// Each begins with a comma.
+pub(super) fn inherited(old: &Config, replaced: Option<&str>) -> String {
+    let model = replaced.and_then(|name| old.machine(name)).or(old.machines.last());
+    let Some(MachineConfig { port, peer_port, monitor_port, api_ports, monitor_ports, .. }) = model
+    else {
+        return String::new();
+    };
+    let single = [("port", port), ("peer_port", peer_port), ("monitor_port", monitor_port)];
+    let single = single.map(|(key, port)| port.map(|port| format!(", {key}: {port}")));
+    let lists = [("api_ports", api_ports), ("monitor_ports", monitor_ports)];
+    let lists = lists.map(|(key, ports)| ports.map(|ports| format!(", {key}: {ports:?}")));
+    single.into_iter().chain(lists).flatten().collect()
+}

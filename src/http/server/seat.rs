@@ -1,0 +1,130 @@
+//! Shares the connections of a port among its callers.
+//!
+//! Only the service knows who calls. So it gets a [`Claim`] with the first request of a connection,
+//! and names the caller. A connection above the limit then gets a slot of the reserve, unless its
+//! caller is the one that has filled the port.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, Weak};
+
+use hyper::{Request, Response};
+
+use super::connection::too_many_connections;
+use super::slots::{Activity, ConnectionSlot, ConnectionSlots, lock};
+use crate::http::{Body, Caller};
+
+/// Whom a connection counts for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Holder {
+    Nodes,
+    Named(Arc<str>),
+    /// Without tokens, callers differ only in their addresses.
+    At(Option<IpAddr>),
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nodes => f.write_str("the other nodes"),
+            Self::Named(name) => f.write_str(name),
+            Self::At(Some(address)) => address.to_canonical().fmt(f),
+            Self::At(None) => f.write_str("an unknown address"),
+        }
+    }
+}
+
+/// The place of one connection at its port: a slot, or none yet.
+#[derive(Debug)]
+pub(in crate::http) struct Seat {
+    slot: Mutex<Option<ConnectionSlot>>,
+    pub(in crate::http) activity: Arc<Activity>,
+    /// Present if the service makes claims.
+    shared: Option<ConnectionSlots>,
+    is_above_limit: bool,
+    connections_max: usize,
+    from: Option<IpAddr>,
+}
+
+/// Among the extensions of a request whose connection has no slot, or counts for nobody yet.
+#[derive(Debug, Clone)]
+pub(crate) struct Claim(Weak<Seat>);
+
+impl Seat {
+    pub(super) fn new(
+        slot: Option<ConnectionSlot>,
+        shared: Option<ConnectionSlots>,
+        (connections_max, from): (usize, Option<IpAddr>),
+    ) -> Arc<Self> {
+        // A connection without a slot is never evicted: it ends soon anyway.
+        let activity =
+            slot.as_ref().map_or_else(|| Arc::new(Activity::new()), ConnectionSlot::activity);
+        let (is_above_limit, slot) = (slot.is_none(), Mutex::new(slot));
+        Arc::new(Self { slot, activity, shared, is_above_limit, connections_max, from })
+    }
+
+    pub(in crate::http) fn has_slot(&self) -> bool {
+        lock(&self.slot).is_some()
+    }
+
+    /// Whether the service gets `request`. Adds a claim if the service must make one.
+    pub(in crate::http) fn passes<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
+        if self.shared.is_none() {
+            return self.has_slot();
+        }
+        if !lock(&self.slot).as_ref().is_some_and(ConnectionSlot::is_counted) {
+            request.extensions_mut().insert(Claim(Arc::downgrade(self)));
+        }
+        true
+    }
+}
+
+impl Claim {
+    /// Counts the connection for `caller`. Returns the refusal if the port has no slot for it.
+    /// `None` stands for a call that needs no name, such as a login: a later one shows the caller.
+    pub(crate) fn refusal_of(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
+        let seat = self.0.upgrade()?;
+        let holder = match caller {
+            Some(Caller::Node) => Holder::Nodes,
+            Some(Caller::Named(name)) => Holder::Named(name.clone()),
+            Some(Caller::Anybody) | None => Holder::At(seat.from),
+        };
+        let (mut slot, most) = (lock(&seat.slot), seat.connections_max);
+        if seat.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_counted) {
+            *slot = None;
+            *slot = seat.shared.as_ref()?.take_reserved(most, &holder, seat.activity.clone());
+        }
+        let Some(slot) = slot.as_mut() else { return Some(too_many_connections(most)) };
+        if caller.is_some() {
+            slot.count_for(holder);
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::server::RESERVE;
+
+    #[test]
+    fn the_reserve_is_for_all_callers_but_the_one_that_has_filled_the_port() {
+        let slots = ConnectionSlots::default();
+        let connect = |name: &str| {
+            let seat = Seat::new(slots.take(70), Some(slots.clone()), (70, None));
+            let (claim, caller) = (Claim(Arc::downgrade(&seat)), Caller::Named(name.into()));
+            // It logs in first.
+            claim
+                .refusal_of(None)
+                .or_else(|| claim.refusal_of(Some(&caller)))
+                .is_none()
+                .then_some(seat)
+        };
+        let greedy: Vec<_> = (0..99).map_while(|_| connect("greedy")).collect();
+        assert_eq!(slots.largest_holder(), Some(("greedy".to_owned(), 70)));
+        let others: Vec<_> = (0..99).map_while(|number| connect(&number.to_string())).collect();
+        assert_eq!(others.len(), RESERVE);
+        drop((greedy, others));
+        assert_eq!(slots.largest_holder(), None);
+    }
+}

@@ -1,0 +1,48 @@
+//! How much callers use of the limits that they share.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::budget::Budgets;
+use crate::http::ConnectionSlots;
+use crate::survey::limits::{Limited, Used};
+
+/// The ports at which a node listens.
+#[derive(Debug, Default)]
+pub(crate) struct Ports(Mutex<Vec<OpenPort>>);
+
+#[derive(Debug)]
+struct OpenPort {
+    number: u16,
+    slots: ConnectionSlots,
+    connections_max: Arc<AtomicUsize>,
+}
+
+impl Ports {
+    /// Adds a port. Its server keeps the limit in the returned number.
+    pub(crate) fn add(&self, number: u16, slots: ConnectionSlots) -> Arc<AtomicUsize> {
+        let connections_max = Arc::<AtomicUsize>::default();
+        let port = OpenPort { number, slots, connections_max: connections_max.clone() };
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(port);
+        connections_max
+    }
+
+    /// The use of each port.
+    pub(crate) fn used(&self) -> Vec<Used> {
+        let ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let used = |port: &OpenPort| Used {
+            what: Limited::Connections { port: port.number },
+            taken: port.slots.busy(),
+            max: port.connections_max.load(Ordering::Relaxed),
+            largest: port.slots.largest_holder(),
+        };
+        ports.iter().map(used).collect()
+    }
+}
+
+/// The use of the memory for watches and for callers that wait for locks.
+pub(crate) fn watches_used() -> Used {
+    let budget = &Budgets::of_process().watches;
+    let (taken, max) = (budget.used_bytes(), budget.bytes_max());
+    Used { what: Limited::Watches, taken, max, largest: None }
+}

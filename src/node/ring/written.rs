@@ -1,0 +1,57 @@
+//! What a delivered slot has written, for the event of its delivery.
+
+use std::fmt;
+
+use crate::paxos::state_machine::Delivered;
+use crate::types::Revision;
+
+/// So many bytes of a key are kept.
+const KEY_BYTES_MAX: usize = 48;
+
+/// The values and the keys of a slot.
+#[derive(Debug, Clone)]
+pub(super) struct Written {
+    /// How many values it has added to the list.
+    pub(super) values: u64,
+    pub(super) keys: Option<Box<ChangedKeys>>,
+}
+
+/// The changes of keys in a slot.
+#[derive(Debug, Clone)]
+pub(super) struct ChangedKeys {
+    /// The revision after the slot.
+    pub(super) revision: Revision,
+    count: usize,
+    /// The beginning of the first key. It is a copy, so that the ring holds no value in memory.
+    first: Vec<u8>,
+    is_deletion: bool,
+}
+
+impl Written {
+    pub(super) fn by(delivered: &Delivered) -> Self {
+        let values = delivered.last_index.next().beyond(delivered.first_index);
+        let keys = || {
+            let first = &delivered.changes.iter().find_map(|it| it.events.first())?.entry;
+            Some(Box::new(ChangedKeys {
+                revision: delivered.changes.last()?.revision,
+                count: delivered.changes.iter().map(|it| it.events.len()).sum(),
+                first: first.key().as_bytes().iter().copied().take(KEY_BYTES_MAX + 1).collect(),
+                is_deletion: first.is_deletion(),
+            }))
+        };
+        Self { values, keys: keys() }
+    }
+}
+
+impl fmt::Display for ChangedKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.is_deletion { "deletes" } else { "writes" };
+        let shown = self.first.get(..KEY_BYTES_MAX).unwrap_or(&self.first);
+        let cut = if shown.len() < self.first.len() { "…" } else { "" };
+        write!(f, "{verb} {}{cut}", String::from_utf8_lossy(shown).escape_debug())?;
+        if self.count > 1 {
+            write!(f, " and changes {} more", self.count - 1)?;
+        }
+        write!(f, ", revision {}", self.revision)
+    }
+}

@@ -1,0 +1,25 @@
+//! An edit of the configuration file that the members do not have yet, as a proposer reports it.
+
+use serde::{Deserialize, Serialize};
+
+/// What the file of a proposer asks for. All fields have the names of nodes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct PendingEdit {
+    pub(crate) adds: Vec<String>,
+    pub(crate) removes: Vec<String>,
+    /// The proposers with another file, the new members that are down, and an unlisted leader.
+    pub(crate) waits_for: Vec<String>,
+    /// The proposers of the recorded file that lack this one, if they are no minority.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unconfirmed_by: Vec<String>,
+}
+
+impl PendingEdit {
+    /// For example `adds acceptor4 and removes acceptor1`.
+    pub(crate) fn described(&self) -> String {
+        let parts = [("adds", &self.adds), ("removes", &self.removes)].into_iter();
+        let parts = parts.filter(|(_, names)| !names.is_empty());
+        let parts = parts.map(|(verb, names)| format!("{verb} {}", names.join(", ")));
+        parts.collect::<Vec<_>>().join(" and ")
+    }
+}

@@ -1,0 +1,108 @@
+//! An edit of the configuration file that the members do not have yet.
+
+use super::words::{all_of, list};
+use super::{Findings, Kind, Picture, finding};
+use crate::survey::PendingEdit;
+use crate::survey::ask::{ADDRESS, Seen};
+use crate::survey::cluster::Finding;
+use crate::types::Role;
+
+impl Picture<'_> {
+    /// Replaces the findings about nodes that the edit is going to add: they need no command.
+    pub(super) fn pending_edit(&self, found: &mut Findings) {
+        // Without a leader, other findings say what to do first.
+        let Some(leader) = self.leader else { return };
+        let edits =
+            self.with_role(Role::Proposer).filter_map(|it| Some((it, it.state()?.file.as_ref()?)));
+        let Some((seen, edit)) = edits.min_by_key(|(seen, _)| seen.target.id != leader) else {
+            return;
+        };
+        let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);
+        let is_replaced = |it: &Finding| {
+            kinds.contains(&it.kind.as_str()) && it.nodes.iter().all(|it| edit.adds.contains(it))
+        };
+        found.certain.retain(|it| !is_replaced(it));
+        let (why, advice) = self.obstacle(seen, edit);
+        let text = format!("The file of {} {}{why}.", seen.target.name, edit.described());
+        let nodes = edit.adds.iter().chain(&edit.removes).filter_map(|it| self.named(it));
+        found.certain.push(finding(Kind::EditWaits, &nodes.collect::<Vec<_>>(), text, advice));
+    }
+
+    /// Replaces the findings about a machine that runs, and is out because only some files list it.
+    pub(super) fn unknown_machines(&self, found: &mut Findings) {
+        for machine in &self.plan.machines {
+            let nodes: Vec<&Seen> = machine.nodes.iter().filter_map(|it| self.named(it)).collect();
+            let is_stored = |it: &&&Seen| matches!(it.target.role, Role::Acceptor | Role::Learner);
+            let is_out = nodes
+                .iter()
+                .all(|it| self.leader_lacks(it) && !it.is_silent() && !it.fails(ADDRESS))
+                && nodes.iter().filter(is_stored).all(|it| !it.target.votes);
+            if !is_out || nodes.is_empty() {
+                continue;
+            }
+            let is_about_it = |it: &Finding| {
+                !it.nodes.is_empty() && it.nodes.iter().all(|node| machine.nodes.contains(node))
+            };
+            found.certain.retain(|it| !is_about_it(it));
+            found.doubtful.retain(|it| !is_about_it(it));
+            let name = &machine.name;
+            let text = format!("{name} runs, but the file of the leader does not list it.");
+            let advice = format!(
+                "If you have removed {name}, stop {name}. Otherwise give all nodes the same file."
+            );
+            found.certain.push(finding(Kind::EditWaits, &nodes, text, advice));
+        }
+    }
+
+    /// Whether the leader has told that its file does not list this node.
+    fn leader_lacks(&self, seen: &Seen) -> bool {
+        let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
+        let listed = leader.and_then(|it| it.state()?.listed.as_ref());
+        listed.is_some_and(|ids| !ids.contains(&seen.target.id.get()))
+    }
+
+    /// What must precede the advice to add `nodes`: an edit may just have removed them.
+    pub(super) fn unless_removed(&self, nodes: &[&Seen]) -> String {
+        let unlisted: Vec<&Seen> =
+            nodes.iter().copied().filter(|it| self.leader_lacks(it)).collect();
+        if unlisted.is_empty() {
+            return String::new();
+        }
+        format!("If you have removed {0}, stop {0}. Otherwise ", all_of(&unlisted))
+    }
+
+    /// Why the edit of the proposer `seen` waits, as the end of a sentence, and what to do.
+    fn obstacle(&self, seen: &Seen, edit: &PendingEdit) -> (String, String) {
+        let name = &seen.target.name;
+        let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
+        let leader = &leader.unwrap_or(seen).target.name;
+        if !edit.waits_for.is_empty() {
+            let waited = list(&edit.waits_for, "and");
+            let advice = format!(
+                "Give all nodes the same file, and start those that it lists. If {name} has an old \
+                 file, give it the new one."
+            );
+            // A leader that the file removes hands over by itself, unless its program is older.
+            let advice = if edit.waits_for == [leader.clone()] {
+                format!("{advice} If that does not help, restart {leader}.")
+            } else {
+                advice
+            };
+            return (format!(", but this waits for {waited}"), advice);
+        }
+        if !edit.unconfirmed_by.is_empty() {
+            let lacking = list(&edit.unconfirmed_by, "and");
+            let why =
+                format!(", but too few proposers of the previous file have it: not {lacking}");
+            let advice = format!(
+                "If this file is right, run `paxosd members apply`. If it is an old one, give \
+                 {name} the new one."
+            );
+            return (why, advice);
+        }
+        let advice = format!(
+            "Wait until new learners catch up. If this lasts, `paxosd logs {leader}` says why."
+        );
+        (", and the members have not changed yet".to_owned(), advice)
+    }
+}

@@ -1,0 +1,32 @@
+//! Machines that were made to join a cluster, and do not find it.
+
+use super::words::{all_of, verb};
+use super::{Kind, Picture, finding};
+use crate::survey::ask::Seen;
+use crate::survey::cluster::Finding;
+use crate::types::Role;
+
+impl Picture<'_> {
+    /// Why no cluster is formed, if learners wait to join one and none has restored a backup.
+    pub(super) fn cluster_not_found(&self) -> Option<Finding> {
+        let states = || self.with_role(Role::Learner).filter_map(|it| Some((it, it.state()?)));
+        if states().any(|(_, state)| state.delivered_slot > Some(0)) {
+            return None;
+        }
+        let waiting =
+            states().filter_map(|(seen, state)| Some((seen, state.join_marker.as_ref()?)));
+        let (nodes, markers): (Vec<&Seen>, Vec<&String>) = waiting.unzip();
+        let marker = markers.first()?;
+        let text = format!(
+            "{} {} made to join a cluster, but no node that answers knows it.",
+            all_of(&nodes),
+            verb(&nodes, "was", "were")
+        );
+        let advice = format!(
+            "Start the machines that have the data. If the file lacks them, list them again on all \
+             machines until the new ones are members. If the data is lost, restore a backup. For \
+             an empty cluster, delete {marker} and its like on the other machines, and restart."
+        );
+        Some(finding(Kind::NotFormed, &nodes, text, advice))
+    }
+}

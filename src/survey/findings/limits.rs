@@ -1,0 +1,40 @@
+//! Callers that nearly use up the connections or the watches of a node.
+
+use super::{Findings, Kind, Picture, finding};
+use crate::survey::ask::Seen;
+use crate::survey::cluster::Finding;
+use crate::survey::limits::{Limited, Used};
+
+/// From this share on, a limit is nearly reached.
+const NEAR_PERCENT: u64 = 80;
+
+impl Picture<'_> {
+    pub(super) fn limits(&self, found: &mut Findings) {
+        for seen in self.nodes {
+            let all = seen.state().into_iter().flat_map(|state| &state.limits);
+            let near = all.filter(|used| used.percent() >= NEAR_PERCENT);
+            found.certain.extend(near.filter_map(|used| self.limit_near(seen, used)));
+        }
+    }
+
+    fn limit_near(&self, seen: &Seen, used: &Used) -> Option<Finding> {
+        let name = self.machine_of(seen).map_or(&seen.target.name, |machine| &machine.name);
+        let (percent, max) = (used.percent(), used.max);
+        let (mut text, advice) = match used.what {
+            Limited::Connections { port } => (
+                format!("{percent}% of the {max} connections of {name} at port {port} are busy."),
+                "Let callers share connections, or raise `limits.connections_max` and the limit on \
+                 open files.",
+            ),
+            Limited::Watches => (
+                format!("Watches take {percent}% of the memory that {name} has for them."),
+                "Close watches, watch prefixes in place of single keys, or add client nodes.",
+            ),
+            Limited::Unknown => return None,
+        };
+        if let Some((caller, count)) = &used.largest {
+            text = format!("{text} Most come from {caller}: {count}.");
+        }
+        Some(finding(Kind::LimitNear, &[seen], text, advice).with_value(percent))
+    }
+}

@@ -1,0 +1,51 @@
+//! One caller cannot shut the others out.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use serde_json::{Value, json};
+use testkit::ports::address;
+use testkit::secured::{ask_for_tokens, without_tls};
+
+use super::{TEAM_A, TEAM_B, ask, prepare, set_callers, start_together};
+
+#[test]
+fn a_port_that_one_caller_fills_still_serves_the_others_and_why_names_that_caller() {
+    without_tls("the callers here show tokens of their own");
+    let mut cluster = prepare(|config| {
+        ask_for_tokens(config);
+        config.limits.connections_max = 40;
+    });
+    set_callers(&cluster, &[TEAM_A, TEAM_B]);
+    start_together(&mut cluster);
+    let port = cluster.node("client1").api_port;
+    let watch = |token: &str| {
+        let mut stream = TcpStream::connect(address(port)).unwrap();
+        let call = format!("GET /watch/keys?key={token}/k HTTP/1.1\r\nhost: a");
+        write!(stream, "{call}\r\nauthorization: Bearer {token}\r\n\r\n").unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        status.ends_with(b"200").then_some(stream)
+    };
+    let mut watches = Vec::new();
+    cluster.poll("a has all connections", || {
+        watches.extend(watch("a"));
+        (watches.len() == 40).then_some(())
+    });
+
+    // A watch of the reserve outlasts more refusals than the port keeps open.
+    let mut other = watch("b").unwrap();
+    assert!((0..100).all(|_| watch("a").is_none()));
+    assert_eq!(ask(port, "b", "PUT /keys/b/k", &json!("seen")).status, 200);
+    let mut events = Vec::new();
+    while !events.windows(4).any(|it| it == b"seen") {
+        let mut byte = [0];
+        other.read_exact(&mut byte).unwrap();
+        events.extend(byte);
+    }
+    assert_eq!(ask(port, "a", "GET /livez", &Value::Null).status, 200);
+    let metrics = cluster.client(1).text("/metrics").unwrap();
+    assert!(metrics.contains("paxosd_limit_used_percent 100\n"), "{metrics}");
+    let report = cluster.client(1).get("/cluster?fresh=true").unwrap().json["findings"].to_string();
+    assert!(report.contains("limit_near") && report.contains("Most come from a: 40."), "{report}");
+}

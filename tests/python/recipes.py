@@ -1,0 +1,122 @@
+"""Runs the recipes of docs/use/recipes.md, and kills and pauses their programs.
+
+Usage: recipes.py URL...
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import random
+import re
+import signal
+import sys
+import time
+from collections.abc import Callable
+from multiprocessing.process import BaseProcess
+from pathlib import Path
+from typing import Any
+
+PAGE = Path(__file__).resolve().parents[2] / "docs/use/recipes.md"
+FORK = multiprocessing.get_context("fork")
+
+#: All that the page defines.
+page: dict[str, Any] = {}
+
+
+def start(recipe: str, *arguments: object) -> BaseProcess:
+    """Run a recipe in a process of its own."""
+    process = FORK.Process(target=page[recipe], args=arguments, daemon=True)
+    process.start()
+    return process
+
+
+def send(process: BaseProcess, number: signal.Signals) -> None:
+    """Send a signal to a recipe."""
+    assert process.pid and process.is_alive()
+    os.kill(process.pid, number)
+
+
+def value(key: str) -> str | None:
+    """The value of a key, if it exists."""
+    found: str | None = page["call"]("GET", f"/keys/{key}")[1].get("value")
+    return found
+
+
+def until(what: str, condition: Callable[[], object]) -> None:
+    """Wait until `condition` holds."""
+    end = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < end, f"waited in vain until {what}"
+        time.sleep(0.1)
+
+
+def registry() -> None:
+    """A server that is paused disappears, and comes back by itself."""
+    both = {"my shop/a": "10.0.0.1:80", "my shop/b": "10.0.0.2:80"}
+    servers = [start("register", name, address, 2) for name, address in both.items()]
+    until("both are listed", lambda: page["find"]("my shop") == list(both.values()))
+    send(servers[0], signal.SIGSTOP)
+    until("one is gone", lambda: page["find"]("my shop") == ["10.0.0.2:80"])
+    send(servers[0], signal.SIGCONT)
+    until("it is back", lambda: page["find"]("my shop") == list(both.values()))
+    for server in servers:
+        server.kill()
+
+
+def election() -> None:
+    """A leader that is paused in its work is replaced, and its write does not count."""
+    results = FORK.SimpleQueue()
+
+    def work_of(name: str) -> Callable[[object], None]:
+        def work(still_leads: object) -> None:
+            if name == "first":
+                os.kill(os.getpid(), signal.SIGSTOP)
+            results.put((name, page["write_report"](still_leads, name)))
+
+        return work
+
+    first = start("lead", "leader", "first", work_of("first"), 2)
+    until("the first one leads", lambda: value("leader") == "first")
+    second = start("lead", "leader", "second", work_of("second"), 2)
+    assert results.get() == ("second", True)
+    send(first, signal.SIGCONT)
+    while (result := results.get())[0] == "second":
+        pass
+    assert result == ("first", False) and value("report") == "second"
+    for process in (first, second):
+        process.kill()
+
+
+def worker() -> None:
+    """Two workers that are killed again and again add each number once."""
+    rng = random.Random(1)
+    workers = [start("consume", "total", page["add_up"]) for _ in range(2)]
+    page["call"]("POST", "/send", {"value": "no number"}, {"Idempotency-Key": "text"})
+    for first in range(0, 1000, 50):
+        numbers = {"values": list(range(first, first + 50))}
+        page["call"]("POST", "/send", numbers, {"Idempotency-Key": f"numbers-{first}"})
+        time.sleep(rng.random() / 2)
+        workers.pop(0).kill()
+        workers.append(start("consume", "total", page["add_up"]))
+    until("all are consumed", lambda: value("cursors/total") == "1002")
+    assert value("total") == str(sum(range(1000)))
+
+
+def main() -> None:
+    """Fail if a recipe does not hold, or takes more than two minutes."""
+    signal.signal(signal.SIGALRM, lambda *_: sys.exit("the recipes took too long"))
+    signal.alarm(120)
+    exec("".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)), page)
+    page["URLS"][:] = sys.argv[1:]
+    try:
+        registry()
+        election()
+        worker()
+    finally:
+        for process in FORK.active_children():
+            process.kill()
+
+
+if __name__ == "__main__":
+    main()
