@@ -8,6 +8,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use testkit::layout::apart;
+use testkit::ports::Ports;
 use testkit::secured::without_tls;
 
 use super::raw;
@@ -285,8 +286,8 @@ fn a_directory_serves_one_process_and_only_the_node_it_belongs_to() {
     // The same node again, on ports of its own.
     let text = fs::read_to_string(cluster.config_file()).unwrap();
     let node = cluster.node("acceptor1");
-    let free = |_| TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let [api, monitor] = [0, 1].map(free);
+    let mut ports = Ports::reserve();
+    let (api, monitor) = (ports.take(), ports.take());
     let moved = text
         .replace(&format!("api_port: {}\n", node.api_port), &format!("api_port: {api}\n"))
         .replace(

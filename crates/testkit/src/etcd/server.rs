@@ -1,6 +1,6 @@
 //! Servers with etcd's JSON API, among them an etcd of our own on two free ports of the loopback.
 
-use std::net::TcpListener;
+use std::fs::{self, File};
 use std::ops::Deref;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::json::without_details;
+use crate::ports::Ports;
 
 /// How long etcd may take to start.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -93,6 +94,7 @@ impl Server {
 pub struct Etcd {
     process: Child,
     _directory: TempDir,
+    _ports: Ports,
     server: Server,
 }
 
@@ -117,8 +119,10 @@ impl Etcd {
             let restored = restored.expect("etcdctl is installed (Debian: etcd-client)");
             assert!(restored.status.success(), "{restored:?}");
         }
-        let ports = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [port, peers] = ports.map(|it| it.local_addr().unwrap().port());
+        // A port that the kernel picks could go to another test's socket before etcd binds it.
+        let mut ports = Ports::reserve();
+        let (port, peers) = (ports.take(), ports.take());
+        let log = directory.path().join("log");
         let (url, peer_url) =
             (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{peers}"));
         let process = Command::new("etcd")
@@ -129,13 +133,17 @@ impl Etcd {
             .args(["--initial-cluster", &format!("default={peer_url}")])
             .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
+            .stderr(File::create(&log).unwrap())
             .spawn()
             .expect("etcd is installed (Debian: etcd-server)");
-        let etcd = Self { process, _directory: directory, server: Server::at(port) };
+        let server = Server::at(port);
+        let mut etcd = Self { process, _directory: directory, _ports: ports, server };
         let since = Instant::now();
         while etcd.post("/v3/kv/range", r#"{"key": "AA=="}"#.to_owned()).is_none() {
-            assert!(since.elapsed() < TIMEOUT, "etcd does not start");
+            if etcd.process.try_wait().unwrap().is_some() || since.elapsed() > TIMEOUT {
+                let log = fs::read_to_string(log).unwrap();
+                panic!("etcd does not start: {}\n{log}", log.lines().last().unwrap_or_default());
+            }
             std::thread::sleep(Duration::from_millis(50));
         }
         etcd
