@@ -34,14 +34,18 @@ pub(crate) const SYSTEMS: [System; 2] = [System::ThreeGrpc, System::EtcdGrpc];
 
 /// One cluster bears all of them in this order. Those that write much come last, so that no other
 /// load pays for their checkpoints and compactions.
-pub(crate) const CELLS: [Cell; 7] = [
+pub(crate) const CELLS: [Cell; 11] = [
+    Cell { work: Work::Keys(Load::Idle), clients: 1 },
     Cell { work: Work::Keys(Load::Event), clients: 1 },
     Cell { work: Work::Keys(Load::Progress), clients: 1 },
     Cell { work: Work::Keys(Load::Get), clients: 64 },
     Cell { work: Work::Keys(Load::Range), clients: 64 },
     Cell { work: Work::Keys(Load::Page), clients: 3 },
+    Cell { work: Work::Keys(Load::Fanout), clients: 1 },
+    Cell { work: Work::Keys(Load::Renew), clients: 64 },
     Cell { work: Work::Keys(Load::Put), clients: 64 },
     Cell { work: Work::Keys(Load::Update), clients: 64 },
+    Cell { work: Work::Keys(Load::Large), clients: 3 },
 ];
 
 /// How `--cells` names all of them.
@@ -64,6 +68,10 @@ pub(crate) enum Load {
     Page,
     Put,
     Update,
+    Idle,
+    Fanout,
+    Renew,
+    Large,
 }
 
 impl Load {
@@ -77,6 +85,10 @@ impl Load {
             Self::Page => "page",
             Self::Put => "put",
             Self::Update => "update",
+            Self::Idle => "idle",
+            Self::Fanout => "fanout",
+            Self::Renew => "renew",
+            Self::Large => "large",
         }
     }
 
@@ -90,6 +102,10 @@ impl Load {
             Self::Page => "page of 500 values of 4 KiB",
             Self::Put => "put of 128 bytes",
             Self::Update => "compare and put of 4 KiB, three watchers with previous values",
+            Self::Idle => "100 ms without a request",
+            Self::Fanout => "one event to 300 connections",
+            Self::Renew => "renewal of a lease",
+            Self::Large => "put of 500 KB",
         }
     }
 }
@@ -114,6 +130,19 @@ pub(crate) async fn run(
             let caller = prepared(watched::Progress::begin(&nodes)).await?;
             return load::run(vec![caller], next, counted, cpu).await;
         }
+        Load::Fanout => {
+            let caller = prepared(watched::Fanout::begin(first.clone(), doors)).await?;
+            return load::run(vec![caller], next, counted, cpu).await;
+        }
+        Load::Renew => {
+            let mut leases = Vec::new();
+            for client in clients {
+                leases.push(prepared(client.grant(60)).await?);
+            }
+            return load::run(leases, next, counted, cpu).await;
+        }
+        Load::Idle => return load::run(vec![plain::Idler], next, counted, cpu).await,
+        Load::Large => return load::run(plain::large_putters(clients), next, counted, cpu).await,
         Load::Put => return load::run(putters(clients), next, counted, cpu).await,
         Load::Update => return update::run((clients, &nodes), next, counted, cpu).await,
         Load::Get => plain::GETS,

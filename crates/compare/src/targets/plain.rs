@@ -1,4 +1,6 @@
-//! Loads of one request each: linearizable reads, and puts.
+//! Loads of one request each: linearizable reads, puts and renewals. And no load at all.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -7,7 +9,7 @@ use crate::cell::VALUE_BYTES;
 use crate::load::Asks;
 use crate::series::Series;
 use crate::wire::Setback;
-use crate::wire::etcd::Client;
+use crate::wire::etcd::{Client, Lease};
 use crate::wire::messages::{PutRequest, RangeRequest};
 
 const SMALL: Series = Series { name: "small", keys: 1000, value_bytes: VALUE_BYTES };
@@ -15,6 +17,7 @@ const LARGE: Series = Series { name: "large", keys: 2000, value_bytes: LARGE_VAL
 
 /// The puts go round, so that the store of the faster system does not grow larger.
 const WRITTEN: Series = Series { name: "put", keys: 10_000, value_bytes: VALUE_BYTES };
+const HUGE: Series = Series { name: "huge", keys: 20, value_bytes: 500_000 };
 
 pub(super) const GETS: Reads = Reads { series: SMALL, keys: 1, is_paged: false };
 pub(super) const RANGES: Reads = Reads { series: SMALL, keys: 5, is_paged: false };
@@ -58,21 +61,48 @@ impl Asks for Reader {
 }
 
 pub(crate) struct Putter {
+    series: Series,
     client: Client,
 }
 
 /// Callers that put small values.
 pub(crate) fn putters(clients: Vec<Client>) -> Vec<Putter> {
-    clients.into_iter().map(|client| Putter { client }).collect()
+    clients.into_iter().map(|client| Putter { series: WRITTEN, client }).collect()
+}
+
+/// Callers that put values of 500 KB.
+pub(super) fn large_putters(clients: Vec<Client>) -> Vec<Putter> {
+    clients.into_iter().map(|client| Putter { series: HUGE, client }).collect()
 }
 
 impl Asks for Putter {
     async fn ask(&mut self, number: u64) -> Result<(), Setback> {
-        let PutRequest { key, value } = WRITTEN.put(number);
+        let PutRequest { key, value } = self.series.put(number);
         self.client.put(key, value).await.map(drop)
     }
 
     fn hang_up(&mut self) {
         self.client.hang_up();
+    }
+}
+
+impl Asks for Lease {
+    async fn ask(&mut self, _: u64) -> Result<(), Setback> {
+        self.renew().await
+    }
+
+    async fn leave(&mut self) {
+        // Otherwise it expires.
+        drop(self.revoke().await);
+    }
+}
+
+/// Asks nothing. Each of its operations is a tenth of a second.
+pub(super) struct Idler;
+
+impl Asks for Idler {
+    async fn ask(&mut self, _: u64) -> Result<(), Setback> {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        Ok(())
     }
 }

@@ -38,7 +38,11 @@ const fn target(load: Load) -> (f64, &'static str) {
     match load {
         Load::Event => (1.0_f64.next_down(), "below etcd's"),
         Load::Progress => (1.0, "at most etcd's"),
-        Load::Range | Load::Page | Load::Update => (1.0 / 3.0, "a third"),
+        Load::Range | Load::Page | Load::Update | Load::Fanout | Load::Large => {
+            (1.0 / 3.0, "a third")
+        }
+        Load::Idle => (0.5, "half"),
+        Load::Renew => (0.4, "two fifths"),
         Load::Get => (0.25, "a quarter"),
         Load::Put => (0.2, "a fifth"),
     }
@@ -76,7 +80,7 @@ mod tests {
 
     #[test]
     fn each_row_has_its_own_figure_and_says_whether_it_meets_its_target() {
-        let [event, progress, get, range, ..] = CELLS;
+        let [_, event, progress, get, range, ..] = CELLS;
         let [ours, theirs] = SYSTEMS;
         let text = markdown(&results(vec![
             sample(1, ours, event, 800.0),

@@ -4,6 +4,7 @@
 //! depend on whether its node happens to lead.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use tokio::task::{JoinHandle, spawn_local};
@@ -110,5 +111,38 @@ impl Asks for Progress {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Puts a key, and waits for its event on each of many connections.
+pub(super) struct Fanout {
+    writer: Client,
+    watches: Vec<Watch>,
+}
+
+impl Fanout {
+    const KEY: Bytes = Bytes::from_static(b"fanout");
+    const CONNECTIONS: usize = 300;
+
+    pub(super) async fn begin(writer: Client, doors: &[SocketAddr]) -> Result<Self, Setback> {
+        let mut watches = Vec::new();
+        for &door in doors.iter().cycle().take(Self::CONNECTIONS) {
+            let create = CreateRequest { key: Self::KEY, ..Default::default() };
+            watches.push(Client::new(door).watch(create).await?);
+        }
+        Ok(Self { writer, watches })
+    }
+}
+
+impl Asks for Fanout {
+    async fn ask(&mut self, number: u64) -> Result<(), Setback> {
+        let revision = self.writer.put(Self::KEY, sized(number, VALUE_BYTES)).await?;
+        for watch in &mut self.watches {
+            let events = watch.next().await?.events;
+            let is_it =
+                matches!(&events[..], [Event { kv: Some(it), .. }] if it.mod_revision == revision);
+            Setback::unless(is_it, "a wrong event")?;
+        }
+        Ok(())
     }
 }

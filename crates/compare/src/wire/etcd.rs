@@ -8,8 +8,9 @@ use bytes::Bytes;
 use super::Setback;
 use super::grpc::{Channel, Stream, framed};
 use super::messages::{
-    CompactRequest, CreateRequest, DeleteRequest, DeleteResponse, Headed, PutRequest, RangeRequest,
-    RangeResponse, TxnRequest, TxnResponse, WatchRequest, WatchResponse, revision,
+    CompactRequest, CreateRequest, DeleteRequest, DeleteResponse, GrantRequest, Headed,
+    LeaseRequest, LeaseResponse, PutRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+    WatchRequest, WatchResponse, revision,
 };
 
 /// A connection to one node. Its clones share it.
@@ -71,6 +72,17 @@ impl Client {
         Ok(watch)
     }
 
+    /// Gets a lease, and opens the stream of its renewals.
+    pub(crate) async fn grant(&self, ttl: i64) -> Result<Lease, Setback> {
+        let LeaseResponse { id, .. } =
+            self.channel.call("/etcdserverpb.Lease/LeaseGrant", &GrantRequest { ttl }).await?;
+        let request = LeaseRequest { id };
+        let stream =
+            self.channel.open("/etcdserverpb.Lease/LeaseKeepAlive", framed(&request)).await?;
+        let mut lease = Lease { request, stream, client: self.clone() };
+        lease.renewed().await.map(|()| lease)
+    }
+
     /// Gives up the connection. The next request opens a new one.
     pub(crate) fn hang_up(&self) {
         self.channel.hang_up();
@@ -100,5 +112,29 @@ impl Watch {
     /// Asks the node to say up to which revision it has sent all events.
     pub(crate) fn request_progress(&mut self) -> Result<(), Setback> {
         self.stream.send(&WatchRequest { create: None, progress: Some(()) })
+    }
+}
+
+/// A lease, and the stream of its renewals.
+pub(crate) struct Lease {
+    request: LeaseRequest,
+    stream: Stream,
+    client: Client,
+}
+
+impl Lease {
+    pub(crate) async fn renew(&mut self) -> Result<(), Setback> {
+        self.stream.send(&self.request)?;
+        self.renewed().await
+    }
+
+    pub(crate) async fn revoke(&self) -> Result<(), Setback> {
+        self.client.channel.call("/etcdserverpb.Lease/LeaseRevoke", &self.request).await
+    }
+
+    async fn renewed(&mut self) -> Result<(), Setback> {
+        let answer = self.stream.next().await?;
+        let LeaseResponse { id, ttl } = answer.ok_or(Setback::Lost("the renewals have ended"))?;
+        Setback::unless(id == self.request.id && ttl > 0, "the lease was not renewed")
     }
 }

@@ -27,6 +27,28 @@ pub(crate) struct KeyValue {
 }
 
 #[derive(Clone, PartialEq, Message)]
+pub(crate) struct GrantRequest {
+    #[prost(int64, tag = "1")]
+    pub(crate) ttl: i64,
+}
+
+/// Renews or revokes a lease.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LeaseRequest {
+    #[prost(int64, tag = "1")]
+    pub(crate) id: i64,
+}
+
+/// Answers a grant or a renewal.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LeaseResponse {
+    #[prost(int64, tag = "2")]
+    pub(crate) id: i64,
+    #[prost(int64, tag = "3")]
+    pub(crate) ttl: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct PutRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) key: Bytes,
