@@ -6,8 +6,8 @@
 //! The modules, the lowest layer first. Each uses only its own folder and modules that come earlier
 //! in this list:
 //!
-//! - [`types`], [`kv`], [`watch`], [`paxos`], [`backup`] and [`gossip`]: the pure core, see
-//!   [`paxosd_core`].
+//! - [`types`], [`kv`], [`watch`], [`reads`], [`paxos`], [`backup`] and [`gossip`]: the pure core,
+//!   see [`paxosd_core`].
 //! - [`config`]: reads the configuration from the file and the environment.
 //! - [`storage`]: directories, log files and checkpoints on a disk.
 //! - [`etcd`]: the messages of etcd's API, and what they mean for the keys. Pure code.
@@ -31,6 +31,6 @@ pub mod node;
 pub mod storage;
 pub mod survey;
 
-pub use paxosd_core::{backup, gossip, kv, types, watch};
+pub use paxosd_core::{backup, gossip, kv, reads, types, watch};
 
 pub use self::former::paxos;

@@ -13,6 +13,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("kv", &["types"]),
     ("watch", &["types", "kv"]),
+    ("reads", &["types", "kv"]),
     ("paxos", &["types", "kv", "watch"]),
     ("backup", &["types", "kv", "paxos"]),
     ("gossip", &["types"]),

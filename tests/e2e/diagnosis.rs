@@ -404,8 +404,6 @@ impl Stage {
         Self::of(Cluster::prepare_from("config/three.yaml", |config| {
             config.api.admin_calls = true;
             config.acceptor.replace_after_ms = 0;
-            // On a busy machine the leader would change so often that `why` warns about it.
-            (config.election.heartbeat_ms, config.election.timeout_ms) = (200, 1500);
             change(config);
         }))
     }

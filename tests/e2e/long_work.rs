@@ -1,10 +1,13 @@
 //! Large deletions hold up no other node of a machine, and fit into the promised memory.
 
 use std::fs;
+use std::process::{Command, Stdio};
 use std::thread;
+use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
+use testkit::http::TOKEN;
 use testkit::turns::heavy;
 
 use crate::Cluster;
@@ -34,17 +37,81 @@ fn the_thread_of_the_heartbeats_does_not_delete_many_keys() {
 #[ignore = "needs some minutes"]
 fn a_full_store_of_tiny_keys_is_deleted_within_the_promised_memory() {
     let mut cluster = one_machine(Some(320 << 20));
-    cluster.deadline += std::time::Duration::from_secs(600);
+    cluster.deadline += Duration::from_secs(600);
     fill(&cluster, 1_900_000, &json!(0));
     let client = cluster.client(1);
     drop(client.call(Method::DELETE, "/keys?prefix=t/", &[], ""));
     cluster.poll("the keys are gone", || {
         (client.get("/store?counts=true").ok()?.json["count"] == 0).then_some(())
     });
-    let status = fs::read_to_string(file_of(&cluster, "status")).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    let peak_mib = peak.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() / 1024;
+    let peak_mib = peak_mib(&cluster);
     assert!(peak_mib <= 320 * 14 / 10 + 200, "{peak_mib} MiB");
+}
+
+#[test]
+fn renewals_overtake_a_long_deletion() {
+    let cluster = one_machine(None);
+    let client = cluster.client(1);
+    let grant = || client.post("/leases", &json!({ "ttl": 900 })).unwrap().json["id"].clone();
+    let (large, other) = (grant(), grant());
+    fill(&cluster, 300_000, &large);
+    let call = |method, lease: &Value| client.call(method, &format!("/leases/{lease}"), &[], "");
+    let (before, mut meanwhile) = (ticks(&cluster), 0);
+    thread::scope(|scope| {
+        let deletion = scope.spawn(|| call(Method::DELETE, &large).unwrap().status);
+        while ticks(&cluster).1 < before.1 + 3 {
+            thread::sleep(Duration::from_millis(1));
+        }
+        while !deletion.is_finished() {
+            assert_eq!(call(Method::POST, &other).unwrap().status, 200);
+            meanwhile += 1;
+        }
+        assert_eq!(deletion.join().unwrap(), 200);
+    });
+    // Each waits for the one before, so without a deputy the first ends after the deletion.
+    assert!(meanwhile > 3, "{meanwhile} renewals were answered during the deletion");
+    assert_eq!(call(Method::POST, &large).unwrap().status, 404);
+}
+
+#[test]
+#[ignore = "needs some minutes"]
+fn a_lock_and_the_leader_outlast_the_deletion_of_two_million_keys() {
+    heavy("it writes many keys");
+    let mut cluster = Cluster::machines_with(|config| config.keys.max_bytes = Some(512 << 20));
+    cluster.deadline += Duration::from_secs(900);
+    cluster.wait_for_format();
+    let client = cluster.client(1);
+    let count = || client.get("/store?counts=true").ok()?.json["count"].as_u64();
+    let elections = || {
+        let log = |node| cluster.log(&cluster.process_of(node)).matches("elected").count();
+        ["proposer1", "proposer2", "proposer3"].map(log)
+    };
+    let lease = client.post("/leases", &json!({ "ttl": 900 })).unwrap().json["id"].clone();
+    for (path, lease) in
+        [("/keys?prefix=t/".to_owned(), json!(0)), (format!("/leases/{lease}"), lease)]
+    {
+        fill(&cluster, 2_000_000, &lease);
+        let mut lock = Command::new(testkit::program());
+        lock.env("PAXOSD_CONFIG", cluster.config_file()).env("PAXOSD_TOKEN", TOKEN);
+        lock.args(["lock", "--ttl", "5", "held", "--", "cat"]).stdin(Stdio::piped());
+        let mut lock = lock.spawn().unwrap();
+        cluster.poll("the lock is held", || (count()? == 2_000_001).then_some(()));
+        let before = elections();
+        assert_ne!(before, [0; 3]);
+        drop(client.call(Method::DELETE, &path, &[], ""));
+        cluster.poll("the keys are gone", || (count()? <= 1).then_some(()));
+        thread::sleep(Duration::from_secs(6));
+        assert!(lock.wait().unwrap().success(), "{path}: the lock is lost");
+        assert_eq!(elections(), before, "{path}");
+        let peak_mib = peak_mib(&cluster);
+        assert!(peak_mib <= 512 * 14 / 10 + 200, "{path}: {peak_mib} MiB");
+    }
+}
+
+fn peak_mib(cluster: &Cluster) -> u64 {
+    let status = fs::read_to_string(file_of(cluster, "status")).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    peak.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() / 1024
 }
 
 /// One node of each role. They share a process and its only thread, unless the store has a size.

@@ -13,12 +13,8 @@ fn responses(cluster: &Cluster) -> Option<Vec<u64>> {
 
 #[test]
 fn a_client_remembers_the_newest_large_values_also_when_it_restarts() {
-    // A busy machine takes long for large values; that is no reason to elect.
     testkit::turns::heavy("it writes large values at full speed");
-    let mut cluster = Cluster::ten_with(|config| {
-        config.election.heartbeat_ms = 500;
-        config.election.timeout_ms = 5000;
-    });
+    let mut cluster = Cluster::ten();
     let value = json!({ "value": "x".repeat(700_000) });
     let mut last = 0;
     for _ in 0..7 {

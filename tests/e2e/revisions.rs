@@ -294,8 +294,7 @@ fn an_import_takes_the_largest_key_and_value_that_etcd_takes() {
     etcd.ask("/v3/kv/put", &json!({ "key": "YQ==" }));
     etcd.ask("/v3/kv/deleterange", &json!({ "key": "YQ==" }));
     etcd.ask("/v3/kv/compaction", &json!({ "revision": 5, "physical": true }));
-    // A debug build takes long for such values.
-    let cluster = Cluster::start_with(|config| config.election.timeout_ms = 2000);
+    let cluster = Cluster::start();
     cluster.wait_for_format();
     let file = cluster.data_dir().join("etcd.db");
     let mut save = Command::new("etcdctl");

@@ -26,11 +26,7 @@ const SETTLING: Duration = Duration::from_secs(12);
 fn readers_who_take_nothing_cost_a_learner_little() {
     apart("it needs the process of one node");
     testkit::turns::heavy("many callers read large values");
-    let cluster = Cluster::ten_with(|config| {
-        // Long values on a busy machine must not depose the leader.
-        config.election.heartbeat_ms = 300;
-        config.election.timeout_ms = 5000;
-    });
+    let cluster = Cluster::ten();
     let values: Vec<Value> =
         (0..VALUES).map(|number| json!(format!("{number} {}", "w".repeat(1_000_000)))).collect();
     for (number, some) in values.chunks(4).enumerate() {

@@ -5,7 +5,8 @@
 //!
 //! - [`types`]: ballots, slots, values, ids and epochs.
 //! - [`kv`]: the key-value store, with its history, transactions and leases.
-//! - [`watch`]: how changes of keys get to their watchers. Only the simulator runs it so far.
+//! - [`watch`]: how changes of keys get to their watchers.
+//! - [`reads`]: how a client node finds a learner that answers a read.
 //! - [`paxos`]: the protocol: proposers, acceptors, learners, gateways and the journal.
 //! - [`backup`]: the format of backups, and how a new cluster begins with one.
 //! - [`gossip`]: which nodes exist and who seems to lead. Safety never depends on it.
@@ -15,5 +16,6 @@ pub mod backup;
 pub mod gossip;
 pub mod kv;
 pub mod paxos;
+pub mod reads;
 pub mod types;
 pub mod watch;

@@ -16,6 +16,7 @@
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
 //! - `split`: partitions that last, and what must work meanwhile.
 //! - `kv`: the callers that use keys, leases and locks, and the rules for these.
+//! - `reads`: ranges that are read while learners fail.
 //! - `restored`: what a cluster begins with, if it was restored from a backup.
 //! - `oracle`: the rules. `verdicts`: those for what learners say about a write. `formats`: that
 //!   for refusals because of the format version.
@@ -47,6 +48,7 @@ mod options;
 mod oracle;
 pub mod plan;
 mod queue;
+mod reads;
 mod report;
 mod restored;
 pub mod rng;

@@ -71,7 +71,10 @@ pub fn run(seed: u64, keeps_lines: bool) -> Report {
 #[must_use]
 pub fn run_plan(plan: &Plan, keeps: Keeps) -> Report {
     let mut world = World::new(plan, keeps);
-    let outcome = catch(|| world.run());
+    let outcome = catch(|| {
+        world.run();
+        crate::reads::run(plan.seed);
+    });
     let mut report = world.into_report();
     if let Err(violation) = outcome {
         report.violation = Some(violation);

@@ -1,39 +1,120 @@
 //! Takes long turns on another thread. The learner may share its thread with a leader, whose
-//! heartbeats must go on while a million keys are deleted.
+//! heartbeats must go on while a million keys are deleted. A deputy answers renewals meanwhile.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::mem;
 
 use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
 use tracing::Instrument as _;
 
-use super::{Call, Task, Turns};
-use crate::node::inbox::Input;
+use super::{Call, INPUTS_PER_TURN, Task};
+use crate::node::Shared;
+use crate::node::inbox::{Input, Received};
 use crate::node::wakeups::Wakeup;
+use crate::paxos::learner::{Deputy, Effect};
 use crate::paxos::message::ToLearner;
+
+/// The most inputs that wait for the end of a long turn. Messages also keep their memory permits.
+const HELD_MAX: usize = 1 << 16;
+
+/// Where the inputs of the turns come from.
+pub(super) struct Turns {
+    pub(super) inbox: mpsc::Receiver<Input<ToLearner, Call>>,
+    /// The inputs that arrived during a long turn. They come before the inbox.
+    held: VecDeque<Input<ToLearner, Call>>,
+    /// The inputs of the next turn.
+    pub(super) inputs: Vec<Input<ToLearner, Call>>,
+}
+
+impl Turns {
+    pub(super) const fn new(inbox: mpsc::Receiver<Input<ToLearner, Call>>) -> Self {
+        Self { inbox, held: VecDeque::new(), inputs: Vec::new() }
+    }
+
+    /// Waits for the inputs of the next turn. Cancel-safe.
+    pub(super) async fn receive(&mut self) {
+        if self.held.is_empty() {
+            self.inbox.recv_many(&mut self.inputs, INPUTS_PER_TURN).await;
+            return;
+        }
+        tokio::task::yield_now().await;
+        self.inputs.extend(self.held.drain(..self.held.len().min(INPUTS_PER_TURN)));
+        self.held.shrink_to(2 * self.held.len());
+    }
+
+    /// Shows all inputs to `deputy`, and holds them for the learner. Cancel-safe.
+    async fn serve(&mut self, deputy: &mut Deputy, shared: &Shared) {
+        show(deputy, &self.held);
+        loop {
+            let mut out = Vec::new();
+            deputy.flush(&mut out);
+            let sent = |effect| if let Effect::Send(sent) = effect { Some(sent) } else { None };
+            shared.send_now(Some(deputy.epoch()), out.into_iter().filter_map(sent).collect());
+            let most = INPUTS_PER_TURN.min(HELD_MAX - self.held.len());
+            if self.inbox.recv_many(&mut self.inputs, most).await == 0 {
+                return;
+            }
+            show(deputy, &self.inputs);
+            self.held.extend(self.inputs.drain(..));
+        }
+    }
+}
 
 impl Task {
     /// Whether the turn with these `inputs` may deliver a slot that takes long.
     pub(super) fn expects_long_turn(&mut self, inputs: &[Input<ToLearner, Call>]) -> bool {
-        for input in inputs {
-            let Input::Messages(messages) = input else { continue };
-            let long =
-                messages.waiting().iter().filter_map(|it| self.learner.long_slot_in(&it.message));
-            self.long_slot = long.fold(self.long_slot, Ord::max);
-        }
+        let long = messages(inputs).filter_map(|it| self.learner.long_slot_in(&it.message));
+        self.long_slot = long.fold(self.long_slot, Ord::max);
         self.learner.log().is_some_and(|log| log.slot() < self.long_slot)
     }
 
-    /// Like [`Task::turn`]. Returns `None` if the node stops.
-    pub(super) async fn turn_aside(
-        mut self,
-        wakeup: Wakeup,
-        mut turns: Turns,
-    ) -> Option<(Self, Turns)> {
-        let (runtime, tracker) = (Handle::current(), self.shared.tracker.clone());
+    /// Like [`Task::begin_turn`], and delivers what is chosen. Returns `None` if the node stops.
+    pub(super) async fn begin_aside(mut self, wakeup: Wakeup, turns: &mut Turns) -> Option<Self> {
+        let (runtime, shared) = (Handle::current(), self.shared.clone());
+        let (mut inputs, (appoint, appointed)) = (mem::take(&mut turns.inputs), oneshot::channel());
         let turn = async move {
             let _guard = self.shared.failed.on_panic("learner");
-            self.turn(wakeup, &mut turns).await?;
-            Some((self, turns))
+            if let Some(mut deputy) = self.learner.deputy() {
+                show(&mut deputy, &inputs);
+                crate::node::answer(appoint, deputy);
+            }
+            let now = self.begin_turn(wakeup, &mut inputs)?;
+            self.learner.flush(now, &mut self.out);
+            self.perform().await;
+            self.serve_watches(self.shared.clock.now());
+            Some(self)
         };
         let turn = Box::pin(turn.in_current_span());
-        tracker.spawn_blocking(move || runtime.block_on(turn)).await.ok()?
+        let mut deputy = None;
+        let meanwhile = async {
+            if let Ok(appointed) = appointed.await {
+                turns.serve(deputy.insert(appointed), &shared).await;
+            }
+            pending().await
+        };
+        let task = tokio::select! {
+            biased;
+            task = shared.tracker.spawn_blocking(move || runtime.block_on(turn)) => task.ok()?,
+            never = meanwhile => never,
+        };
+        if deputy.is_some() {
+            // It may be the last owner of the keys of a large lease.
+            shared.tracker.spawn_blocking(move || drop(deputy));
+        }
+        task
     }
+}
+
+fn show<'a>(deputy: &mut Deputy, inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>) {
+    messages(inputs).for_each(|it| deputy.step(it.epoch, &it.message));
+}
+
+fn messages<'a>(
+    inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>,
+) -> impl Iterator<Item = &'a Received<ToLearner>> {
+    inputs
+        .into_iter()
+        .flat_map(|it| if let Input::Messages(all) = it { all.waiting() } else { &[] })
 }

@@ -28,6 +28,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::{error, info};
 
 use self::answers::Waiting;
+use self::aside::Turns;
 use self::catching_up::Marker;
 pub(crate) use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
@@ -107,19 +108,12 @@ struct Task {
     long_slot: Slot,
 }
 
-/// Where the inputs of the turns come from.
-struct Turns {
-    inbox: mpsc::Receiver<Input<ToLearner, Call>>,
-    /// Those of the next turn.
-    inputs: Vec<Input<ToLearner, Call>>,
-}
-
 impl Task {
     async fn run(mut self, inbox: mpsc::Receiver<Input<ToLearner, Call>>) -> Option<()> {
         let _guard = self.shared.failed.on_panic("learner");
         let mut wakeups = Wakeups::new(&self.shared);
         let progress = self.log_writer.progress();
-        let mut turns = Turns { inbox, inputs: Vec::with_capacity(INPUTS_PER_TURN) };
+        let mut turns = Turns::new(inbox);
         self.set_peers();
         loop {
             let deadline = self.learner.deadline().into_iter().chain(self.watches.deadline()).min();
@@ -127,20 +121,26 @@ impl Task {
                 tokio::select! {
                     biased;
                     () = progress.changed() => self.on_kept(),
-                    _ = turns.inbox.recv_many(&mut turns.inputs, INPUTS_PER_TURN) => {}
+                    () = turns.receive() => {}
                 }
             };
             let wakeup = wakeups.next(arrived, deadline).await;
-            if self.expects_long_turn(&turns.inputs) {
-                (self, turns) = Box::pin(self.turn_aside(wakeup, turns)).await?;
+            let now = if self.expects_long_turn(&turns.inputs) {
+                self = Box::pin(self.begin_aside(wakeup, &mut turns)).await?;
+                self.shared.clock.now()
             } else {
-                self.turn(wakeup, &mut turns).await?;
-            }
+                self.begin_turn(wakeup, &mut turns.inputs)?
+            };
+            self.end_turn(now, &mut turns.inbox).await?;
         }
     }
 
-    /// Handles a wakeup, and all that follows from it. Returns `None` if the node stops.
-    async fn turn(&mut self, wakeup: Wakeup, Turns { inbox, inputs }: &mut Turns) -> Option<()> {
+    /// Handles a wakeup. Returns the time after it, or `None` if the node stops.
+    fn begin_turn(
+        &mut self,
+        wakeup: Wakeup,
+        inputs: &mut Vec<Input<ToLearner, Call>>,
+    ) -> Option<Instant> {
         match wakeup {
             Wakeup::Stop => return None,
             Wakeup::Peers => self.set_peers(),
@@ -153,10 +153,19 @@ impl Task {
             }
             Wakeup::Time => self.forget_abandoned(),
         }
-        let mut now = self.shared.clock.now();
+        let now = self.shared.clock.now();
         if self.learner.deadline().is_some_and(|deadline| deadline <= now) {
             self.learner.tick(now, &mut self.out);
         }
+        Some(now)
+    }
+
+    /// Does all that follows from a wakeup. Returns `None` if the node stops.
+    async fn end_turn(
+        &mut self,
+        mut now: Instant,
+        inbox: &mut mpsc::Receiver<Input<ToLearner, Call>>,
+    ) -> Option<()> {
         loop {
             self.learner.flush(now, &mut self.out);
             self.perform().await;

@@ -140,10 +140,8 @@ fn when_writable(cluster: &Cluster) -> Connection {
     connection
 }
 
-/// Long values on a busy machine must not depose the leader, or time out.
+/// Long values on a busy machine must not time out.
 fn tolerate_load(config: &mut Config) {
-    config.election.heartbeat_ms = 300;
-    config.election.timeout_ms = 5000;
     config.client.timeout_ms = 40_000;
 }
 

@@ -15,7 +15,6 @@ use crate::released::{SECOND, program};
 const ROLES: [&str; 4] = ["proposer", "acceptor", "learner", "client"];
 
 const HEAD: &str = "data_dir: data
-election: {heartbeat_ms: 200, timeout_ms: 2000}
 tls:
   mode: required
   ca_file: tls/ca.crt

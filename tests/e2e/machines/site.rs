@@ -15,9 +15,6 @@ use testkit::turns::Turn;
 /// Far longer than anything here takes.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A busy computer must not depose leaders: `paxosd why` would warn of that for ten minutes.
-const PATIENT: &str = "\nelection: {timeout_ms: 2000}\n";
-
 /// The machine of the administrator, and a directory in place of each other machine.
 pub(super) struct Site {
     pub(super) running: BTreeMap<String, Child>,
@@ -51,7 +48,7 @@ impl Site {
             format!("port: {port}, peer_port: {peer_port}, monitor_port: {monitor_port}, number:");
         let config = fs::read_to_string(self.path("paxosd-cluster/admin/cluster.yaml")).unwrap();
         let config = config.replace("/etc/paxosd", ".").replace("/var/lib/paxosd", "data");
-        fs::write(self.path("cluster.yaml"), config.replace("number:", &ports) + PATIENT).unwrap();
+        fs::write(self.path("cluster.yaml"), config.replace("number:", &ports)).unwrap();
         let before: Vec<String> = self.running.keys().cloned().collect();
         for name in machines.iter().copied().chain(before.iter().map(String::as_str)) {
             let dir = self.path(&format!("paxosd-cluster/{name}"));

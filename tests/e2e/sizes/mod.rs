@@ -272,7 +272,7 @@ fn start(layout: Layout, change: impl FnOnce(&mut Config)) -> Cluster {
     let change = |config: &mut Config| {
         (config.api.protocol_calls, config.api.admin_calls) = (true, true);
         // A debug build on a busy machine takes long for the largest requests.
-        (config.client.timeout_ms, config.election.timeout_ms) = (14_000, 1_500);
+        config.client.timeout_ms = 14_000;
         change(config);
     };
     let cluster = match layout {

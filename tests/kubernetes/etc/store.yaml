@@ -16,11 +16,8 @@ tls:
   key_file: /run/tls/{machine}.key
   client_ca_file: /run/callers/ca.crt
 
-# A slow machine must not depose a leader, or fail a request of the API server. Fewer messages also
-# leave more processor time to the pods.
-election:
-  heartbeat_ms: 400
-  timeout_ms: 4000
+# A slow machine must not fail a request of the API server. Less gossip also leaves more processor
+# time to the pods.
 gossip:
   interval_ms: 1000
   suspect_ms: 5000

@@ -123,12 +123,11 @@ impl Leases {
         self.due.insert((lease.due, id));
     }
 
-    /// Ends a lease, and returns its keys in order. The caller deletes them.
-    pub(super) fn end(&mut self, id: LeaseId) -> Vec<Key> {
+    /// Ends a lease, but leaves its keys attached. The caller deletes them.
+    pub(super) fn forget(&mut self, id: LeaseId) {
         if let Some(lease) = self.granted.remove(&id) {
             self.due.remove(&(lease.due, id));
         }
-        self.keys(id).cloned().collect()
     }
 
     /// The keys of a lease, in order.

@@ -7,7 +7,8 @@
 //! `short` finds the lookups that are cheap, and `scan` reads ranges of any size. `quota` limits
 //! the size of the store, and `history` counts the bytes of its revisions. `scope` limits a
 //! caller to prefixes. `adoption` builds a store from the keys of an etcd.
-//! `overview` lists folders, leases and locks for people. `long` finds the requests that take long.
+//! `overview` lists folders, leases and locks for people. `long` finds the requests that take long,
+//! and `renewals` keeps leases alive meanwhile.
 
 mod adoption;
 mod answer;
@@ -20,6 +21,7 @@ mod long;
 mod lookup;
 mod overview;
 mod quota;
+mod renewals;
 mod request;
 mod scan;
 mod scope;
@@ -39,7 +41,7 @@ use self::evaluation::Evaluation;
 use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
 pub use self::lookup::{Lookup, LookupContent, LookupResult};
-pub use self::overview::{Child, LeaseSummary, LockSummary};
+pub use self::overview::{Child, LeaseSummary, LockSummary, Share};
 pub use self::quota::{NamedQuota, Quota, Usage};
 pub use self::request::{
     Attach, Compare, Content, Delete, Grant, KeyRange, Op, Put, Range, Relation, Request, Sort,
@@ -121,6 +123,8 @@ pub struct Store {
     leases: Leases,
     limits: Limits,
     quota: Option<Quota>,
+    /// Whether this is a copy [for renewals](Store::for_renewals).
+    only_renews: bool,
 }
 
 impl Store {
@@ -205,6 +209,9 @@ impl Store {
         record: &mut Vec<Changes>,
     ) -> Result<Answer, Refusal> {
         request.check()?;
+        if self.only_renews {
+            return self.follow_leases(request);
+        }
         let bytes_before = self.versions.grown_bytes();
         let answer = match request {
             Request::Txn(txn) => Answer::Txn(self.commit(txn, record)?),
@@ -462,9 +469,10 @@ impl Store {
 
     /// Ends a lease, and deletes its keys in one revision.
     fn end(&mut self, lease: LeaseId, record: &mut Vec<Changes>) {
-        let keys = self.leases.end(lease);
+        self.leases.forget(lease);
         let revision = self.revision().next();
-        self.write(keys.into_iter().map(|key| Entry::deletion(key, revision)).collect(), record);
+        let deletions = self.leases.keys(lease).map(|key| Entry::deletion(key.clone(), revision));
+        self.write(deletions.collect(), record);
     }
 }
 

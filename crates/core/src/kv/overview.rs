@@ -1,5 +1,6 @@
 //! Overviews of the store for people: keys by folder, leases with their keys, and locks.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::iter;
 
@@ -46,7 +47,42 @@ pub struct LockSummary<'a> {
     pub queue_length: usize,
 }
 
+/// How much of the store the keys with a prefix take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Share<'a> {
+    /// The prefix, or the only key.
+    pub name: &'a [u8],
+    /// How many keys there are.
+    pub count: usize,
+    /// Their bytes, as the quota counts them.
+    pub bytes: usize,
+}
+
 impl Store {
+    /// The share of `prefix`, and those of the `limit` largest keys and folders directly below it,
+    /// the largest first. It visits each key once.
+    #[must_use]
+    pub fn shares<'a>(&'a self, prefix: &'a [u8], limit: usize) -> (Share<'a>, Vec<Share<'a>>) {
+        let (mut total, mut largest) =
+            (Share { name: prefix, count: 0, bytes: 0 }, BTreeMap::new());
+        let name_of = |entry: &'a Entry| {
+            let key = entry.key().as_bytes();
+            folder_of(prefix, key).unwrap_or(key)
+        };
+        let mut entries = self.versions.newest_with(prefix).peekable();
+        while let Some(name) = entries.peek().copied().map(name_of) {
+            let own = iter::from_fn(|| entries.next_if(|entry| name_of(entry) == name));
+            let (count, bytes) = own.fold((0, 0), |(count, sum), it| (count + 1, sum + it.bytes()));
+            (total.count, total.bytes) = (total.count + count, total.bytes + bytes);
+            largest.insert((Reverse(bytes), name), Share { name, count, bytes });
+            if largest.len() > limit {
+                largest.pop_last();
+            }
+        }
+        (total, largest.into_values().collect())
+    }
+
     /// The keys and folders directly below `prefix` that come after the key or folder `after`. Each
     /// costs one lookup, however many keys a folder has.
     ///
@@ -66,7 +102,7 @@ impl Store {
             let rest = all.clone().not_before(first.take()?);
             let entry = self.versions.range(&rest, at).next()?.clone();
             first = next_after(&prefix, entry.key().as_bytes());
-            let folder = folder_of(&prefix, entry.key().as_bytes());
+            let folder = folder_of(&prefix, entry.key().as_bytes()).map(Bytes::copy_from_slice);
             Some(folder.map_or(Child::Key(entry), Child::Folder))
         }))
     }
@@ -115,14 +151,14 @@ impl Store {
 }
 
 /// The folder directly below `prefix` that contains `key`, if there is one.
-fn folder_of(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
+fn folder_of<'a>(prefix: &[u8], key: &'a [u8]) -> Option<&'a [u8]> {
     let slash = key.strip_prefix(prefix)?.iter().position(|byte| *byte == b'/')?;
-    key.get(..=prefix.len() + slash).map(Bytes::copy_from_slice)
+    key.get(..=prefix.len() + slash)
 }
 
 /// The first key after `key` and its folder. `None` if there can be none.
 fn next_after(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
-    match folder_of(prefix, key).map(KeyRange::prefix) {
+    match folder_of(prefix, key).map(Bytes::copy_from_slice).map(KeyRange::prefix) {
         None => Some([key, &[0]].concat().into()),
         Some(KeyRange::Between(_, end)) => Some(end),
         Some(KeyRange::One(_) | KeyRange::From(_)) => None,

@@ -67,7 +67,7 @@ impl Store {
     }
 
     pub(crate) fn beginning(&self) -> Beginning {
-        let Self { versions, leases, limits, quota: _ } = self;
+        let Self { versions, leases, limits, quota: _, only_renews: _ } = self;
         Beginning {
             revision: versions.revision(),
             compacted: versions.compacted(),
@@ -165,6 +165,6 @@ impl Restoring {
         for entry in versions.newest().filter(|entry| entry.head().lease.is_some()) {
             leases.attach(entry.key(), None, entry.head().lease);
         }
-        Some(Store { versions, leases, limits, quota })
+        Some(Store { versions, leases, limits, quota, only_renews: false })
     }
 }

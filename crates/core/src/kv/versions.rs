@@ -203,6 +203,12 @@ impl Versions {
         self.newest.values()
     }
 
+    /// The newest version of each key with `prefix`, in order.
+    pub(super) fn newest_with(&self, prefix: &[u8]) -> impl Iterator<Item = &Entry> {
+        let from = self.newest.range(Key::new(prefix)..).map(|(_, entry)| entry);
+        from.take_while(|entry| entry.key().as_bytes().starts_with(prefix))
+    }
+
     /// Leaves out all revisions before `to`.
     pub(super) fn skip_to(&mut self, to: Revision) {
         self.revision = self.revision.max(to);
@@ -232,6 +238,13 @@ impl Versions {
                     self.dropped.bytes += bytes_of(before);
                 }
             }
+            if change.is_deletion() {
+                // In `older`, a deletion only serves to hide the versions before it.
+                let place = (change.key().clone(), revision);
+                if is_readable && replaced.is_some() || self.older_version(&place).is_some() {
+                    self.keep(place, change.clone());
+                }
+            }
             observe(change, replaced);
         }
         self.changes.push(revision, changes, replaced_bytes);
@@ -241,7 +254,6 @@ impl Versions {
     fn add(&mut self, entry: Entry) -> Option<Entry> {
         let key = entry.key().clone();
         let before = if entry.is_deletion() {
-            self.keep((key.clone(), entry.modified()), entry);
             self.newest.remove(&key)
         } else {
             self.bytes += bytes_of(&entry);

@@ -343,6 +343,30 @@ bugs! {
     RewriteWithoutVotes,
     /// An acceptor takes the loss of its last batches for a torn write, although they were synced.
     LostTailIsTorn,
+    /// A leader that stood still blames the acceptors for their silence, and steps down.
+    BlameAcceptors,
+    /// A follower that stood still blames the leader for its silence, and begins an election.
+    BlameLeader,
+    /// The election timeout stays as it is after a needless election.
+    KeepShortTimeout,
+    /// Proposers that start together all begin an election at once.
+    StartTogether,
+    /// A leader that was just elected fights a rival of the same election.
+    FightRival,
+    /// During a long slot, a lease is renewed although it was revoked meanwhile.
+    RenewRevoked,
+    /// During a long slot, a lease is renewed although it has expired meanwhile.
+    RenewExpired,
+    /// During a long slot, a caller renews a lease that has got another caller's key meanwhile.
+    RenewShared,
+    /// A range continues at the newest revision of another learner.
+    ResumeAtOtherRevision,
+    /// A range continues after the part in which its learner failed.
+    SkipPart,
+    /// A serializable read takes a second learner's answer, although that learner lags.
+    StaleHedge,
+    /// A linearizable read on a node that is cut off waits for its whole timeout.
+    ReadWhileCutOff,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

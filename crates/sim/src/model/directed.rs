@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
-use super::{addresses, files, repairs};
+use super::{addresses, files, renewals, repairs, stalls};
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
@@ -86,6 +86,14 @@ pub const CASES: &[Case] = &[
         play: repairs::a_learner_without_its_checkpoint_is_no_copy,
     },
     Case { bug: Bug::MinorityWins, play: repairs::only_the_learner_that_differs_begins_again },
+    Case { bug: Bug::BlameAcceptors, play: stalls::a_stall_of_all_machines_causes_no_election },
+    Case { bug: Bug::BlameLeader, play: stalls::a_stall_of_all_machines_causes_no_election },
+    Case { bug: Bug::KeepShortTimeout, play: stalls::a_needless_election_is_not_repeated },
+    Case { bug: Bug::StartTogether, play: stalls::proposers_that_start_together_do_not_compete },
+    Case { bug: Bug::FightRival, play: stalls::a_new_leader_yields_to_a_rival },
+    Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
+    Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
+    Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },
 ];
 
 /// The bytes of a segment in which two large values have no room together.
@@ -570,9 +578,7 @@ struct Reader {
 
 impl Reader {
     fn new() -> Self {
-        let log = StateMachine::new(ground::epoch().limits);
-        let learner = Learner::new(learner_config(), NOW, Some((ground::epoch(), log)));
-        Self { learner, epoch: ground::epoch().id(), out: Vec::new() }
+        Self { learner: formed_learner(), epoch: ground::epoch().id(), out: Vec::new() }
     }
 
     fn step(&mut self, input: learner::Input) {
@@ -590,6 +596,12 @@ impl Reader {
         self.receive(ground::proposer(0).node(), ToLearner::Epoch(Some(next)));
         self.epoch = id;
     }
+}
+
+/// A learner of the first epoch that has delivered nothing.
+pub(super) fn formed_learner() -> Learner {
+    let log = StateMachine::new(ground::epoch().limits);
+    Learner::new(learner_config(), NOW, Some((ground::epoch(), log)))
 }
 
 /// The second epoch, with the acceptors at these places, whose seal stands in this slot.

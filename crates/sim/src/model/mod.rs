@@ -22,7 +22,9 @@ mod files;
 mod ground;
 mod lexicon;
 mod proposer;
+mod renewals;
 mod repairs;
+mod stalls;
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -6,7 +6,8 @@
 //! `reads` asks a quorum for each linearizable read. `ticks` lets the time of
 //! the log pass, which ends leases. `audit` compares the state with that of other learners,
 //! and `hashes` does so before format version 8. `repair` fetches values that were lost to damage.
-//! `history` compacts old history of the keys. `long` warns of slots that take long to apply.
+//! `history` compacts old history of the keys. `long` warns of slots that take long to apply,
+//! and `deputy` answers renewals meanwhile.
 //!
 //! The host asks `admission` and `read_queue` which reads it may answer and when, `verdict` what
 //! became of a write, and `entries` what to send to a learner that catches up.
@@ -14,6 +15,7 @@
 mod admission;
 mod audit;
 mod catch_up;
+mod deputy;
 mod entries;
 mod hashes;
 mod history;
@@ -63,6 +65,7 @@ use super::reminders::Memory;
 use super::state_machine::{Delivered, StateMachine, UnreadableSlot};
 
 pub use self::admission::{ReadKind, ReadRefusal, Readiness};
+pub use self::deputy::Deputy;
 pub use self::entries::{DiskEntries, EntriesSource};
 pub use self::read_queue::ReadQueue;
 pub use self::reads::ReadToken;

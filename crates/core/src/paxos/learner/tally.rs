@@ -11,7 +11,7 @@ use crate::paxos::message::{Accepted, Vote};
 /// fetched later.
 const VALUES_BYTES_MAX: usize = 64 << 20;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Proposal {
     digest: Option<BatchDigest>,
     votes: Tally,
@@ -21,7 +21,7 @@ struct Proposal {
 }
 
 /// The votes and values of slots that are not delivered yet.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Votes {
     slots: BTreeMap<Slot, BTreeMap<Ballot, Proposal>>,
     /// Size of all kept values, in bytes.

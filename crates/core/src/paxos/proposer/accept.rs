@@ -17,7 +17,7 @@ use super::{Current, Effect, Event, Phase, Proposer, StepDown};
 use crate::paxos::codec::command::{BatchBuilder, is_for_keys};
 use crate::paxos::message::{
     Accepted, JournalPressure, Outbound, RejectReason, Submission, ToAcceptor, ToGateway,
-    ToLearner, ToProposer, ToWitness, Vote,
+    ToLearner, ToWitness, Vote,
 };
 
 #[derive(Debug)]
@@ -48,6 +48,8 @@ pub(super) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 pub(super) struct Leading {
     pub(super) ballot: Ballot,
     pub(super) elected_at: Instant,
+    /// Until then, a higher ballot is probably that of a rival who is being elected.
+    pub(super) contested_until: Instant,
     /// The change of the members that is under way.
     pub(super) change: Option<Box<Change>>,
     /// Whether the last slot contains a seal, which ends the epoch. Nothing may follow it.
@@ -89,6 +91,7 @@ impl Leading {
         Self {
             ballot,
             elected_at: now,
+            contested_until: now,
             change: None,
             is_sealed: false,
             open,
@@ -124,6 +127,11 @@ impl Leading {
     pub(super) fn shorten_waits(&mut self, heartbeat_at: Instant, renew: impl Fn(&mut Instant)) {
         self.heartbeat_at = self.heartbeat_at.min(heartbeat_at);
         self.heard.values_mut().for_each(renew);
+    }
+
+    /// For how long this leader stood still, if its heartbeat is overdue.
+    pub(super) fn stall(&self, now: Instant) -> Option<Duration> {
+        super::stalls::stall(now, self.heartbeat_at)
     }
 
     /// Proposes a no-op in the next slot.
@@ -607,18 +615,27 @@ impl Proposer {
 
     pub(super) fn tick_leading(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.finish_draining(now, out);
+        let timeout = self.election_timeout(now);
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
         if now < leading.heartbeat_at {
             return;
         }
         for (&acceptor, &at) in &self.heard {
-            leading.heard.insert(acceptor, at);
+            let heard = leading.heard.entry(acceptor).or_insert(at);
+            *heard = at.max(*heard);
+        }
+        if let Some(stall) = leading.stall(now).filter(|_| !planted(Bug::BlameAcceptors)) {
+            // The acceptors had nothing to answer meanwhile.
+            leading.heard.values_mut().for_each(|at| *at = now.min(*at + stall));
+            if stall > self.config.settings.timeout / 2 {
+                leading.contested_until = now + timeout;
+            }
         }
         let answering: Tally = leading
             .heard
             .iter()
-            .filter(|&(_, &at)| now.since(at) <= self.config.settings.timeout)
+            .filter(|&(_, &at)| now.since(at) <= timeout)
             .map(|(&acceptor, _)| acceptor)
             // It tells who it is, but never votes. Another proposer may reach a true quorum.
             .filter(|acceptor| self.strangers.get(acceptor).is_none_or(|it| !it.is_wiped))
@@ -651,10 +668,7 @@ impl Proposer {
             let heartbeat = ToWitness::Heartbeat { ballot };
             out.push(Effect::Send(Outbound::Witness(acceptor, heartbeat)));
         }
-        for &proposer in self.peers.proposers.iter().filter(|&&it| it != self.config.me) {
-            let heartbeat = ToProposer::Heartbeat { ballot };
-            out.push(Effect::Send(Outbound::Proposer(proposer, heartbeat)));
-        }
+        out.extend(self.peers.heartbeats(ballot));
         for &learner in &self.peers.learners {
             let heartbeat = ToLearner::Heartbeat { ballot, first_unchosen };
             out.push(Effect::Send(Outbound::Learner(learner, heartbeat)));

@@ -51,7 +51,19 @@ impl Proposer {
     /// The ballot of the current leader, if it sent a heartbeat within the timeout.
     pub(super) fn leader(&self, now: Instant) -> Option<Ballot> {
         let (ballot, at) = self.followed?;
-        (now.since(at) <= self.config.settings.timeout).then_some(ballot)
+        (now.since(at) <= self.election_timeout(now)).then_some(ballot)
+    }
+
+    /// How long the leader, or its quorum, may be silent.
+    pub(super) fn election_timeout(&self, now: Instant) -> Duration {
+        self.stalls.timeout(now, &self.config.settings)
+    }
+
+    /// How long a proposer that has just learned the epoch lets those with lower ids go first.
+    pub(super) fn first_wait(&self) -> Duration {
+        let lower = self.peers.proposers.range(..self.config.me);
+        let first = lower.filter(|it| self.up.contains(&it.node()) && !planted(Bug::StartTogether));
+        first.map(|_| self.config.settings.timeout / 3).sum()
     }
 
     /// Waits for the current leader, or if there is none, for the next time to ask. Returns the
@@ -68,7 +80,7 @@ impl Proposer {
             return;
         }
         let wait = match self.leader(now) {
-            Some(_) => self.config.settings.timeout + self.jitter(self.config.settings.timeout / 2),
+            Some(_) => self.election_timeout(now) + self.jitter(self.config.settings.timeout / 2),
             None => self.jitter(self.config.settings.timeout / 2),
         };
         self.phase = Phase::Following { ask_at: now + wait };
@@ -76,7 +88,14 @@ impl Proposer {
 
     pub(super) fn tick_election(&mut self, now: Instant, out: &mut Vec<Effect>) {
         match self.phase {
-            Phase::Following { ask_at } if now >= ask_at => self.ask(now, out),
+            Phase::Following { ask_at } if now >= ask_at => {
+                if self.followed.is_some() && self.stalls.puts_off(now, ask_at) {
+                    let ask_at = now + self.config.settings.timeout / 2;
+                    self.phase = Phase::Following { ask_at };
+                } else {
+                    self.ask(now, out);
+                }
+            }
             Phase::Asking { until, .. } if now >= until => self.follow(now, out),
             Phase::Forming(_)
             | Phase::Following { .. }
@@ -121,6 +140,7 @@ impl Proposer {
     /// Another proposer says that it is the leader.
     pub(super) fn on_heartbeat(&mut self, now: Instant, ballot: Ballot, out: &mut Vec<Effect>) {
         self.see(Some(ballot));
+        self.stalls.on_heard(now, (ballot.proposer.node(), ballot), &self.config.settings);
         if self.followed.is_some_and(|(followed, _)| ballot < followed) {
             return;
         }
@@ -135,6 +155,7 @@ impl Proposer {
                 self.follow(now, out);
             }
             Phase::Preparing(_) | Phase::Leading(_) => {
+                self.report_stall(now, out);
                 self.followed = Some((ballot, now));
                 self.step_down(now, StepDown::Deposed(ballot), out);
                 self.follow(now, out);
@@ -142,6 +163,16 @@ impl Proposer {
         }
         if is_news {
             out.push(Effect::Event(Event::Follows { ballot }));
+        }
+    }
+
+    /// A leader that was replaced while it stood still sends its overdue heartbeat. The other
+    /// proposers learn from it that their election was needless.
+    fn report_stall(&self, now: Instant, out: &mut Vec<Effect>) {
+        if let Phase::Leading(leading) = &self.phase
+            && leading.stall(now).is_some()
+        {
+            out.extend(self.peers.heartbeats(leading.ballot));
         }
     }
 
@@ -206,13 +237,15 @@ impl Proposer {
     }
 
     /// A leader that was refused because of a higher ballot starts phase 1 again at once. If this
-    /// happens twice within a timeout, there is a rival. Then it waits for a random time, so that
-    /// two proposers do not replace each other for ever.
+    /// happens twice within a timeout, or right after its election or a long stall, there is a
+    /// rival. Then it waits for a random time, so that two proposers do not replace each other.
     fn on_deposed(&mut self, now: Instant, by: Ballot, out: &mut Vec<Effect>) {
         let again = self.deposed_at.is_some_and(|at| now.since(at) < self.config.settings.timeout);
+        let is_contested = matches!(&self.phase, Phase::Leading(it) if now < it.contested_until);
+        let has_rival = is_contested && !by.is_manual() && !planted(Bug::FightRival);
         self.deposed_at = Some(now);
         self.step_down(now, StepDown::Deposed(by), out);
-        if again || self.leaving || self.leader(now).is_some() {
+        if again || has_rival || self.leaving || self.leader(now).is_some() {
             self.follow(now, out);
         } else {
             self.prepare(now, out);

@@ -221,8 +221,9 @@ impl Proposer {
     }
 
     fn adopt(&mut self, now: Instant, membership: Membership, out: &mut Vec<Effect>) {
+        let ask_at = now + self.first_wait();
         let Phase::Forming(formation) =
-            std::mem::replace(&mut self.phase, Phase::Following { ask_at: now })
+            std::mem::replace(&mut self.phase, Phase::Following { ask_at })
         else {
             unreachable!("an epoch is adopted once, while forming")
         };

@@ -4,7 +4,7 @@
 //! decides when to try to lead. `prepare` is phase 1 and `accept` is phase 2 of Paxos Made Simple.
 //! `spares` are the acceptors that get phase-2 requests a little later. `stuck` tells learners
 //! what is chosen if they do not see the votes. `quota` sets the size of the store of keys.
-//! `file` keeps the log's record of the configuration file.
+//! `file` keeps the log's record of the configuration file. `stalls` avoids needless elections.
 
 mod accept;
 mod change;
@@ -17,6 +17,7 @@ mod queue;
 mod quota;
 mod space;
 mod spares;
+mod stalls;
 mod stuck;
 #[cfg(test)]
 mod tests;
@@ -44,6 +45,7 @@ use self::prepare::Preparing;
 use self::queue::Queue;
 use self::quota::Quotas;
 use self::space::Spaces;
+use self::stalls::Stalls;
 use self::stuck::StuckLearners;
 use super::epochs::{Herald, tell};
 use super::event::{Event, StepDown};
@@ -127,6 +129,13 @@ pub struct Peers {
 }
 
 impl Peers {
+    /// The heartbeats of the leader with `ballot` to the other proposers.
+    fn heartbeats(&self, ballot: Ballot) -> impl Iterator<Item = Effect> {
+        let others = self.proposers.iter().filter(move |it| **it != ballot.proposer);
+        others
+            .map(move |&to| Effect::Send(Outbound::Proposer(to, ToProposer::Heartbeat { ballot })))
+    }
+
     /// The learner that counts the votes, so that acceptors do not have to send them to every
     /// learner. The leader tells the other learners what is chosen. Callers wait for this learner,
     /// so one near the leader is preferred, and then one of the epoch: one that joined later may be
@@ -235,6 +244,7 @@ pub struct Proposer {
     /// The highest ballot of another leader, and the time of its last heartbeat.
     followed: Option<(Ballot, Instant)>,
     deposed_at: Option<Instant>,
+    stalls: Stalls,
     heard: BTreeMap<AcceptorId, Instant>,
     queue: Queue,
     /// Requests to the keys that wait a moment, until their format version is in force.
@@ -343,6 +353,7 @@ impl Proposer {
             stuck: StuckLearners::default(),
             followed: None,
             deposed_at: None,
+            stalls: Stalls::default(),
             heard: BTreeMap::new(),
             submitted: BTreeMap::new(),
             nonce,
@@ -547,6 +558,7 @@ impl Proposer {
             }
             ToProposer::HeartbeatAck { acceptor, ballot, pressure } => {
                 self.hear(acceptor, now);
+                self.stalls.on_heard(now, (acceptor.node(), ballot), &self.config.settings);
                 if let Phase::Leading(leading) = &mut self.phase
                     && leading.ballot == ballot
                 {
@@ -649,6 +661,7 @@ impl Proposer {
         self.formats.readable.remove(&node);
         self.heard.remove(&AcceptorId(node));
         self.strangers.remove(&AcceptorId(node));
+        self.stalls.on_link_down(node);
         self.on_leader_link_down(now, node);
     }
 

@@ -306,6 +306,7 @@ impl Proposer {
         let near = &self.peers.near;
         let mut leading = Leading::new(now, ballot, open, next_slot, quorum, &promised, near);
         leading.is_sealed = is_sealed;
+        leading.contested_until = now + self.config.settings.heartbeat;
         // An earlier leader may have proposed a seal that no acceptor of this quorum has seen. When
         // a slot of this leader is chosen, that seal is void, and the nodes that it would have
         // added are not needed.

@@ -1013,6 +1013,8 @@ fn a_leader_sends_heartbeats_to_everyone() {
 #[test]
 fn a_refused_leader_starts_phase_1_again_and_reports_what_may_be_chosen() {
     let mut lab = Lab::leading();
+    // Right after its election, it would yield.
+    lab.pass_with_answers(100);
     lab.fill_window();
     lab.submit(50, &[write(1, 50, &["waits"])]);
     let former = lab.ballot();

@@ -191,6 +191,12 @@ impl StateMachine {
         self.requests > 0
     }
 
+    /// A copy whose store [only renews leases](Store::for_renewals). Its sessions admit the same
+    /// commands as these, because no outcome of the keys decides that.
+    pub(super) fn for_renewals(&self) -> Self {
+        Self { store: self.store.for_renewals(), ..self.clone() }
+    }
+
     /// Takes the keys out. The state is of no use afterwards.
     pub(super) fn take_store(&mut self) -> Store {
         std::mem::take(&mut self.store)

@@ -1,0 +1,169 @@
+//! Directed cases about needless elections. Three machines have the shipped timeouts and a sound
+//! network, but stand still at times. Unlike in the model, time passes here.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use paxosd_core::paxos::event::Event;
+use paxosd_core::paxos::message::{Message, Outbound, Refusal, ToAcceptor, ToProposer};
+use paxosd_core::paxos::proposer::{Effect, Input, Peers, Proposer};
+use paxosd_core::paxos::witness::{Voter, Witness};
+use paxosd_core::types::{Ballot, Instant, Membership, NodeId, Slot};
+
+use super::ground::{self, ACCEPTORS, NOW};
+
+const HEARTBEAT: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_millis(300);
+
+pub(super) fn proposers_that_start_together_do_not_compete() {
+    let mut site = Site::start();
+    site.run(2_000, &[]);
+    assert_eq!(site.elections, 1, "proposers that start together compete");
+}
+
+pub(super) fn a_stall_of_all_machines_causes_no_election() {
+    let mut site = Site::start();
+    site.run(1_000, &[]);
+    site.run(3_000, &[0, 1, 2]);
+    // The leader wakes last.
+    site.run(30, &[site.leader()]);
+    site.run(2_000, &[]);
+    assert_eq!(site.elections, 1, "a proposer blames others for its own stall");
+}
+
+pub(super) fn a_needless_election_is_not_repeated() {
+    let mut site = Site::start();
+    site.run(1_000, &[]);
+    let stall = |site: &mut Site, ms| {
+        let before = site.elections;
+        site.run(ms, &[site.leader()]);
+        site.run(2_000, &[]);
+        site.elections > before
+    };
+    assert!(stall(&mut site, 600), "the configured timeout holds at first");
+    assert!(!stall(&mut site, 600), "a needless election is repeated");
+    assert!(stall(&mut site, 1_300), "the timeout grows without a limit");
+    site.run(600_000, &[]);
+    assert!(stall(&mut site, 600), "the timeout does not shrink again");
+}
+
+pub(super) fn a_new_leader_yields_to_a_rival() {
+    let mut site = Site::start();
+    site.run(10, &[]);
+    let (now, place) = (site.now, site.leader());
+    let leader = site.machines.get_mut(place).expect("the leader has a machine");
+    let ballot = leader.proposer.status(now).leader.expect("a leader has a ballot");
+    let refusal = Refusal::Promised(Ballot { proposer: ground::proposer(2), ..ballot });
+    let acceptor = ground::acceptor(2);
+    let nack = ToProposer::Nack { acceptor, ballot, slot: Some(Slot::FIRST), refusal };
+    leader.inbox.push_back((acceptor.node(), Message::Proposer(nack)));
+    site.run(100, &[]);
+    assert_eq!(site.elections, 1, "a new leader fights the rival of its election");
+}
+
+struct Site {
+    now: Instant,
+    machines: Vec<Machine>,
+    /// How often a phase 1 has begun.
+    elections: usize,
+}
+
+/// A proposer, and an acceptor that only promises.
+struct Machine {
+    place: usize,
+    proposer: Proposer,
+    witness: Witness,
+    voter: Voter,
+    inbox: VecDeque<(NodeId, Message)>,
+}
+
+impl Site {
+    fn start() -> Self {
+        let now = NOW + TIMEOUT;
+        let machines = (0..ACCEPTORS).map(|place| Machine::start(place, now)).collect();
+        Self { now, machines, elections: 0 }
+    }
+
+    fn leader(&self) -> usize {
+        let leads = |it: &Machine| it.proposer.status(self.now).is_leader;
+        self.machines.iter().position(leads).expect("there is a leader")
+    }
+
+    /// Lets `ms` milliseconds pass, while some machines stand still. A message takes one.
+    fn run(&mut self, ms: u64, stalled: &[usize]) {
+        for _ in 0..ms {
+            self.now = self.now + Duration::from_millis(1);
+            let awake = self.machines.iter_mut().filter(|it| !stalled.contains(&it.place));
+            for (from, effect) in awake.flat_map(|it| it.turn(self.now)).collect::<Vec<_>>() {
+                self.elections +=
+                    usize::from(matches!(effect, Effect::Event(Event::Prepares { .. })));
+                let Effect::Send(outbound) = effect else { continue };
+                let (to, message) = outbound.into_parts();
+                if let Some(machine) = self.machines.iter_mut().find(|it| it.has(to)) {
+                    machine.inbox.push_back((from, message));
+                }
+            }
+        }
+    }
+}
+
+impl Machine {
+    fn start(place: usize, now: Instant) -> Self {
+        let mut config = ground::proposer_config(place, 1);
+        let settings = &mut config.settings;
+        (settings.heartbeat, settings.timeout, settings.resend) = (HEARTBEAT, TIMEOUT, TIMEOUT);
+        let mut proposer = Proposer::new(config, now, [ground::proposer(place).node().get(); 32]);
+        let mut step = |input| proposer.step(now, input, &mut Vec::new());
+        let proposers = (0..ACCEPTORS).filter(|it| *it != place).map(ground::proposer).collect();
+        step(Input::Peers(Peers { proposers, ..Peers::default() }));
+        for other in 0..ACCEPTORS {
+            let from = ground::acceptor(other).node();
+            step(Input::LinkUp(from));
+            step(Input::LinkUp(ground::proposer(other).node()));
+            let message = ToProposer::Identity(ground::identity(other, Some(ground::epoch())));
+            step(Input::Received { from, epoch: None, message });
+        }
+        let from = ground::learner().node();
+        step(Input::Received { from, epoch: None, message: ToProposer::Epoch(None) });
+        let membership = Membership::new(ground::epoch()).ok();
+        let voter = Voter { membership, votes: true, ..Voter::default() };
+        Self { place, proposer, witness: Witness::new(NOW, TIMEOUT), voter, inbox: VecDeque::new() }
+    }
+
+    fn has(&self, node: NodeId) -> bool {
+        [ground::proposer(self.place).node(), ground::acceptor(self.place).node()].contains(&node)
+    }
+
+    /// Returns the effects, each with its node.
+    fn turn(&mut self, now: Instant) -> Vec<(NodeId, Effect)> {
+        let (acceptor, epoch) = (ground::acceptor(self.place), self.proposer.epoch());
+        let (mut out, mut answers) = (Vec::new(), Vec::new());
+        if self.proposer.deadline().is_some_and(|due| due <= now) {
+            self.proposer.tick(now, &mut out);
+        }
+        for (from, message) in self.inbox.drain(..) {
+            if let Message::Proposer(message) = message {
+                self.proposer.step(now, Input::Received { from, epoch, message }, &mut out);
+            } else if let Message::Witness(message) = message {
+                let voter = (acceptor, &self.voter);
+                answers.extend(self.witness.answer(now, voter, (from, epoch), &message));
+            } else if let Message::Acceptor(ToAcceptor::Prepare { ballot, from_slot }) = message
+                && self.voter.promised <= Some(ballot)
+            {
+                self.voter.promised = Some(ballot);
+                let promise = ToProposer::Promise {
+                    acceptor,
+                    ballot,
+                    from_slot,
+                    accepted: Vec::new(),
+                    next_slot: None,
+                    trimmed_slot: Slot::ZERO,
+                    led: Vec::new(),
+                };
+                answers.push(Outbound::Proposer(ballot.proposer, promise));
+            }
+        }
+        let answers = answers.into_iter().map(|it| (acceptor.node(), Effect::Send(it)));
+        out.into_iter().map(|it| (ground::proposer(self.place).node(), it)).chain(answers).collect()
+    }
+}
