@@ -167,6 +167,8 @@ api:
   # cors_origins: []            # websites whose pages may call the API, such as [https://app.example.com]
   # literal_plus: false         # read + in a query as a plus sign, as versions before 0.2 did, and
                                 # not as a space
+  # audit_writes: false         # log who makes each write, not only who deletes a range
+  # open_member_list: false     # etcd's member list needs no login, for Patroni up to 4.1.0
 
 # Encryption, for callers and between nodes. Without this section there is none. `paxosd certs` makes
 # the files; {name} stands for the name of the node.

@@ -55,7 +55,9 @@ fn every_route_is_served() {
 
 #[test]
 fn every_setting_is_in_the_configuration() {
-    let config = Config::load(&root().join("config/cluster.yaml"), &Env::new()).unwrap();
+    let mut config = Config::load(&root().join("config/cluster.yaml"), &Env::new()).unwrap();
+    // It is written only if it is set.
+    config.api.open_member_list = true;
     let config = serde_json::to_value(config).unwrap();
     let settings = |text: &str| -> Vec<String> {
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"._/-".contains(it));

@@ -13,6 +13,7 @@
 //! - `request`, `response` and `problem` have what all services share.
 
 pub mod admin;
+mod audit;
 mod cors;
 mod elsewhere;
 mod etcd;

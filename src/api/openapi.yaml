@@ -317,6 +317,40 @@ paths:
                         waiters: {type: array, items: {$ref: "#/components/schemas/Key"}}
                         waiter_count: {$ref: "#/components/schemas/Count"}
         default: {$ref: "#/components/responses/Problem"}
+  /store/usage:
+    get:
+      operationId: getUsage
+      summary: Count keys and bytes below a prefix, and list its largest folders and keys
+      tags: [keys]
+      parameters:
+        - $ref: "#/components/parameters/prefix"
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: The totals, and the largest first.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision, count, bytes, has_more, largest]
+                properties:
+                  revision: {$ref: "#/components/schemas/Count"}
+                  count: {$ref: "#/components/schemas/Count"}
+                  bytes: {$ref: "#/components/schemas/Count"}
+                  has_more: {type: boolean}
+                  largest:
+                    type: array
+                    items:
+                      type: object
+                      required: [count, bytes]
+                      properties:
+                        name: {type: string}
+                        name_base64: {$ref: "#/components/schemas/Base64"}
+                        count: {$ref: "#/components/schemas/Count"}
+                        bytes: {$ref: "#/components/schemas/Count"}
+        default: {$ref: "#/components/responses/Problem"}
   /caller:
     get:
       operationId: getCaller

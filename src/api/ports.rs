@@ -14,10 +14,11 @@ use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span, info};
 
+use super::audit::{self, Audited};
 use super::cors::ListedOrigin;
 use super::files::Port;
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
-use super::response::CountedAs;
+use super::response::counted_status;
 use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
 use super::services::Services;
 use super::{App, elsewhere, etcd, files, options, revocation};
@@ -31,6 +32,7 @@ use crate::http::{
     Query, Router, ServerLimits, Service, Tls, link, serve_fairly,
 };
 use crate::node::Shared;
+use crate::node::audit::Origin;
 use crate::types::Role;
 
 /// How long an idle connection stays open. A request that arrives while we close gets no response,
@@ -233,7 +235,7 @@ impl Service for PortService {
                 ("none", Err(elsewhere::problem(missed, &shared.config(), me, &method, &path)))
             }
             Ok(found) => {
-                let (needs, endpoint) = *found.endpoint;
+                let route @ (needs, endpoint) = self.as_configured(*found.endpoint);
                 let param =
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
                 let is_etcd = matches!(endpoint, Endpoint::Etcd(_));
@@ -241,7 +243,7 @@ impl Service for PortService {
                 if is_etcd {
                     etcd::take_token(request.headers_mut());
                 }
-                let admission = self.admit(&guards.borrow_and_update(), needs, &request);
+                let admission = self.admit(&guards.borrow_and_update(), route, &request);
                 let admission = admission.and_then(|admission| {
                     self.read_options(endpoint, &admission.caller, &mut request)?;
                     Ok(admission)
@@ -262,16 +264,20 @@ impl Service for PortService {
                         }
                         let (admission, param) =
                             (&*admitted.insert(admission), param.unwrap_or(""));
+                        let audited =
+                            Audited::begin(&self.shared, route, &admission.caller, &request);
                         let call =
                             self.services.call(endpoint, param, self.send, admission, request);
-                        tokio::select! {
+                        let answer = tokio::select! {
                             biased;
-                            answer = call => answer,
+                            answer = Origin::within(Some(audited.origin.clone()), call) => answer,
                             () = revocation::overdue(&mut guards, admission) => {
                                 let problem = revocation::problem(&method);
                                 format.map(etcd::revoked).ok_or(problem)
                             }
-                        }
+                        };
+                        audited.end(&self.shared, &answer);
+                        answer
                     }
                     Err(denial) if endpoint == Endpoint::Etcd(Rpc::Range) => {
                         let etcd = self.services.etcd();
@@ -294,8 +300,7 @@ impl Service for PortService {
         if let Some(origin) = origin {
             origin.allow(response.headers_mut());
         }
-        let counted = response.extensions().get().map(|CountedAs(status)| *status);
-        self.shared.metrics.request(route, counted.unwrap_or(response.status()).as_u16());
+        self.shared.metrics.request(route, counted_status(&response).as_u16());
         response
     }
 
@@ -318,20 +323,29 @@ impl PortService {
         Box::pin(self.call(request))
     }
 
+    /// A route with what its caller needs by the current settings.
+    fn as_configured(&self, (needs, endpoint): (Needs, Endpoint)) -> (Needs, Endpoint) {
+        let is_open = endpoint == Endpoint::Etcd(Rpc::MemberList)
+            && self.shared.config().api.open_member_list;
+        (if is_open { Needs::Encryption } else { needs }, endpoint)
+    }
+
     /// Checks that the caller may make this call.
     fn admit(
         &self,
         guard: &Guard,
-        needs: Needs,
+        route @ (needs, _): (Needs, Endpoint),
         request: &Request<Incoming>,
     ) -> Result<Admission, Denial> {
-        let admitted = guard.authorize(needs, request);
-        if let Err(denial) = &admitted
-            && needs == Needs::Node
-        {
-            self.tell_refused(request, &denial.clone().into());
-        }
-        let admission = admitted?;
+        let admission = guard.authorize(needs, request).inspect_err(|denial| {
+            if needs == Needs::Node {
+                self.tell_refused(request, &denial.clone().into());
+            }
+            // Nodes try their links and their gossip again and again.
+            if !matches!(route.1, Endpoint::Peer | Endpoint::Gossip) {
+                audit::refused((&self.shared, guard), route, request, denial);
+            }
+        })?;
         if needs == ADMINISTER {
             let token = match &admission.caller {
                 Caller::Anybody => return Ok(admission),

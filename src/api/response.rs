@@ -63,3 +63,8 @@ pub(super) fn abort_unless(is_complete: bool, to: BodySender) {
         to.abort(BodyError::Abandoned("the node could not go on".to_owned()));
     }
 }
+
+/// The status of `response` in the metrics and the audit trail.
+pub(super) fn counted_status(response: &Response<Body>) -> StatusCode {
+    response.extensions().get().map_or(response.status(), |CountedAs(status)| *status)
+}

@@ -385,6 +385,12 @@ section! {
         /// standard, it stands for a space.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         literal_plus: bool = false, [flag], now;
+        /// Whether the audit trail has a line for every write.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        audit_writes: bool = false, [flag], now;
+        /// Whether etcd's member list needs no login.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        open_member_list: bool = false, [flag], now;
     }
 }
 

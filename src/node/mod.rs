@@ -5,6 +5,7 @@
 
 pub mod acceptor;
 pub mod access;
+pub(crate) mod audit;
 pub(crate) mod capacity;
 pub mod client;
 pub mod clock;

@@ -31,7 +31,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// A changed file must stay the same for this long before it counts. An editor may still be
 /// writing, and half a file can be valid, with defaults for everything that is missing.
-const SETTLE: Duration = Duration::from_millis(200);
+pub(super) const SETTLE: Duration = Duration::from_millis(200);
 
 /// The text of the file, or why it cannot be read.
 type FileText = Result<String, ConfigErrors>;

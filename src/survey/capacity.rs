@@ -115,7 +115,8 @@ impl KeyStore {
         } else {
             (Kind::StoreFilling, format!("The store is {value}% full: {taken}."))
         };
-        let advice = "Delete keys, or raise `keys.max_bytes` if the learners have the memory.";
+        let advice = "Delete keys, or raise `keys.max_bytes` if the learners have the memory. \
+                      `paxosd keys usage` shows what fills the store.";
         (value >= WARNING_PERCENT).then_some(Shortage { kind, text, advice, value })
     }
 }

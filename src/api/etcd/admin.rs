@@ -9,6 +9,7 @@ use crate::etcd::messages::{
 use crate::etcd::{Code, Error};
 use crate::http::Address;
 use crate::kv::{Lookup, LookupContent};
+use crate::node::audit::Origin;
 use crate::types::{Revision, Role};
 
 /// An empty database is not empty either. Programs divide by its size.
@@ -90,17 +91,20 @@ impl Etcd {
         &self,
         request: &AuthenticateRequest,
     ) -> Result<AuthenticateResponse, Error> {
-        let guard = self.service.shared.access.guard();
-        if !guard.is_on() || !guard.knows(&request.password) {
+        let access = &self.service.shared.access;
+        let guard = access.guard();
+        let Some(token) = guard.log_in(&request.password).filter(|_| guard.is_on()) else {
             return Err(if guard.tokens.is_some() {
+                // Without the name: people type their password there by mistake.
+                access.audit_refusal(Origin::current(), "login", "wrong password");
                 Error::invalid("etcdserver: authentication failed, invalid user ID or password")
             } else {
                 // Clients go on without a token then, and may have a certificate.
                 Error::new(Code::FailedPrecondition, "etcdserver: authentication is not enabled")
             });
-        }
+        };
         let header = self.member().header(Revision::ZERO);
-        Ok(AuthenticateResponse { header, token: request.password.clone() })
+        Ok(AuthenticateResponse { header, token })
     }
 
     pub(super) fn auth_status(&self) -> AuthStatusResponse {

@@ -108,7 +108,7 @@ impl Etcd {
             Ok(())
         };
         let renewed = closing.run_until_cancelled(renewed).await;
-        answers.end(renewed.unwrap_or_else(|| Err(stopped()))).await;
+        answers.end(self.audited(renewed.unwrap_or_else(|| Err(stopped())))).await;
     }
 
     /// Renews a lease. One that has ended has no time left.

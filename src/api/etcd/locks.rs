@@ -35,6 +35,7 @@ use crate::kv::{
     OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target, Txn,
     TxnAnswer, Watch, Window,
 };
+use crate::node::audit::Origin;
 use crate::node::client::CallError;
 use crate::types::Revision;
 
@@ -93,7 +94,8 @@ impl Drop for Waiter {
             let then = vec![delete(self.key.clone())];
             Change::Txn(Txn { compares: vec![is_mine], then, or_else: Vec::new() })
         };
-        self.etcd.service.shared.tracker.spawn(self.etcd.clone().insist_on(change));
+        let leaving = Origin::within(Origin::current(), self.etcd.clone().insist_on(change));
+        self.etcd.service.shared.tracker.spawn(leaving);
     }
 }
 
@@ -158,7 +160,7 @@ impl Etcd {
         let closing = self.service.shared.closing.clone();
         let observed = closing.run_until_cancelled(self.tell_leaders(&request.name, &mut answers));
         let observed = observed.await.unwrap_or_else(|| Err(stopped()));
-        answers.end(observed).await;
+        answers.end(self.audited(observed)).await;
     }
 
     async fn tell_leaders(&self, name: &Bytes, answers: &mut Answers) -> Result<(), Error> {
@@ -225,7 +227,8 @@ impl Etcd {
         self.scope.check_write(&KeyRange::prefix(queue_prefix(name)))?;
         // In a task of its own: if the caller goes meanwhile, the key is written all the same, and
         // somebody must delete it.
-        let entering = self.clone().enqueue(name.clone(), lease, value);
+        let entering =
+            Origin::within(Origin::current(), self.clone().enqueue(name.clone(), lease, value));
         let entered = self.service.shared.tracker.spawn(entering).await;
         let (mut waiter, mut now) = entered.map_err(|_| stopped())??;
         if !waiter.was_first {

@@ -40,6 +40,7 @@ use crate::http::body::{check_json, json_bytes, read};
 use crate::http::{Body, BodyLimit, MayWait, PollOnWake, grpc};
 use crate::kv::{Lookup, LookupResult, Request as Change, Scope};
 use crate::node::Shared;
+use crate::node::audit::Origin;
 use crate::node::client::{Changed, KvClient};
 use crate::types::Revision;
 
@@ -278,7 +279,7 @@ impl Etcd {
         if !matches!(rpc, Rpc::Snapshot | Rpc::RangeStream) {
             response.extensions_mut().insert(MayWait);
         }
-        let node = shared.clone();
+        let (node, stream) = (shared.clone(), Origin::within(Origin::current(), stream));
         let stream = async move {
             let error = tokio::select! {
                 biased;
@@ -289,6 +290,14 @@ impl Etcd {
         };
         shared.tracker.spawn(async move { gone.run_until_cancelled(stream).await });
         Ok(response)
+    }
+
+    /// Puts a refusal inside a stream into the audit trail. The port has only seen the status 200.
+    fn audited(&self, result: Result<(), Error>) -> Result<(), Error> {
+        if let Err(Error { code: Code::PermissionDenied, text }) = &result {
+            self.service.shared.access.audit_refusal(Origin::current(), "call", text);
+        }
+        result
     }
 
     /// Who answers.

@@ -98,7 +98,7 @@ impl Etcd {
             Ok(())
         };
         let sent = sent.await;
-        answers.end(sent).await;
+        answers.end(self.audited(sent)).await;
     }
 
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {

@@ -194,7 +194,8 @@ impl Stream {
     /// Asks for a watch, or returns why it is refused.
     fn begin(&mut self, request: &WatchCreateRequest) -> Result<(), String> {
         let watch = etcd::watch(request)?;
-        self.etcd.scope.check_read(&watch.keys).map_err(|_| DENIED)?;
+        let allowed = self.etcd.scope.check_read(&watch.keys).map_err(Error::from);
+        self.etcd.audited(allowed).map_err(|_| DENIED)?;
         if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }

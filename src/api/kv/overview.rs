@@ -11,7 +11,7 @@ use super::{KvService, StoreService, allowed};
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
-use crate::kv::{Entry, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope};
+use crate::kv::{Entry, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share};
 use crate::node::client::UseHttp;
 
 /// The longest value of a holder or a waiter that is shown, in bytes.
@@ -23,6 +23,7 @@ pub(in crate::api) enum Overview {
     Size,
     Leases,
     Locks,
+    Usage,
 }
 
 impl Overview {
@@ -33,7 +34,7 @@ impl Overview {
                 allowed(scope, |_| Err(OutOfScope::Everybody))
             }
             Self::Size => Ok(()),
-            Self::Leases | Self::Locks => check_read(scope, uri),
+            Self::Leases | Self::Locks | Self::Usage => check_read(scope, uri),
         }
     }
 }
@@ -65,6 +66,7 @@ impl StoreService {
             Overview::Size => self.size(query).await?,
             Overview::Leases => self.lease_page(query).await?,
             Overview::Locks => self.lock_page(query).await?,
+            Overview::Usage => self.usage(query).await?,
         };
         Ok(json_answer(StatusCode::OK, &body))
     }
@@ -83,6 +85,26 @@ impl StoreService {
             "count": with_counts.then_some(usage.keys),
             "leases": with_counts.then_some(usage.leases),
         }))
+    }
+
+    async fn usage(&self, query: Query<'_>) -> Result<Value, Problem> {
+        let (limit, prefix) = (limit_of(query)?, query.bytes("prefix").unwrap_or_default());
+        let store = self.store(query).await?;
+        let read = move || {
+            let (total, largest) = store.shares(&prefix, limit + 1);
+            let (largest, has_more) = page(largest.into_iter(), limit, |it| it.name.len());
+            let share = |Share { name, count, bytes, .. }| {
+                with_bytes(json!({ "count": count, "bytes": bytes }), "name", name)
+            };
+            json!({
+                "revision": store.revision().get(),
+                "count": total.count,
+                "bytes": total.bytes,
+                "has_more": has_more,
+                "largest": largest.into_iter().map(share).collect::<Value>(),
+            })
+        };
+        self.read_blocking(query, read).await
     }
 
     async fn lease_page(&self, query: Query<'_>) -> Result<Value, Problem> {

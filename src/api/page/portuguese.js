@@ -132,6 +132,10 @@ export const FINDINGS = {
         `Os programas usam ${value}% das conexões ou das observações de ${all(nodes)}.`,
         "Faça os programas compartilharem conexões e observações, ou aumente os limites.",
     ],
+    tokens_differ: (nodes) => [
+        `${all(nodes)} ${fits(nodes, "tem", "têm")} tokens ou permissões diferentes dos outros nós.`,
+        "Copie o arquivo de tokens mais recente para todas as máquinas.",
+    ],
     link_down: (nodes) => [
         `Há nós sem ligação com ${all(nodes)}. Ela pode fazer falta quando uma máquina falhar.`,
         "Verifique a rede e os firewalls entre eles, e dê o mesmo arquivo a todos os nós.",
@@ -173,11 +177,11 @@ export const FINDINGS = {
     ],
     store_full: () => [
         "O armazenamento de chaves está cheio e recusa gravações que não cabem.",
-        "Apague chaves, ou aumente `keys.max_bytes` se os learners tiverem memória.",
+        "Apague chaves, ou aumente `keys.max_bytes` se os learners tiverem memória. Veja `paxosd keys usage`.",
     ],
     store_filling: (nodes, value) => [
         `O armazenamento de chaves está ${value}% cheio.`,
-        "Apague chaves, ou aumente `keys.max_bytes` se os learners tiverem memória.",
+        "Apague chaves, ou aumente `keys.max_bytes` se os learners tiverem memória. Veja `paxosd keys usage`.",
     ],
     disk_filling: (nodes, value) => [
         `O disco de ${all(nodes)} está ${value}% cheio.`,

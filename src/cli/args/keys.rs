@@ -158,6 +158,12 @@ pub enum KeysOrder {
         #[command(flatten)]
         gateways: GatewayArgs,
     },
+    /// Print how many keys and bytes each folder below a prefix has, the largest first.
+    ///
+    /// A folder ends at the next slash. The bytes are those that count towards the quota,
+    /// without the history.
+    #[command(after_help = example!("paxosd keys usage" "paxosd keys usage /registry/ --limit 10"))]
+    Usage(OverviewArgs),
 }
 
 /// What to do with leases.
@@ -213,7 +219,7 @@ pub struct LeaseArgs {
     pub gateways: GatewayArgs,
 }
 
-/// Which leases or locks to print.
+/// Which leases, locks or folders to print.
 #[derive(Debug, Args)]
 pub struct OverviewArgs {
     /// Only those with keys that begin like this.

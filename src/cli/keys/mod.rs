@@ -3,6 +3,7 @@
 pub(super) mod change;
 mod export;
 mod import;
+mod usage;
 pub(super) mod watch;
 
 use std::fmt::Display;
@@ -119,6 +120,7 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             let listing = Listing { prefix, with_values: true, revision };
             export::export(&mut nodes(&gateways, env).await?, listing, stale).await
         }
+        KeysOrder::Usage(args) => usage::usage(&args, env).await,
         KeysOrder::Import(args) => import::import(&args, env).await,
     }
 }

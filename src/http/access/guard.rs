@@ -18,6 +18,9 @@ const EVERYTHING: &[Right] = &[Right::Read, Right::Write, Right::Administer];
 /// What a certificate of the callers' CA allows if there is no file of tokens.
 const READ_AND_WRITE: &[Right] = &[Right::Read, Right::Write];
 
+/// Begins the token of a password that no header can carry. The password follows in base64.
+const ENCODED: &str = "paxosd-base64.";
+
 /// Decides about each call. Without tokens and without a CA for callers, everybody may do
 /// everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -166,6 +169,24 @@ impl Guard {
     #[must_use]
     pub fn knows(&self, secret: &str) -> bool {
         self.of_secret(&hash(secret.trim().as_bytes())).is_some()
+    }
+
+    /// The token for a caller that logs in with `password`, if that is a secret of the files.
+    pub(crate) fn log_in(&self, password: &str) -> Option<String> {
+        let is_known = |secret: &&str| self.of_secret(&hash(secret.as_bytes())).is_some();
+        let secret = [password, password.trim()].into_iter().find(is_known)?;
+        let is_plain = secret.bytes().all(|byte| byte.is_ascii_graphic());
+        if is_plain && !secret.is_empty() && !secret.starts_with(ENCODED) {
+            return Some(secret.to_owned());
+        }
+        Some(format!("{ENCODED}{}", STANDARD.encode(secret)))
+    }
+
+    /// Who has made a request that was refused, as far as it proves that.
+    pub(crate) fn caller_of<B>(&self, needs: Needs, request: &Request<B>) -> Caller {
+        let proof = Proof::read(request.headers(), request.extensions().get());
+        let identity = self.identify(&proof, needs).unwrap_or(Identity::Anybody);
+        identity.admission(needs, Proof::default()).caller
     }
 
     /// A token wins over a caller's certificate, as in etcd.
@@ -336,7 +357,7 @@ impl Proof {
         let token = if is_password {
             password_in(rest.trim())
         } else {
-            scheme.eq_ignore_ascii_case("bearer").then(|| hash(rest.trim().as_bytes()))
+            scheme.eq_ignore_ascii_case("bearer").then(|| secret_in(rest.trim()))
         };
         Self { token, is_password, certificate }
     }
@@ -354,6 +375,12 @@ pub fn out_of_scope(scope: &Scope, why: OutOfScope) -> Problem {
     Problem::forbidden("Not allowed")
         .detail(why.to_string())
         .hint(format!("this caller may {verb} keys that begin with `{}`", prefixes.join("` or `")))
+}
+
+/// The hash of the secret that `token` stands for.
+fn secret_in(token: &str) -> Hash {
+    let password = token.strip_prefix(ENCODED).and_then(|text| STANDARD.decode(text).ok());
+    hash(password.as_deref().unwrap_or(token.as_bytes()))
 }
 
 /// The hash of the password in the credentials of `Basic`.

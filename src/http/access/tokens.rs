@@ -57,6 +57,8 @@ pub(super) struct Account {
 pub struct Tokens {
     by_token: Vec<(Hash, Account)>,
     by_common_name: BTreeMap<String, Account>,
+    /// The hash of what each entry means, by its name.
+    meanings: BTreeMap<String, Hash>,
 }
 
 impl fmt::Debug for Tokens {
@@ -81,12 +83,12 @@ impl Tokens {
                 Ok(_) | Err(_) => SecretsError::Yaml(error.to_string()),
             }
         })?;
-        let (mut tokens, mut names) = (Self::default(), BTreeSet::new());
+        let mut tokens = Self::default();
         for entry in entries.unwrap_or_default() {
             if !is_name(&entry.name) {
                 return Err(SecretsError::Name(entry.name));
             }
-            if !names.insert(entry.name.clone()) {
+            if tokens.meanings.insert(entry.name.clone(), entry.clone().meaning()).is_some() {
                 return Err(SecretsError::Twice(entry.name));
             }
             tokens.add(entry)?;
@@ -99,6 +101,25 @@ impl Tokens {
     pub fn line(name: &str, secret: &str, may: &[Right]) -> String {
         let (name, sha256) = (name.to_owned(), Some(Entry::hash_of(secret)));
         Entry { name, sha256, may: may.to_vec(), ..Entry::default() }.line()
+    }
+
+    /// The same for all files that mean the same. It is short, because every reader may see it.
+    pub(crate) fn digest(&self) -> String {
+        let [a, b, c, ..] = hash(&self.meanings.values().flatten().copied().collect::<Vec<_>>());
+        format!("{a:02x}{b:02x}{c:02x}")
+    }
+
+    /// The callers whose entries differ from those in `old`, each with the kind of change.
+    pub(crate) fn changes_since<'a>(
+        &'a self,
+        old: &'a Self,
+    ) -> impl Iterator<Item = (&'a str, &'static str)> {
+        let removed = old.meanings.keys().filter(|name| !self.meanings.contains_key(*name));
+        let others = self.meanings.iter().filter_map(|(name, new)| match old.meanings.get(name) {
+            None => Some((&**name, "add")),
+            Some(old) => (old != new).then_some((&**name, "change")),
+        });
+        removed.map(|name| (&**name, "remove")).chain(others)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -172,6 +193,14 @@ impl Entry {
             self.read_prefixes.as_ref().map(|it| format!("read_prefixes: [{}]", list(it))),
         ];
         format!("- {{{}}}\n", fields.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    }
+
+    /// A hash that does not depend on how the entry is written.
+    fn meaning(mut self) -> Hash {
+        self.may.sort_unstable();
+        self.sha256.iter_mut().for_each(|digits| digits.make_ascii_lowercase());
+        self.prefixes.iter_mut().chain(&mut self.read_prefixes).for_each(|list| list.sort());
+        hash(self.line().as_bytes())
     }
 
     /// The keys that the caller reaches, or what is wrong with its prefixes.

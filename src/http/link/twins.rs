@@ -52,7 +52,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How many other processes are remembered for one id.
 const OTHERS_MAX: usize = 4;
 
-/// The IP address from which a link is requested. The server adds it to the request.
+/// The IP address from which a request comes. The server adds it to the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CalledFrom(pub IpAddr);
 

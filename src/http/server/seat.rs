@@ -12,6 +12,7 @@ use hyper::{Request, Response};
 
 use super::connection::too_many_connections;
 use super::slots::{Activity, ConnectionSlot, ConnectionSlots, lock};
+use crate::http::link::CalledFrom;
 use crate::http::{Body, Caller};
 
 /// Whom a connection counts for.
@@ -67,8 +68,11 @@ impl Seat {
         lock(&self.slot).is_some()
     }
 
-    /// Whether the service gets `request`. Adds a claim if the service must make one.
+    /// Whether the service gets `request`. Adds its address, and a claim if one must be made.
     pub(in crate::http) fn passes<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
+        if let Some(from) = self.from {
+            request.extensions_mut().insert(CalledFrom(from));
+        }
         if self.shared.is_none() {
             return self.has_slot();
         }

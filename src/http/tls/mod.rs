@@ -312,6 +312,7 @@ impl Certificates {
             Err(refused) => refused,
         };
         if let Some(why) = why_refused(&error) {
+            let why = why + self.cure_for_callers(&error);
             self.warn(&format!("refused a TLS connection from {from}: {why}"));
         } else {
             debug!(from, %error, "a TLS connection did not open");
@@ -325,6 +326,24 @@ impl Certificates {
         };
         drop(tokio::time::timeout(FAREWELL, farewell).await);
         None
+    }
+
+    /// What to add to the reason of a refusal, because callers have other rules than nodes.
+    fn cure_for_callers(&self, error: &io::Error) -> &'static str {
+        use CertificateError::{
+            BadSignature, InvalidPurpose, InvalidPurposeContext, UnknownIssuer,
+        };
+        let Some(rustls::Error::InvalidCertificate(wrong)) = cause(error) else { return "" };
+        if matches!(wrong, InvalidPurpose | InvalidPurposeContext { .. }) {
+            "; that of a caller needs only `clientAuth`"
+        } else if matches!(wrong, UnknownIssuer | BadSignature)
+            && self.pem().client_authorities.is_some()
+        {
+            "; a caller needs one from tls.client_ca_file, with its intermediate certificates, and \
+             RSA keys need 2048 bits"
+        } else {
+            ""
+        }
     }
 
     /// The warnings that were written of late.
@@ -530,6 +549,27 @@ pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
     Some(text.to_owned())
 }
 
+/// Faults that the library tells only by their names, and the words for them.
+const OTHER_FAULTS: [(&str, &str); 7] = [
+    (
+        "CaUsedAsEndEntity",
+        "is self-signed or that of a CA, and not from a CA that this node trusts (tls.ca_file)",
+    ),
+    (
+        "UnsupportedCertVersion",
+        "is not of X.509 version 3; sign it again with an extension: give `openssl x509` an \
+         -extfile with the line `basicConstraints=CA:FALSE`",
+    ),
+    (
+        "UnsupportedSignatureAlgorithm",
+        "has a signature that this node does not take, such as SHA-1; sign it again with SHA-256",
+    ),
+    ("CriticalExtension", "has an unknown critical extension; sign it again without that"),
+    ("EndEntityUsedAsCa", "is signed by a certificate without `CA:TRUE`; let a CA sign it"),
+    ("ConstraintViolat", "has a name or a chain that its CA forbids; let another CA sign it"),
+    ("BadEncoding", "is malformed; create a new one"),
+];
+
 /// What is wrong with a certificate, as the end of a sentence.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the library describes the others")]
 fn fault(wrong: &CertificateError) -> String {
@@ -555,11 +595,12 @@ fn fault(wrong: &CertificateError) -> String {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is not made for both servers and clients (extended key usage)"
         }
-        // The library has no error of its own for this.
-        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "is self-signed or that of a CA, and not from a CA that this node trusts (tls.ca_file)"
+        other => {
+            let name = format!("{other:?}");
+            let known = OTHER_FAULTS.iter().find(|(part, _)| name.contains(part));
+            let Some((_, text)) = known else { return format!("cannot be used: {other}") };
+            text
         }
-        other => return format!("cannot be used: {other}"),
     };
     text.to_owned()
 }

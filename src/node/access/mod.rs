@@ -8,7 +8,7 @@
 mod files;
 mod inspection;
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -18,9 +18,11 @@ use tracing::{info, warn};
 use self::files::read_again;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
+use super::audit::{self, Origin};
+use super::reload::SETTLE;
 use super::{Shared, own_alias};
 use crate::gossip::Admitted;
-use crate::http::access::UnlistedRights;
+use crate::http::access::{Tokens, UnlistedRights};
 use crate::http::tls::{Expiry, Renewal, is_not_valid_yet};
 use crate::http::{Bearer, Certificates, Guard, Tls};
 
@@ -36,6 +38,7 @@ pub struct Access {
     bearer: Bearer,
     tls: Tls,
     refusals: RwLock<Refusals>,
+    refused_calls: Mutex<audit::Refusals>,
 }
 
 /// Why the node does not use files as they are.
@@ -113,7 +116,23 @@ impl Access {
     /// What surveys need to know about the files.
     #[must_use]
     pub fn report(&self) -> Value {
-        json!({"refused": self.refusal(), "expiry": self.expiry(), "renewals": self.renewals()})
+        json!({
+            "refused": self.refusal(),
+            "expiry": self.expiry(),
+            "renewals": self.renewals(),
+            "tokens": self.guard().tokens.as_ref().map(Tokens::digest).unwrap_or_default(),
+        })
+    }
+
+    /// Puts a refused `action` into the audit trail.
+    pub(crate) fn audit_refusal(&self, origin: Option<Origin>, action: &'static str, why: &str) {
+        if let Some(origin) = origin.filter(|origin| self.refused_calls().add(origin)) {
+            origin.line(action, Some(why.to_owned())).outcome = "refused";
+        }
+    }
+
+    fn refused_calls(&self) -> MutexGuard<'_, audit::Refusals> {
+        self.refused_calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes why the files that a changed configuration names cannot be used, or that they can.
@@ -164,13 +183,18 @@ pub(super) fn start(shared: &Arc<Shared>, admitted: watch::Receiver<Admitted>) {
     shared.tracker.spawn(async move {
         let _guard = its.failed.on_panic("watcher of the tokens");
         stop.run_until_cancelled(follow(&its, admitted)).await;
+        its.access.refused_calls().flush();
     });
 }
 
 async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
     let mut changes = shared.config_changes();
-    let (mut wrong, mut complaint, mut told) = (None, None, None);
+    let (mut wrong, mut complaint, mut told, mut unsettled) = (None, None, None, None);
     loop {
+        if shared.access.refused_calls().is_due() {
+            shared.access.refused_calls().flush();
+        }
+        let (in_use, last_read) = (shared.access.guard(), unsettled.take());
         let (config, me) = (changes.borrow_and_update().clone(), shared.me.clone());
         let has_only_listed = admitted.borrow_and_update().has_only_listed();
         let unlisted = if config.machines.is_empty() {
@@ -184,7 +208,21 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         shared.access.tls.set_alias(own_alias(&config, &me));
         let known = shared.access.tls().now();
         match tokio::task::spawn_blocking(move || read_again(&config, Some(&me), known)).await {
+            // Half of a file of tokens or keys is a valid file too.
+            Ok(Ok(found))
+                if is_edited(&in_use, &found.guard) && last_read.as_ref() != Some(&found.guard) =>
+            {
+                unsettled = Some(found.guard);
+                tokio::time::sleep(SETTLE).await;
+                continue;
+            }
             Ok(Ok(mut found)) => {
+                let none = Tokens::default();
+                let [old, new] =
+                    [&*in_use, &found.guard].map(|it| it.tokens.as_ref().unwrap_or(&none));
+                for (name, how) in new.changes_since(old) {
+                    audit::rights_changed(name, how);
+                }
                 found.guard.unlisted = unlisted;
                 (wrong, complaint) = (None, None);
                 if shared.access.replace(found) {
@@ -220,6 +258,12 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
     }
 }
 
+/// Whether a file of tokens or keys that both guards use has changed.
+fn is_edited(old: &Guard, new: &Guard) -> bool {
+    matches!((&old.tokens, &new.tokens), (Some(old), Some(new)) if old != new)
+        || matches!((&old.keys, &new.keys), (Some(old), Some(new)) if old != new)
+}
+
 /// What is wrong with the dates of this node's chain, or soon will be.
 fn date_warning(certificates: &Certificates) -> Option<String> {
     let (chain, _) = certificates.pem().own.as_ref()?;
@@ -250,7 +294,6 @@ mod tests {
     use super::*;
     use crate::config::{Config, Env};
     use crate::http::Right;
-    use crate::http::access::Tokens;
 
     #[test]
     fn a_file_that_cannot_be_used_is_named_with_its_setting() {

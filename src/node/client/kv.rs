@@ -8,25 +8,31 @@ use bytes::Bytes;
 use hyper::{Response, StatusCode};
 use tokio::time::timeout;
 
-use super::learners::{GRACE, Unanswered, UseHttp, post};
+use super::learners::{GRACE, post};
 use super::messages::STREAM;
+use super::search::{Miss, Tried, Unanswered, address_of, search, served_if};
 use super::sizes::{check_change, check_lookup};
 use super::{CallError, Feed, LearnerClient, Rejection};
-use crate::http::{Body, Reply};
+use crate::http::Body;
 use crate::kv::{
     Answer, Content, KeyRange, Lookup, LookupContent, LookupResult, Range, Refusal,
     Request as Change,
 };
 use crate::node::Shared;
+use crate::node::audit::Line;
 use crate::node::gateway::{Call, GatewayHandle, WriteReply};
 use crate::paxos::state_machine::Outcome;
-use crate::types::{LearnerId, Revision};
+use crate::reads::{Attempt, Read, Route};
+use crate::types::Revision;
 
 /// How long a learner may take to begin a file of its keys. It reads all of them first.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest message of a learner: 64 MiB of keys and values, and their encoding.
 pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
+
+/// How an attempt to read keys ends. An error of the store is an answer too.
+pub(super) type Found<T> = Tried<Result<T, CallError>, String>;
 
 /// Changes, reads and watches keys for the callers of a client node.
 #[derive(Debug, Clone)]
@@ -62,8 +68,26 @@ impl KvClient {
     /// # Errors
     /// When it was refused or not applied, or its outcome is unknown after `timeout`.
     pub async fn change(&self, change: Change, timeout: Duration) -> Result<Changed, CallError> {
+        change.check().map_err(CallError::Refused)?;
+        let line = Line::of_change(&change, self.shared.config().api.audit_writes);
         let is_confined = matches!(change, Change::Within(..));
-        let request = encoded(change)?;
+        let changed = self.submit(encoded(change), is_confined, timeout).await;
+        if let Some(mut line) = line {
+            (line.outcome, line.revision) = match &changed {
+                Ok(it) => ("done", (it.after > it.before).then_some(it.after.get())),
+                Err(CallError::Unknown { .. } | CallError::Stopping) => ("unknown", None),
+                Err(_) => ("failed", None),
+            };
+        }
+        changed
+    }
+
+    async fn submit(
+        &self,
+        request: Bytes,
+        is_confined: bool,
+        timeout: Duration,
+    ) -> Result<Changed, CallError> {
         check_change(&self.shared.config(), &request)?;
         let asked =
             self.gateway.ask(|reply| Call::Keys { request: request.clone(), timeout, reply });
@@ -84,11 +108,17 @@ impl KvClient {
             // In a box, so that other writes need not carry its memory.
             Err(_) => Box::pin(self.fetch_answer(request, before, timeout)).await,
         };
+        if let Some(Answer::Lease(_)) = answer {
+            // A learner's deputy knows only the revision before its long slot.
+            let newest = self.feed.answered();
+            return Ok(Changed { answer, before: newest, after: newest });
+        }
         Ok(Changed { answer, before, after })
     }
 
     /// Asks a learner about the keys. A linearizable answer contains every change that was
-    /// confirmed before.
+    /// confirmed before. Any other answer with keys contains those that this node has confirmed,
+    /// unless it is cut off.
     ///
     /// # Errors
     /// When the store refuses the lookup, or no learner answers within `timeout`.
@@ -98,8 +128,8 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<LookupResult, CallError> {
-        let found = self.find(lookup, is_linearizable, timeout).await;
-        found.inspect(|found| self.feed.on_answer(found.revision))
+        let has_keys = matches!(lookup, Lookup::Range(_) | Lookup::Txn(_));
+        self.find(lookup, self.read(is_linearizable, has_keys, timeout)).await
     }
 
     /// The revision of the keys. A linearizable one covers every change that was confirmed before,
@@ -114,41 +144,59 @@ impl KvClient {
     ) -> Result<Revision, CallError> {
         let first = KeyRange::One(Bytes::from_static(&[0]));
         let count = Lookup::Range(Range { content: Content::Count, ..Range::of(first) });
-        let found = self.look_up(&count, is_linearizable, timeout).await?;
+        let found = self.find(&count, self.read(is_linearizable, false, timeout)).await?;
         Ok(if is_linearizable { found.revision } else { self.feed.answered() })
     }
 
-    async fn find(
-        &self,
-        lookup: &Lookup,
-        is_linearizable: bool,
-        timeout: Duration,
-    ) -> Result<LookupResult, CallError> {
-        let body = lookup.to_bytes();
-        check_lookup(&self.shared.config(), &body)?;
-        let use_http = match self
-            .learners
-            .look_up_over_link(lookup, body.clone(), is_linearizable, timeout)
-            .await
-        {
-            Ok((_, found)) => return decoded(found),
-            Err(use_http) => use_http,
-        };
-        let long = async {
-            match self.learners.local_store(use_http, is_linearizable, timeout).await {
-                Ok((learner, store)) => {
-                    let lookup = lookup.clone();
-                    unless_refused(
-                        learner.read_blocking(timeout, move || store.look_up(&lookup)).await?,
-                    )
-                }
-                Err(UseHttp { slow }) => {
-                    self.look_up_over_http(body, slow, is_linearizable, timeout).await
-                }
+    /// A read by any route. One that `has_keys` must see what this node has answered.
+    pub(super) fn read(&self, is_linearizable: bool, has_keys: bool, timeout: Duration) -> Read {
+        let mut read =
+            Read::new(&[Route::Link, Route::Local, Route::Http], is_linearizable, timeout);
+        if has_keys && !is_linearizable {
+            read.floor = self.feed.answered();
+        }
+        read
+    }
+
+    async fn find(&self, lookup: &Lookup, read: Read) -> Result<LookupResult, CallError> {
+        let body = &lookup.to_bytes();
+        check_lookup(&self.shared.config(), body)?;
+        // In boxes, so that short lookups need not carry the memory of long ones.
+        let ask = |attempt: Attempt| async move {
+            match attempt.route {
+                Route::Link => self.find_over_link(attempt, (lookup, body), read).await,
+                Route::Local => Box::pin(self.find_here(attempt, lookup.clone(), read)).await,
+                Route::Http => Box::pin(self.find_over_http(attempt, body, read)).await,
             }
         };
-        // In a box, so that short lookups need not carry its memory.
-        Box::pin(long).await
+        let found = search(&self.shared, read, ask).await.map_err(lookup_failed)??;
+        self.feed.on_answer(found.revision);
+        Ok(found)
+    }
+
+    pub(super) async fn find_over_link(
+        &self,
+        attempt: Attempt,
+        lookup: (&Lookup, &Bytes),
+        read: Read,
+    ) -> Found<LookupResult> {
+        self.learners.keys_over_link(attempt, lookup, read.is_linearizable).await.map(decoded)
+    }
+
+    async fn find_here(&self, attempt: Attempt, lookup: Lookup, read: Read) -> Found<LookupResult> {
+        let (learner, store) = self.learners.local_store(attempt, read.is_linearizable).await?;
+        let revision = store.revision();
+        let found = learner.read_blocking(read.timeout, move || store.look_up(&lookup)).await;
+        Ok((found.and_then(unless_refused), Some(revision)))
+    }
+
+    pub(super) async fn find_over_http(
+        &self,
+        attempt: Attempt,
+        lookup: &Bytes,
+        read: Read,
+    ) -> Found<LookupResult> {
+        self.post_to(attempt, &path("/keys", read), lookup).await.map(decoded)
     }
 
     /// The keys as a file that etcd can restore, with every change that was confirmed before.
@@ -156,13 +204,13 @@ impl KvClient {
     /// # Errors
     /// When no learner begins the file in time.
     pub async fn saved_keys(&self) -> Result<Response<Body>, CallError> {
-        let asked = self.learners.ask(
-            None,
-            |http, _, address| async move {
-                http.proxy(&address, "/saved-keys", post(&Bytes::new()), STREAM).await
-            },
-            |response: &Response<Body>| response.status() == StatusCode::OK,
-        );
+        let ask = |Attempt { learner, .. }| async move {
+            let (to, request) = (address_of(&self.shared, learner)?, post(&Bytes::new()));
+            let response = self.shared.http.proxy(&to, "/saved-keys", request, STREAM).await?;
+            served_if(response.status() == StatusCode::OK, response)
+        };
+        let asked =
+            Box::pin(search(&self.shared, Read::new(&[Route::Http], false, SAVE_TIMEOUT), ask));
         match timeout(SAVE_TIMEOUT, asked).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(_)) | Err(_) => Err(CallError::LookupFailed(None)),
@@ -178,70 +226,51 @@ impl KvClient {
         timeout: Duration,
     ) -> Option<Answer> {
         let path = format!("/answers?before={before}&timeout_ms={}", timeout.as_millis());
-        let reply = self.post_to_learners(None, &path, request, timeout).await.ok()?;
-        Answer::decode(reply.body).ok()
+        let (path, request) = (&path, &request);
+        let ask = |attempt| async move { Ok((self.post_to(attempt, path, request).await?, None)) };
+        let read = Read::new(&[Route::Http], false, timeout);
+        Answer::decode(search(&self.shared, read, ask).await.ok()?).ok()
     }
 
-    pub(super) async fn look_up_over_http(
+    /// Posts `body` to a learner, and returns the body of its answer.
+    async fn post_to(
         &self,
-        body: Bytes,
-        slow: Option<LearnerId>,
-        is_linearizable: bool,
-        timeout: Duration,
-    ) -> Result<LookupResult, CallError> {
-        let path = path("/keys", is_linearizable, timeout);
-        let asked = self.post_to_learners(slow, &path, body, timeout);
-        let asked = self.learners.unless_without_quorum(is_linearizable, timeout, asked);
-        match asked.await? {
-            Ok(reply) => decoded(reply.body),
-            Err(Unanswered { last, .. }) => {
-                Err(CallError::LookupFailed(last.and_then(|it| reason(&it.body))))
-            }
-        }
-    }
-
-    /// Posts `body` to one learner after the other, until one answers with 200.
-    async fn post_to_learners(
-        &self,
-        slow: Option<LearnerId>,
+        attempt: Attempt,
         path: &str,
-        body: Bytes,
-        timeout: Duration,
-    ) -> Result<Reply, Unanswered<Reply>> {
-        let asked = self.learners.ask(
-            slow,
-            |http, _, address| {
-                let (path, request) = (path.to_owned(), post(&body));
-                async move {
-                    http.reading(MESSAGE_BYTES_MAX)
-                        .call(&address, &path, request, timeout + GRACE)
-                        .await
-                }
-            },
-            |reply: &Reply| reply.status == StatusCode::OK,
-        );
-        asked.await
+        body: &Bytes,
+    ) -> Result<Bytes, Miss<String>> {
+        let to = address_of(&self.shared, attempt.learner)?;
+        let http = self.shared.http.clone().reading(MESSAGE_BYTES_MAX);
+        let reply = http.call(&to, path, post(body), attempt.timeout + GRACE).await?;
+        if reply.status != StatusCode::OK {
+            return Err(Miss::Declined(reason(&reply.body)));
+        }
+        Ok(reply.body)
     }
 }
 
-/// Checks and encodes a request. The memory of its values is freed now, because the outcome may
-/// take long.
-fn encoded(request: Change) -> Result<Bytes, CallError> {
-    request.check().map_err(CallError::Refused)?;
+pub(super) fn lookup_failed(Unanswered { error, last, .. }: Unanswered<String>) -> CallError {
+    error.unwrap_or(CallError::LookupFailed(last))
+}
+
+/// Encodes a request. The memory of its values is freed now, because the outcome may take long.
+fn encoded(request: Change) -> Bytes {
     let bytes = request.to_bytes();
     drop(request);
-    Ok(bytes)
+    bytes
 }
 
 /// The path of a learner's `route`, with the options of a read.
-pub(super) fn path(route: &str, is_linearizable: bool, timeout: Duration) -> String {
+pub(super) fn path(route: &str, Read { is_linearizable, timeout, .. }: Read) -> String {
     let consistency = if is_linearizable { "linearizable" } else { "stale" };
     format!("{route}?consistency={consistency}&timeout_ms={}", timeout.as_millis())
 }
 
-/// Decodes what a learner has found.
-pub(super) fn decoded(answer: Bytes) -> Result<LookupResult, CallError> {
-    unless_refused(LookupResult::decode(answer).map_err(|_| CallError::UnreadableAnswer)?)
+/// Decodes what a learner has found, and at which revision.
+pub(super) fn decoded(answer: Bytes) -> (Result<LookupResult, CallError>, Option<Revision>) {
+    let found = LookupResult::decode(answer).map_err(|_| CallError::UnreadableAnswer);
+    let revision = found.as_ref().ok().map(|found| found.revision);
+    (found.and_then(unless_refused), revision)
 }
 
 fn unless_refused(found: LookupResult) -> Result<LookupResult, CallError> {
@@ -266,7 +295,7 @@ mod tests {
     fn an_encoded_request_does_not_hold_the_value() {
         let value = Bytes::from(vec![7; 100]);
         let put = Op::Put(Put::new("a", value.clone()));
-        let encoded = encoded(Change::Txn(Txn::of(vec![put]))).unwrap();
+        let encoded = encoded(Change::Txn(Txn::of(vec![put])));
         assert!(value.is_unique() && encoded.len() > value.len());
     }
 }

@@ -1,38 +1,26 @@
-//! Finds a learner that answers: over the link to the nearest one, or over HTTP to one after the
-//! other.
+//! The routes to the learners: their links, this process, and HTTP.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::Value;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use super::messages::STREAM;
+use super::search::{Miss, Unanswered, address_of, search, served_if};
 use super::{CallError, LocalLearner};
-use crate::http::{Address, Body, ClientError, HttpClient, Reply};
+use crate::http::{Body, Reply};
 use crate::kv::{Lookup, Store};
 use crate::node::Shared;
 use crate::node::gateway::{Call, GatewayHandle};
-use crate::node::peers::{Directory, Peer};
 use crate::paxos::message::{Reading, Subject};
-use crate::types::{FormatVersion, LearnerId, Role};
-
-/// How long a learner may take before the next one is asked as well.
-const HEDGE: Duration = Duration::from_millis(250);
-
-/// A linearizable read of an index that no list reaches. Its timeout lets a learner name the
-/// missing acceptors before this node gives up.
-const EMPTY_READ: &str = "/get-values?limit=1&from=9000000000000000000&timeout_ms=350";
+use crate::reads::{Attempt, HEDGE, Read, Route};
+use crate::types::{FormatVersion, LearnerId};
 
 /// How much longer than its own timeout a learner may take, so that its reason still arrives.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
-
-/// How often a node that is cut off checks whether reads still work, and the timeout of a check.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reads from the learners of the cluster, for the callers of a gateway.
 #[derive(Debug, Clone)]
@@ -51,12 +39,10 @@ pub struct UseHttp {
     pub slow: Option<LearnerId>,
 }
 
-/// What the learners returned when none of them gave a final answer.
-pub(super) struct Unanswered<T> {
-    /// The last answer that was not final, if any.
-    pub(super) last: Option<T>,
-    /// Learner addresses where a node of another cluster answered, in words.
-    strangers: Vec<String>,
+impl From<Unanswered<()>> for UseHttp {
+    fn from(Unanswered { slow, .. }: Unanswered<()>) -> Self {
+        Self { slow }
+    }
 }
 
 impl LearnerClient {
@@ -71,12 +57,16 @@ impl LearnerClient {
     /// # Errors
     /// When that learner does not answer soon, or answers this read only over HTTP.
     pub async fn read_over_link(&self, reading: Reading, timeout: Duration) -> OverLink {
-        let learner = nearest_learner(&self.shared).ok_or_else(UseHttp::default)?;
-        // The newest values are in its memory, so without them it cannot serve reads now. Older
-        // ones are on its disk, which it reads for HTTP only.
-        let slow = reading.from.is_none().then_some(learner);
-        let body = self.ask_over_link(learner, Subject::Values(reading), timeout).await?;
-        Ok((learner, body.ok_or(UseHttp { slow })?))
+        let ask = |attempt: Attempt| async move {
+            match self.ask_over_link(attempt, Subject::Values(reading)).await {
+                // The newest values are in its memory, so without them it cannot serve reads now.
+                // Older ones are on its disk, which it reads for HTTP only.
+                Err(Miss::<()>::Declined(_)) if reading.from.is_none() => Err(Miss::Failed),
+                body => Ok(((attempt.learner, body?), None)),
+            }
+        };
+        let read = Read::new(&[Route::Link], reading.linearizable, timeout);
+        Ok(search(&self.shared, read, ask).await?)
     }
 
     /// Sends `lookup`, which is `encoded` already, over the link to the nearest learner.
@@ -90,16 +80,12 @@ impl LearnerClient {
         linearizable: bool,
         timeout: Duration,
     ) -> OverLink {
-        let learner = nearest_learner(&self.shared).ok_or_else(UseHttp::default)?;
-        // A released learner would answer a long lookup too, and stop delivering meanwhile.
-        let needs =
-            || if lookup.is_quick() { FormatVersion::MANY_KEYS } else { FormatVersion::JUMPS };
-        if self.shared.peers.is_too_old(learner.node(), needs) {
-            return Err(UseHttp::default());
-        }
-        let subject = Subject::Keys { linearizable, lookup: encoded };
-        let body = self.ask_over_link(learner, subject, timeout).await?;
-        Ok((learner, body.ok_or_else(UseHttp::default)?))
+        let lookup = (lookup, &encoded);
+        let ask = |attempt: Attempt| async move {
+            let body = self.keys_over_link::<()>(attempt, lookup, linearizable).await?;
+            Ok(((attempt.learner, body), None))
+        };
+        Ok(search(&self.shared, Read::new(&[Route::Link], linearizable, timeout), ask).await?)
     }
 
     /// Forwards `GET path`. Returns the first final response, or else the last one, with its
@@ -114,8 +100,9 @@ impl LearnerClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<(LearnerId, Response<Body>), CallError> {
-        let asked = self.relay(slow, path, timeout + GRACE);
-        self.unless_without_quorum(is_linearizable, timeout, asked).await?
+        let mut read = Read::new(&[Route::Http], is_linearizable, timeout);
+        read.slow = slow;
+        self.relay(read, path, timeout + GRACE).await
     }
 
     /// Forwards `GET path` for a response without an end. It must begin within `timeout`.
@@ -127,37 +114,30 @@ impl LearnerClient {
         path: &str,
         timeout: Duration,
     ) -> Result<(LearnerId, Response<Body>), CallError> {
-        let opened = tokio::time::timeout(timeout, self.relay(None, path, STREAM)).await;
+        let read = Read::new(&[Route::Http], false, timeout);
+        let opened = tokio::time::timeout(timeout, self.relay(read, path, STREAM)).await;
         opened.map_err(|_| CallError::NoLearners)?
     }
 
     /// The first final response to `GET path`, or else the last one. It is cut after `lasting`.
     async fn relay(
         &self,
-        slow: Option<LearnerId>,
+        read: Read,
         path: &str,
         lasting: Duration,
     ) -> Result<(LearnerId, Response<Body>), CallError> {
-        let asked = self.ask(
-            slow,
-            |http, learner, address| {
-                let path = path.to_owned();
-                async move {
-                    let request = Request::new(Full::default());
-                    Ok((learner, http.proxy(&address, &path, request, lasting).await?))
-                }
-            },
+        let ask = |Attempt { learner, .. }| async move {
+            let (to, request) = (address_of(&self.shared, learner)?, Request::new(Full::default()));
+            let response = self.shared.http.proxy(&to, path, request, lasting).await?;
             // Another learner may be less busy, be further ahead, or have deleted less.
-            |(_, response)| {
-                !matches!(
-                    response.status(),
-                    StatusCode::SERVICE_UNAVAILABLE
-                        | StatusCode::TOO_MANY_REQUESTS
-                        | StatusCode::GONE
-                )
-            },
-        );
-        match asked.await {
+            let is_final = !matches!(
+                response.status(),
+                StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS | StatusCode::GONE
+            );
+            served_if(is_final, (learner, response))
+        };
+        match Box::pin(search(&self.shared, read, ask)).await {
+            Err(Unanswered { error: Some(error), .. }) => Err(error),
             Ok(served) | Err(Unanswered { last: Some(served), .. }) => Ok(served),
             Err(Unanswered { strangers, .. }) if strangers.is_empty() => Err(CallError::NoLearners),
             Err(Unanswered { strangers, .. }) => Err(CallError::OtherCluster(strangers)),
@@ -178,19 +158,18 @@ impl LearnerClient {
     }
 
     /// The learner of this process, and a copy of its store.
-    ///
-    /// # Errors
-    /// When there is none, or it was slow or does not serve soon.
-    pub(super) async fn local_store(
+    pub(super) async fn local_store<R>(
         &self,
-        use_http: UseHttp,
+        attempt: Attempt,
         is_linearizable: bool,
-        timeout: Duration,
-    ) -> Result<(LocalLearner, Store), UseHttp> {
-        let (id, learner) =
-            self.local().filter(|(id, _)| use_http.slow != Some(*id)).ok_or(use_http)?;
-        let store = learner.store(is_linearizable, HEDGE.min(timeout / 2)).await;
-        Ok((learner, store.map_err(|_| UseHttp { slow: Some(id) })?))
+    ) -> Result<(LocalLearner, Store), Miss<R>> {
+        let (_, learner) = self.local().ok_or(Miss::Declined(None))?;
+        let store = learner.store(is_linearizable, attempt.timeout).await;
+        let store = store.map_err(|_| Miss::Failed)?;
+        if store.revision() < attempt.floor {
+            return Err(Miss::Lags(store.revision()));
+        }
+        Ok((learner, store))
     }
 
     /// Sends `GET path` to one learner after the other, until one responds with 200.
@@ -199,127 +178,34 @@ impl LearnerClient {
         path: &str,
         timeout: Duration,
     ) -> Result<Reply, Unanswered<Reply>> {
-        let get = |http: HttpClient, _, address| {
-            let path = path.to_owned();
-            async move { http.get(&address, &path, timeout).await }
+        let get = |Attempt { learner, .. }| async move {
+            let reply =
+                self.shared.http.get(&address_of(&self.shared, learner)?, path, timeout).await?;
+            served_if(reply.status == StatusCode::OK, reply)
         };
-        self.ask(None, get, |reply| reply.status == StatusCode::OK).await
+        Box::pin(search(&self.shared, Read::new(&[Route::Http], false, timeout), get)).await
     }
 
-    /// Asks the learners one after the other; the next one as soon as an answer takes too long.
-    /// Reachable learners come first, and `slow` is the last of these. Returns the first answer
-    /// that `is_final`.
-    ///
-    /// # Errors
-    /// When no answer was final.
-    pub(super) async fn ask<T, F>(
+    /// Sends a lookup, which is encoded already, over a link. Returns the encoded answer.
+    pub(super) async fn keys_over_link<R>(
         &self,
-        slow: Option<LearnerId>,
-        ask: impl Fn(HttpClient, LearnerId, Address) -> F,
-        is_final: impl Fn(&T) -> bool,
-    ) -> Result<T, Unanswered<T>>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, ClientError>> + Send + 'static,
-    {
-        let mut learners = learners(&self.shared, slow).into_iter().peekable();
-        let mut asked = JoinSet::<(LearnerId, _)>::new();
-        let mut unanswered = Unanswered { last: None, strangers: Vec::new() };
-        loop {
-            let has_more = learners.peek().is_some();
-            if asked.is_empty() && !has_more {
-                return Err(unanswered);
-            }
-            // Even a sleep of no time lasts until the next millisecond.
-            let pause = (!asked.is_empty()).then(|| sleep(HEDGE));
-            let pause = async {
-                if let Some(pause) = pause {
-                    pause.await;
-                }
-            };
-            tokio::select! {
-                biased;
-                Some(answer) = asked.join_next() => match answer {
-                    Ok((_, Ok(answer))) if is_final(&answer) => return Ok(answer),
-                    Ok((_, Ok(answer))) => unanswered.last = Some(answer),
-                    Ok((learner, Err(error @ ClientError::OtherCluster { .. }))) => {
-                        let name = self.shared.name_of(learner.node());
-                        unanswered.strangers.push(format!("{name} at {error}"));
-                    }
-                    Ok((_, Err(_))) | Err(_) => {}
-                },
-                () = pause, if has_more => {
-                    if let Some((learner, address)) = learners.next() {
-                        let answer = ask(self.shared.http.clone(), learner, address);
-                        asked.spawn(async move { (learner, answer.await) });
-                    }
-                }
-            }
+        attempt: Attempt,
+        (lookup, encoded): (&Lookup, &Bytes),
+        linearizable: bool,
+    ) -> Result<Bytes, Miss<R>> {
+        // A released learner would answer a long lookup too, and stop delivering meanwhile.
+        let needs =
+            || if lookup.is_quick() { FormatVersion::MANY_KEYS } else { FormatVersion::JUMPS };
+        if self.shared.peers.is_too_old(attempt.learner.node(), needs) {
+            return Err(Miss::Declined(None));
         }
+        self.ask_over_link(attempt, Subject::Keys { linearizable, lookup: encoded.clone() }).await
     }
 
-    /// Waits for `read`. A linearizable one with a long `timeout` gives up early on a node that is
-    /// cut off, so that the caller can go to another node.
-    ///
-    /// # Errors
-    /// When it gives up.
-    pub(super) async fn unless_without_quorum<T>(
-        &self,
-        is_linearizable: bool,
-        timeout: Duration,
-        read: impl Future<Output = T>,
-    ) -> Result<T, CallError> {
-        let without_quorum = async {
-            loop {
-                self.shared.until_cut_off().await;
-                if let Err(error) = Box::pin(self.probe_quorum()).await {
-                    return error;
-                }
-                sleep(PROBE_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            result = read => Ok(result),
-            error = without_quorum, if is_linearizable && timeout > PROBE_INTERVAL => Err(error),
-        }
-    }
-
-    /// Makes an empty linearizable read on a node that is cut off. Reads need no proposer, and some
-    /// take long for good reasons, so only this shows that waiting is of no use.
-    async fn probe_quorum(&self) -> Result<(), CallError> {
-        let quorum = OnceLock::new();
-        let is_served = |reply: &Reply| {
-            let body: Option<Value> = serde_json::from_slice(&reply.body).ok();
-            if let Some(told) = body.as_ref().and_then(|body| body.get("quorum")) {
-                quorum.get_or_init(|| told.clone());
-            }
-            reply.status == StatusCode::OK
-        };
-        let probe = self.ask(
-            None,
-            |http, _, address| async move { http.get(&address, EMPTY_READ, PROBE_INTERVAL).await },
-            is_served,
-        );
-        match (self.shared.unless_cut_off(probe).await, quorum.get()) {
-            // If the learners refuse for another reason, the read itself gets that reason.
-            (Some(Ok(_)), _) | (Some(Err(_)), None) => Ok(()),
-            (Some(Err(_)) | None, quorum) => Err(CallError::CutOff(quorum.cloned())),
-        }
-    }
-
-    /// Asks `learner` over its link. Returns `None` if it answers only over HTTP.
-    async fn ask_over_link(
-        &self,
-        learner: LearnerId,
-        subject: Subject,
-        timeout: Duration,
-    ) -> Result<Option<Bytes>, UseHttp> {
-        let asked = self.gateway.ask(|reply| Call::Read(learner, subject, reply));
-        match tokio::time::timeout(HEDGE.min(timeout / 2), asked).await {
-            Ok(answer) => Ok(answer.flatten()),
-            Err(_) => Err(UseHttp { slow: Some(learner) }),
-        }
+    async fn ask_over_link<R>(&self, attempt: Attempt, subject: Subject) -> Result<Bytes, Miss<R>> {
+        let asked = self.gateway.ask(|reply| Call::Read(attempt.learner, subject, reply));
+        let answer = tokio::time::timeout(attempt.timeout, asked).await;
+        answer.map_err(|_| Miss::Failed)?.flatten().ok_or(Miss::Declined(None))
     }
 }
 
@@ -328,33 +214,4 @@ pub(super) fn post(body: &Bytes) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = Method::POST;
     request
-}
-
-/// The learners in the order to ask them: reachable ones first, and `slow` as the last of these.
-pub(super) fn learners(shared: &Shared, slow: Option<LearnerId>) -> Vec<(LearnerId, Address)> {
-    let directory = shared.peers.directory();
-    let mut learners: Vec<(LearnerId, Address)> = in_turn(shared, &directory.borrow())
-        .map(|peer| (LearnerId(peer.id), peer.address.clone()))
-        .collect();
-    let can_be_reached = shared.reachable_learners();
-    learners
-        .sort_by_key(|(learner, _)| (!can_be_reached.contains(learner), Some(*learner) == slow));
-    learners
-}
-
-/// The first learner that can be reached.
-fn nearest_learner(shared: &Shared) -> Option<LearnerId> {
-    let directory = shared.peers.known();
-    let mut learners = in_turn(shared, &directory).map(|peer| LearnerId(peer.id));
-    learners.find(|learner| shared.peers.is_up(learner.node()))
-}
-
-/// The learners: first that of this process, if it has one. After that, each gateway begins with a
-/// different one, to spread the load.
-fn in_turn<'d>(shared: &Shared, directory: &'d Directory) -> impl Iterator<Item = &'d Peer> {
-    let mut learners: Vec<&Peer> = directory.with_role(Role::Learner).collect();
-    let turn = usize::from(shared.me.id.get()) % learners.len().max(1);
-    learners.rotate_left(turn);
-    learners.sort_by_key(|learner| !shared.neighbours.has(learner.id));
-    learners.into_iter()
 }

@@ -8,8 +8,8 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use tokio::sync::oneshot;
 
-use super::learners::Unanswered;
 use super::responses::restore_responses;
+use super::search::Unanswered;
 use super::sizes::check_values;
 use super::{CallError, LearnerClient};
 use crate::node::Shared;

@@ -14,6 +14,7 @@ mod messages;
 mod ranges;
 mod responses;
 mod scans;
+mod search;
 mod sizes;
 mod watches;
 

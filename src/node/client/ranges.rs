@@ -13,16 +13,17 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::{Response, StatusCode};
 use tokio::time::timeout;
 
-use super::kv::{decoded, path};
-use super::learners::{GRACE, Unanswered, UseHttp, post};
-use super::messages::STREAM;
-use super::messages::{Messages, permit_for};
+use super::kv::{Found, decoded, lookup_failed, path};
+use super::learners::{GRACE, post};
+use super::messages::{Messages, STREAM, permit_for};
 use super::scans::{PARTS_BYTES, Scanned};
+use super::search::{Miss, address_of, search};
 use super::sizes::check_lookup;
 use super::{CallError, KvClient};
 use crate::budget::{Budgets, hold};
-use crate::http::{Body, ClientError};
+use crate::http::Body;
 use crate::kv::{Extent, Lookup, LookupContent, LookupResult, Range, RangeAnswer, Refusal};
+use crate::reads::{Aborted, Attempt, Cursor, Need, Read, Route};
 use crate::types::{LearnerId, Revision};
 
 /// The longest error response of a learner that is read.
@@ -45,15 +46,11 @@ pub enum RangeRead {
 pub struct Parts {
     /// What is known about the whole answer.
     pub extent: Extent,
-    /// The bytes of the parts that have not begun.
-    bytes_left: u64,
-    /// How many parts have begun.
-    begun: u64,
-    /// The length of the part that began last, and how much of it was read.
-    part: (usize, usize),
+    cursor: Cursor,
     source: Source,
-    /// What another learner needs to continue: the encoded lookup, and the time to find one.
-    resume: (KvClient, Bytes, Duration),
+    client: KvClient,
+    /// The time to find another learner.
+    timeout: Duration,
 }
 
 #[derive(Debug)]
@@ -64,32 +61,10 @@ enum Source {
     Learner(LearnerId, Messages),
 }
 
-/// Why a range is asked of a learner. A released learner can serve it only from the beginning.
-#[derive(Debug, Clone, Copy)]
-enum Opening {
-    First { is_linearizable: bool },
-    Resumed { skipped: u64 },
-}
-
-impl Opening {
-    /// A resumed range always is, so that the learner has reached its revision.
-    const fn is_linearizable(self) -> bool {
-        !matches!(self, Self::First { is_linearizable: false })
-    }
-
-    fn path(self, limit: Duration) -> String {
-        let path = path("/ranges", self.is_linearizable(), limit);
-        match self {
-            Self::First { .. } => path,
-            Self::Resumed { skipped } => format!("{path}&skip={skipped}"),
-        }
-    }
-
-    /// Whether no other learner need be asked after a response with this status.
-    fn is_final(self, status: StatusCode) -> bool {
-        status == StatusCode::OK
-            || status == StatusCode::NOT_FOUND && matches!(self, Self::First { .. })
-    }
+/// The beginning of a learner's answer.
+enum Opened {
+    Whole(LookupResult),
+    Parts(Extent, Source),
 }
 
 impl Parts {
@@ -99,23 +74,18 @@ impl Parts {
     /// # Errors
     /// When the learner has failed, and no other one can continue.
     pub async fn begin(&mut self) -> Result<Option<usize>, CallError> {
-        if self.bytes_left == 0 {
+        if self.has_begun_all() {
             return Ok(None);
         }
-        let length = match self.source.begin().await {
-            Some(length) => length,
-            None => Box::pin(self.resume_at(self.begun)).await?,
-        };
-        let bytes = u64::try_from(length).unwrap_or(u64::MAX);
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(CallError::UnreadableAnswer)?;
-        self.begun += 1;
-        self.part = (length, 0);
-        Ok(Some(length))
+        while self.cursor.left_in_part() == 0 {
+            self.advance().await.map_err(|Aborted| CallError::RangeAborted)?;
+        }
+        Ok(Some(self.cursor.left_in_part()))
     }
 
     /// Whether no further part begins.
     pub(crate) const fn has_begun_all(&self) -> bool {
-        self.bytes_left == 0
+        self.cursor.has_begun_all()
     }
 
     /// The next bytes of the part that has begun. `None` at its end.
@@ -123,16 +93,13 @@ impl Parts {
     /// # Errors
     /// As [`begin`](Self::begin).
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, CallError> {
-        let (length, read) = self.part;
-        if read == length {
-            return Ok(None);
+        while self.cursor.left_in_part() > 0 {
+            let chunk = self.advance().await.map_err(|Aborted| CallError::RangeAborted)?;
+            if !chunk.is_empty() {
+                return Ok(Some(chunk));
+            }
         }
-        let chunk = match self.source.chunk(length - read).await {
-            Some(chunk) => chunk,
-            None => Box::pin(self.resume_in_part()).await?,
-        };
-        self.part.1 += chunk.len();
-        Ok(Some(chunk))
+        Ok(None)
     }
 
     /// The next part in one piece, for those who decode it. A long one waits for a permit, and
@@ -152,42 +119,36 @@ impl Parts {
         Ok(Some(hold(part.into(), permit)))
     }
 
-    /// Continues inside the part that has begun, and returns its next bytes.
-    async fn resume_in_part(&mut self) -> Result<Bytes, CallError> {
-        let (length, read) = self.part;
-        if self.resume_at(self.begun - 1).await? != length {
-            return Err(CallError::RangeAborted);
+    /// Reads what the cursor needs. Returns the bytes that are new to the caller, if any.
+    async fn advance(&mut self) -> Result<Bytes, Aborted> {
+        if let Need::Bytes(most) = self.cursor.need() {
+            if let Some(chunk) = self.source.chunk(most).await {
+                return Ok(self.cursor.on_chunk(chunk));
+            }
+        } else if let Some(length) = self.source.begin().await {
+            return self.cursor.on_length(length).map(|()| Bytes::new());
         }
-        let mut skipped = 0;
-        while skipped < read {
-            skipped +=
-                self.source.chunk(read - skipped).await.ok_or(CallError::RangeAborted)?.len();
-        }
-        self.source.chunk(length - read).await.ok_or(CallError::RangeAborted)
+        Box::pin(self.resume()).await.map(|()| Bytes::new())
     }
 
-    /// Asks the learners for the same keys without the first `skipped` parts. Begins the next part,
-    /// and returns its length.
-    async fn resume_at(&mut self, skipped: u64) -> Result<usize, CallError> {
-        let (client, lookup, limit) = &self.resume;
-        let mut range = range_of(lookup.clone())?;
-        range.at = range.at.or(Some(self.extent.revision));
-        let failed =
-            if let Source::Learner(learner, _) = self.source { Some(learner) } else { None };
-        let resumed = Lookup::Range(range).to_bytes();
-        match client.open_range(&resumed, failed, Opening::Resumed { skipped }, *limit).await {
-            Ok(Some((extent, source))) if extent.bytes == self.extent.bytes => self.source = source,
-            Ok(_) | Err(_) => return Err(CallError::RangeAborted),
+    /// Lets another learner continue.
+    async fn resume(&mut self) -> Result<(), Aborted> {
+        let (range, skipped) = self.cursor.on_failure()?;
+        let (client, lookup) = (&self.client, Lookup::Range(range).to_bytes());
+        let mut read = Read::new(&[Route::Http], true, self.timeout);
+        if let Source::Learner(failed, _) = self.source {
+            read.slow = Some(failed);
         }
-        self.source.begin().await.ok_or(CallError::RangeAborted)
+        let ask = |attempt| client.open_over_http(attempt, &lookup, Some(skipped), read);
+        let Ok(Ok(Opened::Parts(extent, source))) = search(&client.shared, read, ask).await else {
+            return Err(Aborted);
+        };
+        self.source = source;
+        self.cursor.on_resumed(extent)
     }
 }
 
 impl Source {
-    fn of_scan(scanned: Scanned) -> Self {
-        Self::Scan(scanned, vec::IntoIter::default())
-    }
-
     /// `None` if the learner has failed or given up.
     async fn begin(&mut self) -> Option<usize> {
         match self {
@@ -209,8 +170,7 @@ impl Source {
 }
 
 impl KvClient {
-    /// Reads a range of any size. A linearizable answer contains every change that was confirmed
-    /// before.
+    /// Reads a range of any size. Its answer is as new as that of [`KvClient::look_up`].
     ///
     /// # Errors
     /// When the store refuses the range, or no learner begins its answer within `timeout`.
@@ -220,98 +180,76 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<RangeRead, CallError> {
-        let lookup = Lookup::Range(range);
-        let body = lookup.to_bytes();
-        check_lookup(&self.shared.config(), &body)?;
-        let over_link =
-            self.learners.look_up_over_link(&lookup, body.clone(), is_linearizable, timeout);
-        let read = match over_link.await {
-            Ok((_, found)) => whole(decoded(found)?)?,
-            // In a box, so that short reads need not carry its memory.
-            Err(use_http) => {
-                Box::pin(self.long_range(body, use_http, is_linearizable, timeout)).await?
+        let (lookup, read) = (&Lookup::Range(range), self.read(is_linearizable, true, timeout));
+        let body = &lookup.to_bytes();
+        check_lookup(&self.shared.config(), body)?;
+        // In boxes, so that short reads need not carry the memory of long ones.
+        let ask = |attempt: Attempt| async move {
+            match attempt.route {
+                Route::Link => whole(self.find_over_link(attempt, (lookup, body), read).await),
+                Route::Local => Box::pin(self.open_here(attempt, body, read)).await,
+                Route::Http => Box::pin(self.open_over_http(attempt, body, None, read)).await,
             }
         };
-        self.feed.on_answer(match &read {
-            RangeRead::Whole(revision, _) => *revision,
-            RangeRead::Parts(parts) => parts.extent.revision,
-        });
-        Ok(read)
-    }
-
-    /// `lookup` is encoded, and so shares no memory with the caller's request.
-    async fn long_range(
-        &self,
-        lookup: Bytes,
-        use_http: UseHttp,
-        is_linearizable: bool,
-        limit: Duration,
-    ) -> Result<RangeRead, CallError> {
-        let parts = |(extent, source): (Extent, Source)| {
-            let resume = (self.clone(), lookup.clone(), limit);
-            let parts =
-                Parts { extent, bytes_left: extent.bytes, begun: 0, part: (0, 0), source, resume };
-            RangeRead::Parts(Box::new(parts))
-        };
-        let slow = match self.learners.local_store(use_http, is_linearizable, limit).await {
-            Ok((learner, store)) => {
-                match learner.scan(store, range_of(lookup.clone())?, 0, limit).await {
-                    Ok((extent, scanned)) => return Ok(parts((extent, Source::of_scan(scanned)))),
-                    Err(CallError::NotServing(_)) => None,
-                    Err(error) => return Err(error),
-                }
+        match search(&self.shared, read, ask).await.map_err(lookup_failed)?? {
+            Opened::Whole(found) => {
+                self.feed.on_answer(found.revision);
+                range_in(found).map(|(revision, answer)| RangeRead::Whole(revision, answer))
             }
-            Err(use_http) => use_http.slow,
-        };
-        match self.open_range(&lookup, slow, Opening::First { is_linearizable }, limit).await? {
-            Some(opened) => Ok(parts(opened)),
-            // A released learner gives the whole answer, up to 64 MiB.
-            None => {
-                whole(self.look_up_over_http(lookup.clone(), slow, is_linearizable, limit).await?)
+            Opened::Parts(extent, source) => {
+                self.feed.on_answer(extent.revision);
+                // The encoded range shares no memory with the caller's request.
+                let (cursor, client) = (Cursor::new(range_of(body.clone())?, extent), self.clone());
+                Ok(RangeRead::Parts(Box::new(Parts { extent, cursor, source, client, timeout })))
             }
         }
     }
 
-    /// Posts `lookup` to the learners, and reads the beginning of the first response. `None` if
-    /// that learner is too old for it.
-    async fn open_range(
+    async fn open_here(&self, attempt: Attempt, lookup: &Bytes, read: Read) -> Found<Opened> {
+        let (learner, store) = self.learners.local_store(attempt, read.is_linearizable).await?;
+        let revision = store.revision();
+        let opened = async {
+            let range = range_of(lookup.clone())?;
+            let (extent, scanned) = learner.scan(store, range, 0, read.timeout).await?;
+            Ok(Opened::Parts(extent, Source::Scan(scanned, vec::IntoIter::default())))
+        };
+        match opened.await {
+            Err(CallError::NotServing(why)) => Err(Miss::Declined(Some(why))),
+            opened => Ok((opened, Some(revision))),
+        }
+    }
+
+    /// Posts `lookup` to a learner, and reads the beginning of its response. A range that is
+    /// resumed has `skipped` parts.
+    async fn open_over_http(
         &self,
+        attempt: Attempt,
         lookup: &Bytes,
-        slow: Option<LearnerId>,
-        opening: Opening,
-        limit: Duration,
-    ) -> Result<Option<(Extent, Source)>, CallError> {
-        let asked = self.learners.ask(
-            slow,
-            |http, learner, to| {
-                let (path, request, after) = (opening.path(limit), post(lookup), limit + GRACE);
-                async move {
-                    let opened = timeout(after, http.proxy(&to, &path, request, STREAM)).await;
-                    Ok((
-                        learner,
-                        opened.map_err(|_| ClientError::Timeout { to: to.clone(), after })??,
-                    ))
-                }
-            },
-            |(_, response): &(_, Response<Body>)| opening.is_final(response.status()),
-        );
-        let is_linearizable = opening.is_linearizable();
-        let (learner, response) =
-            match self.learners.unless_without_quorum(is_linearizable, limit, asked).await? {
-                Ok((_, response)) if response.status() == StatusCode::NOT_FOUND => return Ok(None),
-                Ok(served) => served,
-                Err(Unanswered { last, .. }) => {
-                    return Err(CallError::LookupFailed(reason_in(last.map(|it| it.1)).await));
-                }
-            };
+        skipped: Option<u64>,
+        read: Read,
+    ) -> Found<Opened> {
+        let to = address_of(&self.shared, attempt.learner)?;
+        let path = format!("{}&skip={}", path("/ranges", read), skipped.unwrap_or(0));
+        let opened = self.shared.http.proxy(&to, &path, post(lookup), STREAM);
+        let response =
+            timeout(attempt.timeout + GRACE, opened).await.map_err(|_| Miss::Failed)??;
+        if response.status() == StatusCode::NOT_FOUND && skipped.is_none() {
+            // A learner of format 6 or older gives only whole answers, up to 64 MiB.
+            return whole(self.find_over_http(attempt, lookup, read).await);
+        }
+        if response.status() != StatusCode::OK {
+            return Err(Miss::Declined(reason_in(response).await));
+        }
         let bytes =
             response.headers().get(PARTS_BYTES).and_then(|it| it.to_str().ok()?.parse().ok());
         let mut messages = Messages::new(response.into_body(), &Budgets::of_process().range_texts);
-        let (first, _) = messages.next().await.ok_or(CallError::RangeAborted)?;
-        let (revision, RangeAnswer { has_more, count, .. }) = range_in(decoded(first)?)?;
-        let extent =
-            Extent { revision, count, has_more, bytes: bytes.ok_or(CallError::UnreadableAnswer)? };
-        Ok(Some((extent, Source::Learner(learner, messages))))
+        let (first, revision) = decoded(messages.next().await.ok_or(Miss::Failed)?.0);
+        let opened = first.and_then(range_in).and_then(|(revision, totals)| {
+            let bytes = bytes.ok_or(CallError::UnreadableAnswer)?;
+            let extent = Extent { revision, count: totals.count, has_more: totals.has_more, bytes };
+            Ok(Opened::Parts(extent, Source::Learner(attempt.learner, messages)))
+        });
+        Ok((opened, revision))
     }
 }
 
@@ -326,8 +264,8 @@ pub(crate) fn range_of(lookup: Bytes) -> Result<Range, CallError> {
     }
 }
 
-fn whole(found: LookupResult) -> Result<RangeRead, CallError> {
-    range_in(found).map(|(revision, answer)| RangeRead::Whole(revision, answer))
+fn whole(found: Found<LookupResult>) -> Found<Opened> {
+    found.map(|(found, revision)| (found.map(Opened::Whole), revision))
 }
 
 fn range_in(found: LookupResult) -> Result<(Revision, RangeAnswer), CallError> {
@@ -338,7 +276,7 @@ fn range_in(found: LookupResult) -> Result<(Revision, RangeAnswer), CallError> {
 }
 
 /// The reason in a learner's error response.
-async fn reason_in(response: Option<Response<Body>>) -> Option<String> {
-    let body = Limited::new(response?.into_body(), REASON_BYTES_MAX).collect();
+async fn reason_in(response: Response<Body>) -> Option<String> {
+    let body = Limited::new(response.into_body(), REASON_BYTES_MAX).collect();
     super::kv::reason(&timeout(GRACE, body).await.ok()?.ok()?.to_bytes())
 }

@@ -10,8 +10,8 @@ use serde_json::value::RawValue;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::learners::learners;
 use super::list::SEARCH_TIMEOUT;
+use super::search::learners;
 use crate::http::{Address, ClientError};
 use crate::node::Shared;
 use crate::node::gateway::{self, Call, GatewayHandle};
@@ -40,7 +40,7 @@ pub(super) async fn restore_responses(shared: Arc<Shared>, gateway: GatewayHandl
     for attempt in 0..60_u32 {
         // Some learners may lag, but at least one has delivered every value that was acknowledged.
         let mut furthest: Option<Vec<gateway::Response>> = None;
-        for (_, address) in learners(&shared, None) {
+        for (_, address) in learners(&shared) {
             let Some(older) = deliveries(&shared, &address).await else { continue };
             let newest = |it: &Vec<gateway::Response>| it.last().map(|response| response.index);
             if furthest.as_ref().is_none_or(|known| newest(&older) > newest(known)) {

@@ -18,12 +18,26 @@ pub(in crate::survey) struct Credentials {
     refused: Option<String>,
     expiry: Option<Expiry>,
     renewals: Vec<Renewal>,
+    /// The digest of its file of tokens. It is empty if there is no file.
+    tokens: Option<String>,
 }
 
 impl Picture<'_> {
     pub(super) fn credentials(&self, found: &mut Findings) {
         found.certain.extend(self.credentials_refused());
         found.certain.extend(self.certificates_expire());
+        found.doubtful.extend(self.tokens_differ());
+    }
+
+    fn tokens_differ(&self) -> Option<Finding> {
+        let nodes = self.unlike(|report| report.state.credentials.tokens.as_ref())?;
+        let text = format!(
+            "{} {} other tokens or rights than the other nodes. A removed token may still work.",
+            all_of(&nodes),
+            verb(&nodes, "has", "have")
+        );
+        let advice = "Copy the newest file of tokens to all machines. Running nodes follow.";
+        Some(finding(Kind::TokensDiffer, &nodes, text, advice))
     }
 
     /// Gives the reason of the first node. Those of the others often differ only in a file name.

@@ -167,6 +167,8 @@ kinds! {
     NoSpareMachine = "no_spare_machine", Warning;
     /// Callers nearly use up the connections or the watches of a node.
     LimitNear = "limit_near", Warning;
+    /// Nodes run with different files of tokens.
+    TokensDiffer = "tokens_differ", Warning;
 }
 
 /// The findings of a survey.

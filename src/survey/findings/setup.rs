@@ -106,7 +106,7 @@ impl Picture<'_> {
     }
 
     /// Compares a property of all nodes. Returns those that differ from most.
-    fn unlike(&self, of: impl Fn(&Report) -> Option<&String>) -> Option<Vec<&Seen>> {
+    pub(super) fn unlike(&self, of: impl Fn(&Report) -> Option<&String>) -> Option<Vec<&Seen>> {
         let mut counts = BTreeMap::<&String, usize>::new();
         for what in self.reports().filter_map(|(_, report)| of(report)) {
             *counts.entry(what).or_default() += 1;

@@ -98,3 +98,23 @@ fn compare_streams(etcd: &Server, client: &Server) {
     };
     assert_eq!(renewed(client), renewed(etcd));
 }
+
+#[test]
+fn a_serializable_read_sees_what_its_node_has_confirmed() {
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    std::thread::scope(|scope| {
+        for (number, key) in [(1, "YQ=="), (2, "Yg=="), (1, "Yw=="), (2, "ZA==")] {
+            let client = cluster.client(number);
+            scope.spawn(move || {
+                for _ in 0..300 {
+                    let put = client.post("/v3/kv/put", &json!({ "key": key })).unwrap().json;
+                    let range = json!({ "key": key, "serializable": true });
+                    let found = client.post("/v3/kv/range", &range).unwrap().json;
+                    assert!(put["header"]["revision"].is_string(), "{put}");
+                    assert_eq!(found["kvs"][0]["mod_revision"], put["header"]["revision"]);
+                }
+            });
+        }
+    });
+}

@@ -6,6 +6,7 @@ mod moving;
 mod names;
 mod replacing;
 mod site;
+mod tokens;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

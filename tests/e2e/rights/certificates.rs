@@ -53,6 +53,30 @@ fn a_certificate_for_another_program_makes_no_node_and_nothing_works_without_tls
 }
 
 #[test]
+#[ignore = "needs openssl and curl"]
+fn the_log_says_what_to_change_in_the_certificate_of_a_caller() {
+    let mut cluster = encrypted(ask_for_tokens);
+    start_together(&mut cluster);
+    let port = cluster.node("client1").api_port;
+    for (options, extension, cure) in [
+        ("", "", "is not of X.509 version 3"),
+        ("-extfile ext", "extendedKeyUsage=serverAuth", "needs only `clientAuth`"),
+        ("-extfile ext", "1.2.3.4=critical,ASN1:NULL", "unknown critical extension"),
+    ] {
+        let script = format!(
+            "echo '{extension}' > ext
+            openssl req -newkey rsa:2048 -nodes -keyout app.key -out app.csr -subj /CN=app
+            openssl x509 -req -in app.csr -CA ca.crt -CAkey ca.key -out app.crt {options}
+            ! curl --cacert ca.crt --cert app.crt --key app.key https://127.0.0.1:{port}/keys"
+        );
+        let mut shell = std::process::Command::new("sh");
+        let ran = shell.args(["-ec", &script]).current_dir(cluster.data_dir().join("tls")).output();
+        assert!(ran.as_ref().unwrap().status.success(), "{ran:?}");
+        cluster.wait_logged(&cluster.process_of("client1"), cure);
+    }
+}
+
+#[test]
 fn callers_can_have_a_ca_of_their_own_which_makes_no_nodes() {
     let mut cluster = encrypted(|config| {
         config.tls.client_ca_file = config.data_dir.join("callers/ca.crt").display().to_string();

@@ -1,6 +1,8 @@
 //! Callers that are known by a certificate or limited to prefixes, and callers that lose rights.
 
+mod audit;
 mod certificates;
+mod file;
 mod prefixes;
 mod queries;
 mod removal;

@@ -20,7 +20,7 @@ use self::channel::{Arrival, Channel};
 use self::stream::Queue;
 pub(crate) use self::stream::{Batch, WatchStream};
 use super::KvClient;
-use super::learners::learners;
+use super::search::learners;
 use crate::budget::{Budgets, Permit};
 use crate::etcd::events::encoded_len;
 use crate::node::Shared;
@@ -225,7 +225,7 @@ fn settings(shared: &Shared) -> Settings {
 
 /// The learners in the order to try them: as for reads, but those with a hub first.
 fn best_first(shared: &Shared) -> Vec<LearnerId> {
-    let mut learners: Vec<_> = learners(shared, None).into_iter().map(|(id, _)| id).collect();
+    let mut learners: Vec<_> = learners(shared).into_iter().map(|(id, _)| id).collect();
     learners
         .sort_by_key(|learner| (!shared.peers.is_up(learner.node()), !has_hub(shared, *learner)));
     learners

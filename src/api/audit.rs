@@ -1,0 +1,79 @@
+//! Puts refusals into the audit trail, and the calls whose route says what they do.
+
+use hyper::{Request, Response, StatusCode};
+
+use super::response::{HttpResult, counted_status};
+use super::routes::{ADMINISTER, Endpoint};
+use crate::etcd::Rpc;
+use crate::http::access::Denial;
+use crate::http::link::CalledFrom;
+use crate::http::{Body, Caller, Guard, Needs, Problem};
+use crate::node::Shared;
+use crate::node::audit::{Line, Origin};
+
+const MEMBER_LIST: &str = "it lists the members without a login; `api.open_member_list: true` \
+                           allows that, for Patroni up to 4.1.0 and `etcdctl --cluster`";
+
+/// A call that was let in.
+pub(super) struct Audited {
+    pub(super) origin: Origin,
+    line: Option<Box<Line>>,
+}
+
+impl Audited {
+    pub(super) fn begin<B>(
+        shared: &Shared,
+        (needs, endpoint): (Needs, Endpoint),
+        caller: &Caller,
+        request: &Request<B>,
+    ) -> Self {
+        let action = if needs == ADMINISTER {
+            Some("administer")
+        } else if matches!(endpoint, Endpoint::Backup | Endpoint::Etcd(Rpc::Snapshot)) {
+            Some("backup")
+        } else {
+            let appends = matches!(endpoint, Endpoint::Send | Endpoint::Propose);
+            (appends && shared.config().api.audit_writes).then_some("write")
+        };
+        let origin = origin_of(endpoint, caller.clone(), request);
+        Self { line: action.map(|action| origin.clone().line(action, None)), origin }
+    }
+
+    pub(super) fn end(self, shared: &Shared, answer: &HttpResult) {
+        let status = answer.as_ref().map_or_else(Problem::status, counted_status);
+        if let Some(mut line) = self.line {
+            let goes_on =
+                |it: &Response<Body>| it.body().is_stream() || status == StatusCode::ACCEPTED;
+            line.outcome = match status {
+                StatusCode::FORBIDDEN => "refused",
+                StatusCode::GATEWAY_TIMEOUT => "unknown",
+                _ if !status.is_success() => "failed",
+                _ if answer.as_ref().is_ok_and(goes_on) => "begun",
+                _ => "done",
+            };
+        } else if status == StatusCode::FORBIDDEN {
+            let why = "the request goes beyond the caller's rights or prefixes";
+            shared.access.audit_refusal(Some(self.origin), "call", why);
+        }
+    }
+}
+
+/// `guard` has refused `request`.
+pub(super) fn refused<B>(
+    (shared, guard): (&Shared, &Guard),
+    (needs, endpoint): (Needs, Endpoint),
+    request: &Request<B>,
+    denial: &Denial,
+) {
+    let origin = origin_of(endpoint, guard.caller_of(needs, request), request);
+    let problem = Problem::from(denial.clone());
+    let is_too_early =
+        endpoint == Endpoint::Etcd(Rpc::MemberList) && problem.status() == StatusCode::UNAUTHORIZED;
+    let why = if is_too_early { MEMBER_LIST.to_owned() } else { problem.to_string() };
+    shared.access.audit_refusal(Some(origin), "call", &why);
+}
+
+fn origin_of<B>(endpoint: Endpoint, caller: Caller, request: &Request<B>) -> Origin {
+    let address = request.extensions().get().map(|CalledFrom(address)| address.to_canonical());
+    Origin { caller, address, method: request.method().clone(), route: endpoint.label() }
+}

@@ -1,0 +1,91 @@
+//! Decides which changes of keys the audit trail has, and describes them.
+
+use super::{Line, Origin};
+use crate::kv::{KeyRange, Op, Request, Txn};
+
+/// A longer key is cut.
+const KEY_BYTES_MAX: usize = 200;
+
+impl Line {
+    /// The line about a checked `request` of the current call, if the trail needs one.
+    pub(in crate::node) fn of_change(request: &Request, has_all: bool) -> Option<Box<Self>> {
+        let (action, detail) = describe(request, has_all)?;
+        Some(Origin::current()?.line(action, Some(detail)))
+    }
+}
+
+fn describe(request: &Request, has_all: bool) -> Option<(&'static str, String)> {
+    // The id of a lease is all that protects it while it has no keys.
+    let write = |what: &str| has_all.then(|| ("write", what.to_owned()));
+    match request {
+        Request::Within(_, request) => describe(request, has_all),
+        Request::Txn(txn) if deletes_range(txn) => Some(("delete_range", writes_of(txn))),
+        Request::Txn(txn) => has_all.then(|| ("write", writes_of(txn))),
+        Request::Compact(to) => Some(("compact", format!("before revision {to}"))),
+        Request::Raise(above) => Some(("compact", format!("all, to go on above revision {above}"))),
+        Request::Grant(_) => write("grant a lease"),
+        Request::Revoke(_) => write("revoke a lease"),
+        Request::Renew(_)
+        | Request::Tick(_)
+        | Request::Limit(_)
+        | Request::Skip(_)
+        | Request::Resize { .. }
+        | Request::Expire(_) => None,
+    }
+}
+
+fn deletes_range(txn: &Txn) -> bool {
+    txn.then.iter().chain(&txn.or_else).any(|op| match op {
+        Op::Delete(delete) => !matches!(delete.keys, KeyRange::One(_)),
+        Op::Txn(txn) => deletes_range(txn),
+        Op::Put(_) | Op::Range(_) => false,
+    })
+}
+
+fn writes_of(txn: &Txn) -> String {
+    let [then, or_else] = [&txn.then, &txn.or_else]
+        .map(|branch| branch.iter().filter_map(write_of).collect::<Vec<_>>().join(", "));
+    if txn.compares.is_empty() { then } else { format!("either ({then}) or ({or_else})") }
+}
+
+fn write_of(op: &Op) -> Option<String> {
+    Some(match op {
+        Op::Range(_) => return None,
+        Op::Txn(txn) => writes_of(txn),
+        Op::Put(put) => format!("put {}", quoted(&put.key)),
+        Op::Delete(delete) => match &delete.keys {
+            KeyRange::One(key) => format!("delete {}", quoted(key)),
+            KeyRange::From(first) => format!("delete all from {}", quoted(first)),
+            keys @ KeyRange::Between(first, _) if *keys == KeyRange::prefix(first.clone()) => {
+                format!("delete prefix {}", quoted(first))
+            }
+            KeyRange::Between(first, end) => {
+                format!("delete from {} before {}", quoted(first), quoted(end))
+            }
+        },
+    })
+}
+
+fn quoted(key: &[u8]) -> String {
+    let (shown, rest) = key.split_at(key.len().min(KEY_BYTES_MAX));
+    let text = str::from_utf8(shown)
+        .map_or_else(|_| shown.escape_ascii().to_string(), |text| text.escape_debug().to_string());
+    format!("'{text}'{}", if rest.is_empty() { "" } else { "..." })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::{Delete, Put};
+
+    #[test]
+    fn a_deletion_is_found_at_any_depth_and_its_keys_stay_text() {
+        let keys = KeyRange::prefix("a'\n/".into());
+        let inner = Txn::of(vec![Op::Delete(Delete { keys, returns_previous: false })]);
+        let put = Op::Put(Put::new(vec![0xff], "secret"));
+        assert_eq!(describe(&Request::Txn(Txn::of(vec![put.clone()])), false), None);
+        let described = describe(&Request::Txn(Txn::of(vec![put, Op::Txn(inner)])), false);
+        let detail = r"put '\xff', delete prefix 'a\'\n/'".to_owned();
+        assert_eq!(described, Some(("delete_range", detail)));
+    }
+}

@@ -1,0 +1,87 @@
+//! The audit trail: log lines that say who did what, from where, and how it ended. They name keys,
+//! but no values and no secrets.
+//!
+//! The port runs each call [within](Origin::within) its origin, so no handler can change keys
+//! without a trace. `changes` describes these changes, and `refusals` keeps a flood out of the log.
+
+mod changes;
+mod refusals;
+
+use std::net::IpAddr;
+
+use hyper::Method;
+use tokio::task::futures::TaskLocalFuture;
+use tracing::{field, info};
+
+pub(super) use self::refusals::Refusals;
+use crate::http::Caller;
+
+/// The target of all lines, for `RUST_LOG` and for logs in JSON.
+const TARGET: &str = "paxosd::audit";
+
+tokio::task_local! {
+    static ORIGIN: Option<Origin>;
+}
+
+/// A call, and who makes it.
+#[derive(Debug, Clone)]
+pub(crate) struct Origin {
+    pub(crate) caller: Caller,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) method: Method,
+    pub(crate) route: &'static str,
+}
+
+impl Origin {
+    /// The origin of the call that this task serves.
+    pub(crate) fn current() -> Option<Self> {
+        ORIGIN.try_with(Clone::clone).ok()?
+    }
+
+    /// Runs `call` on behalf of `origin`.
+    pub(crate) fn within<F: Future>(
+        origin: Option<Self>,
+        call: F,
+    ) -> TaskLocalFuture<Option<Self>, F> {
+        ORIGIN.scope(origin, call)
+    }
+
+    /// Begins the line about an action of this call.
+    pub(crate) fn line(self, action: &'static str, detail: Option<String>) -> Box<Line> {
+        Box::new(Line { origin: self, action, detail, outcome: "unknown", revision: None })
+    }
+
+    fn name(&self) -> &str {
+        match &self.caller {
+            Caller::Anybody => "(anonymous)",
+            Caller::Node => "(a node)",
+            Caller::Named(name) => name,
+        }
+    }
+}
+
+/// It is logged when it is dropped, so also if the caller does not wait for the outcome.
+#[derive(Debug)]
+pub(crate) struct Line {
+    origin: Origin,
+    action: &'static str,
+    detail: Option<String>,
+    pub(crate) outcome: &'static str,
+    /// The revision that the action has written.
+    pub(super) revision: Option<u64>,
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        let Self { origin, action, detail, outcome, revision } = &*self;
+        let (caller, address) = (origin.name(), origin.address.map(field::display));
+        let call = format!("{} {}", origin.method, origin.route);
+        info!(target: TARGET, caller, address, action, outcome, call, detail, revision, "audit");
+    }
+}
+
+/// Logs that the file of tokens has changed the rights of the caller `name`.
+pub(super) fn rights_changed(name: &str, how: &str) {
+    let (caller, detail) = ("(the file of tokens)", format!("{how} {name}"));
+    info!(target: TARGET, caller, action = "change_rights", outcome = "done", detail, "audit");
+}

@@ -1,0 +1,76 @@
+//! Logs the first refusals of each caller, and counts the others.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use tracing::{field, info};
+
+use super::{Origin, TARGET};
+
+/// The counts are logged so long after the first refusal.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// How many refusals of one caller at one address are logged in a period.
+const LINES_MAX: u64 = 5;
+
+/// How many callers are counted apart in a period.
+const CALLERS_MAX: usize = 50;
+
+/// The refusals of the current period.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Refusals {
+    since: Option<Instant>,
+    counts: BTreeMap<(String, Option<IpAddr>), u64>,
+    of_others: u64,
+}
+
+impl Refusals {
+    /// Counts a refusal. Returns whether it gets a line of its own.
+    pub(in crate::node) fn add(&mut self, origin: &Origin) -> bool {
+        self.since.get_or_insert_with(Instant::now);
+        let caller = (origin.name().to_owned(), origin.address);
+        if self.counts.len() >= CALLERS_MAX && !self.counts.contains_key(&caller) {
+            self.of_others += 1;
+            return false;
+        }
+        let count = self.counts.entry(caller).or_default();
+        *count += 1;
+        *count <= LINES_MAX
+    }
+
+    /// Whether the period is over.
+    pub(in crate::node) fn is_due(&self) -> bool {
+        self.since.is_some_and(|since| since.elapsed() >= PERIOD)
+    }
+
+    /// Logs how many refusals had no line, and ends the period.
+    pub(in crate::node) fn flush(&mut self) {
+        let Self { counts, of_others, .. } = std::mem::take(self);
+        let unlogged = counts.into_iter().map(|(who, all)| (who, all.saturating_sub(LINES_MAX)));
+        let others = (("(others)".to_owned(), None), of_others);
+        for ((caller, address), more) in unlogged.chain([others]).filter(|(_, more)| *more > 0) {
+            let (address, action) = (address.map(field::display), "call");
+            info!(target: TARGET, caller, address, action, outcome = "refused", more, "audit");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::Method;
+
+    use super::*;
+    use crate::http::Caller;
+
+    #[test]
+    fn a_flood_from_many_addresses_takes_few_lines_and_little_memory() {
+        let mut refusals = Refusals::default();
+        let logged = (0..=255).cycle().take(10_000).filter(|host| {
+            let (caller, address) = (Caller::Anybody, Some([127, 0, 0, *host].into()));
+            refusals.add(&Origin { caller, address, method: Method::GET, route: "/" })
+        });
+        assert_eq!((logged.count(), refusals.counts.len()), (250, CALLERS_MAX));
+        assert_eq!(refusals.counts.values().sum::<u64>() + refusals.of_others, 10_000);
+    }
+}

@@ -1,0 +1,170 @@
+//! Runs the core's [`Search`] for a learner that answers a read.
+
+use std::future::pending;
+use std::sync::OnceLock;
+
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use hyper::StatusCode;
+use serde_json::Value;
+use tokio::time::sleep_until;
+
+use super::CallError;
+use crate::http::{Address, ClientError};
+use crate::node::Shared;
+use crate::reads::{
+    Attempt, Candidate, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,
+};
+use crate::types::{LearnerId, Revision, Role};
+
+/// A linearizable read of an index that no list reaches. Its timeout lets a learner name the
+/// missing acceptors before this node gives up.
+const EMPTY_READ: &str = "/get-values?limit=1&from=9000000000000000000&timeout_ms=350";
+
+const LAGGING: &str = "no learner that answers has the writes that this node has confirmed";
+
+/// The answer of one learner, with its revision if it has one.
+pub(super) type Tried<T, R> = Result<(T, Option<Revision>), Miss<R>>;
+
+/// Why an attempt has no answer.
+pub(super) enum Miss<R> {
+    /// The learner does not answer this read by this route. It may have said why.
+    Declined(Option<R>),
+    /// The learner was slow, or has failed.
+    Failed,
+    /// The learner is at this revision, below the floor.
+    Lags(Revision),
+    /// A node of another cluster has the learner's address.
+    Stranger(String),
+}
+
+impl<R> From<ClientError> for Miss<R> {
+    fn from(error: ClientError) -> Self {
+        let is_stranger = matches!(error, ClientError::OtherCluster { .. });
+        if is_stranger { Self::Stranger(error.to_string()) } else { Self::Failed }
+    }
+}
+
+/// What is known when no learner has answered.
+pub(super) struct Unanswered<R> {
+    /// Why the search has ended early, if it has.
+    pub(super) error: Option<CallError>,
+    /// The last refusal of a learner.
+    pub(super) last: Option<R>,
+    /// Learner addresses where a node of another cluster answered, in words.
+    pub(super) strangers: Vec<String>,
+    /// A learner that was slow or has failed.
+    pub(super) slow: Option<LearnerId>,
+}
+
+/// Makes the attempts that the core asks for, until one has an answer that counts.
+pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
+    shared: &Shared,
+    read: Read,
+    attempt: impl Fn(Attempt) -> F,
+) -> Result<T, Unanswered<R>> {
+    let mut now = shared.clock.now();
+    let mut search = Search::new(now, read, candidates(shared));
+    let (mut last, mut strangers, quorum) = (None, Vec::new(), OnceLock::new());
+    let (mut running, mut probe) = (None::<FuturesUnordered<_>>, None);
+    let error = loop {
+        let is_cut_off = shared.is_cut_off();
+        let ended = match search.step(now, is_cut_off) {
+            Step::Ask(asked) if asked.route != Route::Http => Some((asked, attempt(asked).await)),
+            Step::Ask(asked) => {
+                let tried = attempt(asked);
+                running.get_or_insert_default().push(async move { (asked, tried.await) });
+                None
+            }
+            Step::Probe => {
+                probe = Some(lacks_quorum(shared, &quorum));
+                None
+            }
+            Step::Wait(until) => tokio::select! {
+                biased;
+                Some(ended) = running.get_or_insert_default().next() => Some(ended),
+                lacks_quorum = or_never(probe.as_mut()) => {
+                    probe = None;
+                    search.on_probe(shared.clock.now(), lacks_quorum);
+                    None
+                }
+                () = or_never(until.map(|at| sleep_until(shared.clock.to_tokio(at)))) => None,
+                () = shared.until_cut_off(), if !is_cut_off => None,
+            },
+            Step::Unanswered => break None,
+            Step::Lagging => break Some(CallError::LookupFailed(Some(LAGGING.to_owned()))),
+            Step::CutOff => break Some(CallError::CutOff(quorum.get().cloned())),
+        };
+        now = shared.clock.now();
+        let Some((asked, tried)) = ended else { continue };
+        let (reply, answer) = match tried {
+            Ok((answer, revision)) => (Reply::Served(revision), Some(answer)),
+            Err(Miss::Declined(refusal)) => {
+                last = refusal.or(last);
+                (Reply::Declined, None)
+            }
+            Err(Miss::Lags(revision)) => (Reply::Served(Some(revision)), None),
+            Err(Miss::Failed) => (Reply::Failed, None),
+            Err(Miss::Stranger(error)) => {
+                strangers.push(format!("{} at {error}", shared.name_of(asked.learner.node())));
+                (Reply::Failed, None)
+            }
+        };
+        if search.on_reply(now, asked, reply)
+            && let Some(answer) = answer
+        {
+            return Ok(answer);
+        }
+    };
+    Err(Unanswered { error, last, strangers, slow: search.slow() })
+}
+
+/// `response` as the answer if it `is_final`, or else as a refusal.
+pub(super) fn served_if<T>(is_final: bool, response: T) -> Tried<T, T> {
+    if is_final { Ok((response, None)) } else { Err(Miss::Declined(Some(response))) }
+}
+
+/// Where to call `learner` over HTTP.
+pub(super) fn address_of<R>(shared: &Shared, learner: LearnerId) -> Result<Address, Miss<R>> {
+    let known = shared.peers.known();
+    let peer = known.with_role(Role::Learner).find(|peer| peer.id == learner.node());
+    peer.map(|peer| peer.address.clone()).ok_or(Miss::Failed)
+}
+
+/// The learners in the order to ask them.
+pub(super) fn learners(shared: &Shared) -> Vec<(LearnerId, Address)> {
+    let ids = candidates(shared).into_iter().map(Candidate::id);
+    ids.filter_map(|id| Some((id, address_of::<()>(shared, id).ok()?))).collect()
+}
+
+fn candidates(shared: &Shared) -> Vec<Candidate> {
+    let candidate =
+        |id| Candidate::new(LearnerId(id), shared.peers.is_up(id), shared.neighbours.has(id));
+    let known = shared.peers.known();
+    in_order(shared.me.id, known.with_role(Role::Learner).map(|it| candidate(it.id)).collect())
+}
+
+/// Makes an empty linearizable read. `quorum` gets what a learner says about the acceptors.
+fn lacks_quorum<'a>(shared: &'a Shared, quorum: &'a OnceLock<Value>) -> BoxFuture<'a, bool> {
+    Box::pin(async move {
+        let told = &OnceLock::new();
+        let probe = move |Attempt { learner, timeout, .. }| async move {
+            let reply = shared.http.get(&address_of(shared, learner)?, EMPTY_READ, timeout).await?;
+            let body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
+            if let Some(state) = body.get("quorum") {
+                told.get_or_init(|| quorum.get_or_init(|| state.clone()));
+            }
+            served_if(reply.status == StatusCode::OK, ())
+        };
+        let read = Read::new(&[Route::Http], false, PROBE_INTERVAL);
+        search(shared, read, probe).await.is_err() && told.get().is_some()
+    })
+}
+
+async fn or_never<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => pending().await,
+    }
+}
