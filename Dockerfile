@@ -51,6 +51,8 @@ RUN set -eu; \
 
 FROM ${RUST_IMAGE} AS build
 ARG OPTIMIZE
+# As in .cargo/config.toml, which is not copied.
+ENV AWS_LC_SYS_NO_JITTER_ENTROPY=1
 WORKDIR /build
 COPY --from=context /dependencies/ ./
 # By a profile, the dependencies too are built anew each time.
