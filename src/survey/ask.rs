@@ -1,6 +1,7 @@
 //! Asks one node how it is.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -199,9 +200,9 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 }
 
 /// Asks `target` for its state, its health and its metrics.
-pub(super) async fn ask(client: &HttpClient, target: Target) -> Seen {
+pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> Seen {
     let path = target.path("/view-logs?limit=0&brief=true");
-    let answer = match client.get(&target.ask_at, &path, TIMEOUT).await {
+    let answer = match client.get(&target.ask_at, &path, timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
             Ok(Report::new(vec![Check::failed(ACCESS, detail)], None, State::default(), ""))

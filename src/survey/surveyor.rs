@@ -18,6 +18,9 @@ use crate::types::{NodeId, Role};
 /// If a finding must be confirmed, how long to wait before the nodes are asked again.
 const SECOND_LOOK: Duration = Duration::from_millis(300);
 
+/// How long the nodes get if none has answered in the usual time.
+const LONG_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Makes surveys. It compares each with the one before, so surveys within a few seconds have rates.
 #[derive(Debug)]
 pub struct Surveyor {
@@ -52,10 +55,21 @@ impl Surveyor {
     }
 
     async fn ask_all(&self, plan: &Plan) -> Vec<Seen> {
+        let nodes = self.ask_within(plan, super::TIMEOUT).await;
+        // This computer or its network is more likely slow than that all nodes hang. And the
+        // advice would be to restart them.
+        let is_mute = |seen: &Seen| matches!(seen.answer, Err(Silence::Mute));
+        if nodes.iter().all(Seen::is_silent) && nodes.iter().any(is_mute) {
+            return self.ask_within(plan, LONG_TIMEOUT).await;
+        }
+        nodes
+    }
+
+    async fn ask_within(&self, plan: &Plan, timeout: Duration) -> Vec<Seen> {
         let mut asking = JoinSet::new();
         for target in plan.nodes.clone() {
             let client = self.client.clone();
-            asking.spawn(async move { ask(&client, target).await });
+            asking.spawn(async move { ask(&client, target, timeout).await });
         }
         let mut nodes = asking.join_all().await;
         nodes.sort_by_key(|seen| seen.target.id);
@@ -234,6 +248,26 @@ mod tests {
         std::thread::sleep(Duration::from_millis(1));
         let (second, needs_another_look) = surveyor.judge(&plan(), behind());
         assert!(is_found(&second) && !needs_another_look);
+    }
+
+    #[tokio::test]
+    async fn a_cluster_whose_answers_are_all_slow_is_not_called_dead() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut plan = plan();
+        plan.nodes.truncate(1);
+        plan.nodes[0].ask_at = listener.local_addr().unwrap().into();
+        tokio::spawn(async move {
+            let body = r#"{"checks": [], "metrics": ""}"#;
+            let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            while let Ok((mut stream, _)) = listener.accept().await {
+                drop(stream.read(&mut [0; 4096]).await);
+                sleep(Duration::from_millis(1200)).await;
+                drop(stream.write_all(answer.as_bytes()).await);
+            }
+        });
+        assert!(!surveyor().ask_all(&plan).await[0].is_silent());
     }
 
     fn surveyor() -> Surveyor {

@@ -32,9 +32,8 @@ impl Picture<'_> {
     fn tokens_differ(&self) -> Option<Finding> {
         let nodes = self.unlike(|report| report.state.credentials.tokens.as_ref())?;
         let text = format!(
-            "{} {} other tokens or rights than the other nodes. A removed token may still work.",
-            all_of(&nodes),
-            verb(&nodes, "has", "have")
+            "The tokens of {} differ from those of the others. A removed token may still work.",
+            self.whole(&nodes).replace(' ', ", "),
         );
         let advice = "Copy the newest file of tokens to all machines. Running nodes follow.";
         Some(finding(Kind::TokensDiffer, &nodes, text, advice))
