@@ -34,7 +34,11 @@ pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
     let all: Usage = read(&reply?)?;
     let mut table = Table::new([("SIZE", 0), ("KEYS", 0), ("PREFIX", 0)]);
     let mut row = |bytes, count, name: String| {
-        table.row([ByteSize(bytes).to_string().into(), Cell::number(Some(count)), name.into()]);
+        table.row([
+            format!("{:>10}", ByteSize(bytes).to_string()).into(),
+            Cell::number(Some(count)),
+            name.into(),
+        ]);
     };
     for Share { name, name_base64, count, bytes } in all.largest {
         row(bytes, count, shown(&bytes_of(name.as_deref(), name_base64.as_deref())?));

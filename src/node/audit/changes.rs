@@ -1,7 +1,8 @@
 //! Decides which changes of keys the audit trail has, and describes them.
 
 use super::{Line, Origin};
-use crate::kv::{KeyRange, Op, Request, Txn};
+use crate::kv::{Answer, KeyRange, Op, Request, Txn};
+use crate::types::Revision;
 
 /// A longer key is cut.
 const KEY_BYTES_MAX: usize = 200;
@@ -11,6 +12,17 @@ impl Line {
     pub(in crate::node) fn of_change(request: &Request, has_all: bool) -> Option<Box<Self>> {
         let (action, detail) = describe(request, has_all)?;
         Some(Origin::current()?.line(action, Some(detail)))
+    }
+
+    /// The request was applied. It has `written` this revision, or none.
+    pub(in crate::node) fn on_applied(
+        &mut self,
+        answer: Option<&Answer>,
+        written: Option<Revision>,
+    ) {
+        let is_else = matches!(answer, Some(Answer::Txn(txn)) if !txn.succeeded);
+        self.outcome = if is_else && written.is_none() { "failed" } else { "done" };
+        (self.branch, self.revision) = (is_else.then_some("else"), written.map(Revision::get));
     }
 }
 
@@ -45,7 +57,7 @@ fn deletes_range(txn: &Txn) -> bool {
 fn writes_of(txn: &Txn) -> String {
     let [then, or_else] = [&txn.then, &txn.or_else]
         .map(|branch| branch.iter().filter_map(write_of).collect::<Vec<_>>().join(", "));
-    if txn.compares.is_empty() { then } else { format!("either ({then}) or ({or_else})") }
+    if txn.compares.is_empty() { then } else { format!("then ({then}) else ({or_else})") }
 }
 
 fn write_of(op: &Op) -> Option<String> {

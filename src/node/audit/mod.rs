@@ -48,7 +48,14 @@ impl Origin {
 
     /// Begins the line about an action of this call.
     pub(crate) fn line(self, action: &'static str, detail: Option<String>) -> Box<Line> {
-        Box::new(Line { origin: self, action, detail, outcome: "unknown", revision: None })
+        Box::new(Line {
+            origin: self,
+            action,
+            detail,
+            outcome: "unknown",
+            revision: None,
+            branch: None,
+        })
     }
 
     fn name(&self) -> &str {
@@ -68,15 +75,20 @@ pub(crate) struct Line {
     detail: Option<String>,
     pub(crate) outcome: &'static str,
     /// The revision that the action has written.
-    pub(super) revision: Option<u64>,
+    revision: Option<u64>,
+    /// Present if the condition of a transaction did not hold.
+    branch: Option<&'static str>,
 }
 
 impl Drop for Line {
     fn drop(&mut self) {
-        let Self { origin, action, detail, outcome, revision } = &*self;
+        let Self { origin, action, detail, outcome, revision, branch } = &*self;
         let (caller, address) = (origin.name(), origin.address.map(field::display));
         let call = format!("{} {}", origin.method, origin.route);
-        info!(target: TARGET, caller, address, action, outcome, call, detail, revision, "audit");
+        info!(
+            target: TARGET,
+            caller, address, action, outcome, call, detail, branch, revision, "audit"
+        );
     }
 }
 

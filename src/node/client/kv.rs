@@ -73,11 +73,13 @@ impl KvClient {
         let is_confined = matches!(change, Change::Within(..));
         let changed = self.submit(encoded(change), is_confined, timeout).await;
         if let Some(mut line) = line {
-            (line.outcome, line.revision) = match &changed {
-                Ok(it) => ("done", (it.after > it.before).then_some(it.after.get())),
-                Err(CallError::Unknown { .. } | CallError::Stopping) => ("unknown", None),
-                Err(_) => ("failed", None),
-            };
+            match &changed {
+                Ok(it) => {
+                    line.on_applied(it.answer.as_ref(), (it.after > it.before).then_some(it.after));
+                }
+                Err(CallError::Unknown { .. } | CallError::Stopping) => {}
+                Err(_) => line.outcome = "failed",
+            }
         }
         changed
     }

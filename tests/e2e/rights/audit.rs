@@ -19,6 +19,9 @@ fn the_log_names_who_deletes_compacts_saves_and_is_refused() {
     let client = |token, line, body| call("client1", token, line, body);
     assert_eq!(client("a", "PUT /keys/a/x", json!("hidden value")), 200);
     assert_eq!(client("a", "DELETE /keys?prefix=a/", Value::Null), 200);
+    let deletion = json!({ "delete": { "prefix": "a/" } });
+    let txn = json!({ "if": [{ "key": "a/x", "exists": true }], "then": [deletion] });
+    assert_eq!(client("a", "POST /txn", txn), 200);
     let range = json!({ "key": base64("b1"), "range_end": base64("b5") });
     assert_eq!(client("b", "POST /v3/kv/deleterange", range.clone()), 200);
     client("a", "POST /v3/kv/rangestream", range.clone());
@@ -38,6 +41,7 @@ fn the_log_names_who_deletes_compacts_saves_and_is_refused() {
         json!({ "caller": "a", "call": "POST /v3/kv/rangestream", "outcome": "refused" }),
         json!({ "caller": "b", "call": "POST /compact", "outcome": "refused" }),
         json!({ "caller": "tests", "action": "compact", "outcome": "done" }),
+        json!({ "call": "POST /txn", "branch": "else", "outcome": "failed" }),
         json!({ "action": "login", "outcome": "refused" }),
         json!({ "caller": "tests", "action": "backup" }),
         json!({ "caller": "tests", "action": "administer", "outcome": "failed" }),
