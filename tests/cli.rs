@@ -20,6 +20,7 @@ use hyper::{HeaderMap, Request, Response, StatusCode};
 use paxosd::config::{Config, Env};
 use paxosd::http::body::json_bytes;
 use paxosd::http::{Address, Body, ClientLimits, HttpClient, ServerLimits, Service, bind, serve};
+use testkit::ports::Ports;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
@@ -108,10 +109,19 @@ impl StandIn {
     }
 }
 
+/// Ports where nobody listens. Neither the kernel nor the kit gives them to another test.
+fn free_ports<const COUNT: usize>() -> [u16; COUNT] {
+    static RESERVED: Mutex<Vec<Ports>> = Mutex::new(Vec::new());
+    let mut block = Ports::reserve();
+    let ports = [(); COUNT].map(|()| block.take());
+    RESERVED.lock().unwrap().push(block);
+    ports
+}
+
 /// A URL where nobody listens.
 fn nobody() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+    let [port] = free_ports::<1>();
+    format!("http://127.0.0.1:{port}")
 }
 
 fn program(args: &[&str]) -> Command {
@@ -904,7 +914,7 @@ async fn a_limit_on_file_sizes_ends_a_node_with_the_path_as_a_full_disk_does() {
 }
 
 /// A configuration of proposer1, acceptor1 and learner1 at `host`, with these monitor ports. A port
-/// that is `None`, and every API port, is one that was free a moment ago.
+/// that is `None`, and every API port, is a free one.
 fn cluster_file(dir: &Path, host: &str, monitor_ports: [Option<u16>; 3]) -> String {
     write_cluster(dir, host, [None; 3], monitor_ports)
 }
@@ -920,8 +930,7 @@ fn write_cluster(
     api_ports: [Option<u16>; 3],
     monitor_ports: [Option<u16>; 3],
 ) -> String {
-    let holders = [(); 6].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let free = holders.each_ref().map(|holder| holder.local_addr().unwrap().port());
+    let free = free_ports::<6>();
     let mut text = "nodes:\n".to_owned();
     for (at, role) in ["proposer", "acceptor", "learner"].into_iter().enumerate() {
         let id = at + 1;
