@@ -47,6 +47,7 @@ fn idle_callers_take_no_file_from_the_disk_and_the_links() {
         cluster.start_node(&proposer);
     }
     cluster.leader();
+    cluster.wait_connected("client1");
     let value = "x".repeat(50_000);
     let count = 60;
     for number in 0..count {

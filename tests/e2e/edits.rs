@@ -30,6 +30,7 @@ fn an_edit_counts_although_all_proposers_restart_and_it_undoes_no_command() {
     }
     let members = wait_for(&cluster, "learners", &[1, 2]);
     assert_eq!(members["acceptors"], json!(["acceptor1", "acceptor2", "acceptor3"]));
+    cluster.wait_connected("client1");
     assert_eq!(done(&cluster, "keys get first").trim(), "x");
 }
 
@@ -64,6 +65,7 @@ fn an_upgraded_cluster_records_its_file_and_changes_nothing() {
     cluster.poll("the leader knows the format", || {
         (reports(&cluster)?.1["format_version"] == 8).then_some(())
     });
+    cluster.wait_connected("client1");
     done(&cluster, "keys put second x");
     restart_proposers(&mut cluster, |cluster| add(cluster, "learner1", "learner3", 12));
     let members = wait_for(&cluster, "learners", &[1, 2, 3]);

@@ -258,6 +258,7 @@ fn a_node_that_starts_with_other_acceptors_or_another_memory_goes_by_what_was_fo
         cluster.wait_logged(name, &format!("cluster.yaml:{line}:"));
         cluster.wait_logged(name, "acceptor4 (acceptor, id 11): does not vote");
     }
+    cluster.wait_connected("client1");
     assert_eq!(cluster.client(1).send("after").unwrap().status, 200);
     assert_eq!(cluster.agreed_values(&LEARNERS), ["before", "after"]);
 }

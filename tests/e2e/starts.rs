@@ -144,6 +144,7 @@ fn nodes_outside_the_file_join_by_gossip_and_serve() {
         cluster.wait_healthy(name);
     }
     let books = load.finish();
+    cluster.wait_connected(&client);
     let at_the_new = cluster.node_caller(&client);
     let answer = at_the_new.send("through a new client").unwrap();
     assert_eq!(answer.status, 200, "{}", answer.json);

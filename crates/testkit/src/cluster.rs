@@ -454,12 +454,24 @@ impl<C: Schema> Cluster<C> {
         self.poll("one proposer leads", || self.leader_now())
     }
 
-    /// Waits until every node that runs is healthy and a proposer leads.
+    /// Waits until every node that runs is healthy, a proposer leads, and no client is cut off.
     pub fn wait_serving(&self) {
         for name in self.running.keys().flat_map(|process| process.split(',')) {
             self.wait_healthy(name);
         }
         self.leader();
+        for name in self.names_of(Role::Client).iter().filter(|name| self.runs(name)) {
+            self.wait_connected(name);
+        }
+    }
+
+    /// Waits until the client `name` is not cut off. After a time without a leader, it is healthy
+    /// but refuses writes until the next heartbeat.
+    pub fn wait_connected(&self, name: &str) {
+        let monitor = self.monitor(name);
+        self.poll(&format!("{name} reaches a leader"), || {
+            monitor.get("/readyz?connected").ok().filter(|answer| answer.status == 200)
+        });
     }
 
     /// Waits until the first election is over. Proposers that start together may replace each other

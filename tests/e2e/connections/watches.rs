@@ -88,6 +88,7 @@ fn fifty_thousand_watches_go_on_after_a_pause_of_the_cluster_and_the_end_of_thei
     for node in &others {
         cluster.resume(node);
     }
+    cluster.wait_connected("client1");
     check_all_get(&mut streams, 500, write(&connection, "k", 1));
 
     for learner in ["learner1", "learner2"] {
