@@ -169,6 +169,7 @@ api:
                                 # not as a space
   # audit_writes: false         # log who makes each write, not only who deletes a range
   # open_member_list: false     # etcd's member list needs no login, for Patroni up to 4.1.0
+  # users: false                # obey the users and roles in the log; needs a restart
 
 # Encryption, for callers and between nodes. Without this section there is none. `paxosd certs` makes
 # the files; {name} stands for the name of the node.

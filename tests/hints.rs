@@ -58,6 +58,7 @@ fn every_setting_is_in_the_configuration() {
     let mut config = Config::load(&root().join("config/cluster.yaml"), &Env::new()).unwrap();
     // It is written only if it is set.
     config.api.open_member_list = true;
+    config.api.users = true;
     let config = serde_json::to_value(config).unwrap();
     let settings = |text: &str| -> Vec<String> {
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"._/-".contains(it));

@@ -3,6 +3,7 @@
 use hyper::{Request, Response, StatusCode};
 
 use super::response::{HttpResult, counted_status};
+use super::revocation::REVOKED;
 use super::routes::{ADMINISTER, Endpoint};
 use crate::etcd::Rpc;
 use crate::http::access::Denial;
@@ -27,7 +28,9 @@ impl Audited {
         caller: &Caller,
         request: &Request<B>,
     ) -> Self {
-        let action = if needs == ADMINISTER {
+        // A change of the users has a line of its own.
+        let is_about_users = matches!(endpoint, Endpoint::Etcd(_)) || endpoint.label() == "/users";
+        let action = if needs == ADMINISTER && !is_about_users {
             Some("administer")
         } else if matches!(endpoint, Endpoint::Backup | Endpoint::Etcd(Rpc::Snapshot)) {
             Some("backup")
@@ -54,6 +57,8 @@ impl Audited {
         } else if status == StatusCode::FORBIDDEN {
             let why = "the request goes beyond the caller's rights or prefixes";
             shared.access.audit_refusal(Some(self.origin), "call", why);
+        } else if status == StatusCode::UNAUTHORIZED {
+            shared.access.audit_refusal(Some(self.origin), "call", REVOKED);
         }
     }
 }

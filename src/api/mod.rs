@@ -5,14 +5,15 @@
 //! - `ports` serves the two ports of a node, `routes` has the table, and `services` picks the
 //!   handler. `machine` serves the ports that nodes share. `revocation` ends the calls of a caller
 //!   that has lost its rights. `options` refuses misleading options, `cors` admits the pages of
-//!   other websites, and `openapi` describes the routes.
+//!   other websites, and `openapi` describes the routes. `admission` lets a call in.
 //! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
 //!   keys with etcd's API.
 //! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
-//!   ballots by hand.
+//!   ballots by hand. `users`: the users in the log.
 //! - `request`, `response` and `problem` have what all services share.
 
 pub mod admin;
+mod admission;
 mod audit;
 mod cors;
 mod elsewhere;
@@ -32,6 +33,7 @@ mod response;
 mod revocation;
 mod routes;
 mod services;
+mod users;
 
 use std::sync::Arc;
 

@@ -372,6 +372,70 @@ paths:
                   read_prefixes: {$ref: "#/components/schemas/Names"}
         default: {$ref: "#/components/responses/Problem"}
 
+  /users:
+    get:
+      operationId: listUsers
+      summary: List the users in the log
+      tags: [cluster]
+      responses:
+        "200":
+          description: The users, and the names in this node's file of tokens.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [in_force, users, in_file]
+                properties:
+                  in_force: {type: boolean}
+                  in_file: {type: array, items: {type: string}}
+                  users:
+                    type: array
+                    items:
+                      type: object
+                      required: [name, credential, roles, may, is_limited, prefixes, read_prefixes]
+                      properties:
+                        name: {type: string}
+                        credential: {enum: [token, certificate, password]}
+                        roles: {type: array, items: {type: string}}
+                        may: {type: array, items: {type: string}}
+                        is_limited: {type: boolean}
+                        prefixes: {type: array, items: {type: string}}
+                        read_prefixes: {type: array, items: {type: string}}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      operationId: addUser
+      summary: Add a user with a token or a certificate
+      tags: [cluster]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [name, may]
+              additionalProperties: false
+              properties:
+                name: {type: string}
+                sha256: {description: The hash of a long random token in hex., type: string}
+                common_name: {description: In place of `sha256`., type: string}
+                may: {type: array, items: {enum: [read, write, administer, backup, monitor]}}
+                prefixes: {type: array, items: {type: string}}
+                read_prefixes: {type: array, items: {type: string}}
+            example: {name: orders, common_name: orders, may: [read, write]}
+      responses:
+        "200": {$ref: "#/components/responses/UsersChanged"}
+        default: {$ref: "#/components/responses/Problem"}
+  /users/{id}:
+    delete:
+      operationId: revokeUser
+      summary: Revoke a user on all nodes
+      tags: [cluster]
+      parameters:
+        - {name: id, in: path, required: true, description: Its name., schema: {type: string}}
+      responses:
+        "200": {$ref: "#/components/responses/UsersChanged"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        default: {$ref: "#/components/responses/Problem"}
   /leases:
     post:
       operationId: grantLease
@@ -1010,6 +1074,11 @@ components:
       description: Continue after this event.
       schema: {$ref: "#/components/schemas/Count"}
   responses:
+    UsersChanged:
+      description: The change is in the log. `in_force` is false while callers need no token.
+      content:
+        application/json:
+          schema: {type: object, required: [in_force], properties: {in_force: {type: boolean}}}
     Problem:
       description: An error. After 429 and 503, a write was not applied, and can be sent again.
       content: &problem {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}

@@ -195,6 +195,14 @@ const READ_LIST: Rules = Rules {
     ],
 };
 
+const CHANGE_USER: Rules = Rules {
+    takes: &[],
+    refuses: &[
+        (LIFETIME, "a user lasts until DELETE /users/NAME revokes it"),
+        (MANY, "the body of POST /users has the `prefixes` of one user"),
+    ],
+};
+
 const WATCH_LIST: Rules = Rules {
     takes: &["from"],
     refuses: &[
@@ -245,6 +253,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
         | Endpoint::RaiseRevision
         | Endpoint::Backup => &WHOLE_STORE,
         Endpoint::Overview(_) | Endpoint::ReadOverview(_) => &OVERVIEW,
+        Endpoint::AddUser | Endpoint::RevokeUser => &CHANGE_USER,
         Endpoint::Send | Endpoint::Propose => &APPEND,
         Endpoint::Read | Endpoint::GetValues => &READ_LIST,
         Endpoint::Watch | Endpoint::ForwardWatch => &WATCH_LIST,

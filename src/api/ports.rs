@@ -11,25 +11,27 @@ use anyhow::Context as _;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span, info};
 
-use super::audit::{self, Audited};
+use super::admission::admit;
+use super::audit::Audited;
 use super::cors::ListedOrigin;
 use super::files::Port;
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
-use super::response::counted_status;
+use super::response::{HttpResult, counted_status};
 use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
 use super::services::Services;
-use super::{App, elsewhere, etcd, files, options, revocation};
+use super::{App, elsewhere, etcd, files, revocation};
 use crate::config::MachineConfig;
 use crate::etcd::{Rpc, route_of};
 use crate::http;
-use crate::http::access::{Admission, Denial};
+use crate::http::access::Admission;
 use crate::http::body::{pretty, within_budget};
 use crate::http::{
-    Address, BindError, Body, Caller, Claim, ConnectionSlots, Guard, Needs, OfCluster, Problem,
-    Query, Router, ServerLimits, Service, Tls, link, serve_fairly,
+    Address, BindError, Body, Claim, ConnectionSlots, Guard, Needs, OfCluster, Problem, Query,
+    Router, ServerLimits, Service, Tls, serve_fairly,
 };
 use crate::node::Shared;
 use crate::node::audit::Origin;
@@ -95,7 +97,7 @@ fn tell_if_open(shared: &Shared) {
     let is_local = listens_at.is_some_and(|host| {
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     });
-    if !is_local && !shared.access.guard().is_on() {
+    if !is_local && !shared.access.guard().is_on() && !config.api.users {
         info!("everybody who reaches the ports can read and write; tokens and TLS change that");
     }
 }
@@ -213,84 +215,38 @@ pub(super) struct PortService {
 }
 
 impl Service for PortService {
-    async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
+    async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let method = request.method().clone();
         let uri = request.uri().clone();
         let path = route_of(uri.path());
-        let is_pretty = Query::of(request.uri()).flag("pretty", false).unwrap_or(true);
         let origin = ListedOrigin::of(&self.shared, request.headers());
         if let Some(response) = origin.as_ref().and_then(|it| it.preflight(&request)) {
             return response;
         }
         let mut guards = self.shared.access.guards();
-        let mut admitted = None;
-        let (route, answer) = match self.router.find(&method, &path) {
+        let (route, (answer, admitted)) = match self.router.find(&method, &path) {
             Err(missed) => {
                 let shared = &self.shared;
                 let other_roles = self.other_roles.as_ref();
                 if let Some(other) = other_roles.and_then(|it| it.serving(shared, &method, &path)) {
                     return other.take_over(request).await;
                 }
-                let me = &shared.me;
-                ("none", Err(elsewhere::problem(missed, &shared.config(), me, &method, &path)))
+                let problem =
+                    elsewhere::problem(missed, &shared.config(), &shared.me, &method, &path);
+                ("none", (Err(problem), None))
             }
             Ok(found) => {
-                let route @ (needs, endpoint) = self.as_configured(*found.endpoint);
+                let route @ (_, endpoint) = self.as_configured(*found.endpoint);
                 let param =
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
-                let is_etcd = matches!(endpoint, Endpoint::Etcd(_));
-                let format = is_etcd.then(|| etcd::Format::of(request.headers()));
-                if is_etcd {
-                    etcd::take_token(request.headers_mut());
-                }
-                let admission = self.admit(&guards.borrow_and_update(), route, &request);
-                let admission = admission.and_then(|admission| {
-                    self.read_options(endpoint, &admission.caller, &mut request)?;
-                    Ok(admission)
-                });
-                let refusal = admission.as_ref().ok().and_then(|it| {
-                    let claim = request.extensions().get::<Claim>()?;
-                    let refusal = claim.refusal_of((!needs.is_open()).then_some(&it.caller));
-                    refusal.filter(|_| !is_urgent(needs, endpoint, Query::of(&uri)))
-                });
-                if let Some(refusal) = refusal {
-                    return refusal;
-                }
-                let answer = match admission {
-                    Ok(admission) => {
-                        // Only where it is needed, because it allocates a map.
-                        if needs == ADMINISTER {
-                            request.extensions_mut().insert(admission.caller.clone());
-                        }
-                        let (admission, param) =
-                            (&*admitted.insert(admission), param.unwrap_or(""));
-                        let audited =
-                            Audited::begin(&self.shared, route, &admission.caller, &request);
-                        let call =
-                            self.services.call(endpoint, param, self.send, admission, request);
-                        let answer = tokio::select! {
-                            biased;
-                            answer = Origin::within(Some(audited.origin.clone()), call) => answer,
-                            () = revocation::overdue(&mut guards, admission) => {
-                                let problem = revocation::problem(&method);
-                                format.map(etcd::revoked).ok_or(problem)
-                            }
-                        };
-                        audited.end(&self.shared, &answer);
-                        answer
-                    }
-                    Err(denial) if endpoint == Endpoint::Etcd(Rpc::Range) => {
-                        let etcd = self.services.etcd();
-                        Ok(Box::pin(etcd.refuse_range(request.headers(), &denial)).await)
-                    }
-                    Err(denial) if is_etcd => Ok(etcd::refused(request.headers(), &denial)),
-                    Err(denial) => Err(denial.into()),
-                };
-                (endpoint.label(), answer)
+                (
+                    endpoint.label(),
+                    self.serve(route, param.unwrap_or(""), &mut guards, request).await,
+                )
             }
         };
         let mut response = answer.unwrap_or_else(Problem::into_response);
-        if is_pretty {
+        if Query::of(&uri).flag("pretty", false).unwrap_or(true) {
             response = pretty(response);
         }
         let mut response = within_budget(response);
@@ -315,6 +271,51 @@ impl PortService {
         Some(self.router.find(method, path).ok()?.endpoint.0 == Needs::Node)
     }
 
+    /// Checks the caller of `route`, and calls its handler. Returns the admission too, if it has.
+    async fn serve(
+        &self,
+        route @ (needs, endpoint): (Needs, Endpoint),
+        param: &str,
+        guards: &mut watch::Receiver<Arc<Guard>>,
+        mut request: Request<Incoming>,
+    ) -> (HttpResult, Option<Admission>) {
+        let is_etcd = matches!(endpoint, Endpoint::Etcd(_));
+        if is_etcd {
+            etcd::take_token(request.headers_mut());
+        }
+        let admission = match admit(&self.shared, guards, route, &mut request).await {
+            Ok(admission) => admission,
+            Err(denial) if endpoint == Endpoint::Etcd(Rpc::Range) => {
+                let refusal = self.services.etcd().refuse_range(request.headers(), &denial);
+                return (Ok(Box::pin(refusal).await), None);
+            }
+            Err(denial) if is_etcd => return (Ok(etcd::refused(request.headers(), &denial)), None),
+            Err(denial) => return (Err(denial.into()), None),
+        };
+        if let Some(claim) = request.extensions().get::<Claim>()
+            && let Some(refusal) = claim.refusal_of((!needs.is_open()).then_some(&admission.caller))
+            && !is_urgent(needs, endpoint, Query::of(request.uri()))
+        {
+            return (Ok(refusal), None);
+        }
+        // Only where it is needed, because it allocates a map.
+        if needs == ADMINISTER {
+            request.extensions_mut().insert(admission.caller.clone());
+        }
+        let format = is_etcd.then(|| etcd::Format::of(request.headers()));
+        let audited = Audited::begin(&self.shared, route, &admission.caller, &request);
+        let call = self.services.call(endpoint, param, self.send, &admission, request);
+        let answer = tokio::select! {
+            biased;
+            answer = Origin::within(Some(audited.origin.clone()), call) => answer,
+            () = revocation::overdue(guards, &admission) => {
+                format.map(etcd::revoked).ok_or_else(|| revocation::problem(&audited.origin.method))
+            }
+        };
+        audited.end(&self.shared, &answer);
+        (answer, Some(admission))
+    }
+
     /// Answers a request that arrived at another port. It checks the caller as for its own.
     fn take_over(
         self: Arc<Self>,
@@ -328,62 +329,6 @@ impl PortService {
         let is_open = endpoint == Endpoint::Etcd(Rpc::MemberList)
             && self.shared.config().api.open_member_list;
         (if is_open { Needs::Encryption } else { needs }, endpoint)
-    }
-
-    /// Checks that the caller may make this call.
-    fn admit(
-        &self,
-        guard: &Guard,
-        route @ (needs, _): (Needs, Endpoint),
-        request: &Request<Incoming>,
-    ) -> Result<Admission, Denial> {
-        let admission = guard.authorize(needs, request).inspect_err(|denial| {
-            if needs == Needs::Node {
-                self.tell_refused(request, &denial.clone().into());
-            }
-            // Nodes try their links and their gossip again and again.
-            if !matches!(route.1, Endpoint::Peer | Endpoint::Gossip) {
-                audit::refused((&self.shared, guard), route, request, denial);
-            }
-        })?;
-        if needs == ADMINISTER {
-            let token = match &admission.caller {
-                Caller::Anybody => return Ok(admission),
-                Caller::Node => "(the key of the nodes)",
-                Caller::Named(name) => name,
-            };
-            info!(token, method = %request.method(), uri = %request.uri(), "administrative call");
-        }
-        Ok(admission)
-    }
-
-    /// Makes the query canonical, and refuses options that `endpoint` would ignore.
-    fn read_options(
-        &self,
-        endpoint: Endpoint,
-        caller: &Caller,
-        request: &mut Request<Incoming>,
-    ) -> Result<(), Problem> {
-        // A client node has checked the rights of its caller. A released one did that by its own
-        // reading of the query, so the learner must read the same.
-        let is_forwarded =
-            || matches!(caller, Caller::Node) && self.shared.me.role == Role::Learner;
-        if request.uri().query().is_some()
-            && !is_forwarded()
-            && !self.shared.config().api.literal_plus
-        {
-            Query::make_canonical(request.uri_mut())?;
-        }
-        options::check(endpoint, request)
-    }
-
-    /// Logs that a node may not link to this one. Without TLS, the other node's log is enough.
-    fn tell_refused(&self, request: &Request<Incoming>, problem: &Problem) {
-        let Some(certificates) = self.shared.access.tls().now() else { return };
-        if let Some(node) = link::caller(request.headers()) {
-            let name = self.shared.name_of(node);
-            certificates.warn(&format!("refused a link of {name}: {problem}"));
-        }
     }
 }
 

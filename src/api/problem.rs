@@ -17,8 +17,8 @@ pub(super) const FAULT_RETRY: Duration = Duration::from_secs(60);
 
 impl From<CallError> for Problem {
     fn from(error: CallError) -> Self {
-        let detail = error.to_string();
-        problem(error).detail(detail)
+        let detail = (!matches!(error, CallError::Denied { .. })).then(|| error.to_string());
+        detail.into_iter().fold(problem(error), Self::detail)
     }
 }
 
@@ -26,6 +26,7 @@ impl From<CallError> for Problem {
 fn problem(error: CallError) -> Problem {
     match error {
         CallError::Stopping => stopping(),
+        CallError::Denied { denial, .. } => denial.into(),
         CallError::TooManyInFlight(_) => {
             Problem::too_many_requests("Too many requests in flight", RETRY)
         }
@@ -137,9 +138,13 @@ pub(super) fn refused(refusal: Refusal) -> Problem {
             "The store is full",
         )
         .detail(refusal.to_string()),
-        Refusal::LeaseExists | Refusal::LeaseNotFound | Refusal::KeyNotFound => {
-            Problem::conflict("Not possible").detail(refusal.to_string())
-        }
+        Refusal::LeaseExists
+        | Refusal::LeaseNotFound
+        | Refusal::KeyNotFound
+        | Refusal::Users(_) => Problem::conflict("Not possible").detail(refusal.to_string()),
+        Refusal::NotAdmitted => not_applied(Problem::unavailable("Rights changed", RETRY))
+            .detail(refusal.to_string())
+            .hint("try again; if that fails, `paxosd why` names the nodes that lack the setting"),
         Refusal::SharedLease => Problem::forbidden("Not allowed")
             .detail(refusal.to_string())
             .hint("create a lease of your own with POST /leases"),

@@ -14,6 +14,7 @@ use super::list::{ListService, ValuesService};
 use super::manual::BallotService;
 use super::response::HttpResult;
 use super::routes::Endpoint;
+use super::users::{self, UsersService};
 use super::{App, admin, etcd, manual, openapi, page};
 use crate::http::access::Admission;
 use crate::http::link::InboundLinks;
@@ -33,6 +34,7 @@ pub(super) struct Services {
     list: Option<ListService>,
     kv: Option<KvService>,
     etcd: Option<Arc<EtcdService>>,
+    users: Option<UsersService>,
     learner: Option<LocalLearner>,
     values: Option<ValuesService>,
     store: Option<StoreService>,
@@ -43,7 +45,7 @@ impl Services {
     pub(super) fn start(App { shared, roles, gossip, inbound, live, feed }: App) -> Self {
         let node = || shared.clone();
         let learner = roles.learner.clone().map(|handle| LocalLearner::new(node(), handle));
-        let (mut list, mut kv, mut etcd) = (None, None, None);
+        let (mut list, mut kv, mut etcd, mut users) = (None, None, None, None);
         if let Some(gateway) = &roles.gateway {
             let learners = LearnerClient::new(node(), gateway.clone());
             let client = ListClient::new(node(), gateway.clone());
@@ -51,6 +53,7 @@ impl Services {
                 client.restore_responses();
                 let client = KvClient::new(node(), gateway.clone(), feed);
                 kv = Some(KvService::new(node(), client.clone(), learners.clone()));
+                users = Some(UsersService::new(node(), client.clone()));
                 etcd = Some(Arc::new(EtcdService::new(node(), client)));
             }
             list = Some(ListService::new(node(), client, learners, roles.proposer.clone()));
@@ -70,6 +73,7 @@ impl Services {
             list,
             kv,
             etcd,
+            users,
             learner,
         }
     }
@@ -114,7 +118,7 @@ impl Services {
             Endpoint::Gossip => Box::pin(async move { self.admin.gossip(&mut request).await }),
             Endpoint::GossipNodes => Box::pin(self.admin.gossip_nodes()),
             Endpoint::Peer => Box::pin(ready(Ok(self.inbound.accept(&mut request)))),
-            Endpoint::Propose => Box::pin(of(self.list.as_ref()).propose(request)),
+            Endpoint::Propose => Box::pin(of(self.list.as_ref()).propose(admission, request)),
             Endpoint::Heartbeat => {
                 Box::pin(async move { of(self.list.as_ref()).heartbeat(&mut request).await })
             }
@@ -143,11 +147,11 @@ impl Services {
                 Box::pin(async move { of(self.values.as_ref()).deliveries(param, &request).await })
             }
             Endpoint::Backup => Box::pin(async move {
-                admin::backup(&self.shared, of(self.learner.as_ref()), &request).await
+                admin::backup(&self.shared, of(self.learner.as_ref()), admission, &request).await
             }),
             Endpoint::Files => Box::pin(ready(Ok(self.admin.files()))),
             Endpoint::Scrub => Box::pin(ready(Ok(self.admin.scrub()))),
-            Endpoint::Send => Box::pin(of(self.list.as_ref()).send(request)),
+            Endpoint::Send => Box::pin(of(self.list.as_ref()).send(admission, request)),
             Endpoint::Request => Box::pin(of(self.list.as_ref()).request(param)),
             Endpoint::Notify => {
                 Box::pin(async move { of(self.list.as_ref()).notify(&mut request).await })
@@ -164,22 +168,26 @@ impl Services {
                 Box::pin(async move { of(self.store.as_ref()).key(scope, &request).await })
             }
             Endpoint::ReadKeys => {
-                Box::pin(async move { of(self.kv.as_ref()).read_keys(scope, &request).await })
+                Box::pin(async move { of(self.kv.as_ref()).read_keys(admission, &request).await })
             }
-            Endpoint::PutKey => Box::pin(of(self.kv.as_ref()).put_key(scope, request)),
-            Endpoint::DeleteKey => Box::pin(of(self.kv.as_ref()).delete_key(scope, request)),
-            Endpoint::DeleteKeys => Box::pin(of(self.kv.as_ref()).delete_keys(scope, request)),
+            Endpoint::PutKey => Box::pin(of(self.kv.as_ref()).put_key(admission, request)),
+            Endpoint::DeleteKey => Box::pin(of(self.kv.as_ref()).delete_key(admission, request)),
+            Endpoint::DeleteKeys => Box::pin(of(self.kv.as_ref()).delete_keys(admission, request)),
             Endpoint::LookUpKeys => Box::pin(of(self.store.as_ref()).look_up_keys(request)),
             Endpoint::ScanRange => Box::pin(of(self.store.as_ref()).scan_range(request)),
             Endpoint::RecallAnswer => Box::pin(of(self.store.as_ref()).recall_answer(request)),
             Endpoint::WatchKeys => Box::pin(of(self.store.as_ref()).watch_keys(request)),
-            Endpoint::OpenChannel => Box::pin(of(self.store.as_ref()).open_channel(request)),
+            Endpoint::OpenChannel => {
+                Box::pin(of(self.store.as_ref()).open_channel(admission, request))
+            }
             Endpoint::SaveKeys => {
                 Box::pin(async move { of(self.store.as_ref()).save_keys(&request).await })
             }
-            Endpoint::Txn => Box::pin(of(self.kv.as_ref()).txn(scope, request)),
-            Endpoint::RaiseRevision => Box::pin(of(self.kv.as_ref()).raise_revision(request)),
-            Endpoint::Compact => Box::pin(of(self.kv.as_ref()).compact(request)),
+            Endpoint::Txn => Box::pin(of(self.kv.as_ref()).txn(admission, request)),
+            Endpoint::RaiseRevision => {
+                Box::pin(of(self.kv.as_ref()).raise_revision(admission, request))
+            }
+            Endpoint::Compact => Box::pin(of(self.kv.as_ref()).compact(admission, request)),
             Endpoint::Overview(it) => {
                 Box::pin(of(self.store.as_ref()).overview(it, scope, request))
             }
@@ -191,22 +199,24 @@ impl Services {
                 Box::pin(async move { of(self.kv.as_ref()).key_events(scope, &request).await })
             }
             Endpoint::Leases => {
-                Box::pin(async move { of(self.kv.as_ref()).leases(scope, &request).await })
+                Box::pin(async move { of(self.kv.as_ref()).leases(admission, &request).await })
             }
             Endpoint::Lease => {
-                Box::pin(async move { of(self.kv.as_ref()).lease(scope, param, &request).await })
-            }
-            Endpoint::GrantLease => Box::pin(of(self.kv.as_ref()).grant_lease(scope, request)),
-            Endpoint::RenewLease => {
                 Box::pin(
-                    async move { of(self.kv.as_ref()).renew_lease(scope, param, &request).await },
+                    async move { of(self.kv.as_ref()).lease(admission, param, &request).await },
                 )
             }
-            Endpoint::RevokeLease => {
-                Box::pin(
-                    async move { of(self.kv.as_ref()).revoke_lease(scope, param, &request).await },
-                )
-            }
+            Endpoint::GrantLease => Box::pin(of(self.kv.as_ref()).grant_lease(admission, request)),
+            Endpoint::RenewLease => Box::pin(async move {
+                of(self.kv.as_ref()).renew_lease(admission, param, &request).await
+            }),
+            Endpoint::RevokeLease => Box::pin(async move {
+                of(self.kv.as_ref()).revoke_lease(admission, param, &request).await
+            }),
+            Endpoint::Users => Box::pin(of(self.users.as_ref()).list()),
+            Endpoint::AddUser => Box::pin(of(self.users.as_ref()).add(admission, request)),
+            Endpoint::RevokeUser => Box::pin(of(self.users.as_ref()).revoke(admission, param)),
+            Endpoint::ObeysUsers => Box::pin(users::obeys(&self.shared)),
             Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version(&self.shared.config())))),
             Endpoint::Etcd(rpc) => {
                 Box::pin(

@@ -6,8 +6,8 @@
 //! - `endpoint`: finds the nodes to ask. `ask`: asks one after another. `survey`: finds out how all
 //!   nodes are, and `machines` shows that by machine.
 //! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
-//!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`, `check`: one
-//!   verb each.
+//!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`, `check`,
+//!   `users`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates. `init`: uses both to prepare the machines of a cluster.
 //! - `manual`: completions and manual pages, for packages.
@@ -44,6 +44,7 @@ mod status;
 mod survey;
 mod tips;
 mod token;
+mod users;
 mod why;
 
 use std::ffi::OsString;
@@ -118,6 +119,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Bench(args) => wait_for(bench::bench(args, env)),
         Verb::Check(args) => check::check(&args, env),
         Verb::Init(args) => init::init(&args),
+        Verb::Users(args) => wait_for(users::users(args, env)),
         Verb::Token(args) => token::token(&args, env),
         Verb::Certs(args) => certs::certs(&args, env),
         Verb::Completions(args) => manual::completions(&args),

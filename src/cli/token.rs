@@ -29,7 +29,7 @@ const HEAD: &str = "\
 # Who may call the nodes of the cluster. The setting api.tokens_file names this file, and running
 # nodes follow it. `paxosd token` adds an entry; remove one, and its token is worth nothing.
 #
-# may: read (values, and the state of the nodes), write, administer
+# may: read (values, and the state of the nodes), write, administer, backup, monitor
 # prefixes, read_prefixes: the only keys that the caller reaches
 ";
 
@@ -125,10 +125,11 @@ pub(super) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failu
         (PAXOSD_TOKEN_FILE, text.trim().to_owned())
     } else {
         let config = config.filter(|_| variable(env, PAXOSD_CERT_FILE).is_none());
-        return Ok(config.and_then(node_key).unwrap_or_default());
+        return Ok(config.and_then(node_key).unwrap_or_default().checking_users(true));
     };
     let is_one_word = !token.is_empty() && !token.contains(char::is_whitespace);
-    Bearer::token(&token).filter(|_| is_one_word).ok_or_else(|| {
+    let bearer = Bearer::token(&token).filter(|_| is_one_word);
+    bearer.map(|it| it.checking_users(true)).ok_or_else(|| {
         Failure::new(Exit::Usage, format!("{source} does not have a token"))
             .hint("a token is one word, as `paxosd token` prints it")
     })

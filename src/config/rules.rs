@@ -230,10 +230,14 @@ impl Rules<'_> {
         }
         // Then the nodes know each other by their certificates.
         let is_certain = is_on && tls.mode == TlsMode::Required;
-        if !api.tokens_file.is_empty() && api.node_key_file.is_empty() && !is_certain {
+        let file = (!api.tokens_file.is_empty()).then_some("tokens_file");
+        if let Some(key) = file.or(api.users.then_some("users"))
+            && api.node_key_file.is_empty()
+            && !is_certain
+        {
             let message = "the nodes would refuse each other; write api.node_key_file too, with a \
                            key that `paxosd token` prints";
-            self.refuse(&KeyPath::top("api").key("tokens_file"), message.to_owned());
+            self.refuse(&KeyPath::top("api").key(key), message.to_owned());
         }
     }
 

@@ -391,6 +391,9 @@ section! {
         /// Whether etcd's member list needs no login.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         open_member_list: bool = false, [flag], now;
+        /// Whether the node obeys the users and roles in the log.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        users: bool = false, [flag], next_start;
     }
 }
 

@@ -173,7 +173,7 @@ mod a_rule {
                 "api: {colour: red}\n",
                 "c.yaml:5:7: api.colour: unknown key `colour`; choose one of: protocol_calls, \
                  admin_calls, tokens_file, node_key_file, cors_origins, literal_plus, \
-                 audit_writes, open_member_list",
+                 audit_writes, open_member_list, users",
             ),
             ("log: {7: red}\n", "c.yaml:5:1: log: `7` is not the name of a setting; write a word"),
         ] {

@@ -8,8 +8,6 @@ macro_rules! calls {
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Rpc {
             $($(#[$about])* $call,)*
-            /// One that is not offered.
-            Unknown,
         }
 
         impl Rpc {
@@ -18,7 +16,6 @@ macro_rules! calls {
             pub const fn path(self) -> &'static str {
                 match self {
                     $(Self::$call => $path,)*
-                    Self::Unknown => "/v3/{*call}",
                 }
             }
         }
@@ -95,6 +92,38 @@ calls! {
     HealthCheck "/grpc.health.v1.Health/Check",
     /// Streams the same.
     HealthWatch "/grpc.health.v1.Health/Watch",
+    /// One that is not offered.
+    Unknown "/v3/{*call}",
+    /// Makes callers say who they are.
+    AuthEnable "/v3/auth/enable" "/etcdserverpb.Auth/AuthEnable",
+    /// Ends that.
+    AuthDisable "/v3/auth/disable" "/etcdserverpb.Auth/AuthDisable",
+    /// Adds a user.
+    UserAdd "/v3/auth/user/add" "/etcdserverpb.Auth/UserAdd",
+    /// Lists the roles of a user.
+    UserGet "/v3/auth/user/get" "/etcdserverpb.Auth/UserGet",
+    /// Lists the users.
+    UserList "/v3/auth/user/list" "/etcdserverpb.Auth/UserList",
+    /// Deletes a user.
+    UserDelete "/v3/auth/user/delete" "/etcdserverpb.Auth/UserDelete",
+    /// Changes a password.
+    UserChangePassword "/v3/auth/user/changepw" "/etcdserverpb.Auth/UserChangePassword",
+    /// Gives a user a role.
+    UserGrantRole "/v3/auth/user/grant" "/etcdserverpb.Auth/UserGrantRole",
+    /// Takes it away.
+    UserRevokeRole "/v3/auth/user/revoke" "/etcdserverpb.Auth/UserRevokeRole",
+    /// Adds a role.
+    RoleAdd "/v3/auth/role/add" "/etcdserverpb.Auth/RoleAdd",
+    /// Lists what a role allows.
+    RoleGet "/v3/auth/role/get" "/etcdserverpb.Auth/RoleGet",
+    /// Lists the roles.
+    RoleList "/v3/auth/role/list" "/etcdserverpb.Auth/RoleList",
+    /// Deletes a role.
+    RoleDelete "/v3/auth/role/delete" "/etcdserverpb.Auth/RoleDelete",
+    /// Gives a role rights on keys.
+    RoleGrantPermission "/v3/auth/role/grant" "/etcdserverpb.Auth/RoleGrantPermission",
+    /// Takes them away.
+    RoleRevokePermission "/v3/auth/role/revoke" "/etcdserverpb.Auth/RoleRevokePermission",
 }
 
 /// The path of the route that serves `path`. Clients of an older etcd write `v3beta`.

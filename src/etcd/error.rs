@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 
+use crate::kv::users::UsersRefusal;
 use crate::kv::{OutOfScope, Refusal};
 
 /// The kind of an error: a status code of gRPC.
@@ -174,8 +175,24 @@ impl From<Refusal> for Error {
                 return Self::new(Code::ResourceExhausted, refusal.to_string());
             }
             Refusal::SharedLease => return Self::permission_denied(),
+            Refusal::NotAdmitted => return Self::unavailable(refusal.to_string()),
+            Refusal::Users(refusal) => return refusal.into(),
             Refusal::Malformed => return Self::invalid(refusal.to_string()),
         };
         Self::new(code, text)
+    }
+}
+
+impl From<UsersRefusal> for Error {
+    fn from(refusal: UsersRefusal) -> Self {
+        use UsersRefusal::{Full, Invalid, NoRoleName, NoUserName, WrongPassword};
+        let code = if refusal == Full {
+            Code::ResourceExhausted
+        } else if matches!(refusal, NoUserName | NoRoleName | Invalid | WrongPassword) {
+            Code::InvalidArgument
+        } else {
+            Code::FailedPrecondition
+        };
+        Self::new(code, format!("etcdserver: {refusal}"))
     }
 }

@@ -4,7 +4,7 @@
 //!   `schema` makes both out of the types of the fields, which `field` has.
 //! - `requests` translates requests for the keys, and `answers` the answers. `weight` refuses
 //!   requests that would take too much memory. [`ranges`] writes long answers part by part, and
-//!   [`events`] those of watches.
+//!   [`events`] those of watches. `auth` has the messages about users and roles.
 //! - [`Rpc`] lists the calls, and [`Error`] is every error. [`Frames`] cuts a gRPC stream into its
 //!   messages.
 //! - [`Snapshot`] writes a file that etcd can restore, [`Saved`] reads one, and `bolt` has their
@@ -13,6 +13,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod answers;
+pub(crate) mod auth;
 pub mod bolt;
 mod calls;
 mod error;

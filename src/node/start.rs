@@ -171,6 +171,7 @@ impl PreparedNode {
         shared.neighbours.start(shared.me.id, inboxes, link_events).await;
         relay::start(&shared);
         access::start(&shared, prepared.admitted());
+        super::client::follow_users(&shared);
         gossip::start(&shared, prepared);
         gossip::start_publishing(&shared, &roles, &gossip);
         proposer::file::start(&shared, &roles, &gossip);

@@ -11,7 +11,7 @@ use serde_yaml::Value as Yaml;
 use testkit::config::as_released;
 use testkit::http::Stream;
 use testkit::load::Load;
-use testkit::secured::without_tls;
+use testkit::secured::{ask_for_tokens, without_tls};
 
 use super::released;
 use super::rng;
@@ -46,7 +46,11 @@ struct Rollout {
 
 impl Rollout {
     fn start(release: &'static str) -> Self {
-        let mut cluster = Cluster::prepare(|_| {});
+        let mut cluster = Cluster::prepare(|config| {
+            if release == released::THIRD {
+                ask_for_tokens(config);
+            }
+        });
         cluster.deadline = Instant::now() + Duration::from_secs(300);
         let (failed, sent) = (Vec::new(), Vec::new());
         let (loads, watches) = ([None, None], [None, None]);
@@ -87,6 +91,11 @@ impl Rollout {
             Version::Released | Version::Held => {
                 let mut file: Yaml = serde_yaml::from_str(&text).unwrap();
                 file["cluster"]["format_max"] = self.released_format().into();
+                text = serde_yaml::to_string(&file).unwrap();
+            }
+            Version::Newest if self.release == released::THIRD => {
+                let mut file: Yaml = serde_yaml::from_str(&text).unwrap();
+                file["api"]["users"] = true.into();
                 text = serde_yaml::to_string(&file).unwrap();
             }
             Version::Newest => {}

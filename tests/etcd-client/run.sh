@@ -11,7 +11,7 @@ paxosd=$(realpath -- "${PAXOSD_BIN:-target/release/paxosd}")
 crate=${TMPDIR:-/tmp}/paxosd-etcd-client-$version
 
 # docs/internals/testing.md says which these are.
-left_out=(test_auth test_user test_role test_cluster test_move_leader)
+left_out=(test_cluster test_move_leader)
 
 if [[ ${1:-} != inside ]]; then
     command -v protoc >/dev/null || {
@@ -31,6 +31,8 @@ ip link set lo up
 data=$(mktemp -d)
 trap '"$paxosd" dev stop --data "$data/nodes" >/dev/null; rm -r -- "$data"' EXIT
 sed 's/api_port: 6001/api_port: 2379/' config/cluster.yaml >"$data/cluster.yaml"
+"$paxosd" token >"$data/node.key"
+export PAXOSD__API__USERS=true PAXOSD__API__NODE_KEY_FILE=$data/node.key
 "$paxosd" dev --config "$data/cluster.yaml" --data "$data/nodes" >/dev/null &
 for _ in {1..100}; do
     ! "$paxosd" keys put first value --url 127.0.0.1:2379 >/dev/null 2>&1 || break

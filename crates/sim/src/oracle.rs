@@ -636,6 +636,7 @@ impl Oracle {
                 Operation::RaiseFormat { .. }
                 | Operation::Seal { .. }
                 | Operation::RecordFile { .. }
+                | Operation::WithPass { .. }
                 | Operation::Skip { .. }
                 | Operation::Keys { .. } => {}
                 Operation::Open => {

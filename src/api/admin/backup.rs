@@ -15,6 +15,7 @@ use tracing::warn;
 use crate::api::list::read_query;
 use crate::api::problem::{FAULT_RETRY, stopping};
 use crate::api::response::{HttpResult, abort_unless};
+use crate::http::access::{Admission, hashes_refused};
 use crate::http::body::BodySender;
 use crate::http::{Body, Problem, Query};
 use crate::node::Shared;
@@ -50,6 +51,7 @@ enum Source {
 pub(in crate::api) async fn backup(
     shared: &Shared,
     local: &LocalLearner,
+    caller: &Admission,
     request: &Request<Incoming>,
 ) -> HttpResult {
     let (reading, timeout) = read_query(shared, Query::of(request.uri()))?;
@@ -64,6 +66,10 @@ pub(in crate::api) async fn backup(
         Some((contents, state)) => (contents, Source::Copy(Box::new(state))),
         None => find_log(learner).await?,
     };
+    // Only now, so that it covers all slots of the backup.
+    if !caller.may_have_hashes && local.store(false, timeout).await?.users().is_used() {
+        return Err(hashes_refused());
+    }
     let (mut to, gone, body) = Body::channel(1);
     let (local, closing) = (local.clone(), shared.closing.clone());
     shared.tracker.spawn(async move {

@@ -17,6 +17,7 @@ use crate::http::body::json as json_answer;
 use crate::http::{Body, Problem, Query};
 use crate::node::acceptor::AcceptorState;
 use crate::node::capacity::capacity;
+use crate::node::client::log_demands_users;
 use crate::node::learner::{Origin, Wanted};
 use crate::node::limits::watches_used;
 use crate::node::proposer::file;
@@ -80,7 +81,11 @@ impl AdminService {
             let state = state.with("detours", &detours).with("linked", &self.linked());
             let state = state.with("checks", &self.checks().await);
             let state = state.with("format_version_max", &FormatVersion::NEWEST.get());
-            let state = state.with("credentials", &self.shared.access.report());
+            let mut credentials = self.shared.access.report();
+            if let Some(fields) = credentials.as_object_mut() {
+                fields.insert("users_enabled".to_owned(), log_demands_users(&self.shared).into());
+            }
+            let state = state.with("credentials", &credentials);
             let state = state.with("twins", &self.shared.links.twins().all());
             let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);
             let state = state.with("files", &*self.shared.disk.report());

@@ -22,6 +22,10 @@ impl AdminService {
         gauges.limit_used.set(self.limits().iter().map(Used::percent).max().unwrap_or(0));
         gauges.certificate_ends.set(self.shared.access.certificate_ends_s());
         gauges.certificate_due.set(self.shared.access.certificate_due_s());
+        if let Some(table) = self.shared.access.guard().table() {
+            gauges.users.set(u64::try_from(table.users.len()).unwrap_or(u64::MAX));
+            gauges.users_version.set(table.version);
+        }
         if let Some(ballot) = self.shared.leader_seen() {
             gauges.ballot_round.set(ballot.round);
         }

@@ -1,15 +1,13 @@
-//! Serves etcd's calls for the member list, status, alarms, hashes and login.
+//! Serves etcd's calls for the member list, status, alarms and hashes.
 
 use super::{Etcd, unexpected};
+use crate::etcd::Error;
 use crate::etcd::messages::{
-    AlarmAction, AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest,
-    AuthenticateResponse, HashKVRequest, HashKVResponse, HashResponse, MemberInfo,
-    MemberListResponse, StatusResponse,
+    AlarmAction, AlarmRequest, AlarmResponse, HashKVRequest, HashKVResponse, HashResponse,
+    MemberInfo, MemberListResponse, StatusResponse,
 };
-use crate::etcd::{Code, Error};
 use crate::http::Address;
 use crate::kv::{Lookup, LookupContent};
-use crate::node::audit::Origin;
 use crate::types::{Revision, Role};
 
 /// An empty database is not empty either. Programs divide by its size.
@@ -84,36 +82,6 @@ impl Etcd {
     pub(super) async fn hash_all(&self) -> Result<HashResponse, Error> {
         let HashKVResponse { header, hash, .. } = self.hash(&HashKVRequest::default()).await?;
         Ok(HashResponse { header, hash })
-    }
-
-    /// The password is the token. The name is for people alone.
-    pub(super) fn authenticate(
-        &self,
-        request: &AuthenticateRequest,
-    ) -> Result<AuthenticateResponse, Error> {
-        let access = &self.service.shared.access;
-        let guard = access.guard();
-        let Some(token) = guard.log_in(&request.password).filter(|_| guard.is_on()) else {
-            return Err(if guard.tokens.is_some() {
-                // Without the name: people type their password there by mistake.
-                access.audit_refusal(Origin::current(), "login", "wrong password");
-                Error::invalid("etcdserver: authentication failed, invalid user ID or password")
-            } else {
-                // Clients go on without a token then, and may have a certificate.
-                Error::new(Code::FailedPrecondition, "etcdserver: authentication is not enabled")
-            });
-        };
-        let header = self.member().header(Revision::ZERO);
-        Ok(AuthenticateResponse { header, token })
-    }
-
-    pub(super) fn auth_status(&self) -> AuthStatusResponse {
-        let enabled = self.service.shared.access.guard().is_on();
-        AuthStatusResponse {
-            header: self.member().header(Revision::ZERO),
-            enabled,
-            authRevision: 1,
-        }
     }
 }
 

@@ -5,15 +5,18 @@ use hyper::{Response, StatusCode};
 
 use super::format::Format;
 use crate::api::revocation::REVOKED;
+use crate::api::users::UsersError;
 use crate::etcd::{Code, Error};
 use crate::http::access::Denial;
 use crate::http::{Body, Problem};
 use crate::kv::Refusal;
+use crate::node::access::Busy;
 use crate::node::client::{CallError, Rejection};
 
 impl From<CallError> for Error {
     fn from(error: CallError) -> Self {
         match error {
+            CallError::Denied { denial, has_token } => denied(&denial, has_token),
             CallError::Refused(refusal) => refusal.into(),
             CallError::NotApplied { why: Rejection::NoSpace, .. } => Refusal::NoSpace.into(),
             CallError::TooLarge { .. }
@@ -48,13 +51,36 @@ impl From<CallError> for Error {
     }
 }
 
+impl From<UsersError> for Error {
+    fn from(error: UsersError) -> Self {
+        match error {
+            UsersError::Call(error) => error.into(),
+            // The released versions answer with this code.
+            UsersError::Off => Self::new(Code::Unimplemented, error.to_string()),
+            UsersError::OldFormat | UsersError::Ignored(_) => {
+                Self::new(Code::FailedPrecondition, error.to_string())
+            }
+        }
+    }
+}
+
+impl From<Busy> for Error {
+    fn from(Busy: Busy) -> Self {
+        too_many_requests()
+    }
+}
+
 pub(super) fn too_many_requests() -> Error {
     Error::new(Code::ResourceExhausted, "etcdserver: too many requests")
 }
 
 /// The answer to a call that was refused before anybody looked at its message.
 pub(in crate::api) fn refused(headers: &HeaderMap, denial: &Denial) -> Response<Body> {
-    let error = match denial {
+    Format::of(headers).refuse(&denied(denial, headers.contains_key(AUTHORIZATION)))
+}
+
+fn denied(denial: &Denial, has_token: bool) -> Error {
+    match denial {
         // As in etcd, for a common name that is no user.
         Denial::UnknownCertificate(_) => Error::permission_denied(),
         // No token would help, so etcd's text would mislead.
@@ -65,13 +91,12 @@ pub(in crate::api) fn refused(headers: &HeaderMap, denial: &Denial) -> Response<
         ),
         Denial::Other(problem) => match error_of(problem) {
             // Clients log in then.
-            Error { code: Code::Unauthenticated, .. } if !headers.contains_key(AUTHORIZATION) => {
+            Error { code: Code::Unauthenticated, .. } if !has_token => {
                 Error::invalid("etcdserver: user name is empty")
             }
             error => error,
         },
-    };
-    Format::of(headers).refuse(&error)
+    }
 }
 
 /// The answer to a call that was given up because its caller has lost the right to make it.

@@ -224,7 +224,8 @@ impl Etcd {
         value: Option<Bytes>,
     ) -> Result<(Waiter, Revision), Error> {
         // First, so that a refused caller gets no lease.
-        self.scope.check_write(&KeyRange::prefix(queue_prefix(name)))?;
+        let queue = KeyRange::prefix(queue_prefix(name));
+        self.check_scope(|scope| scope.check_write(&queue).and(scope.check_read(&queue))).await?;
         // In a task of its own: if the caller goes meanwhile, the key is written all the same, and
         // somebody must delete it.
         let entering =
@@ -311,7 +312,8 @@ impl Etcd {
     /// queue blocks all others for as long as its lease is renewed.
     async fn insist_on(self, change: Change) {
         let closing = &self.service.shared.closing;
-        let Ok(change) = self.scope.confine(change) else { return };
+        // With the pass of this node, because the caller may have been revoked since it entered.
+        let change = self.caller.scope.with_lease_check(change);
         for _ in 0..LEAVE_ATTEMPTS_MAX {
             let changed = self.service.kv.change(change.clone(), self.timeout()).await;
             let has_failed = !matches!(changed, Ok(_) | Err(CallError::Refused(_)));

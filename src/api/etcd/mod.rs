@@ -2,6 +2,7 @@
 //! messages, and the other files answer them with a [`KvClient`].
 
 mod admin;
+mod auth;
 mod chunks;
 mod error;
 mod format;
@@ -9,6 +10,7 @@ mod health;
 mod kv;
 mod lease;
 mod locks;
+mod login;
 mod pace;
 mod range;
 mod snapshot;
@@ -32,16 +34,18 @@ pub(super) use self::error::{refused, revoked};
 pub(super) use self::format::Format;
 use self::format::{Answers, Requests};
 use self::terms::{Terms, is_write};
+use super::users::UsersService;
 use crate::config::Config;
 use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::access::Admission;
 use crate::http::body::{check_json, json_bytes, read};
 use crate::http::{Body, BodyLimit, MayWait, PollOnWake, grpc};
-use crate::kv::{Lookup, LookupResult, Request as Change, Scope};
+use crate::kv::{Lookup, LookupResult, OutOfScope, Request as Change, Scope};
 use crate::node::Shared;
+use crate::node::access::Passwords;
 use crate::node::audit::Origin;
-use crate::node::client::{Changed, KvClient};
+use crate::node::client::{Changed, KvClient, Rights};
 use crate::types::Revision;
 
 /// The longest request, unless `limits.request_bytes` is lower. A write has at most half of it; in
@@ -83,11 +87,14 @@ pub(super) fn take_token(headers: &mut HeaderMap) {
 pub(super) struct EtcdService {
     shared: Arc<Shared>,
     kv: KvClient,
+    users: UsersService,
+    passwords: Passwords,
 }
 
 impl EtcdService {
-    pub(super) const fn new(shared: Arc<Shared>, kv: KvClient) -> Self {
-        Self { shared, kv }
+    pub(super) fn new(shared: Arc<Shared>, kv: KvClient) -> Self {
+        let users = UsersService::new(shared.clone(), kv.clone());
+        Self { shared, kv, users, passwords: Passwords::default() }
     }
 
     /// Answers a call of etcd's API.
@@ -102,11 +109,9 @@ impl EtcdService {
             Ok(terms) => terms,
             Err(error) => return format.refuse(&error),
         };
-        let (may_read, may_write) = (admission.may_read, admission.may_write);
-        let scope = admission.scope.clone();
         // Locks write again after their caller has gone, so its deadline does not count for them.
         let write_terms = is_write(rpc).then_some(terms);
-        let etcd = Etcd { service: self.clone(), may_read, may_write, scope, write_terms };
+        let etcd = Etcd { service: self.clone(), caller: admission.clone(), write_terms };
         let answer = tokio::select! {
             biased;
             answer = etcd.call(rpc, format, terms, request) => answer,
@@ -120,11 +125,8 @@ impl EtcdService {
 #[derive(Debug, Clone)]
 struct Etcd {
     service: Arc<EtcdService>,
-    /// What the caller may do.
-    may_read: bool,
-    may_write: bool,
-    /// The keys that it reaches. Every change, lookup, range and watch is checked against them.
-    scope: Scope,
+    /// Every change, lookup, range and watch is checked against its keys.
+    caller: Admission,
     /// The terms of the call, if it is a single write.
     write_terms: Option<Terms>,
 }
@@ -203,8 +205,25 @@ impl Etcd {
             Rpc::Defragment => format.answer(&DefragmentResponse::default()),
             Rpc::HashKv => format.answer(&Box::pin(self.hash(&format.read(body)?)).await?),
             Rpc::Hash => format.answer(&Box::pin(self.hash_all()).await?),
-            Rpc::Authenticate => format.answer(&self.authenticate(&format.read(body)?)?),
-            Rpc::AuthStatus => format.answer(&self.auth_status()),
+            Rpc::Authenticate => {
+                format.answer(&Box::pin(self.authenticate(format.read(body)?)).await?)
+            }
+            Rpc::AuthStatus => format.answer(&Box::pin(self.auth_status()).await?),
+            Rpc::AuthEnable
+            | Rpc::AuthDisable
+            | Rpc::UserAdd
+            | Rpc::UserGet
+            | Rpc::UserList
+            | Rpc::UserDelete
+            | Rpc::UserChangePassword
+            | Rpc::UserGrantRole
+            | Rpc::UserRevokeRole
+            | Rpc::RoleAdd
+            | Rpc::RoleGet
+            | Rpc::RoleList
+            | Rpc::RoleDelete
+            | Rpc::RoleGrantPermission
+            | Rpc::RoleRevokePermission => Box::pin(self.manage_users(rpc, format, body)).await?,
             // These two may wait for hours, and must not keep memory that is reserved for requests.
             Rpc::Lock => {
                 let request = format.read(body)?;
@@ -234,10 +253,20 @@ impl Etcd {
 
     /// Refuses a call that reads or writes more than its caller may.
     fn check_rights(&self, reads: bool, writes: bool) -> Result<(), Error> {
-        if reads && !self.may_read || writes && !self.may_write {
+        let Admission { may_read, may_write, user_pass, .. } = self.caller;
+        // The scope of a user says this too, and is confirmed before a refusal.
+        if (reads && !may_read || writes && !may_write) && user_pass.is_none() {
             return Err(Error::permission_denied());
         }
         Ok(())
+    }
+
+    /// Checks keys that no single change or lookup names.
+    async fn check_scope(
+        &self,
+        check: impl Fn(&Scope) -> Result<(), OutOfScope>,
+    ) -> Result<(), Error> {
+        Ok(Rights::of(&self.service.shared, &self.caller).check(check).await?)
     }
 
     /// Begins an answer with any number of messages.
@@ -315,14 +344,12 @@ impl Etcd {
     async fn change(&self, change: Change) -> Result<Changed, Error> {
         let left = self.write_terms.as_ref().and_then(Terms::time_left);
         let timeout = left.unwrap_or(Duration::MAX).saturating_add(GRACE).min(self.timeout());
-        Ok(self.service.kv.change(self.scope.confine(change)?, timeout).await?)
+        Ok(self.service.kv.change_for(&self.caller, change, timeout).await?)
     }
 
     async fn look_up(&self, lookup: Lookup, is_linearizable: bool) -> Result<LookupResult, Error> {
-        self.scope.check_lookup(&lookup)?;
-        let found = self.service.kv.look_up(&lookup, is_linearizable, self.timeout()).await?;
-        self.scope.check_found(&found.content)?;
-        Ok(found)
+        let kv = &self.service.kv;
+        Ok(kv.look_up_for(&self.caller, &lookup, is_linearizable, self.timeout()).await?)
     }
 
     /// The revision of the keys. It may be a little late.

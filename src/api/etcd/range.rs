@@ -20,7 +20,7 @@ use crate::http::access::Denial;
 use crate::http::body::{BodyError, BodySender, JSON};
 use crate::http::{Body, PollOnWake, grpc};
 use crate::kv::{Entry, Range, RangeAnswer};
-use crate::node::client::{Parts, RangeRead, permit_for};
+use crate::node::client::{CallError, Parts, RangeRead, permit_for};
 
 /// A JSON answer of up to this size in protobuf is sent in one piece, which `?pretty` needs.
 const WHOLE_JSON_BYTES_MAX: u64 = 256 << 10;
@@ -104,12 +104,12 @@ impl Etcd {
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {
         let is_linearizable = !request.serializable;
         let range = Range::try_from(request)?;
-        let allowed = self.scope.check_read(&range.keys);
-        if allowed.is_err() && is_linearizable {
+        let read =
+            self.service.kv.range_for(&self.caller, range, is_linearizable, self.timeout()).await;
+        if is_linearizable && matches!(read, Err(CallError::Denied { .. })) {
             Box::pin(self.service.check_quorum()).await?;
         }
-        allowed?;
-        Ok(self.service.kv.range(range, is_linearizable, self.timeout()).await?)
+        Ok(read?)
     }
 
     async fn long_range(

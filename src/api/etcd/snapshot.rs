@@ -20,12 +20,12 @@ impl Etcd {
     pub(super) async fn save(self, mut answers: Answers) {
         let closing = self.service.shared.closing.clone();
         let sent = closing.run_until_cancelled(self.pass_on(&mut answers)).await;
-        answers.end(sent.unwrap_or_else(|| Err(stopped()))).await;
+        answers.end(self.audited(sent.unwrap_or_else(|| Err(stopped())))).await;
     }
 
     async fn pass_on(&self, answers: &mut Answers) -> Result<(), Error> {
         let cut = || Error::unavailable("the learner that made the snapshot broke off");
-        let mut response = self.service.kv.saved_keys().await?;
+        let mut response = self.service.kv.saved_keys_for(&self.caller).await?;
         let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok());
         let mut remaining_bytes: u64 = length.and_then(|it| it.parse().ok()).ok_or_else(cut)?;
         while remaining_bytes > 0 {

@@ -18,6 +18,7 @@ use crate::etcd::events::WatchWriter;
 use crate::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::{self, Error, Member};
 use crate::http::PollOnWake;
+use crate::kv::Watch;
 use crate::node::client::{Batch, WatchStream};
 use crate::types::Revision;
 use crate::watch::client::{Notice, Reason};
@@ -178,7 +179,16 @@ impl Stream {
         if self.unanswered.is_empty() {
             self.overdue_at = Instant::now() + self.etcd.timeout();
         }
-        let unanswered = match self.begin(request) {
+        let allowed = match etcd::watch(request) {
+            Ok(watch) => match self.etcd.check_scope(|scope| scope.check_read(&watch.keys)).await {
+                Err(error) if error.code != etcd::Code::PermissionDenied => return Err(error),
+                checked => {
+                    self.etcd.audited(checked).map(|()| watch).map_err(|_| DENIED.to_owned())
+                }
+            },
+            Err(why) => Err(why.to_owned()),
+        };
+        let unanswered = match allowed.and_then(|watch| self.begin(&watch, request)) {
             Ok(()) => Unanswered::Creating,
             Err(cancel_reason) => {
                 let (created, canceled) = (true, true);
@@ -192,16 +202,13 @@ impl Stream {
     }
 
     /// Asks for a watch, or returns why it is refused.
-    fn begin(&mut self, request: &WatchCreateRequest) -> Result<(), String> {
-        let watch = etcd::watch(request)?;
-        let allowed = self.etcd.scope.check_read(&watch.keys).map_err(Error::from);
-        self.etcd.audited(allowed).map_err(|_| DENIED)?;
+    fn begin(&mut self, watch: &Watch, request: &WatchCreateRequest) -> Result<(), String> {
         if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }
         let from = u64::try_from(request.start_revision).ok().filter(|from| *from > 0);
         let quiet = request.progress_notify.then_some(PROGRESS);
-        let number = self.watches.create(&watch, from.map(Revision::new), quiet);
+        let number = self.watches.create(watch, from.map(Revision::new), quiet);
         let number = number.map_err(|error| error.to_string())?;
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         self.numbers.insert(id, Some(number));

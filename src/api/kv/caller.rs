@@ -7,21 +7,31 @@ use serde_json::json;
 use crate::http::access::Admission;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Caller};
+use crate::kv::Scope;
 
 /// The name and the rights of the caller. Without a limit to prefixes, both lists are empty.
 pub(in crate::api) fn caller(admission: &Admission) -> Response<Body> {
     let Admission { caller, scope, may_read, may_write, .. } = admission;
     let name = if let Caller::Named(name) = caller { Some(&**name) } else { None };
-    // They come from the file of tokens, which is text.
-    let text = |prefix: &Bytes| String::from_utf8_lossy(prefix).into_owned();
-    let prefixes: Vec<_> = scope.writable().map(text).collect();
-    let read_only = scope.readable().map(text).filter(|it| !prefixes.contains(it));
+    let (prefixes, read_prefixes) = prefixes_of(scope);
+    let [reads, writes] = scope.reaches_any();
     let body = json!({
         "name": name,
-        "may_read": may_read,
-        "may_write": may_write,
+        "may_read": *may_read && reads,
+        "may_write": *may_write && writes,
         "prefixes": prefixes,
-        "read_prefixes": read_only.collect::<Vec<_>>(),
+        "read_prefixes": read_prefixes,
     });
     json_answer(StatusCode::OK, &body)
+}
+
+/// The prefixes that can be written, and those that can only be read.
+pub(in crate::api) fn prefixes_of(scope: &Scope) -> (Vec<String>, Vec<String>) {
+    if scope.reaches_any() == scope.reaches_all() {
+        return (Vec::new(), Vec::new());
+    }
+    let text = |prefix: &Bytes| String::from_utf8_lossy(prefix).into_owned();
+    let prefixes: Vec<_> = scope.writable().map(text).collect();
+    let read_only = scope.readable().map(text).filter(|it| !prefixes.contains(it)).collect();
+    (prefixes, read_only)
 }

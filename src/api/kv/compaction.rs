@@ -9,6 +9,7 @@ use super::KvService;
 use crate::api::request::{json_body, timeout_of};
 use crate::api::response::HttpResult;
 use crate::http::Query;
+use crate::http::access::Admission;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::kv::Request as Change;
 use crate::types::Revision;
@@ -23,10 +24,15 @@ struct CompactBody {
 
 impl KvService {
     /// Compacts the history.
-    pub(in crate::api) async fn compact(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn compact(
+        &self,
+        caller: &Admission,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
         let CompactBody { revision } = parse_json(&json_body(&self.shared, &mut request).await?)?;
         let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
-        let changed = self.kv.change(Change::Compact(Revision::new(revision)), timeout).await?;
+        let changed =
+            self.kv.change_for(caller, Change::Compact(Revision::new(revision)), timeout).await?;
         let body = json!({ "revision": changed.after.get(), "compacted_revision": revision });
         Ok(json_answer(StatusCode::OK, &body))
     }

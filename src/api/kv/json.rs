@@ -15,7 +15,7 @@ use super::allowed;
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Problem, Query};
-use crate::kv::{Entry, Head, KeyRange, LeaseId, Range, RangeAnswer, Scope};
+use crate::kv::{Entry, Head, KeyRange, LeaseId, OutOfScope, Range, RangeAnswer, Scope};
 use crate::types::Revision;
 
 /// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
@@ -25,13 +25,18 @@ pub(in crate::api) fn key_in(uri: &Uri) -> Bytes {
 
 /// Checks that the caller may read what a `GET` of `uri` asks for: one key, or a prefix.
 pub(super) fn check_read(scope: &Scope, uri: &Uri) -> Result<(), Problem> {
+    allowed(scope, |it| check_uri(it, uri))
+}
+
+/// The same without the error for the caller.
+pub(super) fn check_uri(scope: &Scope, uri: &Uri) -> Result<(), OutOfScope> {
     if !scope.is_limited() {
         return Ok(());
     }
     let key = key_in(uri);
     let prefix = || Query::of(uri).bytes("prefix").unwrap_or_default();
     let keys = if key.is_empty() { KeyRange::prefix(prefix()) } else { KeyRange::One(key) };
-    allowed(scope, |it| it.check_read(&keys))
+    scope.check_read(&keys)
 }
 
 /// The read of one key: of its newest version, unless the query names a revision.

@@ -8,17 +8,18 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
+use super::KvService;
 use super::json::name;
-use super::{KvService, allowed};
 use crate::api::problem::RETRY;
 use crate::api::request::{is_linearizable, json_body, timeout_of};
 use crate::api::response::HttpResult;
 use crate::config::Unit;
+use crate::http::access::Admission;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
 use crate::kv;
 use crate::kv::{
-    Grant, LeaseId, LeaseStatus, Lookup, LookupContent, Refusal, Request as Change, Scope, told_ttl,
+    Grant, LeaseId, LeaseStatus, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
 };
 use crate::node::client::CallError;
 use crate::paxos::state_machine::Outcome;
@@ -52,7 +53,7 @@ impl KvService {
     /// Creates a lease.
     pub(in crate::api) async fn grant_lease(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let received = self.shared.clock.uptime();
@@ -63,32 +64,32 @@ impl KvService {
         }
         let id = i64::try_from(self.shared.random_u64() % (ID_END - 1) + 1).ok();
         let lease = id.and_then(LeaseId::new).expect("the number is positive");
-        let grant = allowed(scope, |it| it.confine(Change::Grant(Grant { lease, ttl })))?;
-        self.hold(lease, grant, received, &request).await
+        let grant = Change::Grant(Grant { lease, ttl });
+        self.hold(caller, lease, grant, received, &request).await
     }
 
     /// Renews a lease.
     pub(in crate::api) async fn renew_lease(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         id: &str,
         request: &Request<Incoming>,
     ) -> HttpResult {
         let received = self.shared.clock.uptime();
         let lease = lease_in(id)?;
-        let renewal = allowed(scope, |it| it.confine(Change::Renew(lease)))?;
-        self.hold(lease, renewal, received, request).await
+        let renewal = Change::Renew(lease);
+        self.hold(caller, lease, renewal, received, request).await
     }
 
     /// Shows a lease with its keys.
     pub(in crate::api) async fn lease(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         id: &str,
         request: &Request<Incoming>,
     ) -> HttpResult {
         let lease = lease_in(id)?;
-        let found = self.look_at(scope, &Lookup::Lease(lease), request).await?;
+        let found = self.look_at(caller, &Lookup::Lease(lease), request).await?;
         let LookupContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
         Ok(json_answer(StatusCode::OK, &described(lease, &status)))
     }
@@ -96,10 +97,10 @@ impl KvService {
     /// Lists the ids of all leases.
     pub(in crate::api) async fn leases(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let found = self.look_at(scope, &Lookup::Leases, request).await?;
+        let found = self.look_at(caller, &Lookup::Leases, request).await?;
         let ids = if let LookupContent::Leases(ids) = found { ids } else { Vec::new() };
         let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
         Ok(json_answer(StatusCode::OK, &json!({ "leases": ids })))
@@ -108,14 +109,14 @@ impl KvService {
     /// Ends a lease, and deletes its keys.
     pub(in crate::api) async fn revoke_lease(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         id: &str,
         request: &Request<Incoming>,
     ) -> HttpResult {
         let lease = lease_in(id)?;
         let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
-        let revocation = allowed(scope, |it| it.confine(Change::Revoke(lease)))?;
-        match self.kv.change(revocation, timeout).await {
+        let revocation = Change::Revoke(lease);
+        match self.kv.change_for(caller, revocation, timeout).await {
             Ok(changed) => {
                 let revision = changed.after.get();
                 Ok(json_answer(StatusCode::OK, &json!({ "revision": revision })))
@@ -129,13 +130,14 @@ impl KvService {
     /// arrived when the machine had been up for `received`.
     async fn hold(
         &self,
+        caller: &Admission,
         lease: LeaseId,
         change: Change,
         received: Duration,
         request: &Request<Incoming>,
     ) -> HttpResult {
         let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
-        let changed = self.kv.change(change, timeout).await?;
+        let changed = self.kv.change_for(caller, change, timeout).await?;
         let ttl = match changed.answer {
             Some(kv::Answer::Lease(0)) => return Err(no_lease(lease)),
             Some(kv::Answer::Lease(ttl)) => ttl,
@@ -153,16 +155,13 @@ impl KvService {
 
     async fn look_at(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         lookup: &Lookup,
         request: &Request<Incoming>,
     ) -> Result<LookupContent, Problem> {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
-        allowed(scope, |it| it.check_lookup(lookup))?;
-        let found = self.kv.look_up(lookup, is_linearizable(query)?, timeout).await?.content;
-        allowed(scope, |it| it.check_found(&found))?;
-        Ok(found)
+        Ok(self.kv.look_up_for(caller, lookup, is_linearizable(query)?, timeout).await?.content)
     }
 }
 

@@ -10,6 +10,7 @@ use super::StoreService;
 use crate::api::problem::{RETRY, refused};
 use crate::api::request::{is_linearizable, node_body, timeout_of};
 use crate::api::response::HttpResult;
+use crate::http::access::Admission;
 use crate::http::duplex::Duplex;
 use crate::http::{Body, Problem, Query};
 use crate::kv::{Lookup, LookupResult, Request as Change};
@@ -41,10 +42,8 @@ impl StoreService {
             range_of(Bytes::copy_from_slice(&node_body(&self.shared, &mut request).await?))?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
-        Ok(self
-            .learner
-            .serve_range(range, query.parse("skip")?.unwrap_or(0), is_linearizable(query)?, timeout)
-            .await?)
+        let skipped = query.parse("skip")?.unwrap_or(0);
+        Ok(self.learner.serve_range_for(range, skipped, is_linearizable(query)?, timeout).await?)
     }
 
     /// Builds the answer to a change again, which was applied after the revision `?before=`.
@@ -63,14 +62,26 @@ impl StoreService {
     }
 
     /// Turns the connection into a channel between a client node and the hub.
-    pub(in crate::api) async fn open_channel(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn open_channel(
+        &self,
+        caller: &Admission,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
         let (response, opened) = Duplex::accept(&mut request, self.shared.access.tls())?;
         let learner = self.learner.serving()?.clone();
         let channel = learner.ask(Call::OpenChannel).await.flatten();
         let channel = channel.ok_or_else(|| Problem::unavailable("Too many channels", RETRY))?;
+        let (is_unchecked, mut demands_users) =
+            (caller.is_unchecked, learner.demands_users.clone());
         self.shared.tracker.spawn(self.shared.stop.clone().run_until_cancelled_owned(async move {
-            if let Err(error) = async { carry(opened.await?, &learner, channel).await }.await {
-                debug!("a channel for watches has ended: {error:#}");
+            tokio::select! {
+                biased;
+                _ = demands_users.wait_for(|it| *it), if is_unchecked => {}
+                ended = async { carry(opened.await?, &learner, channel).await } => {
+                    if let Err(error) = ended {
+                        debug!("a channel for watches has ended: {error:#}");
+                    }
+                }
             }
         }));
         Ok(response)

@@ -19,7 +19,7 @@ mod writes;
 
 use std::sync::Arc;
 
-pub(super) use self::caller::caller;
+pub(super) use self::caller::{caller, prefixes_of};
 pub(super) use self::json::key_in;
 pub(super) use self::overview::Overview;
 use crate::http::Problem;

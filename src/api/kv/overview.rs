@@ -30,7 +30,9 @@ impl Overview {
     /// Checks that the caller may see what `uri` asks for.
     fn check(self, scope: &Scope, uri: &Uri) -> Result<(), Problem> {
         match self {
-            Self::Size if scope.is_limited() && wants_counts(Query::of(uri))? => {
+            Self::Size
+                if matches!(scope.reaches_all(), [false, _]) && wants_counts(Query::of(uri))? =>
+            {
                 allowed(scope, |_| Err(OutOfScope::Everybody))
             }
             Self::Size => Ok(()),

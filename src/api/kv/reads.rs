@@ -7,37 +7,51 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, Uri};
 
 use super::KvService;
-use super::json::{check_read, key_in, one, range_of, raw_value};
+use super::json::{check_uri, key_in, one, range_of, raw_value};
 use crate::api::request::{is_linearizable, timeout_of};
 use crate::api::response::{HttpResult, served_by};
+use crate::http::access::Admission;
 use crate::http::{Body, Problem, Query};
-use crate::kv::{Lookup, LookupContent, LookupResult, Scope};
-use crate::node::client::{CallError, UseHttp};
+use crate::kv::{Lookup, LookupContent, LookupResult};
+use crate::node::client::{CallError, Rights, UseHttp};
+use crate::types::Pass;
 
 impl KvService {
     /// One key goes over a link if it can. All else goes over HTTP: learners have the same paths.
     pub(in crate::api) async fn read_keys(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        check_read(scope, request.uri())?;
+        let mut rights = Rights::of(&self.shared, caller);
+        rights.check(|scope| check_uri(scope, request.uri())).await?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
         let key = key_in(request.uri());
         if query.flag("raw", false)? {
-            return Box::pin(self.read_raw(key, query, timeout)).await;
+            return Box::pin(self.read_raw(caller, key, query, timeout)).await;
         }
-        match self.read_over_link(key, query, timeout).await {
-            Ok(response) => Ok(response),
-            Err(use_http) => self.forward(use_http, request.uri()).await,
+        let use_http = match self.read_over_link(rights.pass(), key, query, timeout).await {
+            Ok(response) => return Ok(response),
+            Err(use_http) => use_http,
+        };
+        if is_linearizable(query).unwrap_or(true) {
+            rights.confirm().await?;
+            rights.check(|scope| check_uri(scope, request.uri())).await?;
         }
+        self.forward(use_http, request.uri()).await
     }
 
     /// It is not forwarded, because a released learner would ignore the option.
-    async fn read_raw(&self, key: Bytes, query: Query<'_>, timeout: Duration) -> HttpResult {
+    async fn read_raw(
+        &self,
+        caller: &Admission,
+        key: Bytes,
+        query: Query<'_>,
+        timeout: Duration,
+    ) -> HttpResult {
         let lookup = Lookup::Range(range_of(key.clone(), query)?);
-        let found = self.kv.look_up(&lookup, is_linearizable(query)?, timeout).await?;
+        let found = self.kv.look_up_for(caller, &lookup, is_linearizable(query)?, timeout).await?;
         let LookupContent::Range(found) = found.content else {
             return Err(CallError::UnreadableAnswer.into());
         };
@@ -59,6 +73,7 @@ impl KvService {
     /// another learner may have what this one lacks.
     async fn read_over_link(
         &self,
+        pass: Option<Pass>,
         key: Bytes,
         query: Query<'_>,
         timeout: Duration,
@@ -68,7 +83,7 @@ impl KvService {
         else {
             return Err(UseHttp::default());
         };
-        let lookup = Lookup::Range(range);
+        let lookup = Lookup::Range(range).with_pass(pass);
         let (learner, found) = self
             .learners
             .look_up_over_link(&lookup, lookup.to_bytes(), linearizable, timeout)

@@ -98,6 +98,7 @@ impl StoreService {
                 | LookupContent::Lease(_)
                 | LookupContent::Leases(_)
                 | LookupContent::Size(..)
+                | LookupContent::Users(_)
                 | LookupContent::Hash(_)
                 | LookupContent::Refused(_) => (0, false),
             };

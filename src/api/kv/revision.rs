@@ -8,6 +8,7 @@ use serde_json::json;
 use super::KvService;
 use crate::api::request::{json_body, timeout_of};
 use crate::api::response::HttpResult;
+use crate::http::access::Admission;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
 use crate::kv::{RAISE_MAX, Refusal, Request as Change};
@@ -25,6 +26,7 @@ impl KvService {
     /// Raises the revision, unless it is higher already.
     pub(in crate::api) async fn raise_revision(
         &self,
+        caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let RaiseBody { above } = parse_json(&json_body(&self.shared, &mut request).await?)?;
@@ -34,7 +36,7 @@ impl KvService {
                 .hint(format!("name a revision of at most {RAISE_MAX}")));
         }
         let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
-        match self.kv.change(Change::Raise(Revision::new(above)), timeout).await {
+        match self.kv.change_for(caller, Change::Raise(Revision::new(above)), timeout).await {
             Ok(changed) => {
                 let is_raised = changed.after > changed.before;
                 let body = json!({ "revision": changed.after.get(), "raised": is_raised });

@@ -10,6 +10,7 @@ use super::StoreService;
 use crate::api::problem::{RETRY, stopping};
 use crate::api::response::{HttpResult, abort_unless};
 use crate::etcd::Snapshot;
+use crate::http::access::hashes_refused;
 use crate::http::body::BodySender;
 use crate::http::{Body, Problem, Query};
 
@@ -25,6 +26,9 @@ impl StoreService {
             Problem::unavailable("This learner is making a backup", RETRY).hint("try again")
         })?;
         let store = self.store(Query::of(request.uri())).await?;
+        if store.users().is_used() && !Query::of(request.uri()).flag("hashes", false)? {
+            return Err(hashes_refused());
+        }
         let snapshot = spawn_blocking(move || Snapshot::of(&store)).await;
         let snapshot = snapshot.map_err(|_| stopping())?;
         let bytes = snapshot.bytes();

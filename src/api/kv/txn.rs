@@ -13,16 +13,17 @@ use hyper::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::KvService;
 use super::json::list;
-use super::{KvService, allowed};
 use crate::api::request::{json_body, timeout_of};
 use crate::api::response::HttpResult;
+use crate::http::access::Admission;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
 use crate::kv;
 use crate::kv::{
     Attach, Compare, Delete, DeleteAnswer, KeyRange, LeaseId, Lookup, LookupContent, Op, OpAnswer,
-    Put, Range, RangeAnswer, Relation, Scope, Target, Txn, TxnAnswer,
+    Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
 };
 use crate::node::client::Changed;
 use crate::paxos::state_machine::Outcome;
@@ -86,7 +87,7 @@ impl KvService {
     /// Applies a transaction. If it only reads, it does not go through the log.
     pub(in crate::api) async fn txn(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let body = json_body(&self.shared, &mut request).await?;
@@ -95,15 +96,14 @@ impl KvService {
         let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
         let (answer, revision) = if txn.is_read_only() {
             let lookup = Lookup::Txn(txn);
-            allowed(scope, |it| it.check_lookup(&lookup))?;
-            let found = self.kv.look_up(&lookup, true, timeout).await?;
+            let found = self.kv.look_up_for(caller, &lookup, true, timeout).await?;
             let LookupContent::Txn(answer) = found.content else {
                 return Err(lost(found.revision));
             };
             (answer, found.revision)
         } else {
-            let change = allowed(scope, |it| it.confine(kv::Request::Txn(txn)))?;
-            let changed = self.kv.change(change, timeout).await?;
+            let change = kv::Request::Txn(txn);
+            let changed = self.kv.change_for(caller, change, timeout).await?;
             let Changed { answer: Some(kv::Answer::Txn(answer)), after, .. } = changed else {
                 return Err(lost(changed.after));
             };

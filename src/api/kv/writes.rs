@@ -6,17 +6,18 @@ use hyper::header::{HeaderMap, IF_MATCH, IF_NONE_MATCH};
 use hyper::{Request, StatusCode};
 use serde_json::json;
 
+use super::KvService;
 use super::json::{key_in, no_key, with_etag};
 use super::txn::lost;
-use super::{KvService, allowed};
 use crate::api::request::{any_body, timeout_of};
 use crate::api::response::HttpResult;
+use crate::http::access::Admission;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
 use crate::kv;
 use crate::kv::{
     Attach, Compare, Content, Delete, DeleteAnswer, KeyRange, LeaseId, Op, OpAnswer, Put, Range,
-    Relation, Scope, Target, Txn, TxnAnswer,
+    Relation, Target, Txn, TxnAnswer,
 };
 use crate::node::client::Changed;
 use crate::paxos::state_machine::Outcome;
@@ -26,7 +27,7 @@ impl KvService {
     /// Writes a key. The body is its value, as it is. With `lease`, the key belongs to a lease.
     pub(in crate::api) async fn put_key(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let key = key_in(request.uri());
@@ -34,7 +35,7 @@ impl KvService {
         let value = any_body(&self.shared, &mut request).await?;
         let lease = lease.map_or(Attach::None, Attach::To);
         let put = Op::Put(Put { lease, ..Put::new(key.clone(), value) });
-        let (_, revision) = self.change_key(scope, &request, &key, put).await?;
+        let (_, revision) = self.change_key(caller, &request, &key, put).await?;
         let response = json_answer(StatusCode::OK, &json!({ "revision": revision.get() }));
         Ok(with_etag(response, revision))
     }
@@ -42,13 +43,13 @@ impl KvService {
     /// Deletes a key.
     pub(in crate::api) async fn delete_key(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         request: Request<Incoming>,
     ) -> HttpResult {
         let key = key_in(request.uri());
         let keys = KeyRange::One(key.clone());
         let delete = Op::Delete(Delete { keys, returns_previous: false });
-        let (answer, revision) = self.change_key(scope, &request, &key, delete).await?;
+        let (answer, revision) = self.change_key(caller, &request, &key, delete).await?;
         if let Some(OpAnswer::Delete(DeleteAnswer { count: 0, .. })) = answer {
             return Err(no_key(&key));
         }
@@ -58,7 +59,7 @@ impl KvService {
     /// Deletes all keys with a prefix, in one revision.
     pub(in crate::api) async fn delete_keys(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         request: Request<Incoming>,
     ) -> HttpResult {
         let query = Query::of(request.uri());
@@ -72,9 +73,9 @@ impl KvService {
                 )
         })?;
         let delete = Op::Delete(Delete { keys: KeyRange::prefix(prefix), returns_previous: false });
-        let change = allowed(scope, |it| it.confine(kv::Request::Txn(Txn::of(vec![delete]))))?;
+        let change = kv::Request::Txn(Txn::of(vec![delete]));
         let Changed { answer, after, .. } =
-            self.kv.change(change, timeout_of(&self.shared, query)?).await?;
+            self.kv.change_for(caller, change, timeout_of(&self.shared, query)?).await?;
         let Some(kv::Answer::Txn(TxnAnswer { answers, .. })) = answer else {
             return Err(lost(after));
         };
@@ -88,7 +89,7 @@ impl KvService {
     /// lost, and the revision after it.
     async fn change_key(
         &self,
-        scope: &Scope,
+        caller: &Admission,
         request: &Request<Incoming>,
         key: &Bytes,
         op: Op,
@@ -96,10 +97,12 @@ impl KvService {
         let compares: Vec<Compare> = condition(request.headers(), key)?.into_iter().collect();
         let is_certain = compares.is_empty();
         let read = Range { content: Content::Keys, ..Range::of(KeyRange::One(key.clone())) };
-        let txn = Txn { compares, then: vec![op], or_else: vec![Op::Range(read)] };
+        // Without a condition, the caller need not be allowed to read.
+        let or_else = if is_certain { Vec::new() } else { vec![Op::Range(read)] };
+        let txn = Txn { compares, then: vec![op], or_else };
         let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
-        let change = allowed(scope, |it| it.confine(kv::Request::Txn(txn)))?;
-        let changed = self.kv.change(change, timeout).await?;
+        let change = kv::Request::Txn(txn);
+        let changed = self.kv.change_for(caller, change, timeout).await?;
         let Changed { answer, before, after } = changed;
         let (succeeded, mut answers) = match answer {
             Some(kv::Answer::Txn(TxnAnswer { succeeded, answers })) => (succeeded, answers),

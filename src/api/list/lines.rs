@@ -36,11 +36,12 @@ use crate::api::problem::{RETRY, not_applied, stopping};
 use crate::api::request::{check_coding, millis};
 use crate::api::response::HttpResult;
 use crate::budget::{Budgets, MemoryBudget, OwnedPermit, Permit};
+use crate::http::access::Admission;
 use crate::http::body::{BodySender, DISCARD_BYTES_MAX, NDJSON, discard, incomplete, with_ok};
 use crate::http::lines::{Line, Splitter, Text};
 use crate::http::{Body, Problem, Query, sse};
 use crate::node::client::{CallError, Settled, Submitted};
-use crate::types::IdempotencyKey;
+use crate::types::{IdempotencyKey, Pass};
 
 /// Lines of one request whose answers are not sent yet.
 const LINES_IN_FLIGHT_MAX: usize = 256;
@@ -97,6 +98,7 @@ enum End {
 /// Takes lines, and hands their values to the gateway.
 struct Reader {
     service: Arc<ListService>,
+    caller: Admission,
     body: Incoming,
     splitter: Splitter,
     /// The number of the first line that is not taken.
@@ -143,8 +145,13 @@ enum Awaited {
 }
 
 impl ListService {
-    pub(in crate::api) async fn send_lines(&self, request: Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn send_lines(
+        &self,
+        caller: &Admission,
+        request: Request<Incoming>,
+    ) -> HttpResult {
         check_coding(request.headers())?;
+        self.await_users().await;
         let query = Query::of(request.uri());
         let limits = self.shared.config().limits.clone();
         let (wait, timeout_ms) = (query.flag("wait", true)?, millis(query, "timeout_ms")?);
@@ -153,6 +160,7 @@ impl ListService {
         let (sender, replies) = mpsc::channel(LINES_IN_FLIGHT_MAX);
         let mut reader = Reader {
             service: Arc::new(self.clone()),
+            caller: caller.clone(),
             body: request.into_body(),
             // A line may end in a carriage return too.
             splitter: Splitter::new(limits.value_bytes + 1),
@@ -183,7 +191,7 @@ impl ListService {
     async fn line_settled(
         &self,
         mut submitted: Result<Submitted, CallError>,
-        write: Write,
+        (pass, write): (Option<Pass>, Write),
         ending: &CancellationToken,
     ) -> Result<Settled, CallError> {
         let until = Instant::now() + self.timeout(write.timeout_ms);
@@ -199,7 +207,7 @@ impl ListService {
             }
             let timeout_ms = Some(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
             // The refused attempt was certainly not applied, so the next one may have another id.
-            submitted = self.submit(Write { timeout_ms, ..write.clone() }).await;
+            submitted = self.submit(pass, Write { timeout_ms, ..write.clone() }).await;
         }
     }
 }
@@ -298,8 +306,9 @@ impl Reader {
             timeout_ms: self.timeout_ms,
             is_list: false,
         };
-        let submitted = self.service.submit(write.clone()).await;
-        next.send(self.reply(line.number, submitted, write, permit, (own, shared)));
+        let pass = self.service.shared.access.pass_of(&self.caller);
+        let submitted = self.service.submit(pass, write.clone()).await;
+        next.send(self.reply(line.number, submitted, (pass, write), permit, (own, shared)));
         Ok(())
     }
 
@@ -308,13 +317,13 @@ impl Reader {
         &self,
         number: u64,
         submitted: Result<Submitted, CallError>,
-        write: Write,
+        (pass, write): (Option<Pass>, Write),
         permit: OwnedSemaphorePermit,
         memory: (OwnedPermit, Permit),
     ) -> Reply {
         let (service, ending) = (self.service.clone(), self.ending.clone());
         Box::pin(async move {
-            let settled = service.line_settled(submitted, write, &ending).await;
+            let settled = service.line_settled(submitted, (pass, write), &ending).await;
             drop(memory);
             let text = match settled {
                 Ok(settled) => accepted(number, &Written::of(settled, "value sent", false)),

@@ -21,7 +21,10 @@ impl ListService {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.shared, query)?;
         let mut use_http = UseHttp::default();
-        if let Some(reading) = short_reading(query) {
+        // A learner would decline it while the users are enabled.
+        if let Some(reading) = short_reading(query)
+            && !self.shared.access.guard().are_users_enabled()
+        {
             match self.learners.read_over_link(reading, timeout).await {
                 Ok((learner, body)) => {
                     return Ok(served_by(&self.shared, learner, json_bytes(StatusCode::OK, body)));

@@ -11,12 +11,13 @@ use super::{ListService, Write};
 use crate::api::problem::{not_applied, stopping};
 use crate::api::request::{json_body, parse_object, timeout_or};
 use crate::api::response::HttpResult;
+use crate::http::access::Admission;
 use crate::http::body::{is_ndjson, json as json_answer};
 use crate::http::{Problem, Query};
-use crate::node::client::{CallError, Delivery, Settled, Submitted};
+use crate::node::client::{CallError, Delivery, Rights, Settled, Submitted, confirm_users};
 use crate::node::proposer_status;
 use crate::paxos::state_machine::Outcome;
-use crate::types::IdempotencyKey;
+use crate::types::{IdempotencyKey, Pass};
 
 /// The answer to a write that did not fail.
 #[derive(Serialize)]
@@ -88,9 +89,13 @@ impl Written {
 }
 
 impl ListService {
-    pub(in crate::api) async fn send(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn send(
+        &self,
+        caller: &Admission,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
         if is_ndjson(request.headers()) {
-            return Box::pin(self.send_lines(request)).await.map_err(not_applied);
+            return Box::pin(self.send_lines(caller, request)).await.map_err(not_applied);
         }
         let body = json_body(&self.shared, &mut request).await.map_err(not_applied)?;
         let query = Query::of(request.uri());
@@ -98,10 +103,14 @@ impl ListService {
             .map_err(not_applied)?;
         // The values are copied. The body's memory is freed now, because the outcome may take long.
         drop(body);
-        self.write(write, "value sent").await
+        self.write(caller, write, "value sent").await
     }
 
-    pub(in crate::api) async fn propose(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(in crate::api) async fn propose(
+        &self,
+        caller: &Admission,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
         let uri = request.uri().clone();
         let query = Query::of(&uri);
         let forward = query.flag("forward", true).map_err(not_applied)?;
@@ -126,13 +135,25 @@ impl ListService {
         write.wait = fields.wait.unwrap_or(write.wait);
         // The values are copied. The body's memory is freed now, because the outcome may take long.
         drop(body);
-        self.write(write, "proposal received").await
+        self.write(caller, write, "proposal received").await
     }
 
     /// Hands a write to the gateway, which keeps the order of these calls.
-    pub(super) async fn submit(&self, write: Write) -> Result<Submitted, CallError> {
+    pub(super) async fn submit(
+        &self,
+        pass: Option<Pass>,
+        write: Write,
+    ) -> Result<Submitted, CallError> {
         let timeout = self.timeout(write.timeout_ms);
-        self.list.submit(write.values, write.key, timeout, write.wait).await
+        self.list.submit_with(pass, write.values, write.key, timeout, write.wait).await
+    }
+
+    /// Waits until a node that has just started knows whether writes need a pass. This is for
+    /// writes that nobody sends again.
+    pub(super) async fn await_users(&self) {
+        if self.shared.access.obeys_users && self.shared.access.guard().table().is_none() {
+            confirm_users(&self.shared, None, self.shared.client_timeout()).await.ok();
+        }
     }
 
     /// How long the caller of a write waits: `timeout_ms`, or the configured time.
@@ -141,9 +162,18 @@ impl ListService {
     }
 
     /// Writes the values, and responds with `status` when they are delivered.
-    async fn write(&self, write: Write, status: &'static str) -> HttpResult {
+    async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
         let is_list = write.is_list;
-        let settled = self.list.settled(self.submit(write).await?).await?;
+        if !write.wait {
+            self.await_users().await;
+        }
+        let mut rights = Rights::of(&self.shared, caller);
+        let settled = loop {
+            let settled = self.list.settled(self.submit(rights.pass(), write.clone()).await?).await;
+            if !rights.retries(settled.as_ref().err()).await? {
+                break settled?;
+            }
+        };
         Ok(match Written::of(settled, status, is_list) {
             Written::Accepted(body) => json_answer(StatusCode::ACCEPTED, &body),
             Written::Delivered(body) => json_answer(StatusCode::OK, &body),

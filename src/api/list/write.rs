@@ -130,7 +130,7 @@ pub(in crate::api) fn render_values(batch: &Batch) -> Option<Box<RawValue>> {
     let mut values: Vec<Box<RawValue>> = Vec::new();
     for command in batch.commands() {
         let Ok(command) = command else { break };
-        if let Operation::Write { values: written, .. } = command.operation {
+        if let (_, Operation::Write { values: written, .. }) = command.operation.split() {
             values.extend(written.iter().filter_map(|it| serde_json::from_slice(it).ok()));
         }
     }

@@ -55,7 +55,7 @@ pub fn index() -> Response<Body> {
 /// The page for a caller with this `scope`. One with prefixes may not see the cluster, and is sent
 /// to the keys.
 pub(super) fn index_for(scope: &Scope) -> Response<Body> {
-    if !scope.is_limited() {
+    if let [true, _] = scope.reaches_all() {
         return index();
     }
     let mut response = answer(HTML, "");

@@ -132,6 +132,10 @@ export const FINDINGS = {
         `Os programas usam ${value}% das conexões ou das observações de ${all(nodes)}.`,
         "Faça os programas compartilharem conexões e observações, ou aumente os limites.",
     ],
+    users_ignored: (nodes) => [
+        `${all(nodes)} ${fits(nodes, "ignora", "ignoram")} os usuários do cluster.`,
+        "Escreva `users: true` na seção `api:` da configuração desses nós e reinicie-os.",
+    ],
     tokens_differ: (nodes) => [
         `${all(nodes)} ${fits(nodes, "tem", "têm")} tokens ou permissões diferentes dos outros nós.`,
         "Copie o arquivo de tokens mais recente para todas as máquinas.",

@@ -1,12 +1,61 @@
-//! The options of the verbs that make credentials: `token` and `certs`.
+//! The options of the verbs that make credentials: `users`, `token` and `certs`.
 
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 
-use super::InUnit;
+use super::{GatewayArgs, InUnit};
 use crate::config::Unit;
 use crate::http::Right;
+
+/// What to do with the users.
+#[derive(Debug, Args)]
+pub struct UsersArgs {
+    #[command(subcommand)]
+    pub(in crate::cli) order: UsersOrder,
+}
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum UsersOrder {
+    /// Add a user, and print its token. It works at once on all nodes.
+    #[command(after_help = example!(
+        "paxosd users add orders --may read,write > orders.token"
+        "paxosd users add team-a --may read,write --prefix a/"
+    ))]
+    Add(NewUser),
+    /// Print the users with their rights.
+    #[command(after_help = example!("paxosd users list"))]
+    List(GatewayArgs),
+    /// Delete a user. Its token, password or certificate stops working on all nodes.
+    #[command(after_help = example!("paxosd users revoke orders"))]
+    Revoke {
+        /// The name of the user.
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        name: String,
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct NewUser {
+    /// The name of the user, for the list and the audit trail.
+    pub(in crate::cli) name: String,
+    /// What the user may do.
+    #[arg(long, value_name = "RIGHTS", value_enum, value_delimiter = ',', required = true)]
+    pub(in crate::cli) may: Vec<May>,
+    /// Limit the user to the keys that begin with PREFIX. May be given more than once.
+    #[arg(long = "prefix", value_name = "PREFIX")]
+    pub(in crate::cli) prefixes: Vec<String>,
+    /// Like --prefix, but the user may only read these keys.
+    #[arg(long = "read-prefix", value_name = "PREFIX")]
+    pub(in crate::cli) read_prefixes: Vec<String>,
+    /// Make no token. The user shows a certificate with this common name instead.
+    #[arg(long, value_name = "NAME")]
+    pub(in crate::cli) common_name: Option<String>,
+    #[command(flatten)]
+    pub(in crate::cli) gateways: GatewayArgs,
+}
 
 /// Whom the token is for.
 #[derive(Debug, Args)]
@@ -90,6 +139,10 @@ pub enum May {
     Write,
     /// Change the cluster itself.
     Administer,
+    /// Take backups.
+    Backup,
+    /// Read metrics.
+    Monitor,
 }
 
 impl May {
@@ -100,6 +153,8 @@ impl May {
             Self::Read => Right::Read,
             Self::Write => Right::Write,
             Self::Administer => Right::Administer,
+            Self::Backup => Right::Backup,
+            Self::Monitor => Right::Monitor,
         }
     }
 }

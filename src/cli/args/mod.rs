@@ -232,8 +232,8 @@ pub enum Verb {
     /// Run it once, for one learner, before the first start of the nodes. The other learners get
     /// everything from that one.
     ///
-    /// The keys of an etcd keep their revisions, versions and leases. Its users and roles are not
-    /// taken over.
+    /// The keys of an etcd keep their revisions, versions and leases. Its users and roles are taken
+    /// over if the configuration has `api.users: true`.
     #[command(after_help = example!(
         "paxosd restore monday.backup --config new.yaml --name learner1"
         "paxosd restore monday.backup --skip-to 5000000"
@@ -277,6 +277,15 @@ pub enum Verb {
     /// Check a configuration file and print every mistake with its line.
     #[command(after_help = example!("paxosd check config/cluster.yaml"))]
     Check(CheckArgs),
+    /// Add, list and revoke the callers of a running cluster.
+    ///
+    /// It needs `api.users: true`, which `paxosd init` writes, and the right to administer.
+    #[command(after_help = example!(
+        "paxosd users add orders --may read,write   # prints its token"
+        "paxosd users list"
+        "paxosd users revoke orders"
+    ))]
+    Users(UsersArgs),
     /// Make a token for a caller, or a key for the nodes, and print it.
     ///
     /// Other commands show the token in `PAXOSD_TOKEN`, or in the file `PAXOSD_TOKEN_FILE`.

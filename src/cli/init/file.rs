@@ -19,6 +19,7 @@ cluster:
 
 api:
   tokens_file: {ETC}/tokens.yaml
+  users: true
 
 tls:
   mode: required

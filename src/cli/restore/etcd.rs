@@ -12,6 +12,7 @@ use crate::cli::output;
 use crate::config::Config;
 use crate::etcd::messages::KeyValue;
 use crate::etcd::{Saved, SavedError};
+use crate::kv::users::Table;
 use crate::kv::{Adoption, AdoptionError, Grant, Head, LeaseId, NamedQuota, Quota, Store};
 use crate::types::{FormatVersion, Index, Revision};
 
@@ -42,9 +43,10 @@ pub(super) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
              needs memory for that."
         ))?;
     }
-    output::line(
-        "etcd's users and roles are not taken over. Give callers tokens or certificates instead.",
-    )
+    if config.api.users {
+        return Ok(());
+    }
+    output::line("etcd's users and roles are not taken over, because api.users is not set.")
 }
 
 fn read(file: &Path, config: &Config) -> Result<Store, Failure> {
@@ -69,7 +71,18 @@ fn read(file: &Path, config: &Config) -> Result<Store, Failure> {
         adoption.add(&key.key, head_of(&key), &key.value).map_err(refused)?;
     }
     let history_ms = config.keys.history_minutes.map(|minutes| minutes * 60_000);
-    adoption.finish(NamedQuota { max_bytes: config.keys.max_bytes, history_ms }).map_err(refused)
+    let quota = NamedQuota { max_bytes: config.keys.max_bytes, history_ms };
+    let store = adoption.finish(quota).map_err(refused)?;
+    let users = if config.api.users { saved.users().map_err(damaged)? } else { Table::default() };
+    if users == Table::default() {
+        return Ok(store);
+    }
+    if config.cluster.format_max < u64::from(FormatVersion::USERS.get()) {
+        let message = "a cluster that begins with the users of an etcd needs format version 8";
+        return Err(Failure::new(Exit::Refused, message).hint("remove cluster.format_max"));
+    }
+    let hint = "without api.users, the users and roles are left out";
+    store.with_users(users).map_err(|error| failure(file, &error).hint(hint))
 }
 
 /// A key that no request can contain may not fit into a message to another learner either.

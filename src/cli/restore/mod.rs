@@ -13,6 +13,7 @@ use super::endpoint::{config_file, own_machine};
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::{Config, Env};
+use crate::kv::users::Table;
 use crate::paxos::state_machine::Jump;
 use crate::storage::{
     Backup, BackupError, Continuation, Identity, RestoreError, check_target, restore_directory,
@@ -135,7 +136,24 @@ impl Founder {
             self.name,
             keys_in(&keys),
             self.revisions(keys.revision(), &format!("delete {}", self.path.display()))
-        ))
+        ))?;
+        self.tell_users(keys.users())
+    }
+
+    fn tell_users(&self, table: &Table) -> Result<(), Failure> {
+        if table.users.is_empty() {
+            return Ok(());
+        }
+        if !self.config.api.users {
+            output::complain(
+                "warning: the data has users, and the configuration ignores them\n  hint: write \
+                 `users: true` under `api:` before you start the nodes",
+            );
+        }
+        output::line(
+            "The users and roles are as they were saved, without their logins. Repeat later \
+             revocations and changes of passwords; `paxosd users list` shows the users.",
+        )
     }
 }
 

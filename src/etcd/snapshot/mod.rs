@@ -5,6 +5,7 @@
 
 mod other;
 mod read;
+mod users;
 mod write;
 
 use bytes::{BufMut as _, Bytes, BytesMut};

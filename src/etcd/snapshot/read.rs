@@ -11,6 +11,7 @@ use super::other::{HEAD_BYTES, error_for};
 use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
 use crate::etcd::bolt::{BoltError, Reader};
 use crate::etcd::messages::{KeyValue, StoredLease};
+use crate::kv::users::Table;
 use crate::types::Revision;
 
 /// The length of a file with a checksum is this much more than a multiple of a sector.
@@ -144,6 +145,11 @@ impl<R: Read + Seek> Saved<R> {
     #[must_use]
     pub const fn leases(&self) -> &BTreeMap<i64, i64> {
         &self.leases
+    }
+
+    /// The users and roles.
+    pub(crate) fn users(&mut self) -> Result<Table, SavedError> {
+        super::users::read(&mut self.database)
     }
 
     /// The keys, in the order in which they were written.

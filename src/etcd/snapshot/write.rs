@@ -15,9 +15,8 @@ use crate::etcd::messages::{KeyValue, StoredLease};
 use crate::kv::{Entry, KeyRange, LeaseId, Store, Watch};
 use crate::types::Revision;
 
-/// The buckets that etcd has besides those with keys, leases and revisions.
-const EMPTY: [&str; 7] =
-    ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];
+/// The buckets that etcd has besides those with keys, leases, revisions and users.
+const EMPTY: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
 
 /// The parts of the file, in order.
 #[derive(Debug)]
@@ -51,7 +50,10 @@ impl Snapshot {
             .collect();
         let keys = Rows::Keys { entries: entries.into(), next: 0, last: (Revision::ZERO, 0) };
         let leases = Rows::Leases { leases: leases.into(), next: 0 };
-        let database = Database::new(small, vec![(KEYS, keys), (LEASES, leases)]);
+        let mut large = vec![(KEYS, keys), (LEASES, leases)];
+        let users = super::users::buckets(store.users());
+        large.extend(users.map(|(name, pairs)| (name, Rows::Made(pairs.into_iter()))));
+        let database = Database::new(small, large);
         Self { database, hash: Some(Sha256::new()) }
     }
 
@@ -83,6 +85,8 @@ enum Rows {
     Keys { entries: Arc<[Entry]>, next: usize, last: (Revision, u64) },
     /// Leases with their time, in seconds.
     Leases { leases: Arc<[(LeaseId, u64)]>, next: usize },
+    /// Users or roles, which are few.
+    Made(std::vec::IntoIter<Pair>),
 }
 
 impl Iterator for Rows {
@@ -90,6 +94,7 @@ impl Iterator for Rows {
 
     fn next(&mut self) -> Option<Pair> {
         match self {
+            Self::Made(pairs) => pairs.next(),
             Self::Keys { entries, next, last } => {
                 let entry = entries.get(*next)?;
                 *next += 1;

@@ -9,7 +9,7 @@ use crate::http::problem::Problem;
 pub enum Denial {
     /// The call is not encrypted, and the node requires TLS.
     NoTls,
-    /// The file of tokens has no entry with this common name.
+    /// No caller has this common name.
     UnknownCertificate(Arc<str>),
     /// Any other reason.
     Other(Problem),
@@ -33,8 +33,15 @@ fn problem_of(denial: Denial) -> Problem {
             .detail("this node takes encrypted calls only")
             .hint("write https:// in front of its address"),
         Denial::UnknownCertificate(name) => Problem::unauthorized("Unknown certificate")
-            .detail(format!("the file of tokens has no entry with the common name `{name}`"))
+            .detail(format!("no user and no entry of the file has the common name `{name}`"))
             .hint("send a token, or add an entry with the option --common-name of `paxosd token`"),
         Denial::Other(problem) => problem,
     }
+}
+
+/// The error for a caller that may read, but not have the hashes of the users.
+pub(crate) fn hashes_refused() -> Problem {
+    Problem::forbidden("Not allowed")
+        .detail("backups of a cluster with users need the right `backup` or `administer`")
+        .hint("`paxosd users add NAME --may backup` makes such a token")
 }

@@ -1,28 +1,16 @@
 //! Decides who makes a call, and whether that caller may make it.
 
-use std::sync::Arc;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
+use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Method, Request};
 
-use super::tokens::Account;
-use super::{Caller, Denial, Hash, Needs, NodeKeys, Right, Tokens, hash};
+use super::admission::Identity;
+use super::proof::{Proof, token_for};
+use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Tokens, Users, hash};
 use crate::http::problem::Problem;
 use crate::http::tls::{Certificate, Issuers, ListedNode, OpenedPlain, Secured};
-use crate::kv::{OutOfScope, Scope};
+use crate::kv::users::{ROOT, Table};
 
-const EVERYTHING: &[Right] = &[Right::Read, Right::Write, Right::Administer];
-
-/// What a certificate of the callers' CA allows if there is no file of tokens.
-const READ_AND_WRITE: &[Right] = &[Right::Read, Right::Write];
-
-/// Begins the token of a password that no header can carry. The password follows in base64.
-const ENCODED: &str = "paxosd-base64.";
-
-/// Decides about each call. Without tokens and without a CA for callers, everybody may do
-/// everything.
+/// Decides about each call. Without tokens, users and a CA for callers, everybody may do everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Guard {
     /// The file of tokens, if there is one.
@@ -42,6 +30,8 @@ pub struct Guard {
     pub hosts: Vec<String>,
     /// What the certificate of a node that is not listed allows.
     pub unlisted: UnlistedRights,
+    /// The users of the cluster, with `api.users`. The file of tokens is asked first.
+    pub users: Option<Users>,
 }
 
 /// What the certificate of a node allows if the configuration does not list that node.
@@ -57,44 +47,8 @@ pub enum UnlistedRights {
     Nothing,
 }
 
-/// A call that was let in. [`Guard::still_allows`] checks it again when the files change.
-#[derive(Debug)]
-pub struct Admission {
-    /// Who makes the call.
-    pub caller: Caller,
-    /// The keys that the call may reach. Its handler must check them.
-    pub scope: Scope,
-    /// Whether the caller may read.
-    pub may_read: bool,
-    /// Whether the caller may write.
-    pub may_write: bool,
-    needs: Needs,
-    proof: Proof,
-}
-
-/// What a caller shows.
-#[derive(Debug, Default)]
-struct Proof {
-    token: Option<Hash>,
-    /// A browser asks a person for a name and password, and then sends them by itself: also when a
-    /// page of another website makes it call here.
-    is_password: bool,
-    certificate: Option<Arc<Certificate>>,
-}
-
-/// Whom a [`Proof`] stands for.
-#[derive(Clone, Copy)]
-enum Identity<'a> {
-    Anybody,
-    Node,
-    Token(&'a Account),
-    Certificate(&'a Account),
-    /// The common name of a certificate, if there is no file of tokens.
-    Vouched(&'a Arc<str>),
-}
-
 impl Guard {
-    /// Whether callers must show a token or a certificate.
+    /// Whether the files make callers show a token or a certificate.
     #[must_use]
     pub const fn is_on(&self) -> bool {
         self.tokens.is_some() || self.needs_certificate
@@ -123,7 +77,7 @@ impl Guard {
         if needs.is_open() {
             return Ok(Identity::Anybody.admission(needs, Proof::default()));
         }
-        let proof = Proof::read(request.headers(), secured);
+        let proof = self.proof_in(request);
         if self.needs_tls && needs == Needs::Node && !self.is_node(&proof, needs) {
             let shown = proof.certificate.map_or("none".to_owned(), |it| it.to_string());
             return Err(Problem::forbidden("Certificate required")
@@ -141,7 +95,7 @@ impl Guard {
         let identity = self.identify(&proof, needs)?;
         let is_sent_unasked = match identity {
             Identity::Token(_) => proof.is_password,
-            Identity::Certificate(_) | Identity::Vouched(_) => true,
+            Identity::Certificate(_) | Identity::Vouched { .. } => true,
             Identity::Anybody | Identity::Node => false,
         };
         if is_sent_unasked && is_from_elsewhere(request.method(), request.headers()) {
@@ -150,19 +104,57 @@ impl Guard {
                 .into());
         }
         identity.check(needs)?;
-        let admission = identity.admission(needs, Proof::default());
-        Ok(Admission { proof, ..admission })
+        Ok(identity.admission(needs, proof.clone()))
+    }
+
+    /// Decides again about a call that an earlier guard has let in.
+    pub(crate) fn readmit(&self, admission: &Admission) -> Result<Admission, Denial> {
+        let proof = admission.proof.clone().with_login(self.users.as_ref());
+        let identity = self.identify(&proof, admission.needs)?;
+        identity.check(admission.needs)?;
+        Ok(identity.admission(admission.needs, proof.clone()))
     }
 
     /// Whether a call that an earlier guard has let in may go on: its caller may still make it, and
     /// has lost none of its keys.
     #[must_use]
     pub fn still_allows(&self, admission: &Admission) -> bool {
-        admission.needs.is_open()
-            || self.identify(&admission.proof, admission.needs).is_ok_and(|identity| {
-                identity.check(admission.needs).is_ok()
-                    && identity.scope().includes(&admission.scope)
-            })
+        let has_lost_nothing = |now: Admission| {
+            now.scope.includes(&admission.scope)
+                && (now.user_pass.is_none() || now.user_pass == admission.user_pass)
+        };
+        let is_shut_out = admission.is_unchecked && self.are_users_enabled();
+        admission.is_lasting()
+            || !is_shut_out && self.readmit(admission).is_ok_and(has_lost_nothing)
+    }
+
+    /// This node's copy of the table of users.
+    pub(crate) fn table(&self) -> Option<&Table> {
+        self.users.as_ref()?.replica().table()
+    }
+
+    /// Whether `auth enable` is in force, by that copy.
+    pub(crate) fn are_users_enabled(&self) -> bool {
+        self.table().is_some_and(|table| table.is_enabled)
+    }
+
+    /// The users, unless callers need not be one.
+    pub(crate) fn users_in_force(&self) -> Option<&Users> {
+        self.users.as_ref().filter(|users| self.tokens.is_some() || !users.replica().is_open())
+    }
+
+    /// Whether a newer table of users could admit a request that was refused.
+    pub(crate) fn could_admit<B>(&self, needs: Needs, request: &Request<B>) -> bool {
+        let proof = self.proof_in(request);
+        let shows_nothing = proof.token.is_none() && proof.certificate.is_none();
+        let is_up_to_file = shows_nothing && self.is_on()
+            || self.identify(&proof, needs).is_ok_and(Identity::is_of_files);
+        self.users.is_some() && needs != Needs::Node && !is_up_to_file
+    }
+
+    /// The hash of the token in `request`, if it looks like a login that this node does not know.
+    pub(crate) fn unknown_login<B>(&self, request: &Request<B>) -> Option<Hash> {
+        self.proof_in(request).unknown_login()
     }
 
     /// Whether `secret` is a token of the file, or a key of the nodes.
@@ -171,22 +163,26 @@ impl Guard {
         self.of_secret(&hash(secret.trim().as_bytes())).is_some()
     }
 
-    /// The token for a caller that logs in with `password`, if that is a secret of the files.
+    /// The token for a caller that logs in with `password`, if that is a token or a key already.
     pub(crate) fn log_in(&self, password: &str) -> Option<String> {
-        let is_known = |secret: &&str| self.of_secret(&hash(secret.as_bytes())).is_some();
+        let users = self.users_in_force();
+        let is_known = |secret: &&str| {
+            let hash = hash(secret.as_bytes());
+            self.of_secret(&hash).is_some() || users.and_then(|it| it.of_token(&hash)).is_some()
+        };
         let secret = [password, password.trim()].into_iter().find(is_known)?;
-        let is_plain = secret.bytes().all(|byte| byte.is_ascii_graphic());
-        if is_plain && !secret.is_empty() && !secret.starts_with(ENCODED) {
-            return Some(secret.to_owned());
-        }
-        Some(format!("{ENCODED}{}", STANDARD.encode(secret)))
+        (self.is_on() || users.is_some()).then(|| token_for(secret))
     }
 
     /// Who has made a request that was refused, as far as it proves that.
     pub(crate) fn caller_of<B>(&self, needs: Needs, request: &Request<B>) -> Caller {
-        let proof = Proof::read(request.headers(), request.extensions().get());
+        let proof = self.proof_in(request);
         let identity = self.identify(&proof, needs).unwrap_or(Identity::Anybody);
         identity.admission(needs, Proof::default()).caller
+    }
+
+    fn proof_in<B>(&self, request: &Request<B>) -> Proof {
+        Proof::read(request.headers(), request.extensions().get()).with_login(self.users.as_ref())
     }
 
     /// A token wins over a caller's certificate, as in etcd.
@@ -194,15 +190,25 @@ impl Guard {
         if self.is_node(proof, needs) {
             return Ok(Identity::Node);
         }
-        if !self.is_on() {
+        let has_users = self.users.is_some();
+        let of_files = proof.token.as_ref().filter(|_| self.is_on() || has_users);
+        if let Some(identity) = of_files.and_then(|token| self.of_secret(token)) {
+            return Ok(identity);
+        }
+        let users = self.users_in_force();
+        // Otherwise anybody could read the hashes, or keep a link until the users are enabled.
+        let must_be_node = has_users && needs == Needs::Node;
+        if !self.is_on() && users.is_none() && !must_be_node {
             return Ok(Identity::Anybody);
         }
         if let Some(token) = &proof.token {
-            if let Some(identity) = self.of_secret(token) {
-                return Ok(identity);
+            let user =
+                |it: &'a Users| it.of_token(token).or_else(|| it.of_generation(proof.generation?));
+            if let Some(account) = users.and_then(user) {
+                return Ok(Identity::Token(account));
             }
             // Before there is a file, callers may send their future tokens.
-            if self.tokens.is_some() {
+            if self.tokens.is_some() || users.is_some() {
                 return Err(Problem::unauthorized("Unknown token")
                     .detail("no token of this cluster is like this one")
                     .into());
@@ -214,8 +220,12 @@ impl Guard {
             return Err(self.unidentified(proof).into());
         };
         let name = certificate.common_name();
-        let Some(tokens) = &self.tokens else { return Ok(Identity::Vouched(name)) };
-        let account = tokens.of_certificate(name);
+        if self.tokens.is_none() && users.is_none() {
+            // Somebody must be able to add the first users.
+            return Ok(Identity::Vouched { name, is_root: has_users && **name == *ROOT });
+        }
+        let of_file = self.tokens.as_ref().and_then(|tokens| tokens.of_certificate(name));
+        let account = of_file.or_else(|| users?.of_certificate(name));
         account.map(Identity::Certificate).ok_or_else(|| Denial::UnknownCertificate(name.clone()))
     }
 
@@ -270,128 +280,6 @@ impl Guard {
             ))
             .hint("set PAXOSD_CERT_FILE and PAXOSD_KEY_FILE, or give your client both files")
     }
-}
-
-impl Admission {
-    /// Whether the call stays allowed, however the files change.
-    #[must_use]
-    pub const fn is_lasting(&self) -> bool {
-        self.needs.is_open()
-    }
-}
-
-impl<'a> Identity<'a> {
-    fn may(self) -> &'a [Right] {
-        match self {
-            Self::Anybody | Self::Node => EVERYTHING,
-            Self::Token(account) | Self::Certificate(account) => &account.may,
-            Self::Vouched(_) => READ_AND_WRITE,
-        }
-    }
-
-    fn scope(self) -> &'a Scope {
-        static ALL: Scope = Scope::ALL;
-        match self {
-            Self::Token(account) | Self::Certificate(account) => &account.scope,
-            Self::Anybody | Self::Node | Self::Vouched(_) => &ALL,
-        }
-    }
-
-    fn admission(self, needs: Needs, proof: Proof) -> Admission {
-        let caller = match self {
-            Self::Anybody => Caller::Anybody,
-            Self::Node => Caller::Node,
-            Self::Token(account) | Self::Certificate(account) => {
-                Caller::Named(account.name.clone())
-            }
-            Self::Vouched(name) => Caller::Named(name.clone()),
-        };
-        let may = |right| !needs.is_open() && self.may().contains(&right);
-        let (may_read, may_write) = (may(Right::Read), may(Right::Write));
-        Admission { caller, scope: self.scope().clone(), may_read, may_write, needs, proof }
-    }
-
-    /// Checks that this caller may make a call with these `needs`.
-    fn check(self, needs: Needs) -> Result<(), Problem> {
-        let (kind, name) = match self {
-            Self::Anybody | Self::Node => return Ok(()),
-            Self::Token(account) => ("token", &account.name),
-            Self::Certificate(account) => ("certificate", &account.name),
-            Self::Vouched(name) => ("certificate", name),
-        };
-        let (needs, checks_keys) =
-            if let Needs::OnKeys(needs) = needs { (*needs, true) } else { (needs, false) };
-        let has = |right| self.may().contains(right);
-        let (is_enough, rights, and) = match needs {
-            Needs::OneOf(rights) => (rights.iter().any(has), rights, " or "),
-            Needs::AllOf(rights) => (rights.iter().all(has), rights, " and "),
-            Needs::Node | Needs::Nothing | Needs::Encryption | Needs::OnKeys(_) => {
-                return Err(Problem::forbidden("Not allowed")
-                    .detail(format!("`{name}` is no node; only nodes make this call")));
-            }
-        };
-        if !is_enough {
-            return Err(Problem::forbidden("Not allowed").detail(format!(
-                "the {kind} `{name}` may {}; this call needs a {kind} that may {}",
-                words(self.may(), " and "),
-                words(rights, and)
-            )));
-        }
-        if self.scope().is_limited() && !checks_keys {
-            return Err(Problem::forbidden("Not allowed").detail(format!(
-                "the {kind} `{name}` is limited to prefixes of keys; this call needs a {kind} \
-                 without prefixes"
-            )));
-        }
-        Ok(())
-    }
-}
-
-impl Proof {
-    /// Reads `Authorization: Bearer TOKEN`, or `Basic` with the token as the password.
-    fn read(headers: &HeaderMap, secured: Option<&Secured>) -> Self {
-        let certificate = secured.and_then(|secured| secured.certificate.clone());
-        let text = headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok());
-        let (scheme, rest) = text.and_then(|text| text.split_once(' ')).unwrap_or_default();
-        let is_password = scheme.eq_ignore_ascii_case("basic");
-        let token = if is_password {
-            password_in(rest.trim())
-        } else {
-            scheme.eq_ignore_ascii_case("bearer").then(|| secret_in(rest.trim()))
-        };
-        Self { token, is_password, certificate }
-    }
-}
-
-/// The error for a request that reaches further than `scope`. Its hint names the prefixes.
-#[must_use]
-pub fn out_of_scope(scope: &Scope, why: OutOfScope) -> Problem {
-    let (verb, prefixes): (_, Vec<_>) = if why == OutOfScope::Write {
-        ("write", scope.writable().collect())
-    } else {
-        ("read", scope.readable().collect())
-    };
-    let prefixes: Vec<_> = prefixes.into_iter().map(|it| String::from_utf8_lossy(it)).collect();
-    Problem::forbidden("Not allowed")
-        .detail(why.to_string())
-        .hint(format!("this caller may {verb} keys that begin with `{}`", prefixes.join("` or `")))
-}
-
-/// The hash of the secret that `token` stands for.
-fn secret_in(token: &str) -> Hash {
-    let password = token.strip_prefix(ENCODED).and_then(|text| STANDARD.decode(text).ok());
-    hash(password.as_deref().unwrap_or(token.as_bytes()))
-}
-
-/// The hash of the password in the credentials of `Basic`.
-fn password_in(credentials: &str) -> Option<Hash> {
-    let pair = STANDARD.decode(credentials).ok()?;
-    let colon = pair.iter().position(|byte| *byte == b':')?;
-    pair.get(colon + 1..).map(hash)
-}
-
-fn words(rights: &[Right], and: &str) -> String {
-    rights.iter().map(|right| right.as_str()).collect::<Vec<_>>().join(and)
 }
 
 /// Whether a page of another website makes a browser send a request that changes something. Then

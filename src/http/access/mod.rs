@@ -2,25 +2,36 @@
 //!
 //! Callers show a token, which is a long random text, or a certificate. Nodes show a key that all
 //! of them have, or a node's certificate. `tokens` reads the file with the rights of the callers,
-//! and `guard` decides about each call.
+//! and `users` has those in the log. `guard` decides about each call: `proof` reads what its caller
+//! shows, and `admission` says what that caller may do.
 
+mod admission;
 mod denial;
 mod guard;
+mod proof;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod users;
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
 
+pub use self::admission::{Admission, out_of_scope};
 pub use self::denial::Denial;
-pub use self::guard::{Admission, Guard, UnlistedRights, out_of_scope};
+pub(crate) use self::denial::hashes_refused;
+pub use self::guard::{Guard, UnlistedRights};
 pub use self::tokens::{Entry, Tokens, is_name};
+pub use self::users::Users;
+pub(crate) use self::users::{LOGIN_PREFIX, rights_of};
+
+/// The header of a node that checks its callers against the table of users, and of the commands.
+pub(crate) const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");
 
 /// A shorter secret could be guessed.
 const SECRET_CHARS_MIN: usize = 32;
@@ -38,6 +49,10 @@ pub enum Right {
     Write,
     /// To change the cluster itself.
     Administer,
+    /// To take backups and snapshots.
+    Backup,
+    /// To read metrics.
+    Monitor,
 }
 
 impl Right {
@@ -48,6 +63,8 @@ impl Right {
             Self::Read => "read",
             Self::Write => "write",
             Self::Administer => "administer",
+            Self::Backup => "backup",
+            Self::Monitor => "monitor",
         }
     }
 }
@@ -90,7 +107,8 @@ pub enum Caller {
 
 type Hash = [u8; 32];
 
-fn hash(secret: &[u8]) -> Hash {
+/// What is kept in place of a token.
+pub(crate) fn hash(secret: &[u8]) -> Hash {
     Sha256::digest(secret).into()
 }
 
@@ -192,25 +210,37 @@ fn authorization(secret: &str) -> Option<HeaderValue> {
 
 /// What this process shows in its own calls: a token, a key, or nothing. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Bearer(Arc<RwLock<Option<HeaderValue>>>);
+pub struct Bearer {
+    header: Arc<RwLock<Option<HeaderValue>>>,
+    checks_users: bool,
+}
 
 impl Bearer {
     /// Shows the token `secret`. `None` if it has characters that a token cannot have.
     #[must_use]
     pub fn token(secret: &str) -> Option<Self> {
-        authorization(secret).map(|header| Self(Arc::new(RwLock::new(Some(header)))))
+        let header = Arc::new(RwLock::new(Some(authorization(secret)?)));
+        Some(Self { header, checks_users: false })
+    }
+
+    /// Sets whether it also shows [`CHECKS_USERS`].
+    pub(crate) fn checking_users(self, checks_users: bool) -> Self {
+        Self { checks_users, ..self }
     }
 
     /// Shows the first of `keys` from now on, or nothing.
     pub fn set(&self, keys: Option<&NodeKeys>) {
         let header = keys.map(|keys| keys.shown.clone());
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = header;
+        *self.header.write().unwrap_or_else(PoisonError::into_inner) = header;
     }
 
     /// Adds the header to a call.
     pub fn write(&self, headers: &mut HeaderMap) {
-        if let Some(header) = &*self.0.read().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(header) = &*self.header.read().unwrap_or_else(PoisonError::into_inner) {
             headers.insert(AUTHORIZATION, header.clone());
+        }
+        if self.checks_users {
+            headers.insert(CHECKS_USERS, HeaderValue::from_static("true"));
         }
     }
 }

@@ -19,7 +19,9 @@ use serde_yaml::Value;
 use subtle::ConstantTimeEq as _;
 
 use super::{Hash, Right, SecretsError, hash};
-use crate::kv::Scope;
+use crate::kv::users::{Credential, Edit, Permission, Role};
+use crate::kv::{KeyRange, Scope};
+use crate::types::Pass;
 
 /// The longest name of a token.
 const NAME_CHARS_MAX: usize = 63;
@@ -44,12 +46,21 @@ pub struct Entry {
     pub read_prefixes: Option<Vec<String>>,
 }
 
-/// A caller of the file.
-#[derive(Clone, PartialEq, Eq)]
+/// A caller of the file, or a user of the table.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) name: Arc<str>,
     pub(super) may: Vec<Right>,
     pub(super) scope: Scope,
+    pub(super) user: Option<UserRights>,
+}
+
+/// What only a user of the table has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct UserRights {
+    pub(super) pass: Pass,
+    /// Its rights that no ranges limit.
+    pub(super) on_all_keys: Vec<Right>,
 }
 
 /// The callers of a file.
@@ -122,6 +133,11 @@ impl Tokens {
         removed.map(|name| (&**name, "remove")).chain(others)
     }
 
+    /// The names of the callers.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.meanings.keys().map(String::as_str)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.by_token.is_empty() && self.by_common_name.is_empty()
     }
@@ -145,7 +161,7 @@ impl Tokens {
         let wrong = |why| SecretsError::Entry(entry.name.clone(), why);
         let may = BTreeSet::from_iter(&entry.may).into_iter().copied().collect();
         let scope = entry.scope().map_err(wrong)?;
-        let account = Account { name: entry.name.as_str().into(), may, scope };
+        let account = Account { name: entry.name.as_str().into(), may, scope, user: None };
         match (entry.sha256, entry.common_name) {
             (Some(sha256), None) => {
                 let hash = from_hex(&sha256).ok_or(SecretsError::Hash(entry.name))?;
@@ -195,6 +211,32 @@ impl Entry {
         format!("- {{{}}}\n", fields.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }
 
+    /// The edit that adds this caller to the table of users.
+    ///
+    /// # Errors
+    /// When a file could not have the entry either.
+    pub(crate) fn into_edit(self) -> Result<Edit, SecretsError> {
+        if !is_name(&self.name) {
+            return Err(SecretsError::Name(self.name));
+        }
+        Tokens::default().add(self.clone())?;
+        let may = |right| self.may.contains(&right);
+        let mut role = Role::default();
+        role.powers.administer = may(Right::Administer);
+        role.powers.backup = may(Right::Backup);
+        role.powers.monitor = may(Right::Monitor);
+        let has_all = self.read_prefixes.is_none() && (may(Right::Read) || may(Right::Write));
+        let prefixes = self.prefixes.or_else(|| has_all.then(|| vec![String::new()]));
+        for (prefixes, may_write) in [(prefixes, may(Right::Write)), (self.read_prefixes, false)] {
+            for keys in prefixes.into_iter().flatten().map(|it| KeyRange::prefix(it.into())) {
+                role.widen(Permission::new(keys, may(Right::Read), may_write));
+            }
+        }
+        let token = self.sha256.as_deref().and_then(from_hex).map(Credential::Token);
+        let certificate = Credential::Certificate(self.common_name.unwrap_or_default());
+        Ok(Edit::AddCaller(self.name, token.unwrap_or(certificate), role))
+    }
+
     /// A hash that does not depend on how the entry is written.
     fn meaning(mut self) -> Hash {
         self.may.sort_unstable();
@@ -216,6 +258,11 @@ impl Entry {
         }
         if self.may.contains(&Right::Administer) {
             return Err("has prefixes, so it cannot administer; make another entry for that");
+        }
+        if self.may.contains(&Right::Backup) || self.may.contains(&Right::Monitor) {
+            return Err(
+                "has prefixes, so it cannot back up or monitor; make another entry for that",
+            );
         }
         if self.read_prefixes.is_some() && !self.may.contains(&Right::Read) {
             return Err("has `read_prefixes`, but may not read; add `read` to `may`");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Credentials;
 use crate::config::{self, Config, Encoding, NodeConfig};
-use crate::http::access::{NodeKeys, SecretsError, Tokens, UnlistedRights};
+use crate::http::access::{NodeKeys, SecretsError, Tokens, UnlistedRights, Users};
 use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
 use crate::http::tls::{ListedNode, Pem, TlsError};
 use crate::http::{Certificates, Guard, TlsMode};
@@ -192,6 +192,7 @@ pub(super) fn read_again(
         issuers: certificates.as_ref().and_then(|it| it.issuers().cloned()),
         nodes: config.nodes.iter().map(|node| listed(config, node)).collect(),
         hosts: machines.map(|machine| machine.host.clone()).collect(),
+        users: config.api.users.then(Users::default),
         unlisted: if config.machines.is_empty() {
             UnlistedRights::All
         } else {

@@ -4,9 +4,12 @@
 //!
 //! - `files` reads them, and says what is wrong with them.
 //! - `inspection` does that for all nodes, for `paxosd check`.
+//! - `users` keeps the copy of the users in the log, and `passwords` checks theirs.
 
 mod files;
 mod inspection;
+mod passwords;
+mod users;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
@@ -18,6 +21,8 @@ use tracing::{info, warn};
 use self::files::read_again;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
+pub(crate) use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
+use self::users::Confirmations;
 use super::audit::{self, Origin};
 use super::reload::SETTLE;
 use super::{Shared, own_alias};
@@ -37,13 +42,16 @@ pub struct Access {
     guard: watch::Sender<Arc<Guard>>,
     bearer: Bearer,
     tls: Tls,
-    refusals: RwLock<Refusals>,
+    refusals: RwLock<RefusedFiles>,
     refused_calls: Mutex<audit::Refusals>,
+    /// Whether the node has started with `api.users`.
+    pub(crate) obeys_users: bool,
+    pub(super) confirmations: Confirmations,
 }
 
 /// Why the node does not use files as they are.
 #[derive(Debug, Default)]
-struct Refusals {
+struct RefusedFiles {
     /// Of the files that the configuration in use names.
     current: Option<String>,
     /// Of those that a changed configuration names.
@@ -63,7 +71,13 @@ impl Access {
     /// Starts with what was `found`.
     #[must_use]
     pub fn new(found: Credentials) -> Self {
-        let access = Self::default();
+        let users = found.guard.users.clone();
+        let access = Self {
+            obeys_users: users.is_some(),
+            bearer: Bearer::default().checking_users(users.is_some()),
+            guard: watch::Sender::new(Arc::new(Guard { users, ..Guard::default() })),
+            ..Self::default()
+        };
         access.replace(found);
         access
     }
@@ -121,6 +135,8 @@ impl Access {
             "expiry": self.expiry(),
             "renewals": self.renewals(),
             "tokens": self.guard().tokens.as_ref().map(Tokens::digest).unwrap_or_default(),
+            "users": self.guard().table().map(|table| table.users.len()),
+            "obeys_users": self.obeys_users,
         })
     }
 
@@ -151,9 +167,8 @@ impl Access {
 
     /// Gives unlisted nodes these rights, whatever the files say.
     fn set_unlisted(&self, unlisted: UnlistedRights) {
-        let guard = self.guard();
-        if guard.unlisted != unlisted {
-            self.guard.send_replace(Arc::new(Guard { unlisted, ..(*guard).clone() }));
+        if self.guard().unlisted != unlisted {
+            self.guard.send_modify(|guard| Arc::make_mut(guard).unlisted = unlisted);
         }
     }
 
@@ -165,6 +180,7 @@ impl Access {
             self.tls.set(certificates);
         }
         let before = self.guard();
+        let guard = Guard { users: before.users.clone(), ..guard };
         if *before == guard {
             return is_certified_anew;
         }
@@ -172,7 +188,8 @@ impl Access {
         let (nodes, hosts) = (guard.nodes.clone(), guard.hosts.clone());
         let has_other_files = Guard { nodes, hosts, ..(*before).clone() } != guard;
         self.bearer.set(guard.keys.as_ref());
-        self.guard.send_replace(Arc::new(guard));
+        // Another task may just have fetched newer users.
+        self.guard.send_modify(|old| *old = Arc::new(Guard { users: old.users.clone(), ..guard }));
         is_certified_anew || has_other_files
     }
 }

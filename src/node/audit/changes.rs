@@ -1,6 +1,7 @@
 //! Decides which changes of keys the audit trail has, and describes them.
 
 use super::{Line, Origin};
+use crate::kv::users::Edit;
 use crate::kv::{Answer, KeyRange, Op, Request, Txn};
 use crate::types::Revision;
 
@@ -35,6 +36,7 @@ fn describe(request: &Request, has_all: bool) -> Option<(&'static str, String)> 
         Request::Txn(txn) => has_all.then(|| ("write", writes_of(txn))),
         Request::Compact(to) => Some(("compact", format!("before revision {to}"))),
         Request::Raise(above) => Some(("compact", format!("all, to go on above revision {above}"))),
+        Request::Users(edit) => Some(("change_rights", edit_of(edit)?)),
         Request::Grant(_) => write("grant a lease"),
         Request::Revoke(_) => write("revoke a lease"),
         Request::Renew(_)
@@ -65,17 +67,43 @@ fn write_of(op: &Op) -> Option<String> {
         Op::Range(_) => return None,
         Op::Txn(txn) => writes_of(txn),
         Op::Put(put) => format!("put {}", quoted(&put.key)),
-        Op::Delete(delete) => match &delete.keys {
-            KeyRange::One(key) => format!("delete {}", quoted(key)),
-            KeyRange::From(first) => format!("delete all from {}", quoted(first)),
-            keys @ KeyRange::Between(first, _) if *keys == KeyRange::prefix(first.clone()) => {
-                format!("delete prefix {}", quoted(first))
-            }
-            KeyRange::Between(first, end) => {
-                format!("delete from {} before {}", quoted(first), quoted(end))
-            }
-        },
+        Op::Delete(delete) => format!("delete {}", range_of(&delete.keys)),
     })
+}
+
+/// Logins are left out.
+fn edit_of(edit: &Edit) -> Option<String> {
+    let user = |name: &String| format!("user {}", quoted(name.as_bytes()));
+    let role = |name: &String| format!("role {}", quoted(name.as_bytes()));
+    Some(match edit {
+        Edit::Enable(true) => "enable users".to_owned(),
+        Edit::Enable(false) => "disable users".to_owned(),
+        Edit::AddUser(name, _) | Edit::AddCaller(name, ..) => format!("add {}", user(name)),
+        Edit::DeleteUser(name) => format!("delete {}", user(name)),
+        Edit::SetPassword(name, _) => format!("change the password of {}", user(name)),
+        Edit::GrantRole(to, name) => format!("grant {} to {}", role(name), user(to)),
+        Edit::RevokeRole(from, name) => format!("revoke {} from {}", role(name), user(from)),
+        Edit::AddRole(name) => format!("add {}", role(name)),
+        Edit::DeleteRole(name) => format!("delete {}", role(name)),
+        Edit::Permit(name, it) => {
+            let verbs = [it.may_read.then_some("read"), it.may_write.then_some("write")];
+            let verbs = verbs.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+            format!("let {} {verbs} {}", role(name), range_of(&it.keys))
+        }
+        Edit::Forbid(name, keys) => format!("take {} from {}", range_of(keys), role(name)),
+        Edit::LogIn { .. } | Edit::ForgetLogins | _ => return None,
+    })
+}
+
+fn range_of(keys: &KeyRange) -> String {
+    match keys {
+        KeyRange::One(key) => quoted(key),
+        KeyRange::From(first) => format!("all from {}", quoted(first)),
+        KeyRange::Between(first, _) if *keys == KeyRange::prefix(first.clone()) => {
+            format!("prefix {}", quoted(first))
+        }
+        KeyRange::Between(first, end) => format!("from {} before {}", quoted(first), quoted(end)),
+    }
 }
 
 fn quoted(key: &[u8]) -> String {

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use crate::http::QuorumState;
+use crate::http::access::Denial;
+use crate::http::{Problem, QuorumState};
 use crate::kv::Refusal;
 use crate::node::Shared;
 use crate::node::gateway::TooManyInFlight;
@@ -114,6 +115,14 @@ pub enum CallError {
     /// This learner cannot read its own log.
     #[error("{0}")]
     LogUnreadable(String),
+    /// The caller may not do this.
+    #[error("{}", Problem::from(.denial.clone()))]
+    Denied {
+        /// Why not.
+        denial: Denial,
+        /// Whether it has shown a token.
+        has_token: bool,
+    },
 }
 
 /// Why no leader took a write.
@@ -165,6 +174,8 @@ impl CallError {
         let why = Rejection::of(shared, reason);
         if outcome == Outcome::KeyReused {
             Self::KeyReused(id)
+        } else if let Outcome::KeysRefused(refusal) = outcome {
+            Self::Refused(refusal)
         } else if outcome == Outcome::NotApplied {
             Self::NotApplied { id, why }
         } else {

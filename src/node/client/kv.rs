@@ -12,18 +12,16 @@ use super::learners::{GRACE, post};
 use super::messages::STREAM;
 use super::search::{Miss, Tried, Unanswered, address_of, search, served_if};
 use super::sizes::{check_change, check_lookup};
-use super::{CallError, Feed, LearnerClient, Rejection};
+use super::{CallError, Feed, LearnerClient, Rejection, Rights};
 use crate::http::Body;
-use crate::kv::{
-    Answer, Content, KeyRange, Lookup, LookupContent, LookupResult, Range, Refusal,
-    Request as Change,
-};
+use crate::http::access::{Admission, hashes_refused};
+use crate::kv::{Answer, Lookup, LookupContent, LookupResult, Refusal, Request as Change};
 use crate::node::Shared;
 use crate::node::audit::Line;
 use crate::node::gateway::{Call, GatewayHandle, WriteReply};
 use crate::paxos::state_machine::Outcome;
 use crate::reads::{Attempt, Read, Route};
-use crate::types::Revision;
+use crate::types::{Pass, Revision};
 
 /// How long a learner may take to begin a file of its keys. It reads all of them first.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,10 +66,35 @@ impl KvClient {
     /// # Errors
     /// When it was refused or not applied, or its outcome is unknown after `timeout`.
     pub async fn change(&self, change: Change, timeout: Duration) -> Result<Changed, CallError> {
+        self.change_for(&Admission::of_node(), change, timeout).await
+    }
+
+    /// The same for a caller, if it has the right.
+    pub(crate) async fn change_for(
+        &self,
+        caller: &Admission,
+        mut change: Change,
+        timeout: Duration,
+    ) -> Result<Changed, CallError> {
+        let mut rights = Rights::of(&self.shared, caller);
+        rights.check(|scope| scope.check_request(&change)).await?;
         change.check().map_err(CallError::Refused)?;
         let line = Line::of_change(&change, self.shared.config().api.audit_writes);
-        let is_confined = matches!(change, Change::Within(..));
-        let changed = self.submit(encoded(change), is_confined, timeout).await;
+        let attempts = async move {
+            loop {
+                let confined = rights.scope().with_lease_check(change);
+                let is_confined = matches!(confined, Change::Within(..));
+                let request = encoded(confined);
+                let changed =
+                    self.submit(request.clone(), rights.pass(), is_confined, timeout).await;
+                if !rights.retries(changed.as_ref().err()).await? {
+                    return changed;
+                }
+                change = unconfined(request);
+                rights.check(|scope| scope.check_request(&change)).await?;
+            }
+        };
+        let changed = attempts.await;
         if let Some(mut line) = line {
             match &changed {
                 Ok(it) => {
@@ -87,19 +110,18 @@ impl KvClient {
     async fn submit(
         &self,
         request: Bytes,
+        pass: Option<Pass>,
         is_confined: bool,
         timeout: Duration,
     ) -> Result<Changed, CallError> {
         check_change(&self.shared.config(), &request)?;
-        let asked =
-            self.gateway.ask(|reply| Call::Keys { request: request.clone(), timeout, reply });
+        let asked = self
+            .gateway
+            .ask(|reply| Call::Keys { request: request.clone(), timeout, reply }.with_pass(pass));
         let WriteReply { id, answer } = asked.await.ok_or(CallError::Stopping)??;
         let result = answer.ok_or(CallError::Stopping)?;
         if is_confined && result.outcome == Outcome::KeysRefused(Refusal::Malformed) {
             return Err(CallError::NotApplied { id, why: Rejection::NoPrefixes });
-        }
-        if let Outcome::KeysRefused(refusal) = result.outcome {
-            return Err(CallError::Refused(refusal));
         }
         let Outcome::Keys { before, after } = result.outcome else {
             return Err(CallError::not_written(&self.shared, id, result.outcome, result.reason));
@@ -130,8 +152,29 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<LookupResult, CallError> {
+        self.look_up_for(&Admission::of_node(), lookup, is_linearizable, timeout).await
+    }
+
+    /// The same for a caller, if it has the right.
+    pub(crate) async fn look_up_for(
+        &self,
+        caller: &Admission,
+        lookup: &Lookup,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<LookupResult, CallError> {
         let has_keys = matches!(lookup, Lookup::Range(_) | Lookup::Txn(_));
-        self.find(lookup, self.read(is_linearizable, has_keys, timeout)).await
+        let read = self.read(is_linearizable, has_keys, timeout);
+        let mut rights = Rights::of(&self.shared, caller);
+        let found = loop {
+            rights.check(|scope| scope.check_lookup(lookup)).await?;
+            let found = self.find(&lookup.clone().with_pass(rights.pass()), read).await;
+            if !rights.retries(found.as_ref().err()).await? {
+                break found?;
+            }
+        };
+        rights.check(|scope| scope.check_found(&found.content)).await?;
+        Ok(found)
     }
 
     /// The revision of the keys. A linearizable one covers every change that was confirmed before,
@@ -144,9 +187,7 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<Revision, CallError> {
-        let first = KeyRange::One(Bytes::from_static(&[0]));
-        let count = Lookup::Range(Range { content: Content::Count, ..Range::of(first) });
-        let found = self.find(&count, self.read(is_linearizable, false, timeout)).await?;
+        let found = self.find(&Lookup::Size, self.read(is_linearizable, false, timeout)).await?;
         Ok(if is_linearizable { found.revision } else { self.feed.answered() })
     }
 
@@ -198,7 +239,7 @@ impl KvClient {
         lookup: &Bytes,
         read: Read,
     ) -> Found<LookupResult> {
-        self.post_to(attempt, &path("/keys", read), lookup).await.map(decoded)
+        post_to(&self.shared, attempt, &path("/keys", read), lookup).await.map(decoded)
     }
 
     /// The keys as a file that etcd can restore, with every change that was confirmed before.
@@ -206,15 +247,28 @@ impl KvClient {
     /// # Errors
     /// When no learner begins the file in time.
     pub async fn saved_keys(&self) -> Result<Response<Body>, CallError> {
+        self.saved_keys_for(&Admission::of_node()).await
+    }
+
+    /// The same for a caller, unless the file has hashes that are not for it.
+    pub(crate) async fn saved_keys_for(
+        &self,
+        caller: &Admission,
+    ) -> Result<Response<Body>, CallError> {
+        let path = if caller.may_have_hashes { "/saved-keys?hashes=true" } else { "/saved-keys" };
         let ask = |Attempt { learner, .. }| async move {
             let (to, request) = (address_of(&self.shared, learner)?, post(&Bytes::new()));
-            let response = self.shared.http.proxy(&to, "/saved-keys", request, STREAM).await?;
-            served_if(response.status() == StatusCode::OK, response)
+            let response = self.shared.http.proxy(&to, path, request, STREAM).await?;
+            let is_refused = response.status() == StatusCode::FORBIDDEN && !caller.may_have_hashes;
+            served_if(response.status() == StatusCode::OK || is_refused, response)
         };
         let asked =
             Box::pin(search(&self.shared, Read::new(&[Route::Http], false, SAVE_TIMEOUT), ask));
         match timeout(SAVE_TIMEOUT, asked).await {
-            Ok(Ok(response)) => Ok(response),
+            Ok(Ok(response)) if response.status() == StatusCode::OK => Ok(response),
+            Ok(Ok(_)) => {
+                Err(CallError::Denied { denial: hashes_refused().into(), has_token: true })
+            }
             Ok(Err(_)) | Err(_) => Err(CallError::LookupFailed(None)),
         }
     }
@@ -229,26 +283,28 @@ impl KvClient {
     ) -> Option<Answer> {
         let path = format!("/answers?before={before}&timeout_ms={}", timeout.as_millis());
         let (path, request) = (&path, &request);
-        let ask = |attempt| async move { Ok((self.post_to(attempt, path, request).await?, None)) };
+        let ask = |attempt| async move {
+            Ok((post_to(&self.shared, attempt, path, request).await?, None))
+        };
         let read = Read::new(&[Route::Http], false, timeout);
         Answer::decode(search(&self.shared, read, ask).await.ok()?).ok()
     }
+}
 
-    /// Posts `body` to a learner, and returns the body of its answer.
-    async fn post_to(
-        &self,
-        attempt: Attempt,
-        path: &str,
-        body: &Bytes,
-    ) -> Result<Bytes, Miss<String>> {
-        let to = address_of(&self.shared, attempt.learner)?;
-        let http = self.shared.http.clone().reading(MESSAGE_BYTES_MAX);
-        let reply = http.call(&to, path, post(body), attempt.timeout + GRACE).await?;
-        if reply.status != StatusCode::OK {
-            return Err(Miss::Declined(reason(&reply.body)));
-        }
-        Ok(reply.body)
+/// Posts `body` to a learner, and returns the body of its answer.
+pub(super) async fn post_to(
+    shared: &Shared,
+    attempt: Attempt,
+    path: &str,
+    body: &Bytes,
+) -> Result<Bytes, Miss<String>> {
+    let to = address_of(shared, attempt.learner)?;
+    let http = shared.http.clone().reading(MESSAGE_BYTES_MAX);
+    let reply = http.call(&to, path, post(body), attempt.timeout + GRACE).await?;
+    if reply.status != StatusCode::OK {
+        return Err(Miss::Declined(reason(&reply.body)));
     }
+    Ok(reply.body)
 }
 
 pub(super) fn lookup_failed(Unanswered { error, last, .. }: Unanswered<String>) -> CallError {
@@ -260,6 +316,12 @@ fn encoded(request: Change) -> Bytes {
     let bytes = request.to_bytes();
     drop(request);
     bytes
+}
+
+/// The caller's own request in one that this node has encoded.
+fn unconfined(request: Bytes) -> Change {
+    let change = Change::decode(request).expect("learners have read it");
+    if let Change::Within(_, change) = change { *change } else { change }
 }
 
 /// The path of a learner's `route`, with the options of a read.

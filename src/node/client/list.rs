@@ -12,11 +12,12 @@ use super::responses::restore_responses;
 use super::search::Unanswered;
 use super::sizes::check_values;
 use super::{CallError, LearnerClient};
+use crate::http::access::Admission;
 use crate::node::Shared;
 use crate::node::gateway::{Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply};
 use crate::paxos::gateway::WriteResult;
 use crate::paxos::state_machine::Outcome;
-use crate::types::{Ballot, CommandId, IdempotencyKey, Index, Revision, Slot};
+use crate::types::{Ballot, CommandId, IdempotencyKey, Index, Pass, Revision, Slot};
 
 /// How long a learner may take to describe one value.
 const VALUE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -87,9 +88,26 @@ impl ListClient {
         timeout: Duration,
         wait: bool,
     ) -> Result<Submitted, CallError> {
+        let pass = self.shared.access.pass_of(&Admission::of_node());
+        self.submit_with(pass, values, key, timeout, wait).await
+    }
+
+    /// The same for a caller that has `pass`.
+    pub(crate) async fn submit_with(
+        &self,
+        pass: Option<Pass>,
+        values: Vec<Bytes>,
+        key: Option<IdempotencyKey>,
+        timeout: Duration,
+        wait: bool,
+    ) -> Result<Submitted, CallError> {
         check_values(&self.shared.config(), &values)?;
         let (reply, received) = oneshot::channel();
-        if !self.gateway.tell(Call::Send { values, key, timeout, wait, reply }).await {
+        if !self
+            .gateway
+            .tell(Call::Send { values, key, timeout, wait, reply }.with_pass(pass))
+            .await
+        {
             return Err(CallError::Stopping);
         }
         Ok(Submitted(received))

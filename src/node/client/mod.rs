@@ -4,6 +4,7 @@
 //! - [`KvClient`] changes, reads and watches keys.
 //! - [`LearnerClient`] finds a learner that answers. The first two read through it.
 //! - [`LocalLearner`] reads from the learner of this node.
+//! - `rights` checks a caller for them, by the table that `users` fetches.
 
 mod error;
 mod kv;
@@ -13,9 +14,11 @@ mod local;
 mod messages;
 mod ranges;
 mod responses;
+mod rights;
 mod scans;
 mod search;
 mod sizes;
+mod users;
 mod watches;
 
 pub use self::error::{CallError, Rejection};
@@ -28,6 +31,9 @@ pub use self::local::{LOADING, LocalLearner, NOT_CAUGHT_UP};
 pub(crate) use self::messages::{permit_for, send_message};
 pub(crate) use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
+pub(crate) use self::rights::Rights;
 pub(crate) use self::sizes::node_call_bytes_max;
+pub(super) use self::users::follow_users;
+pub(crate) use self::users::{confirm_users, log_demands_users};
 pub use self::watches::Feed;
 pub(crate) use self::watches::{Batch, WatchStream};

@@ -19,12 +19,13 @@ use super::messages::{Messages, STREAM, permit_for};
 use super::scans::{PARTS_BYTES, Scanned};
 use super::search::{Miss, address_of, search};
 use super::sizes::check_lookup;
-use super::{CallError, KvClient};
+use super::{CallError, KvClient, Rights};
 use crate::budget::{Budgets, hold};
 use crate::http::Body;
+use crate::http::access::Admission;
 use crate::kv::{Extent, Lookup, LookupContent, LookupResult, Range, RangeAnswer, Refusal};
 use crate::reads::{Aborted, Attempt, Cursor, Need, Read, Route};
-use crate::types::{LearnerId, Revision};
+use crate::types::{LearnerId, Pass, Revision};
 
 /// The longest error response of a learner that is read.
 const REASON_BYTES_MAX: usize = 64 << 10;
@@ -49,6 +50,7 @@ pub struct Parts {
     cursor: Cursor,
     source: Source,
     client: KvClient,
+    pass: Option<Pass>,
     /// The time to find another learner.
     timeout: Duration,
 }
@@ -134,7 +136,7 @@ impl Parts {
     /// Lets another learner continue.
     async fn resume(&mut self) -> Result<(), Aborted> {
         let (range, skipped) = self.cursor.on_failure()?;
-        let (client, lookup) = (&self.client, Lookup::Range(range).to_bytes());
+        let (client, lookup) = (&self.client, Lookup::Range(range).with_pass(self.pass).to_bytes());
         let mut read = Read::new(&[Route::Http], true, self.timeout);
         if let Source::Learner(failed, _) = self.source {
             read.slow = Some(failed);
@@ -180,7 +182,30 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<RangeRead, CallError> {
-        let (lookup, read) = (&Lookup::Range(range), self.read(is_linearizable, true, timeout));
+        self.range_for(&Admission::of_node(), range, is_linearizable, timeout).await
+    }
+
+    /// The same for a caller, if it has the right.
+    pub(crate) async fn range_for(
+        &self,
+        caller: &Admission,
+        range: Range,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<RangeRead, CallError> {
+        let mut rights = Rights::of(&self.shared, caller);
+        loop {
+            rights.check(|scope| scope.check_read(&range.keys)).await?;
+            let lookup = Lookup::Range(range.clone()).with_pass(rights.pass());
+            let opened = self.open(&lookup, self.read(is_linearizable, true, timeout)).await;
+            let error = opened.as_ref().err();
+            if !rights.retries(error).await? {
+                return opened;
+            }
+        }
+    }
+
+    async fn open(&self, lookup: &Lookup, read: Read) -> Result<RangeRead, CallError> {
         let body = &lookup.to_bytes();
         check_lookup(&self.shared.config(), body)?;
         // In boxes, so that short reads need not carry the memory of long ones.
@@ -199,8 +224,11 @@ impl KvClient {
             Opened::Parts(extent, source) => {
                 self.feed.on_answer(extent.revision);
                 // The encoded range shares no memory with the caller's request.
-                let (cursor, client) = (Cursor::new(range_of(body.clone())?, extent), self.clone());
-                Ok(RangeRead::Parts(Box::new(Parts { extent, cursor, source, client, timeout })))
+                let (pass, range) = range_of(body.clone())?;
+                let (cursor, client, timeout) =
+                    (Cursor::new(range, extent), self.clone(), read.timeout);
+                let parts = Parts { extent, cursor, source, client, pass, timeout };
+                Ok(RangeRead::Parts(Box::new(parts)))
             }
         }
     }
@@ -253,13 +281,13 @@ impl KvClient {
     }
 }
 
-/// The range in an encoded lookup.
+/// The pass and the range in an encoded lookup.
 ///
 /// # Errors
 /// When it is something else.
-pub(crate) fn range_of(lookup: Bytes) -> Result<Range, CallError> {
-    match Lookup::decode(lookup) {
-        Ok(Lookup::Range(range)) => Ok(range),
+pub(crate) fn range_of(lookup: Bytes) -> Result<(Option<Pass>, Range), CallError> {
+    match Lookup::decode(lookup).as_ref().map(Lookup::split) {
+        Ok((pass, Lookup::Range(range))) => Ok((pass, range.clone())),
         Ok(_) | Err(_) => Err(CallError::Refused(Refusal::Malformed)),
     }
 }

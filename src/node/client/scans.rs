@@ -16,8 +16,9 @@ use crate::etcd::ranges::{part, part_bytes};
 use crate::http::Body;
 use crate::http::body::BodySender;
 use crate::kv::{
-    Content, CopyAge, Extent, LookupContent, LookupResult, Range, RangeAnswer, Scan, Store,
+    Content, CopyAge, Extent, LookupContent, LookupResult, Range, RangeAnswer, Refusal, Scan, Store,
 };
+use crate::types::Pass;
 
 /// The bytes of keys and values in one part, without its last key. A client node that resumes a
 /// range counts parts, so all learners must cut them alike: see [`Scan::next_part`].
@@ -41,6 +42,17 @@ impl LocalLearner {
     pub async fn serve_range(
         &self,
         range: Range,
+        skipped: u64,
+        is_linearizable: bool,
+        timeout: Duration,
+    ) -> Result<Response<Body>, CallError> {
+        self.serve_range_for((None, range), skipped, is_linearizable, timeout).await
+    }
+
+    /// The same for a caller with a pass.
+    pub(crate) async fn serve_range_for(
+        &self,
+        range: (Option<Pass>, Range),
         skipped: u64,
         is_linearizable: bool,
         timeout: Duration,
@@ -74,10 +86,13 @@ impl LocalLearner {
     pub(super) async fn scan(
         &self,
         store: Store,
-        range: Range,
+        (pass, range): (Option<Pass>, Range),
         skipped: u64,
         timeout: Duration,
     ) -> Result<(Extent, Scanned), CallError> {
+        if !store.admits(pass) {
+            return Err(CallError::Refused(Refusal::NotAdmitted));
+        }
         let counts = || self.handle.page_counts.lock().unwrap_or_else(PoisonError::into_inner);
         let known = counts().get(&store, &range);
         let with_values = range.content == Content::Whole;

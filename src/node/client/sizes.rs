@@ -48,12 +48,13 @@ fn check(bytes: usize, bytes_max: usize) -> Result<(), CallError> {
 mod tests {
     use super::*;
     use crate::types::{
-        Command, CommandId, IdempotencyKey, NodeId, Operation, Sequence, SessionId,
+        Command, CommandId, IdempotencyKey, NodeId, Operation, Pass, Sequence, SessionId,
     };
 
     #[test]
     fn no_command_is_longer_than_it_is_measured() {
-        let length = |operation| {
+        let length = |operation: Operation| {
+            let operation = operation.with_pass(Some(Pass::File));
             let id = CommandId { session: SessionId::by_hand(1), sequence: Sequence(1) };
             let origin = NodeId::new(1).unwrap();
             Command { id, lowest_open: Sequence(1), origin, operation }.to_bytes().len()

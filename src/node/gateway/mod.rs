@@ -25,7 +25,7 @@ use crate::paxos::gateway::{
 };
 use crate::paxos::message::{Outbound, Subject, ToGateway, ToLearner};
 use crate::paxos::state_machine::Outcome;
-use crate::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId};
+use crate::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId, Operation, Pass};
 
 /// What the rest of the node asks of the gateway's task.
 #[derive(Debug)]
@@ -72,6 +72,17 @@ pub enum Call {
     Restore(Vec<Response>),
     /// Report the state.
     Status(oneshot::Sender<TaskStatus>),
+    /// [`Call::Send`] or [`Call::Keys`] for a caller that has this pass.
+    WithPass(Pass, Box<Call>),
+}
+
+impl Call {
+    pub(super) fn with_pass(self, pass: Option<Pass>) -> Self {
+        match pass {
+            Some(pass) => Self::WithPass(pass, Box::new(self)),
+            None => self,
+        }
+    }
 }
 
 /// The reply to the caller of a write.
@@ -336,14 +347,16 @@ impl Task {
                 self.questions.on_down(LearnerId(node));
                 self.gateway.step(now, gateway::Input::LinkDown(node), &mut self.out);
             }
-            Input::Call(call) => self.on_call(now, call),
+            Input::Call(call) => self.on_call(now, call, None),
         }
     }
 
-    fn on_call(&mut self, now: Instant, call: Call) {
+    fn on_call(&mut self, now: Instant, call: Call, pass: Option<Pass>) {
         match call {
+            Call::WithPass(pass, call) => self.on_call(now, *call, Some(pass)),
             Call::Send { values, key, timeout, wait, reply } => {
-                match self.submit(now, &values, key, timeout) {
+                let write = Operation::Write { key, values: values.clone() }.with_pass(pass);
+                match self.submit(now, write, bytes_of(&values), timeout) {
                     Ok(id) => {
                         let waiter = if wait || self.gateway.refuses_writes() {
                             Some(Waiter::Write(reply))
@@ -359,7 +372,8 @@ impl Task {
                 }
             }
             Call::Keys { request, timeout, reply } => {
-                match self.submit_request(now, &request, timeout) {
+                let change = Operation::Keys { request: request.clone() }.with_pass(pass);
+                match self.submit(now, change, request.len(), timeout) {
                     Ok(id) => {
                         self.newest = Some(id);
                         let (waiter, values) = (Some(Waiter::Write(reply)), vec![request]);
@@ -407,30 +421,16 @@ impl Task {
     fn submit(
         &mut self,
         now: Instant,
-        values: &[Bytes],
-        key: Option<IdempotencyKey>,
+        operation: Operation,
+        bytes: usize,
         timeout: Duration,
     ) -> Result<CommandId, TooManyInFlight> {
         let most = self.config.client.in_flight_bytes_max;
-        let is_full = self.open_bytes > 0 && self.open_bytes + bytes_of(values) > most;
+        let is_full = self.open_bytes > 0 && self.open_bytes + bytes > most;
         if is_full && !self.gateway.refuses_writes() {
             return Err(TooManyInFlight::Bytes(self.open_bytes));
         }
-        Ok(self.gateway.submit(now, values.to_vec(), key, now + timeout)?)
-    }
-
-    fn submit_request(
-        &mut self,
-        now: Instant,
-        request: &Bytes,
-        timeout: Duration,
-    ) -> Result<CommandId, TooManyInFlight> {
-        let most = self.config.client.in_flight_bytes_max;
-        let is_full = self.open_bytes > 0 && self.open_bytes + request.len() > most;
-        if is_full && !self.gateway.refuses_writes() {
-            return Err(TooManyInFlight::Bytes(self.open_bytes));
-        }
-        Ok(self.gateway.request(now, request.clone(), now + timeout)?)
+        Ok(self.gateway.accept(now, operation, now + timeout)?)
     }
 
     fn perform(&mut self) {

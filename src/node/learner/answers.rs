@@ -192,6 +192,8 @@ impl Task {
                 let plan = self.tail.plan(self.marks.all(), &reading);
                 match asker {
                     Asker::Handler(reply) => answer(reply, Ok(plan)),
+                    // Only over HTTP does a gateway say whether it checks users.
+                    Asker::Gateway { .. } if self.are_users_enabled() => self.decline(asker),
                     Asker::Gateway { gateway, number } => {
                         self.pages.push(gateway, short(number, &plan));
                     }

@@ -115,6 +115,8 @@ pub struct LearnerHandle {
     pub(super) caught_up: watch::Receiver<bool>,
     /// Whether it lacks slots that only other learners have, and none sends them.
     pub(crate) stranded: watch::Receiver<bool>,
+    /// Whether `auth enable` is in force, by its log.
+    pub(crate) demands_users: watch::Receiver<bool>,
     /// Whether the learner loads a snapshot now.
     pub(super) loading: watch::Receiver<bool>,
     /// What the log's thread has written and deleted.

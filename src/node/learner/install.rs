@@ -79,7 +79,7 @@ impl Task {
         info!(%slot, %index, oldest_index = %self.tail.oldest(), "continues after a snapshot");
         self.checkpoints.count_from(slot);
         self.log_writer.keep(LogWrite::Restore(snapshot)).await;
-        self.delivered.send_replace(index);
+        self.show_delivered();
         self.answer_delivered();
     }
 

@@ -99,6 +99,7 @@ struct Task {
     /// Why the state must be loaded again, if it must.
     reopening: Option<Reopening>,
     stranded: watch::Sender<bool>,
+    demands_users: watch::Sender<bool>,
     /// Limits the reads of the log that run at the same time.
     reading: Arc<Semaphore>,
     /// Learners for whom the log is being read. One that asks again meanwhile gets no second
@@ -430,9 +431,21 @@ impl Task {
             self.checkpoints.on_delivered(&entry.delivered);
         }
         self.log_writer.entries(entries).await;
-        self.delivered.send_replace(self.tail.delivered());
+        self.show_delivered();
         self.answer_delivered();
         self.tail.trim(self.durable);
+    }
+
+    /// Tells the readers how far the log goes, and whether it is only for users.
+    fn show_delivered(&self) {
+        if *self.demands_users.borrow() != self.are_users_enabled() {
+            self.demands_users.send_replace(self.are_users_enabled());
+        }
+        self.delivered.send_replace(self.tail.delivered());
+    }
+
+    fn are_users_enabled(&self) -> bool {
+        self.learner.log().is_some_and(|log| log.store().users().is_enabled)
     }
 
     /// Gives a checkpoint to the log writer, if it is time for one.

@@ -63,6 +63,7 @@ pub fn start(
         checkpoints,
         reopening: None,
         stranded: watch::Sender::new(false),
+        demands_users: watch::Sender::new(false),
         reading: Arc::new(Semaphore::new(READING_MAX)),
         reading_for: BTreeSet::new(),
         long_slot: Slot::ZERO,
@@ -97,7 +98,7 @@ impl Task {
             self.tail.set_gaps(log.gaps().clone());
         }
         self.caught_up.send_replace(self.learner.has_caught_up());
-        self.delivered.send_replace(self.tail.delivered());
+        self.show_delivered();
         self.oldest.send_replace(self.tail.oldest());
         self.deleted_slot.send_replace(Slot::ZERO);
         self.add_marks(marks);
@@ -120,6 +121,7 @@ impl Task {
             searching: Arc::new(Semaphore::new(1)),
             reading: self.reading.clone(),
             stranded: self.stranded.subscribe(),
+            demands_users: self.demands_users.subscribe(),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             page_counts: Arc::default(),
             backups: Arc::new(Semaphore::new(1)),

@@ -136,6 +136,9 @@ pub struct Gauges {
     pub detours: Gauge<u64, AtomicU64>,
     /// The highest share of a limit that callers use, in percent.
     pub(crate) limit_used: Gauge<u64, AtomicU64>,
+    /// How many users this node knows, and the version of its copy.
+    pub(crate) users: Gauge<u64, AtomicU64>,
+    pub(crate) users_version: Gauge<u64, AtomicU64>,
     twins: Gauge,
     acceptors: Gauge,
     acceptors_missing: Gauge,
@@ -450,6 +453,8 @@ impl Gauges {
             "The highest share of connections or watches that callers use",
             self.limit_used.clone(),
         );
+        registry.register("users", "Users in the log", self.users.clone());
+        registry.register("users_version", "Changes of the users", self.users_version.clone());
         registry.register("twins", "Refused processes with the id of a node", self.twins.clone());
         registry.register("acceptors", "Acceptors of the leader", self.acceptors.clone());
         registry.register(

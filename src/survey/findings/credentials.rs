@@ -20,13 +20,35 @@ pub(in crate::survey) struct Credentials {
     renewals: Vec<Renewal>,
     /// The digest of its file of tokens. It is empty if there is no file.
     tokens: Option<String>,
+    /// Whether it has started with `api.users`.
+    obeys_users: bool,
+    /// How many users it knows.
+    users: Option<u64>,
+    /// Whether `auth enable` is in force, by the log of a learner in its process.
+    users_enabled: bool,
 }
 
 impl Picture<'_> {
     pub(super) fn credentials(&self, found: &mut Findings) {
         found.certain.extend(self.credentials_refused());
         found.certain.extend(self.certificates_expire());
+        found.certain.extend(self.users_ignored());
         found.doubtful.extend(self.tokens_differ());
+    }
+
+    fn users_ignored(&self) -> Option<Finding> {
+        let reports = self.nodes.iter().filter_map(|it| Some((it, &it.state()?.credentials)));
+        let has_users = reports.clone().any(|(_, it)| it.users_enabled || it.users > Some(0));
+        let nodes: Vec<&Seen> = reports.filter(|(_, it)| !it.obeys_users).map(|it| it.0).collect();
+        if !has_users || nodes.is_empty() {
+            return None;
+        }
+        let text = format!(
+            "The cluster has users, but they do not count at {}. Their calls can fail there.",
+            self.whole(&nodes).replace(' ', ", "),
+        );
+        let advice = "Write `users: true` under `api:` in the configuration there, and restart.";
+        Some(finding(Kind::UsersIgnored, &nodes, text, advice))
     }
 
     fn tokens_differ(&self) -> Option<Finding> {

@@ -169,6 +169,8 @@ kinds! {
     LimitNear = "limit_near", Warning;
     /// Nodes run with different files of tokens.
     TokensDiffer = "tokens_differ", Warning;
+    /// The cluster has users, and a node lacks `api.users`.
+    UsersIgnored = "users_ignored", Error;
 }
 
 /// The findings of a survey.

@@ -7,6 +7,8 @@ mod prefixes;
 mod queries;
 mod removal;
 mod shares;
+mod users;
+mod users_of_etcd;
 
 use std::fs;
 use std::process::{Command, Output};

@@ -41,7 +41,7 @@ impl Stream {
     }
 
     /// All that arrives until the node cuts the connection.
-    fn until_cut(mut self) -> String {
+    pub(super) fn until_cut(mut self) -> String {
         for _ in 0..20 {
             if !self.read() {
                 return self.text;

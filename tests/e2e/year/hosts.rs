@@ -46,10 +46,15 @@ impl Desk {
 
     /// Runs `paxosd` with the words of `line`. Returns its output, or all that a failure printed.
     pub(super) fn run(&self, line: &str) -> Result<String, String> {
+        self.run_as("token", line)
+    }
+
+    /// The same with the token in another file of the administrator.
+    pub(super) fn run_as(&self, token_file: &str, line: &str) -> Result<String, String> {
         let mut command = self.command(env!("CARGO_BIN_EXE_paxosd"), self.dir.path());
         let files = [
             ("CONFIG", "cluster.yaml"),
-            ("TOKEN_FILE", "token"),
+            ("TOKEN_FILE", token_file),
             ("CA_FILE", "tls/ca.crt"),
             ("CA_FILE", "nodes/ca.crt"),
         ];

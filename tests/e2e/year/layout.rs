@@ -11,7 +11,7 @@ const TEN: [(&str, u16, u16); 4] =
     [("proposer", 3, 3001), ("acceptor", 3, 4001), ("learner", 2, 5001), ("client", 2, 6001)];
 
 const SECURED: &str = "data_dir: /var/lib/paxosd
-api: {tokens_file: /etc/paxosd/tokens.yaml}
+api: {tokens_file: /etc/paxosd/tokens.yaml, users: true}
 tls:
   mode: required
   ca_file: /etc/paxosd/ca.crt

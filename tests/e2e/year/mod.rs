@@ -9,6 +9,7 @@
 //!    journal's worth of writes must succeed. The advice must mend that too.
 
 mod advice;
+mod callers;
 mod chores;
 mod hosts;
 mod layout;
@@ -107,8 +108,10 @@ impl Year {
             self.mend();
             self.lose_a_host();
             self.writer.assert_writes_go_on(step);
+            callers::replace(&self.hosts.desk, step);
             self.writer.assert_nothing_is_lost();
             self.mend();
+            callers::check(&self.hosts.desk, step);
         }
         let writes = self.writer.assert_nothing_is_lost();
         // The others come from the background.

@@ -6,7 +6,8 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Backup, BackupError, Contents, end_part};
-use crate::kv::{RAISE_MAX, Store};
+use crate::kv::users::Edit;
+use crate::kv::{RAISE_MAX, Request, Store};
 use crate::paxos::journal::{JournalError, Storage, StorageError};
 use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
 use crate::paxos::state_machine::{Jump, StateMachine};
@@ -72,6 +73,10 @@ impl Continuation {
         if !self.keeps_revisions {
             // Callers may know revisions that are not in the backup, even if it has no keys.
             let request = log.skip_revisions_above(seen).to_bytes();
+            operations.push(Operation::Keys { request });
+        }
+        if log.store().has_logins() {
+            let request = Request::Users(Box::new(Edit::ForgetLogins)).to_bytes();
             operations.push(Operation::Keys { request });
         }
         (operations.len() > 1).then(|| deliver_unproposed(log, operations, now_ms))

@@ -112,11 +112,12 @@ impl Adoption {
 }
 
 impl Store {
-    /// A hash over the newest keys, the leases and the quota.
+    /// A hash over the newest keys, the leases, the quota and the users.
     pub(crate) fn digest(&self) -> u128 {
         let mut hash = Xxh3::new();
         let quota = self.quota.map_or([0, 0], |it| [it.max_bytes, it.history_ms]);
-        for number in [self.revision().get()].into_iter().chain(quota) {
+        let users = self.users().is_used().then_some(self.users.digest);
+        for number in [self.revision().get()].into_iter().chain(quota).chain(users) {
             hash.update(&number.to_le_bytes());
         }
         for (id, lease) in self.leases.iter() {

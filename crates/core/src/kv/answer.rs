@@ -1,6 +1,7 @@
 //! The answers to requests, and the reasons to refuse one.
 
 use super::Entry;
+use super::users::UsersRefusal;
 
 /// The answer to a request that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,12 +98,18 @@ pub enum Refusal {
     /// The lease has keys that the caller may not write.
     #[error("the lease has keys outside of the caller's prefixes")]
     SharedLease,
+    /// The request has no valid pass.
+    #[error("the caller's rights have changed, or its node lacks `api.users`")]
+    NotAdmitted,
+    /// The users cannot be changed in this way.
+    #[error("{0}")]
+    Users(UsersRefusal),
 }
 
 impl Refusal {
     /// All of them, in the order of their numbers, which begin with 1. Snapshots and messages
     /// contain these numbers.
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 27] = [
         Self::EmptyKey,
         Self::TooManyOperations,
         Self::DuplicateKey,
@@ -116,6 +123,20 @@ impl Refusal {
         Self::AnswerTooLarge,
         Self::Malformed,
         Self::SharedLease,
+        Self::NotAdmitted,
+        Self::Users(UsersRefusal::NoUserName),
+        Self::Users(UsersRefusal::UserExists),
+        Self::Users(UsersRefusal::UserNotFound),
+        Self::Users(UsersRefusal::NoRoleName),
+        Self::Users(UsersRefusal::RoleExists),
+        Self::Users(UsersRefusal::RoleNotFound),
+        Self::Users(UsersRefusal::RoleNotGranted),
+        Self::Users(UsersRefusal::NotPermitted),
+        Self::Users(UsersRefusal::NoRootUser),
+        Self::Users(UsersRefusal::NoRootRole),
+        Self::Users(UsersRefusal::Invalid),
+        Self::Users(UsersRefusal::WrongPassword),
+        Self::Users(UsersRefusal::Full),
     ];
 
     /// Its number.

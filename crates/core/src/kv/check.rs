@@ -32,7 +32,8 @@ impl Request {
             | Self::Skip(_)
             | Self::Raise(_)
             | Self::Resize { .. }
-            | Self::Expire(_) => Ok(()),
+            | Self::Expire(_)
+            | Self::Users(_) => Ok(()),
         }
     }
 }

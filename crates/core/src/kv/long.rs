@@ -36,7 +36,8 @@ impl Effort<'_> {
             | Request::Skip(_)
             | Request::Raise(_)
             | Request::Resize { .. }
-            | Request::Expire(_) => Some(()),
+            | Request::Expire(_)
+            | Request::Users(_) => Some(()),
         }
     }
 

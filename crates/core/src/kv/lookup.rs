@@ -1,10 +1,11 @@
 //! What gateways ask a learner about the keys, and its answers. Nothing here changes a key.
 
+use super::users::{Fetched, TokenHash};
 use super::{
     Entry, Events, KeyRange, LeaseId, LeaseStatus, Range, RangeAnswer, Refusal, Store, Txn,
     TxnAnswer, Watch,
 };
-use crate::types::Revision;
+use crate::types::{Bug, Pass, Revision, planted};
 
 /// The most bytes of keys and values in the answer to a read, or in the events of one revision.
 const FOUND_BYTES_MAX: usize = 64 << 20;
@@ -24,6 +25,10 @@ pub enum Lookup {
     Size,
     /// A checksum of all keys at this revision, or as they are now.
     Hash(Option<Revision>),
+    /// The table of users unless it has this digest, and the logins of these tokens.
+    Users(Option<u64>, Vec<TokenHash>),
+    /// Another question, if this pass is valid. It needs format version 8.
+    WithPass(Pass, Box<Lookup>),
 }
 
 /// An answer, with the revisions that the keys had then.
@@ -56,14 +61,34 @@ pub enum LookupContent {
     Hash(u64),
     /// The question cannot be answered.
     Refused(Refusal),
+    /// The users.
+    Users(Fetched),
 }
 
 impl Lookup {
+    /// The question of a caller that has `pass`.
+    #[must_use]
+    pub fn with_pass(self, pass: Option<Pass>) -> Self {
+        match pass {
+            Some(pass) => Self::WithPass(pass, Box::new(self)),
+            None => self,
+        }
+    }
+
+    /// The pass, and the question itself.
+    #[must_use]
+    pub fn split(&self) -> (Option<Pass>, &Self) {
+        if let Self::WithPass(pass, lookup) = self { (Some(*pass), lookup) } else { (None, self) }
+    }
+
     /// Whether the answer is found at once. Others look at many keys.
     #[must_use]
     pub fn is_quick(&self) -> bool {
         match self {
-            Self::Range(Range { keys: KeyRange::One(_), .. }) | Self::Size => true,
+            Self::Range(Range { keys: KeyRange::One(_), .. }) | Self::Size | Self::Users(..) => {
+                true
+            }
+            Self::WithPass(_, lookup) => lookup.is_quick(),
             Self::Range(_) | Self::Txn(_) | Self::Lease(_) | Self::Leases | Self::Hash(_) => false,
         }
     }
@@ -73,7 +98,14 @@ impl Store {
     /// Answers a question.
     #[must_use]
     pub fn look_up(&self, lookup: &Lookup) -> LookupResult {
+        let (pass, lookup) = lookup.split();
         self.found(match lookup {
+            // Nodes ask these two for themselves.
+            Lookup::Size => Ok(LookupContent::Size(self.bytes(), self.history_bytes())),
+            Lookup::Users(known, tokens) => {
+                Ok(LookupContent::Users(self.users.fetch(*known, tokens)))
+            }
+            _ if !self.admits(pass) && !planted(Bug::ReadWithOldTable) => Err(Refusal::NotAdmitted),
             Lookup::Range(range) => self.range(range).and_then(|answer| {
                 let fits =
                     answer.entries.iter().map(Entry::bytes).sum::<usize>() <= FOUND_BYTES_MAX;
@@ -84,7 +116,7 @@ impl Store {
             Lookup::Lease(id) => Ok(LookupContent::Lease(self.lease(*id))),
             Lookup::Leases => Ok(LookupContent::Leases(self.leases().collect())),
             Lookup::Hash(at) => self.hash(*at).map(|hash| LookupContent::Hash(hash.into())),
-            Lookup::Size => Ok(LookupContent::Size(self.bytes(), self.history_bytes())),
+            Lookup::WithPass(..) => Err(Refusal::Malformed),
         })
     }
 

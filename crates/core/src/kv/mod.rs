@@ -8,7 +8,7 @@
 //! the size of the store, and `history` counts the bytes of its revisions. `scope` limits a
 //! caller to prefixes. `adoption` builds a store from the keys of an etcd.
 //! `overview` lists folders, leases and locks for people. `long` finds the requests that take long,
-//! and `renewals` keeps leases alive meanwhile.
+//! and `renewals` keeps leases alive meanwhile. [`users`] has the callers and their rights.
 
 mod adoption;
 mod answer;
@@ -29,6 +29,7 @@ mod short;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+pub mod users;
 mod versions;
 mod watch;
 
@@ -50,6 +51,7 @@ pub use self::request::{
 pub use self::scan::{CopyAge, Extent, NextPage, PageCounts, Scan};
 pub use self::scope::{OutOfScope, Scope};
 pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring};
+use self::users::Users;
 use self::versions::{Versions, count};
 pub use self::watch::{Changes, Event, Events, Watch};
 use crate::types::{Bug, Revision, planted};
@@ -123,6 +125,7 @@ pub struct Store {
     leases: Leases,
     limits: Limits,
     quota: Option<Quota>,
+    users: Users,
     /// Whether this is a copy [for renewals](Store::for_renewals).
     only_renews: bool,
 }
@@ -246,6 +249,10 @@ impl Store {
                 self.versions.compact(self.reserved_from().min(*to));
                 Answer::Done
             }
+            Request::Users(edit) => {
+                self.users.apply(edit)?;
+                Answer::Done
+            }
             Request::Within(keys, request) => {
                 let is_shared = |lease| self.leases.has_keys_outside(lease, keys);
                 if request.uses_lease(&is_shared) && !planted(Bug::UseSharedLease) {
@@ -296,6 +303,7 @@ impl Store {
             | Request::Skip(_)
             | Request::Raise(_)
             | Request::Resize { .. }
+            | Request::Users(_)
             | Request::Expire(_) => Some(Answer::Done),
         }
     }

@@ -10,7 +10,8 @@ use crate::types::{Bug, planted};
 impl Store {
     /// A copy without the keys. It stays at this revision, and refuses all but certain renewals.
     pub(crate) fn for_renewals(&self) -> Self {
-        let mut copy = Self { leases: self.leases.clone(), only_renews: true, ..Self::default() };
+        let (leases, users) = (self.leases.clone(), self.users.clone());
+        let mut copy = Self { leases, users, only_renews: true, ..Self::default() };
         copy.versions.skip_to(self.revision());
         copy
     }
@@ -24,6 +25,7 @@ impl Store {
                     return self.follow_leases(request);
                 }
             }
+            Request::Users(edit) => self.users.apply(edit)?,
             Request::Txn(txn) if !planted(Bug::RenewShared) => self.attach_all(txn),
             Request::Revoke(lease) if !planted(Bug::RenewRevoked) => self.leases.forget(*lease),
             Request::Tick(tick) if !planted(Bug::RenewExpired) => {

@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+use super::users::Edit;
 use super::{LeaseId, Limits, Quota, Tick};
 use crate::types::Revision;
 
@@ -43,6 +44,8 @@ pub enum Request {
     /// A transaction, renewal or revocation of a caller that may write only these keys. It is
     /// refused if it uses a lease that has other keys. It needs format version 7.
     Within(Vec<KeyRange>, Box<Request>),
+    /// Changes the users. It takes no revision, and needs format version 8.
+    Users(Box<Edit>),
 }
 
 impl Request {
@@ -50,6 +53,9 @@ impl Request {
     /// and from a restore.
     #[must_use]
     pub const fn has_session(&self) -> bool {
+        if let Self::Users(edit) = self {
+            return !matches!(**edit, Edit::ForgetLogins);
+        }
         !matches!(self, Self::Tick(_) | Self::Skip(_) | Self::Resize { .. } | Self::Expire(_))
     }
 
@@ -74,7 +80,8 @@ impl Request {
             | Self::Skip(_)
             | Self::Raise(_)
             | Self::Resize { .. }
-            | Self::Expire(_) => false,
+            | Self::Expire(_)
+            | Self::Users(_) => false,
         }
     }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Attach, KeyRange, LeaseId, Lookup, LookupContent, Op, Request, Txn};
+use crate::types::{Bug, planted};
 
 /// The keys that a caller reaches. The default is all of them. Whether the caller may read or
 /// write at all is decided elsewhere.
@@ -20,7 +21,6 @@ pub struct Scope(Option<Arc<Prefixes>>);
 
 #[derive(Debug, PartialEq, Eq)]
 struct Prefixes {
-    /// Includes `writable`.
     readable: Vec<KeyRange>,
     writable: Vec<KeyRange>,
 }
@@ -56,6 +56,25 @@ impl Scope {
         Self(Some(Arc::new(Prefixes { readable, writable })))
     }
 
+    /// The keys of a user's roles. A request may span ranges that touch each other.
+    pub(super) fn of_ranges(readable: Vec<KeyRange>, writable: Vec<KeyRange>) -> Self {
+        let [readable, writable] = [readable, writable].map(with_unions);
+        let is_limited = !has_all(&readable) || !has_all(&writable);
+        Self(is_limited.then(|| Arc::new(Prefixes { readable, writable })))
+    }
+
+    /// Whether it can read any key, and whether it can write any.
+    #[must_use]
+    pub fn reaches_any(&self) -> [bool; 2] {
+        self.0.as_ref().map_or([true; 2], |it| [!it.readable.is_empty(), !it.writable.is_empty()])
+    }
+
+    /// Whether it can read all keys, and whether it can write all.
+    #[must_use]
+    pub fn reaches_all(&self) -> [bool; 2] {
+        self.0.as_ref().map_or([true; 2], |it| [has_all(&it.readable), has_all(&it.writable)])
+    }
+
     /// Whether it has prefixes.
     #[must_use]
     pub const fn is_limited(&self) -> bool {
@@ -64,12 +83,12 @@ impl Scope {
 
     /// The prefixes that can be read. There are none if it is not limited.
     pub fn readable(&self) -> impl Iterator<Item = &Bytes> {
-        self.0.iter().flat_map(|it| &it.readable).map(KeyRange::first)
+        self.0.iter().flat_map(|it| &it.readable).filter_map(as_prefix)
     }
 
     /// The prefixes that can be written. There are none if it is not limited.
     pub fn writable(&self) -> impl Iterator<Item = &Bytes> {
-        self.0.iter().flat_map(|it| &it.writable).map(KeyRange::first)
+        self.0.iter().flat_map(|it| &it.writable).filter_map(as_prefix)
     }
 
     /// Whether it allows everything that `other` allows.
@@ -108,7 +127,10 @@ impl Scope {
             Lookup::Txn(txn) => prefixes.check_txn(txn),
             Lookup::Lease(_) | Lookup::Size => Ok(()),
             // A lease without keys is protected only by its id.
-            Lookup::Leases | Lookup::Hash(_) => Err(OutOfScope::Everybody),
+            Lookup::Leases | Lookup::Hash(_) if has_all(&prefixes.readable) => Ok(()),
+            Lookup::Leases | Lookup::Hash(_) | Lookup::Users(..) | Lookup::WithPass(..) => {
+                Err(OutOfScope::Everybody)
+            }
         }
     }
 
@@ -130,10 +152,22 @@ impl Scope {
     /// # Errors
     /// When it reaches further than the prefixes.
     pub fn confine(&self, request: Request) -> Result<Request, OutOfScope> {
-        let Some(prefixes) = &self.0 else { return Ok(request) };
-        match &request {
-            Request::Txn(txn) => prefixes.check_txn(txn)?,
-            Request::Grant(_) | Request::Renew(_) | Request::Revoke(_) => {}
+        self.check_request(&request)?;
+        Ok(self.with_lease_check(request))
+    }
+
+    /// The first step of [`Self::confine`]. Whether the caller may edit users is decided elsewhere.
+    ///
+    /// # Errors
+    /// When the request reaches further than the prefixes.
+    pub fn check_request(&self, request: &Request) -> Result<(), OutOfScope> {
+        let Some(prefixes) = &self.0 else { return Ok(()) };
+        match request {
+            Request::Txn(txn) => prefixes.check_txn(txn),
+            Request::Grant(_) | Request::Renew(_) | Request::Revoke(_) | Request::Users(_) => {
+                Ok(())
+            }
+            Request::Compact(_) | Request::Raise(_) if has_all(&prefixes.writable) => Ok(()),
             Request::Compact(_)
             | Request::Tick(_)
             | Request::Limit(_)
@@ -141,12 +175,17 @@ impl Scope {
             | Request::Raise(_)
             | Request::Resize { .. }
             | Request::Expire(_)
-            | Request::Within(..) => return Err(OutOfScope::Everybody),
+            | Request::Within(..) => Err(OutOfScope::Everybody),
         }
-        if !request.uses_lease(&|_| true) {
-            return Ok(request);
+    }
+
+    /// The second step: lets the learners check the leases that `request` uses.
+    #[must_use]
+    pub fn with_lease_check(&self, request: Request) -> Request {
+        match self.0.as_ref().filter(|_| request.uses_lease(&|_| true)) {
+            Some(prefixes) => Request::Within(prefixes.writable.clone(), Box::new(request)),
+            None => request,
         }
-        Ok(Request::Within(prefixes.writable.clone(), Box::new(request)))
     }
 }
 
@@ -159,14 +198,20 @@ impl Prefixes {
         if covers(&self.writable, keys) { Ok(()) } else { Err(OutOfScope::Write) }
     }
 
-    /// Previous values need no check of their own: what can be written can be read.
+    fn check_change(&self, keys: &KeyRange, returns_previous: bool) -> Result<(), OutOfScope> {
+        self.check_write(keys)?;
+        let reads = returns_previous && !planted(Bug::PreviousWithoutRead);
+        if reads { self.check_read(keys) } else { Ok(()) }
+    }
+
     fn check_txn(&self, txn: &Txn) -> Result<(), OutOfScope> {
         txn.compares.iter().try_for_each(|compare| self.check_read(&compare.keys))?;
         txn.then.iter().chain(&txn.or_else).try_for_each(|op| match op {
             Op::Range(range) => self.check_read(&range.keys),
-            Op::Put(put) if self.writable.iter().any(|keys| keys.contains(&put.key)) => Ok(()),
-            Op::Put(_) => Err(OutOfScope::Write),
-            Op::Delete(delete) => self.check_write(&delete.keys),
+            Op::Put(put) => {
+                self.check_change(&KeyRange::One(put.key.clone()), put.returns_previous)
+            }
+            Op::Delete(delete) => self.check_change(&delete.keys, delete.returns_previous),
             Op::Txn(txn) => self.check_txn(txn),
         })
     }
@@ -186,7 +231,8 @@ impl Request {
             | Self::Skip(_)
             | Self::Raise(_)
             | Self::Resize { .. }
-            | Self::Expire(_) => false,
+            | Self::Expire(_)
+            | Self::Users(_) => false,
         }
     }
 }
@@ -209,4 +255,40 @@ fn covers(ranges: &[KeyRange], keys: &KeyRange) -> bool {
                 (KeyRange::One(_), _) | (_, KeyRange::From(_)) => false,
             }
     })
+}
+
+fn has_all(ranges: &[KeyRange]) -> bool {
+    covers(ranges, &KeyRange::prefix(Bytes::new()))
+}
+
+/// The prefix that exactly the keys of `range` have, if there is one.
+fn as_prefix(range: &KeyRange) -> Option<&Bytes> {
+    static EMPTY: Bytes = Bytes::new();
+    [range.first(), &EMPTY].into_iter().find(|it| KeyRange::prefix((*it).clone()) == *range)
+}
+
+/// `ranges`, and the unions of those that touch each other.
+fn with_unions(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
+    ranges.sort_by(|one, other| one.first().cmp(other.first()));
+    let mut unions: Vec<(Bytes, Option<Bytes>)> = Vec::new();
+    for range in &ranges {
+        let end = match range {
+            KeyRange::One(key) => Some([key, &[0][..]].concat().into()),
+            KeyRange::Between(_, end) => Some(end.clone()),
+            KeyRange::From(_) => None,
+        };
+        match unions.last_mut() {
+            Some((_, last)) if last.as_ref().is_none_or(|last| range.first() <= last) => {
+                *last = last.take().zip(end).map(|(last, end)| last.max(end));
+            }
+            Some(_) | None => unions.push((range.first().clone(), end)),
+        }
+    }
+    ranges.extend(unions.into_iter().map(|(first, end)| match end {
+        Some(end) => KeyRange::Between(first, end),
+        None => KeyRange::From(first),
+    }));
+    ranges.sort();
+    ranges.dedup();
+    ranges
 }

@@ -25,7 +25,8 @@ impl Store {
             }
             Lookup::Leases => return self.leases.len() <= VISITS_MAX,
             Lookup::Size => return true,
-            Lookup::Hash(_) => return false,
+            Lookup::Hash(_) | Lookup::Users(..) => return false,
+            Lookup::WithPass(_, lookup) => return self.is_short(lookup, bytes_max),
         };
         fits.is_some()
     }

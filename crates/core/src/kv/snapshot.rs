@@ -1,8 +1,10 @@
 //! Splits the key-value store into pieces for a snapshot, and rebuilds it from them.
 
+use std::sync::Arc;
 use std::{fmt, iter};
 
 use super::leases::{Due, Lease, Leases};
+use super::users::{Login, Table, Users};
 use super::versions;
 use super::{Entry, LeaseId, Limits, Quota, Store, TTL_MAX, Tick};
 use crate::types::{Bug, Revision, planted};
@@ -19,6 +21,9 @@ pub(crate) enum Piece {
     Beginning(Beginning),
     /// From format version 7 on.
     Quota(Quota),
+    /// These two from format version 8 on.
+    Users(Arc<Table>),
+    Logins(Vec<Login>),
     Leases(Vec<LeaseState>),
     /// First the versions from before the compacted revision, one for each key. Then the changes of
     /// each later revision.
@@ -63,11 +68,12 @@ impl Store {
         let mut entries = self.versions.clone().into_entries();
         let entries = iter::from_fn(move || next_piece(&mut entries));
         let beginning = iter::once(Piece::Beginning(self.beginning()));
-        Pieces(Box::new(beginning.chain(self.quota.map(Piece::Quota)).chain(leases).chain(entries)))
+        let head = beginning.chain(self.quota.map(Piece::Quota)).chain(self.users.pieces());
+        Pieces(Box::new(head.chain(leases).chain(entries)))
     }
 
     pub(crate) fn beginning(&self) -> Beginning {
-        let Self { versions, leases, limits, quota: _, only_renews: _ } = self;
+        let Self { versions, leases, limits, quota: _, users: _, only_renews: _ } = self;
         Beginning {
             revision: versions.revision(),
             compacted: versions.compacted(),
@@ -118,6 +124,7 @@ fn state_of((id, lease): (LeaseId, &Lease)) -> LeaseState {
 pub(crate) struct Restoring {
     limits: Limits,
     quota: Option<Quota>,
+    users: Users,
     leases: Leases,
     versions: versions::Restoring,
 }
@@ -132,7 +139,8 @@ impl Restoring {
             return None;
         }
         let versions = versions::Restoring::new(revision, compacted)?;
-        Some(Self { limits, quota: None, leases: Leases::at(time_us, ticks, last_tick), versions })
+        let leases = Leases::at(time_us, ticks, last_tick);
+        Some(Self { limits, quota: None, users: Users::default(), leases, versions })
     }
 
     /// Returns `None` if no store can have this.
@@ -140,6 +148,8 @@ impl Restoring {
         match piece {
             Piece::Beginning(_) => None,
             Piece::Quota(quota) => self.quota.replace(quota).is_none().then_some(()),
+            Piece::Users(table) => self.users.restore_table(&table),
+            Piece::Logins(logins) => self.users.restore_logins(logins),
             Piece::Leases(leases) => leases.into_iter().try_for_each(|it| self.add_lease(it)),
             Piece::Entries(entries) => {
                 entries.into_iter().try_for_each(|entry| self.versions.add(entry))
@@ -160,11 +170,11 @@ impl Restoring {
 
     /// The store, if all of it was there.
     pub(crate) fn finish(self) -> Option<Store> {
-        let Self { limits, quota, mut leases, versions } = self;
+        let Self { limits, quota, users, mut leases, versions } = self;
         let versions = versions.finish()?;
         for entry in versions.newest().filter(|entry| entry.head().lease.is_some()) {
             leases.attach(entry.key(), None, entry.head().lease);
         }
-        Some(Store { versions, leases, limits, quota, only_renews: false })
+        Some(Store { versions, leases, limits, quota, users, only_renews: false })
     }
 }

@@ -11,7 +11,7 @@ use crate::types::{
     Index, LearnerId, NodeId, ProposerId, Role, SessionId, Slot, StorageId,
 };
 
-use super::codec::command::is_for_keys;
+use super::codec::command::format_of;
 use super::log_file::StoredEntry;
 use super::state_machine::Outcome;
 
@@ -432,7 +432,7 @@ impl Submission {
     /// The format version that a program needs to read the command.
     #[must_use]
     pub fn format(&self) -> FormatVersion {
-        if is_for_keys(&self.command) { FormatVersion::KEYS } else { FormatVersion::FIRST }
+        format_of(&self.command)
     }
 }
 

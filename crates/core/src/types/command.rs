@@ -184,6 +184,23 @@ pub enum Operation {
         /// It counts only if it is the next one of the log.
         record: FileRecord,
     },
+    /// A write or a request to the keys that counts only while its caller's pass is valid.
+    WithPass {
+        /// By what the gateway has admitted the caller.
+        pass: Pass,
+        /// [`Operation::Write`] or [`Operation::Keys`].
+        operation: Box<Operation>,
+    },
+}
+
+/// By what a node has admitted a caller. An anonymous caller has no pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Pass {
+    /// By the file of tokens, or as a node. The table of users does not matter.
+    File,
+    /// As the user that has this number in the table. It is never 0.
+    User(u64),
 }
 
 /// An operation with its id and its sender.
@@ -201,6 +218,40 @@ pub struct Command {
 }
 
 impl Operation {
+    /// The operation of a caller that has `pass`.
+    #[must_use]
+    pub fn with_pass(self, pass: Option<Pass>) -> Self {
+        match pass {
+            Some(pass) => Self::WithPass { pass, operation: Box::new(self) },
+            None => self,
+        }
+    }
+
+    /// The pass, and the operation itself.
+    #[must_use]
+    pub fn split(self) -> (Option<Pass>, Self) {
+        if let Self::WithPass { pass, operation } = self {
+            (Some(pass), *operation)
+        } else {
+            (None, self)
+        }
+    }
+
+    /// The values of a write, or the encoded request to the keys.
+    pub(crate) fn payload(&self) -> &[Bytes] {
+        match self {
+            Self::Write { values, .. } => values,
+            Self::Keys { request } => std::slice::from_ref(request),
+            Self::WithPass { operation, .. } => operation.payload(),
+            Self::Open
+            | Self::Cancel { .. }
+            | Self::RaiseFormat { .. }
+            | Self::Seal { .. }
+            | Self::RecordFile { .. }
+            | Self::Skip { .. } => &[],
+        }
+    }
+
     /// The first format version that contains this operation.
     #[must_use]
     pub const fn format(&self) -> FormatVersion {
@@ -212,6 +263,7 @@ impl Operation {
             Self::Seal { .. } => FormatVersion::MEMBERS,
             Self::Skip { .. } => FormatVersion::SNAPSHOTS,
             Self::Keys { .. } => FormatVersion::KEYS,
+            Self::WithPass { .. } => FormatVersion::USERS,
         }
     }
 

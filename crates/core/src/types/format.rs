@@ -36,6 +36,9 @@ impl FormatVersion {
     /// The version in which the log records the configuration file.
     pub const RECORDS: Self = Self(8);
 
+    /// The version in which the log has users, and requests carry passes.
+    pub const USERS: Self = Self(8);
+
     /// The highest version that this program reads and writes.
     pub const NEWEST: Self = Self::REPAIRS;
 

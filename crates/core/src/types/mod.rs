@@ -14,7 +14,7 @@ mod time;
 
 pub use ballot::{Ballot, Incarnation, ParseBallotError};
 pub use command::{
-    Batch, BatchDigest, Command, CommandId, IdempotencyKey, Operation, ParseCommandIdError,
+    Batch, BatchDigest, Command, CommandId, IdempotencyKey, Operation, ParseCommandIdError, Pass,
     Sequence, SessionId, ValueDigest,
 };
 pub use epoch::{

@@ -367,6 +367,24 @@ bugs! {
     StaleHedge,
     /// A linearizable read on a node that is cut off waits for its whole timeout.
     ReadWhileCutOff,
+    /// A learner applies a write that an old table of users has admitted.
+    ApplyOldVersion,
+    /// A learner answers a read that an old table of users has admitted.
+    ReadWithOldTable,
+    /// A node refuses a caller without confirming its table of users.
+    RefuseWithOldTable,
+    /// A node that has no table of users yet admits everybody.
+    NoTableIsOpen,
+    /// A snapshot lacks the table of users.
+    SnapshotWithoutUsers,
+    /// A login stays valid after a change of the password.
+    LoginSurvivesPassword,
+    /// A user that may only write a key gets its previous value.
+    PreviousWithoutRead,
+    /// A user keeps its pass when one of its roles loses a right.
+    KeepOldPass,
+    /// A node takes an older table of users from a learner that lags.
+    TakeOlderTable,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -112,7 +112,10 @@ impl Judge {
                 Operation::Seal { .. } | Operation::RecordFile { .. } => {}
                 Operation::RaiseFormat { version } => self.on_format(version),
                 Operation::Skip { .. } => self.model.skip_to(self.log.store().revision()),
-                Operation::Open | Operation::Write { .. } | Operation::Cancel { .. } => {
+                Operation::Open
+                | Operation::Write { .. }
+                | Operation::Cancel { .. }
+                | Operation::WithPass { .. } => {
                     outcomes.next();
                 }
                 Operation::Keys { request } => match Request::decode(request) {
@@ -282,7 +285,8 @@ impl Judge {
             | Request::Limit(_)
             | Request::Skip(_)
             | Request::Resize { .. }
-            | Request::Expire(_) => None,
+            | Request::Expire(_)
+            | Request::Users(_) => None,
         }
     }
 
@@ -379,6 +383,7 @@ impl Judge {
             | LookupContent::Lease(_)
             | LookupContent::Leases(_)
             | LookupContent::Size(..)
+            | LookupContent::Users(_)
             | LookupContent::Hash(_)
             | LookupContent::Refused(_) => {
                 return Err(("a watch sees every change once", format!("{found:?}")));

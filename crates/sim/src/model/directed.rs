@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
-use super::{addresses, files, renewals, repairs, stalls};
+use super::{addresses, files, renewals, repairs, stalls, users};
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
@@ -94,6 +94,15 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },
+    Case { bug: Bug::ApplyOldVersion, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::ReadWithOldTable, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::RefuseWithOldTable, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::NoTableIsOpen, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::SnapshotWithoutUsers, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::LoginSurvivesPassword, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::PreviousWithoutRead, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::KeepOldPass, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::TakeOlderTable, play: users::no_call_is_judged_by_an_old_table },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

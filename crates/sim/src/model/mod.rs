@@ -25,6 +25,7 @@ mod proposer;
 mod renewals;
 mod repairs;
 mod stalls;
+mod users;
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -2,11 +2,12 @@
 //! what a copy without keys could get wrong.
 
 use bytes::Bytes;
+use paxosd_core::kv::users::{Credential, Edit};
 use paxosd_core::kv::{Attach, Delete, Grant, KeyRange, LeaseId, Op, Put, Request, Tick, Txn};
 use paxosd_core::paxos::learner::{Effect, Input};
 use paxosd_core::paxos::message::{Accepted, Outbound, ToGateway, ToLearner};
 use paxosd_core::types::{
-    Batch, Command, CommandId, FormatVersion, Operation, Sequence, SessionId, Slot,
+    Batch, Command, CommandId, FormatVersion, Operation, Pass, Sequence, SessionId, Slot,
 };
 use rand::RngExt as _;
 use uuid::Uuid;
@@ -30,10 +31,13 @@ fn play(rng: &mut SimRng) -> usize {
         }
         let ticks = learner.log().map_or(0, |log| log.store().ticks());
         let operation = match number {
-            1 => Operation::RaiseFormat { version: FormatVersion::JUMPS },
+            1 => Operation::RaiseFormat { version: FormatVersion::USERS },
             2 => Operation::Open,
             _ if rng.random_ratio(1, 20) => Operation::Cancel { target: id(number + 1) },
-            _ => Operation::Keys { request: request(ticks, rng).to_bytes() },
+            40 => users(Edit::AddUser("ann".into(), Credential::NoPassword)),
+            100 => users(Edit::DeleteUser("ann".into())),
+            _ => Operation::Keys { request: request(ticks, rng).to_bytes() }
+                .with_pass(rng.random_ratio(1, 8).then_some(Pass::User(1))),
         };
         let origin = ground::gateway();
         commands.push(Command { id: id(number), lowest_open: Sequence(0), origin, operation });
@@ -54,6 +58,10 @@ fn play(rng: &mut SimRng) -> usize {
         answered += early.len();
     }
     answered
+}
+
+fn users(edit: Edit) -> Operation {
+    Operation::Keys { request: Request::Users(Box::new(edit)).to_bytes() }
 }
 
 fn id(number: u64) -> CommandId {

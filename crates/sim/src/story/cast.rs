@@ -94,7 +94,9 @@ impl Cast {
             Operation::Seal { epoch } => format!("the seal that begins epoch {}", epoch.number()),
             Operation::RecordFile { record } => format!("record {} of the file", record.number),
             Operation::Skip { to } => format!("leaves out the indices before {to}"),
-            Operation::Keys { .. } => self.numbered("request", command.id),
+            Operation::Keys { .. } | Operation::WithPass { .. } => {
+                self.numbered("request", command.id)
+            }
         });
         let commands: Vec<String> = commands.collect();
         match commands.as_slice() {

@@ -36,6 +36,7 @@ pub fn request(request: &Request) -> (&'static str, Value) {
         | Request::Raise(_)
         | Request::Resize { .. }
         | Request::Expire(_)
+        | Request::Users(_)
         | Request::Within(..) => {
             panic!("etcd has no such request: {request:?}")
         }

@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -27,6 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub struct Server {
     port: u16,
+    token: Option<String>,
     runtime: Runtime,
     client: Client<HttpConnector, Full<Bytes>>,
 }
@@ -36,7 +37,24 @@ impl Server {
     pub fn at(port: u16) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let client = Client::builder(TokioExecutor::new()).build_http();
-        Self { port, runtime, client }
+        Self { port, token: None, runtime, client }
+    }
+
+    /// The same server for a user that has logged in.
+    ///
+    /// # Errors
+    /// The answer, if it has no token.
+    pub fn log_in(&self, name: &str, password: &str) -> Result<Self, Value> {
+        let answer =
+            self.ask("/v3/auth/authenticate", &json!({ "name": name, "password": password }));
+        let token = answer["token"].as_str().map(str::to_owned).ok_or(answer)?;
+        Ok(Self { token: Some(token), ..Self::at(self.port) })
+    }
+
+    /// Another server, with the same login.
+    #[must_use]
+    pub fn also_at(&self, port: u16) -> Self {
+        Self { token: self.token.clone(), ..Self::at(port) }
     }
 
     /// Its port.
@@ -82,9 +100,11 @@ impl Server {
     }
 
     fn post(&self, path: &str, body: String) -> Option<hyper::Response<Incoming>> {
-        let request = Request::post(format!("http://127.0.0.1:{}{path}", self.port))
-            .body(Full::new(Bytes::from(body)))
-            .unwrap();
+        let mut request = Request::post(format!("http://127.0.0.1:{}{path}", self.port));
+        if let Some(token) = &self.token {
+            request = request.header("authorization", token);
+        }
+        let request = request.body(Full::new(Bytes::from(body))).unwrap();
         self.runtime.block_on(self.client.request(request)).ok()
     }
 }

@@ -336,6 +336,7 @@ mod tests {
             room: PieceBudget::default(),
             caught_up: watch::channel(true).1,
             stranded: watch::channel(false).1,
+            demands_users: watch::channel(false).1,
             loading: watch::channel(false).1,
             progress: Arc::default(),
             searching: Arc::new(Semaphore::new(1)),

@@ -74,6 +74,7 @@ impl Model {
             | Request::Raise(_)
             | Request::Resize { .. }
             | Request::Expire(_)
+            | Request::Users(_)
             | Request::Within(..) => {
                 panic!("not in this test")
             }

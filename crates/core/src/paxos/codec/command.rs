@@ -10,7 +10,7 @@ use super::record::{
 };
 use crate::types::{
     Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey, Index, NodeId, Operation,
-    Sequence, SessionId,
+    Pass, Sequence, SessionId,
 };
 
 /// The bytes are not a valid command or batch.
@@ -55,6 +55,10 @@ const SKIP: u8 = 7;
 const KEYS: u8 = 8;
 const SEAL_WITH_FILE: u8 = 9;
 const RECORD_FILE: u8 = 10;
+const WITH_PASS: u8 = 11;
+
+/// A pass stands before its operation: [`WITH_PASS`], and the user's number or 0.
+const PASS_BYTES: usize = 1 + 8;
 
 /// The number of a tick among the requests to the keys.
 const TICK: u8 = 6;
@@ -68,6 +72,15 @@ pub(in crate::paxos) fn is_for_keys(command: &[u8]) -> bool {
     command.get(HEAD_BYTES) == Some(&KEYS)
 }
 
+/// The format version that a program needs to read an encoded command of a gateway.
+pub(in crate::paxos) fn format_of(command: &[u8]) -> FormatVersion {
+    match command.get(HEAD_BYTES) {
+        Some(&KEYS) => FormatVersion::KEYS,
+        Some(&WITH_PASS) => FormatVersion::USERS,
+        Some(_) | None => FormatVersion::FIRST,
+    }
+}
+
 impl Command {
     /// Appends the encoded command to `out`: fixed-width little-endian fields, then the values.
     pub fn encode(&self, out: &mut BytesMut) {
@@ -75,47 +88,7 @@ impl Command {
         put_command_id(out, self.id);
         out.put_u64_le(self.lowest_open.0);
         out.put_u8(self.origin.get());
-        match &self.operation {
-            Operation::Open => out.put_u8(OPEN),
-            Operation::Write { key, values } => {
-                match key {
-                    None => out.put_u8(WRITE),
-                    Some(key) => {
-                        out.put_u8(WRITE_WITH_KEY);
-                        out.put_u128_le(key.0);
-                    }
-                }
-                put_length(out, values.len());
-                for value in values {
-                    put_length(out, value.len());
-                    out.put_slice(value);
-                }
-            }
-            Operation::Cancel { target } => {
-                out.put_u8(CANCEL);
-                put_command_id(out, *target);
-            }
-            Operation::RaiseFormat { version } => {
-                out.put_u8(RAISE_FORMAT);
-                out.put_u32_le(version.get());
-            }
-            Operation::Seal { epoch } => {
-                out.put_u8(if epoch.file().is_some() { SEAL_WITH_FILE } else { SEAL });
-                put_epoch(out, epoch);
-            }
-            Operation::Skip { to } => {
-                out.put_u8(SKIP);
-                out.put_u64_le(to.get());
-            }
-            Operation::Keys { request } => {
-                out.put_u8(KEYS);
-                out.put_slice(request);
-            }
-            Operation::RecordFile { record } => {
-                out.put_u8(RECORD_FILE);
-                out.put_slice(&file_record_bytes(*record));
-            }
-        }
+        put_operation(out, &self.operation);
     }
 
     /// The encoded command.
@@ -135,6 +108,7 @@ impl Command {
         let lowest_open = Sequence(take_u64(&mut bytes)?);
         let origin = take_u8(&mut bytes)?;
         let origin = NodeId::new(u64::from(origin)).map_err(|_| DecodeError::Node(origin))?;
+        let pass = take_pass(&mut bytes)?;
         let operation = match take_u8(&mut bytes)? {
             OPEN => Operation::Open,
             WRITE => Operation::Write { key: None, values: take_values(&mut bytes)? },
@@ -167,22 +141,14 @@ impl Command {
         if !bytes.is_empty() {
             return Err(DecodeError::Trailing(bytes.len()));
         }
-        Ok(Self { id, lowest_open, origin, operation })
+        Ok(Self { id, lowest_open, origin, operation: operation.with_pass(pass) })
     }
 
     /// Encoded size of all values, in bytes.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
-        match &self.operation {
-            Operation::Write { values, .. } => values.iter().map(|value| value.len() + 4).sum(),
-            Operation::Keys { request } => request.len(),
-            Operation::Open
-            | Operation::Cancel { .. }
-            | Operation::RaiseFormat { .. }
-            | Operation::Seal { .. }
-            | Operation::RecordFile { .. }
-            | Operation::Skip { .. } => 0,
-        }
+        let length_bytes = if let Operation::Keys { .. } = self.operation { 0 } else { 4 };
+        self.operation.payload().iter().map(|value| length_bytes + value.len()).sum()
     }
 }
 
@@ -232,7 +198,8 @@ impl Batch {
             | Operation::RaiseFormat { .. }
             | Operation::RecordFile { .. }
             | Operation::Skip { .. }
-            | Operation::Keys { .. } => None,
+            | Operation::Keys { .. }
+            | Operation::WithPass { .. } => None,
         }
     }
 
@@ -293,7 +260,8 @@ impl Encoded<'_> {
     #[must_use]
     pub fn value_count(&self) -> u64 {
         let operation = self.batch.get(self.at.clone()).and_then(|it| it.get(HEAD_BYTES..));
-        let count = match operation {
+        let pass_bytes = if let Some([WITH_PASS, ..]) = operation { PASS_BYTES } else { 0 };
+        let count = match operation.and_then(|it| it.get(pass_bytes..)) {
             Some([WRITE, rest @ ..]) => rest.first_chunk(),
             Some([WRITE_WITH_KEY, rest @ ..]) => rest.get(16..).and_then(<[u8]>::first_chunk),
             Some(_) | None => None,
@@ -339,6 +307,68 @@ impl BatchBuilder {
     pub fn finish(self) -> Batch {
         Batch::from_bytes(self.0.freeze())
     }
+}
+
+fn put_operation(out: &mut BytesMut, operation: &Operation) {
+    match operation {
+        Operation::WithPass { pass, operation } => {
+            out.put_u8(WITH_PASS);
+            out.put_u64_le(if let Pass::User(number) = pass { *number } else { 0 });
+            put_operation(out, operation);
+        }
+        Operation::Open => out.put_u8(OPEN),
+        Operation::Write { key, values } => {
+            match key {
+                None => out.put_u8(WRITE),
+                Some(key) => {
+                    out.put_u8(WRITE_WITH_KEY);
+                    out.put_u128_le(key.0);
+                }
+            }
+            put_length(out, values.len());
+            for value in values {
+                put_length(out, value.len());
+                out.put_slice(value);
+            }
+        }
+        Operation::Cancel { target } => {
+            out.put_u8(CANCEL);
+            put_command_id(out, *target);
+        }
+        Operation::RaiseFormat { version } => {
+            out.put_u8(RAISE_FORMAT);
+            out.put_u32_le(version.get());
+        }
+        Operation::Seal { epoch } => {
+            out.put_u8(if epoch.file().is_some() { SEAL_WITH_FILE } else { SEAL });
+            put_epoch(out, epoch);
+        }
+        Operation::Skip { to } => {
+            out.put_u8(SKIP);
+            out.put_u64_le(to.get());
+        }
+        Operation::Keys { request } => {
+            out.put_u8(KEYS);
+            out.put_slice(request);
+        }
+        Operation::RecordFile { record } => {
+            out.put_u8(RECORD_FILE);
+            out.put_slice(&file_record_bytes(*record));
+        }
+    }
+}
+
+/// Takes the pass, if one stands before the operation. Only those of callers can have one.
+fn take_pass(bytes: &mut Bytes) -> Result<Option<Pass>, DecodeError> {
+    if bytes.first() != Some(&WITH_PASS) {
+        return Ok(None);
+    }
+    bytes.advance(1);
+    let number = take_u64(bytes)?;
+    if !matches!(bytes.first(), Some(&(WRITE | WRITE_WITH_KEY | KEYS)) | None) {
+        return Err(DecodeError::Operation(WITH_PASS));
+    }
+    Ok(Some(if number == 0 { Pass::File } else { Pass::User(number) }))
 }
 
 fn put_command_id(out: &mut BytesMut, id: CommandId) {

@@ -36,7 +36,7 @@ impl Input {
         }
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let missing = || DecodeError::Truncated(N - self.bytes.len());
         let array = *self.bytes.first_chunk().ok_or_else(missing)?;
         self.bytes.advance(N);
@@ -236,9 +236,12 @@ alternatives! {
     Request {
         1 = Txn(txn), 2 = Compact(to), 3 = Grant(grant), 4 = Renew(lease), 5 = Revoke(lease),
         6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to), 9 = Raise(above),
-        10 = Within(keys, request), 16 = Resize { from, to }, 17 = Expire(to)
+        10 = Within(keys, request), 16 = Resize { from, to }, 17 = Expire(to), 18 = Users(edit)
     }
-    Piece { 1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries), 8 = Quota(quota) }
+    Piece {
+        1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries), 8 = Quota(quota),
+        9 = Users(table), 10 = Logins(logins)
+    }
     Op { 1 = Range(range), 2 = Put(put), 3 = Delete(delete), 4 = Txn(txn) }
     Relation { 1 = Equal, 2 = Greater, 3 = Less, 4 = NotEqual }
     Target { 1 = Version(it), 2 = Created(it), 3 = Modified(it), 4 = Value(it), 5 = Lease(it) }
@@ -248,20 +251,23 @@ alternatives! {
     KeyRange { 1 = One(key), 2 = Between(first, end), 3 = From(first) }
     Answer { 1 = Done, 2 = Txn(answer), 3 = Lease(ttl) }
     OpAnswer { 1 = Range(answer), 2 = Put(previous), 3 = Delete(answer), 4 = Txn(answer) }
-    Lookup { 1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size, 6 = Hash(at) }
+    Lookup {
+        1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size, 6 = Hash(at),
+        7 = Users(known, tokens), 8 = WithPass(pass, lookup)
+    }
     LookupContent {
         1 = Range(answer), 2 = Txn(answer), 3 = Lease(status), 4 = Leases(ids), 5 = Events(events),
-        6 = Refused(refusal), 7 = Size(keys, history), 8 = Hash(hash)
+        6 = Refused(refusal), 7 = Size(keys, history), 8 = Hash(hash), 9 = Users(fetched)
     }
 }
 
-impl Coded for Box<Request> {
+impl<T: Coded> Coded for Box<T> {
     fn size(&self) -> usize {
-        Request::size(self)
+        T::size(self)
     }
 
     fn put(&self, out: &mut impl BufMut) {
-        Request::put(self, out);
+        T::put(self, out);
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
@@ -473,10 +479,7 @@ impl<T: Coded> Coded for Vec<T> {
     }
 
     fn put(&self, out: &mut impl BufMut) {
-        put_length(out, self.len());
-        for item in self {
-            item.put(out);
-        }
+        put_all(out, self.iter());
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
@@ -490,7 +493,17 @@ impl<T: Coded> Coded for Vec<T> {
     }
 }
 
-fn put_bytes(out: &mut impl BufMut, bytes: &[u8]) {
+pub(super) fn put_all<'a, T: Coded + 'a>(
+    out: &mut impl BufMut,
+    items: impl ExactSizeIterator<Item = &'a T>,
+) {
+    put_length(out, items.len());
+    for item in items {
+        item.put(out);
+    }
+}
+
+pub(super) fn put_bytes(out: &mut impl BufMut, bytes: &[u8]) {
     put_length(out, bytes.len());
     out.put_slice(bytes);
 }

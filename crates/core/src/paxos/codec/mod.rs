@@ -17,4 +17,5 @@ pub mod frame;
 mod kv;
 pub mod record;
 pub mod snapshot;
+mod users;
 mod watch;

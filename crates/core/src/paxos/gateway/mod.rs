@@ -296,7 +296,11 @@ impl Gateway {
         self.accept(now, Operation::Cancel { target }, deadline)
     }
 
-    fn accept(
+    /// Accepts any operation of a caller that waits until `deadline`, also one with a pass.
+    ///
+    /// # Errors
+    /// When there are too many open commands. The operation is not accepted then.
+    pub fn accept(
         &mut self,
         now: Instant,
         operation: Operation,
@@ -741,16 +745,7 @@ impl Gateway {
         operation: Operation,
         purpose: Purpose,
     ) -> CommandId {
-        let bytes = match &operation {
-            Operation::Write { values, .. } => values.iter().map(Bytes::len).sum(),
-            Operation::Keys { request } => request.len(),
-            Operation::Open
-            | Operation::Cancel { .. }
-            | Operation::RaiseFormat { .. }
-            | Operation::Seal { .. }
-            | Operation::RecordFile { .. }
-            | Operation::Skip { .. } => 0,
-        };
+        let bytes = operation.payload().iter().map(Bytes::len).sum();
         let request = Request {
             session: self.session,
             operation,

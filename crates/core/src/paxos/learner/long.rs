@@ -24,7 +24,9 @@ impl Learner {
         let mut effort = self.log.as_ref()?.store().effort()?;
         let is_short = |Accepted { batch, .. }: &Accepted| {
             batch.commands().map_while(Result::ok).all(|command| {
-                let Operation::Keys { request } = command.operation else { return true };
+                let (_, Operation::Keys { request }) = command.operation.split() else {
+                    return true;
+                };
                 Request::decode(request).ok().is_none_or(|it| effort.request(&it).is_some())
             })
         };

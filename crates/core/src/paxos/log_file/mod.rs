@@ -520,7 +520,7 @@ impl StoredEntry {
                 continue;
             }
             let Ok(Command { id, origin, operation, .. }) = command.decode() else { break };
-            let Operation::Write { values: written, .. } = operation else { break };
+            let (_, Operation::Write { values: written, .. }) = operation.split() else { break };
             for (index, value) in (first.get()..).map(Index::new).zip(written) {
                 if (from..until).contains(&index) {
                     let Self { slot, ballot, at_ms, .. } = *self;

@@ -71,8 +71,8 @@ impl Proposer {
 
 /// Whether an encoded command can add values, keys or leases.
 pub(super) fn adds_data(command: &Bytes) -> bool {
-    match Command::decode(command.clone()).map(|command| command.operation) {
-        Ok(Operation::Write { .. }) | Err(_) => true,
+    match Command::decode(command.clone()).map(|command| command.operation.split().1) {
+        Ok(Operation::Write { .. } | Operation::WithPass { .. }) | Err(_) => true,
         Ok(Operation::Keys { request }) => {
             Request::decode(request).ok().is_none_or(|it| it.adds_data())
         }

@@ -17,12 +17,12 @@ mod sessions;
 mod tests;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::codec::record::{file_record_bytes, take_file_record};
 use crate::types::{
     Ballot, Batch, Bug, Command, CommandId, Epoch, FileRecord, FormatVersion, IdempotencyKey,
-    Index, LogLimits, NodeId, Operation, Revision, Slot, planted,
+    Index, LogLimits, NodeId, Operation, Pass, Revision, Slot, planted,
 };
 
 pub use self::gaps::{Gap, Gaps};
@@ -157,7 +157,9 @@ impl StateMachine {
     /// files, so the other learners get a snapshot.
     #[must_use]
     pub(crate) fn with_keys(limits: LogLimits, store: Store) -> Self {
-        let (keys_hash, format) = (store.digest(), FormatVersion::JUMPS);
+        let keys_hash = store.digest();
+        let format =
+            if store.users().is_used() { FormatVersion::USERS } else { FormatVersion::JUMPS };
         Self { slot: Slot::FIRST, store, keys_hash, format, ..Self::new(limits) }
     }
 
@@ -240,8 +242,8 @@ impl StateMachine {
         self.list.hash
     }
 
-    /// A hash over all changes of the keys. Two logs whose keys are at the same revision have the
-    /// same one.
+    /// A hash over all changes of the keys and users. Two logs that have applied the same changes
+    /// have the same one.
     #[must_use]
     pub fn keys_hash(&self) -> u128 {
         self.keys_hash
@@ -287,6 +289,8 @@ impl StateMachine {
                 // Every learner reads the same bytes, so all stop at the same invalid command.
                 Err(_) => break,
             };
+            let (pass, operation) = command.operation.split();
+            let command = Command { operation, ..command };
             if let Operation::RaiseFormat { version } = command.operation {
                 if version > FormatVersion::NEWEST {
                     return Err(UnreadableSlot::Format { slot, version });
@@ -312,11 +316,11 @@ impl StateMachine {
             }
             if let Operation::Keys { request } = &command.operation {
                 skipped.push(position);
-                deliveries.extend(self.request(&command, request, &mut changes));
+                deliveries.extend(self.request(&command, pass, request, &mut changes));
                 continue;
             }
             let before = self.index();
-            let outcome = self.apply(slot, &command);
+            let outcome = self.apply(slot, &command, pass);
             if self.index() == before {
                 skipped.push(position);
             }
@@ -445,6 +449,7 @@ impl StateMachine {
     fn request(
         &mut self,
         command: &Command,
+        pass: Option<Pass>,
         request: &Bytes,
         changes: &mut Vec<Changes>,
     ) -> Option<Delivery> {
@@ -472,6 +477,7 @@ impl StateMachine {
         self.requests += 1;
         let before = self.store.revision();
         let applied = match request {
+            Some(_) if !self.admits(pass) => Err(Refusal::NotAdmitted),
             Some(request) => self.change(&request, changes),
             None => Err(Refusal::Malformed),
         };
@@ -503,6 +509,9 @@ impl StateMachine {
     /// Whether all learners know `request`. An older program refuses an unknown one as malformed,
     /// so this one must do the same.
     fn is_in_force(&self, request: &Request) -> bool {
+        if let Request::Users(_) = request {
+            return self.format >= FormatVersion::USERS;
+        }
         !matches!(
             request,
             Request::Raise(_) | Request::Resize { .. } | Request::Expire(_) | Request::Within(..)
@@ -510,10 +519,20 @@ impl StateMachine {
             || planted(Bug::RaiseBeforeFormat)
     }
 
+    /// Only for a new command. A repeated one keeps its outcome, or its gateway would send a write
+    /// again that was applied.
+    fn admits(&self, pass: Option<Pass>) -> bool {
+        self.store.admits(pass) || planted(Bug::ApplyOldVersion)
+    }
+
     fn change(&mut self, request: &Request, changes: &mut Vec<Changes>) -> Result<Answer, Refusal> {
         let before = self.store.revision();
         let answer = self.store.apply_recording(request, changes)?;
         self.keys_hash = self.store.chain(self.keys_hash, before);
+        if let Request::Users(_) = request {
+            self.keys_hash =
+                xxh3_128(&[&self.keys_hash.to_le_bytes(), &*request.to_bytes()].concat());
+        }
         Ok(answer)
     }
 
@@ -531,7 +550,7 @@ impl StateMachine {
         }
     }
 
-    fn apply(&mut self, slot: Slot, command: &Command) -> Outcome {
+    fn apply(&mut self, slot: Slot, command: &Command, pass: Option<Pass>) -> Outcome {
         if command.operation == Operation::Open {
             self.sessions.open(slot, command, self.age());
             return Outcome::Opened;
@@ -544,13 +563,17 @@ impl StateMachine {
         }
         let outcome = match &command.operation {
             Operation::Open => Outcome::Opened,
+            Operation::Write { .. } if !self.admits(pass) => {
+                Outcome::KeysRefused(Refusal::NotAdmitted)
+            }
             Operation::Write { key, values } => self.write(command.id, *key, values),
             Operation::Cancel { target } => self.sessions.cancel(*target),
             Operation::RaiseFormat { .. }
             | Operation::Seal { .. }
             | Operation::RecordFile { .. }
             | Operation::Skip { .. }
-            | Operation::Keys { .. } => Outcome::Refused,
+            | Operation::Keys { .. }
+            | Operation::WithPass { .. } => Outcome::Refused,
         };
         self.sessions.settle(command.id, outcome, self.age());
         outcome

@@ -36,7 +36,7 @@ pub enum Outcome {
         /// The revision after it. The same, if it has changed nothing.
         after: Revision,
     },
-    /// The command was a request to the keys, and was refused. It has changed nothing.
+    /// The keys have refused the command, or its pass was not valid. It has changed nothing.
     KeysRefused(Refusal),
     /// The command was not applied and never will be. This is certain: it was never proposed, or it
     /// was cancelled first.

@@ -1,5 +1,8 @@
 //! The table of routes: which role serves which call, and what its caller needs for it.
 
+#[cfg(test)]
+mod tests;
+
 use hyper::Method;
 
 use super::kv::Overview;
@@ -71,6 +74,10 @@ pub(super) enum Endpoint {
     GrantLease,
     RenewLease,
     RevokeLease,
+    Users,
+    AddUser,
+    RevokeUser,
+    ObeysUsers,
     EtcdVersion,
     Etcd(Rpc),
 }
@@ -82,6 +89,9 @@ pub(super) const OPEN: Needs = Needs::Nothing;
 pub(super) const READ: Needs = Needs::OneOf(&[Right::Read]);
 pub(super) const WRITE: Needs = Needs::OneOf(&[Right::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Right::Administer]);
+const METRICS: Needs = Needs::OneOf(&[Right::Read, Right::Monitor]);
+/// `read` is enough only until the cluster has users. The learner checks that.
+const BACKUP: Needs = Needs::OneOf(&[Right::Read, Right::Backup, Right::Administer]);
 
 // A caller with prefixes may make only the calls with one of these.
 const READ_KEYS: Needs = Needs::OnKeys(&READ);
@@ -91,6 +101,9 @@ const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Right::Read, Right::
 const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::Write]));
 /// For what became of a write: whoever has sent it may ask.
 const OUTCOME: Needs = READ_OR_WRITE;
+/// A user may ask for itself and its own roles.
+const OWN_RIGHTS: Needs =
+    Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::Write, Right::Administer]));
 
 /// What every monitor port serves; it takes no write.
 pub(super) const MONITOR: &[Route] = &[
@@ -98,7 +111,7 @@ pub(super) const MONITOR: &[Route] = &[
     (Method::GET, "/livez", OPEN, Endpoint::Livez),
     (Method::GET, "/readyz", OPEN, Endpoint::Readyz),
     (Method::GET, "/view-logs", READ, Endpoint::ViewLogs),
-    (Method::GET, "/metrics", READ, Endpoint::Metrics),
+    (Method::GET, "/metrics", METRICS, Endpoint::Metrics),
     (Method::GET, "/cluster", READ, Endpoint::Cluster),
     (Method::GET, "/cluster/events", READ, Endpoint::ClusterEvents),
     (Method::GET, "/", READ_KEYS, Endpoint::Page),
@@ -111,6 +124,7 @@ pub(super) const EVERY_ROLE: &[Route] = &[
     (Method::POST, "/gossip", Needs::Node, Endpoint::Gossip),
     (Method::GET, "/gossip/nodes", READ, Endpoint::GossipNodes),
     (Method::GET, link::PATH, Needs::Node, Endpoint::Peer),
+    (Method::GET, "/peer/users", Needs::Node, Endpoint::ObeysUsers),
 ];
 
 pub(super) fn role_routes(role: Role) -> impl Iterator<Item = &'static Route> {
@@ -142,7 +156,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/watch", READ, Endpoint::Watch),
             (Method::GET, "/requests/{id}", OUTCOME, Endpoint::Outcome),
             (Method::GET, "/deliveries/{client}", READ, Endpoint::Deliveries),
-            (Method::GET, "/backup", READ, Endpoint::Backup),
+            (Method::GET, "/backup", BACKUP, Endpoint::Backup),
             (Method::GET, "/scrub", READ, Endpoint::Files),
             (Method::POST, "/scrub", ADMINISTER, Endpoint::Scrub),
             (Method::GET, "/keys", READ_KEYS, Endpoint::Keys),
@@ -184,6 +198,9 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/leases/{id}", READ_KEYS, Endpoint::Lease),
             (Method::POST, "/leases/{id}", WRITE_KEYS, Endpoint::RenewLease),
             (Method::DELETE, "/leases/{id}", WRITE_KEYS, Endpoint::RevokeLease),
+            (Method::GET, "/users", ADMINISTER, Endpoint::Users),
+            (Method::POST, "/users", ADMINISTER, Endpoint::AddUser),
+            (Method::DELETE, "/users/{id}", ADMINISTER, Endpoint::RevokeUser),
         ],
     }
 }
@@ -258,6 +275,7 @@ impl Endpoint {
             | Self::GrantLease
             | Self::RenewLease
             | Self::RevokeLease => "/leases",
+            Self::Users | Self::AddUser | Self::RevokeUser | Self::ObeysUsers => "/users",
             Self::EtcdVersion => "/version",
             Self::Etcd(rpc) => rpc.path(),
         }
@@ -294,9 +312,24 @@ const ETCD: &[Route] = &[
     route(Rpc::Defragment, READ),
     route(Rpc::HashKv, READ),
     route(Rpc::Hash, READ),
-    route(Rpc::Snapshot, READ),
+    route(Rpc::Snapshot, BACKUP),
     route(Rpc::Authenticate, Needs::Encryption),
     route(Rpc::AuthStatus, Needs::Encryption),
+    route(Rpc::AuthEnable, ADMINISTER),
+    route(Rpc::AuthDisable, ADMINISTER),
+    route(Rpc::UserAdd, ADMINISTER),
+    route(Rpc::UserGet, OWN_RIGHTS),
+    route(Rpc::UserList, ADMINISTER),
+    route(Rpc::UserDelete, ADMINISTER),
+    route(Rpc::UserChangePassword, ADMINISTER),
+    route(Rpc::UserGrantRole, ADMINISTER),
+    route(Rpc::UserRevokeRole, ADMINISTER),
+    route(Rpc::RoleAdd, ADMINISTER),
+    route(Rpc::RoleGet, OWN_RIGHTS),
+    route(Rpc::RoleList, ADMINISTER),
+    route(Rpc::RoleDelete, ADMINISTER),
+    route(Rpc::RoleGrantPermission, ADMINISTER),
+    route(Rpc::RoleRevokePermission, ADMINISTER),
     route(Rpc::HealthCheck, OPEN),
     route(Rpc::HealthWatch, OPEN),
     route(Rpc::Unknown, Needs::Encryption),
@@ -304,227 +337,4 @@ const ETCD: &[Route] = &[
 
 const fn route(rpc: Rpc, needs: Needs) -> Route {
     (Method::POST, rpc.path(), needs, Endpoint::Etcd(rpc))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use hyper::Request;
-    use testkit::documents::{assert_same, codes, read, rows};
-
-    use super::*;
-    use crate::http::access::{Entry, NodeKeys, Tokens};
-    use crate::http::fixture::Authority;
-    use crate::http::tls::Secured;
-    use crate::http::{Bearer, Guard};
-
-    const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
-
-    fn all_routes() -> impl Iterator<Item = &'static Route> {
-        MONITOR.iter().chain(EVERY_ROLE).chain(ROLES.into_iter().flat_map(role_routes))
-    }
-
-    #[test]
-    fn every_role_has_its_routes_and_none_contradict() {
-        for role in ROLES {
-            let router = api_routes(role).unwrap();
-            assert!(router.find(&Method::GET, "/health").is_ok());
-            assert!(router.find(&Method::GET, "/peer").is_ok());
-        }
-    }
-
-    /// Who may make each call: the rights of which one is needed, with `prefix` if a caller with
-    /// prefixes may too; or `node`; or `tls` if everybody may who encrypts; or nothing if everybody
-    /// may. A new route needs a line.
-    const DECISIONS: &[(&str, &str)] = &[
-        ("GET /health", ""),
-        ("GET /livez", ""),
-        ("GET /readyz", ""),
-        ("GET /view-logs", "read"),
-        ("GET /metrics", "read"),
-        ("GET /cluster", "read"),
-        ("GET /cluster/events", "read"),
-        ("GET /", "read prefix"),
-        ("GET /page/{file}", "read prefix"),
-        ("GET /openapi.json", "tls"),
-        ("POST /gossip", "node"),
-        ("GET /gossip/nodes", "read"),
-        ("GET /peer", "node"),
-        ("POST /propose", "write"),
-        ("POST /heartbeat", "write"),
-        ("GET /members", "read"),
-        ("POST /members", "administer"),
-        ("POST /members/apply", "administer"),
-        ("POST /members/leader", "administer"),
-        ("POST /prepare", "administer"),
-        ("POST /accept", "administer"),
-        ("POST /learn", "administer"),
-        ("GET /get-values", "read"),
-        ("GET /values/{index}", "read"),
-        ("GET /watch", "read"),
-        ("GET /requests/{id}", "read write prefix"),
-        ("GET /deliveries/{client}", "read"),
-        ("GET /backup", "read"),
-        ("GET /scrub", "read"),
-        ("POST /scrub", "administer"),
-        ("POST /send", "write"),
-        ("POST /notify", "write"),
-        ("GET /read", "read"),
-        ("GET /get-responses", "read"),
-        ("GET /keys", "read prefix"),
-        ("GET /keys/{*key}", "read prefix"),
-        ("PUT /keys/{*key}", "write prefix"),
-        ("DELETE /keys/{*key}", "write prefix"),
-        ("DELETE /keys", "write prefix"),
-        ("POST /keys", "node"),
-        ("POST /ranges", "node"),
-        ("POST /answers", "node"),
-        ("POST /watch", "node"),
-        ("GET /peer/watches", "node"),
-        ("POST /saved-keys", "node"),
-        ("POST /txn", "read+write prefix"),
-        ("POST /revision", "write"),
-        ("POST /compact", "write"),
-        ("GET /store", "read prefix"),
-        ("GET /store/leases", "read prefix"),
-        ("GET /store/locks", "read prefix"),
-        ("GET /store/usage", "read prefix"),
-        ("GET /caller", "read write prefix"),
-        ("GET /watch/keys", "read prefix"),
-        ("GET /leases", "read"),
-        ("POST /leases", "write prefix"),
-        ("GET /leases/{id}", "read prefix"),
-        ("POST /leases/{id}", "write prefix"),
-        ("DELETE /leases/{id}", "write prefix"),
-        ("GET /version", "tls"),
-        ("POST /v3/kv/range", "read prefix"),
-        ("POST /v3/kv/rangestream", "read prefix"),
-        ("POST /v3/kv/put", "write prefix"),
-        ("POST /v3/kv/deleterange", "write prefix"),
-        ("POST /v3/kv/txn", "read write prefix"),
-        ("POST /v3/kv/compaction", "write"),
-        ("POST /v3/watch", "read prefix"),
-        ("POST /v3/lease/grant", "write prefix"),
-        ("POST /v3/lease/revoke", "write prefix"),
-        ("POST /v3/lease/keepalive", "write prefix"),
-        ("POST /v3/lease/timetolive", "read prefix"),
-        ("POST /v3/lease/leases", "read"),
-        ("POST /v3/lock/lock", "read+write prefix"),
-        ("POST /v3/lock/unlock", "write prefix"),
-        ("POST /v3/election/campaign", "read+write prefix"),
-        ("POST /v3/election/proclaim", "write prefix"),
-        ("POST /v3/election/leader", "read prefix"),
-        ("POST /v3/election/observe", "read prefix"),
-        ("POST /v3/election/resign", "write prefix"),
-        ("POST /v3/cluster/member/list", "read prefix"),
-        ("POST /v3/maintenance/status", "read prefix"),
-        ("POST /v3/maintenance/alarm", "read prefix"),
-        ("POST /v3/maintenance/defragment", "read"),
-        ("POST /v3/maintenance/hashkv", "read"),
-        ("POST /v3/maintenance/hash", "read"),
-        ("POST /v3/maintenance/snapshot", "read"),
-        ("POST /v3/auth/authenticate", "tls"),
-        ("POST /v3/auth/status", "tls"),
-        ("POST /grpc.health.v1.Health/Check", ""),
-        ("POST /grpc.health.v1.Health/Watch", ""),
-        ("POST /v3/{*call}", "tls"),
-    ];
-
-    #[test]
-    fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certificate() {
-        let rights = [Right::Read, Right::Write, Right::Administer];
-        let tokens = rights.map(|right| Tokens::line(right.as_str(), right.as_str(), &[right]));
-        let hash = Entry::hash_of("team");
-        let tokens = format!(
-            "{}- {{name: team, sha256: '{hash}', may: [read, write], prefixes: [a/]}}\n\
-             - {{name: app, common_name: app, may: [read]}}",
-            tokens.concat()
-        );
-        let tokens = Some(Tokens::parse(&tokens).unwrap());
-        let key = "0123456789abcdef0123456789abcdef";
-        let keys = Some(NodeKeys::parse(key).unwrap());
-        let (nodes, callers) = (Authority::new(), Authority::new());
-        let certificates = nodes.certify_beside(&callers);
-        let issuers = certificates.issuers().cloned();
-        let [app, stranger] = ["app", "stranger"]
-            .map(|name| certificates.secured_by(&callers.issue_to(name, &[], &[])));
-        let short = Guard { needs_certificate: true, issuers, ..Guard::default() };
-        let guard = Guard { tokens, keys, ..short.clone() };
-        let encrypted = Guard { needs_tls: true, ..Guard::default() };
-        let mut missing: BTreeMap<&str, &str> = DECISIONS.iter().copied().collect();
-        for route @ (method, path, ..) in all_routes() {
-            let call = format!("{method} {path}");
-            let decision = DECISIONS.iter().find(|(it, _)| *it == call);
-            let (_, who) = decision.unwrap_or_else(|| panic!("nobody decided about {call}"));
-            missing.remove(&*call);
-            let is_open = matches!(*who, "" | "tls");
-            let has = |word| who.split(' ').any(|it| it == word);
-            let expected = |may: bool, refusal| if is_open || may { 200 } else { refusal };
-            let with_token = |secret| status(&guard, route, Some(secret), None);
-            let with_certificate = |guard, shown| status(guard, route, None, Some(shown));
-            let unknown = [
-                status(&guard, route, None, None),
-                status(&short, route, None, None),
-                with_token("unknown"),
-                with_certificate(&guard, &stranger),
-            ];
-            assert_eq!(unknown, [expected(false, 401); 4], "{call}");
-            assert_eq!(with_token(key), 200, "{call}");
-            for right in rights.map(Right::as_str) {
-                assert_eq!(with_token(right), expected(has(right), 403), "{call} {right}");
-            }
-            assert_eq!(with_token("team"), expected(has("prefix"), 403), "{call}");
-            assert_eq!(with_certificate(&guard, &app), expected(has("read"), 403), "{call}");
-            let is_usual = !has("node") && !has("administer");
-            assert_eq!(with_certificate(&short, &stranger), expected(is_usual, 403), "{call}");
-            let plain = status(&encrypted, route, None, None);
-            assert_eq!(plain, if who.is_empty() { 200 } else { 403 }, "{call}");
-        }
-        assert!(missing.is_empty(), "there are no such routes: {missing:?}");
-    }
-
-    /// What `guard` answers to a caller with this token and this certificate.
-    fn status(guard: &Guard, route: &Route, secret: Option<&str>, tls: Option<&Secured>) -> u16 {
-        let (method, _, needs, _) = route;
-        let mut request = Request::builder().method(method).uri("/").body(()).unwrap();
-        if let Some(secret) = secret {
-            Bearer::token(secret).unwrap().write(request.headers_mut());
-        }
-        if let Some(secured) = tls {
-            request.extensions_mut().insert(secured.clone());
-        }
-        guard.admit(*needs, &request).map_or_else(|it| it.status().as_u16(), |_| 200)
-    }
-
-    #[test]
-    fn the_manual_lists_every_route_with_the_rights_that_it_needs() {
-        const PAGE: &str = "docs/reference/http-api.md";
-        let page = read(PAGE);
-        let rows = rows(&page, &["call", "right"]);
-        let in_table = rows.iter().flat_map(|row| {
-            codes(row[0]).into_iter().map(|call| (call.to_owned(), row[1].to_owned()))
-        });
-        let in_code = all_routes()
-            .map(|(method, path, needs, _)| (format!("{method} {path}"), in_words(*needs)));
-        assert_same(PAGE, &in_code.collect(), &in_table.collect());
-    }
-
-    /// `needs` as the manual writes it.
-    fn in_words(needs: Needs) -> String {
-        let names = |rights: &[Right]| rights.iter().map(|it| it.as_str()).collect::<Vec<_>>();
-        match needs {
-            Needs::Nothing => "none".to_owned(),
-            Needs::Encryption => "none, but TLS if required".to_owned(),
-            Needs::OneOf(rights) => names(rights).join(" or "),
-            Needs::AllOf(rights) => names(rights).join(" and "),
-            Needs::OnKeys(needs) => format!("{}, prefix", in_words(*needs)),
-            Needs::Node => "node".to_owned(),
-        }
-    }
-
-    #[test]
-    fn the_monitor_takes_no_write() {
-        assert!(MONITOR.iter().all(|(method, ..)| *method == Method::GET));
-    }
 }

@@ -1,0 +1,263 @@
+//! The changes of the table. They mean the same as the calls of etcd's Auth service.
+
+use bytes::Bytes;
+
+use super::{Credential, Login, Permission, ROOT, Role, Table, User};
+use crate::kv::{KeyRange, Refusal};
+use crate::types::{Bug, planted};
+
+/// A change of the table, or of the logins. Names of users come before those of roles.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Edit {
+    /// Switches the table on or off.
+    Enable(bool),
+    /// Adds a user without roles.
+    AddUser(String, Credential),
+    /// Adds a user with a role of its own. Repeating it changes nothing.
+    AddCaller(String, Credential, Role),
+    /// Deletes a user, and the role of its own.
+    DeleteUser(String),
+    /// Gives a user that has a password this hash.
+    SetPassword(String, Bytes),
+    /// Gives a user a role.
+    GrantRole(String, String),
+    /// Takes a role from a user.
+    RevokeRole(String, String),
+    /// Adds a role that allows nothing.
+    AddRole(String),
+    /// Deletes a role, and takes it from all users.
+    DeleteRole(String),
+    /// Sets what a role allows on one range.
+    Permit(String, Permission),
+    /// Takes exactly this range from a role.
+    Forbid(String, KeyRange),
+    /// Adds a login, and drops the expired ones of its user.
+    LogIn {
+        /// The new one.
+        login: Login,
+        /// The time of the node that has checked the password, in milliseconds since 1970.
+        now_ms: u64,
+    },
+    /// Drops all logins. Only a restore writes this.
+    ForgetLogins,
+}
+
+/// Why an edit is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UsersRefusal {
+    /// A user needs a name.
+    #[error("user name is empty")]
+    NoUserName,
+    /// A user has this name already, or this token or common name.
+    #[error("user name already exists")]
+    UserExists,
+    /// There is no such user.
+    #[error("user name not found")]
+    UserNotFound,
+    /// A role needs a name.
+    #[error("role name is empty")]
+    NoRoleName,
+    /// A role has this name already.
+    #[error("role name already exists")]
+    RoleExists,
+    /// There is no such role.
+    #[error("role name not found")]
+    RoleNotFound,
+    /// The user does not have the role.
+    #[error("role is not granted to the user")]
+    RoleNotGranted,
+    /// The role does not have exactly this range.
+    #[error("permission is not granted to the role")]
+    NotPermitted,
+    /// The table cannot be enabled without the user `root`.
+    #[error("root user does not exist")]
+    NoRootUser,
+    /// That user needs the role `root`.
+    #[error("root user does not have root role")]
+    NoRootRole,
+    /// An enabled table would lose `root`, a range is empty, or a user of a token gets a password.
+    #[error("invalid auth management")]
+    Invalid,
+    /// The password of a login is not the user's.
+    #[error("authentication failed, invalid user ID or password")]
+    WrongPassword,
+    /// The table would be too large.
+    #[error("the users and roles would take more than 1 MiB: delete some")]
+    Full,
+}
+
+impl From<UsersRefusal> for Refusal {
+    fn from(refusal: UsersRefusal) -> Self {
+        Self::Users(refusal)
+    }
+}
+
+type Edited<T = ()> = Result<T, UsersRefusal>;
+
+impl Table {
+    /// The next version of the table. `None` if `edit` changes nothing.
+    pub(super) fn edited(&self, edit: &Edit) -> Edited<Option<Self>> {
+        let mut next = self.clone();
+        next.apply(edit)?;
+        if next.is_enabled {
+            next.check_root().map_err(|_| UsersRefusal::Invalid)?;
+        }
+        Ok((next != *self).then(|| Self { version: self.version + 1, ..next }))
+    }
+
+    /// Numbers the users of a table that comes from elsewhere.
+    pub(super) fn adopt(&mut self) -> Edited {
+        self.version = 1;
+        for (name, user) in std::mem::take(&mut self.users) {
+            self.add_user(&name, &user.credential)?.roles = user.roles;
+        }
+        if self.is_enabled { self.check_root() } else { Ok(()) }
+    }
+
+    fn apply(&mut self, edit: &Edit) -> Edited {
+        match edit {
+            Edit::Enable(is_enabled) => {
+                self.is_enabled = *is_enabled;
+                if *is_enabled { self.check_root() } else { Ok(()) }
+            }
+            Edit::AddUser(name, credential) => self.add_user(name, credential).map(|_| ()),
+            Edit::AddCaller(name, credential, role) => self.add_caller(name, credential, role),
+            Edit::DeleteUser(name) => self.delete_user(name),
+            Edit::SetPassword(name, hash) => self.set_password(name, hash),
+            Edit::GrantRole(name, role) => {
+                self.user(name)?.roles.insert(role.clone());
+                if role == ROOT { Ok(()) } else { self.role(role).map(|_| ()) }
+            }
+            Edit::RevokeRole(name, role) => {
+                self.user(name)?.pass = self.next_number();
+                self.user(name)?.roles.take(role).map(drop).ok_or(UsersRefusal::RoleNotGranted)
+            }
+            Edit::AddRole(name) => self.add_role(name, Role::default()),
+            Edit::DeleteRole(name) => self.delete_role(name),
+            Edit::Permit(name, permission) => self.permit(name, permission),
+            Edit::Forbid(name, keys) => {
+                let permissions = &mut self.role(name)?.permissions;
+                let at = permissions.iter().position(|it| it.keys == *keys);
+                permissions.remove(at.ok_or(UsersRefusal::NotPermitted)?);
+                self.renew_passes(name);
+                Ok(())
+            }
+            Edit::LogIn { .. } | Edit::ForgetLogins => Ok(()),
+        }
+    }
+
+    fn check_root(&self) -> Edited {
+        let root = self.users.get(ROOT).ok_or(UsersRefusal::NoRootUser)?;
+        if root.is_root() { Ok(()) } else { Err(UsersRefusal::NoRootRole) }
+    }
+
+    fn add_user(&mut self, name: &str, credential: &Credential) -> Edited<&mut User> {
+        if name.is_empty() {
+            return Err(UsersRefusal::NoUserName);
+        }
+        // A token or a certificate stands for one user.
+        let is_alike = |(other, user): (&String, &User)| match credential.common_name(name) {
+            None => user.credential == *credential,
+            common_name => user.credential.common_name(other) == common_name,
+        };
+        if self.users.contains_key(name) || self.users.iter().any(is_alike) {
+            return Err(UsersRefusal::UserExists);
+        }
+        let number = self.next_number();
+        let user = User { generation: number, pass: number, ..User::new(credential.clone()) };
+        Ok(self.users.entry(name.to_owned()).or_insert(user))
+    }
+
+    fn add_caller(&mut self, name: &str, credential: &Credential, role: &Role) -> Edited {
+        let own = own_role(name);
+        let is_same = |user: &User| user.credential == *credential && user.roles.contains(&own);
+        if self.users.get(name).is_some_and(is_same) && self.roles.get(&own) == Some(role) {
+            return Ok(());
+        }
+        self.add_user(name, credential)?.roles.insert(own.clone());
+        self.add_role(&own, role.clone())
+    }
+
+    fn delete_user(&mut self, name: &str) -> Edited {
+        self.users.remove(name).ok_or(UsersRefusal::UserNotFound)?;
+        let own = own_role(name);
+        if self.roles.contains_key(&own) { self.delete_role(&own) } else { Ok(()) }
+    }
+
+    fn set_password(&mut self, name: &str, hash: &Bytes) -> Edited {
+        let number = self.next_number();
+        let user = self.user(name)?;
+        match &mut user.credential {
+            Credential::Password(old) => old.clone_from(hash),
+            Credential::NoPassword => {}
+            Credential::Token(_) | Credential::Certificate(_) => return Err(UsersRefusal::Invalid),
+        }
+        user.pass = number;
+        if !planted(Bug::LoginSurvivesPassword) {
+            user.generation = number;
+        }
+        Ok(())
+    }
+
+    fn add_role(&mut self, name: &str, role: Role) -> Edited {
+        if name.is_empty() {
+            return Err(UsersRefusal::NoRoleName);
+        }
+        self.roles.insert(name.to_owned(), role).map_or(Ok(()), |_| Err(UsersRefusal::RoleExists))
+    }
+
+    fn delete_role(&mut self, name: &str) -> Edited {
+        if self.is_enabled && name == ROOT {
+            return Err(UsersRefusal::Invalid);
+        }
+        self.roles.remove(name).ok_or(UsersRefusal::RoleNotFound)?;
+        self.renew_passes(name);
+        for user in self.users.values_mut() {
+            user.roles.remove(name);
+        }
+        Ok(())
+    }
+
+    fn permit(&mut self, name: &str, permission: &Permission) -> Edited {
+        if permission.keys.first().is_empty() || permission.keys.bounds().is_none() {
+            return Err(UsersRefusal::Invalid);
+        }
+        let role = self.role(name)?;
+        role.widen(permission.clone());
+        let is_wider = |it: &&mut Permission| it.keys == permission.keys && **it != *permission;
+        if let Some(wider) = role.permissions.iter_mut().find(is_wider) {
+            *wider = permission.clone();
+            self.renew_passes(name);
+        }
+        Ok(())
+    }
+
+    /// The users with `role` may have lost a right.
+    fn renew_passes(&mut self, role: &str) {
+        let has_role = |user: &&mut User| user.roles.contains(role) && !planted(Bug::KeepOldPass);
+        for user in self.users.values_mut().filter(has_role) {
+            self.last_number += 1;
+            user.pass = self.last_number;
+        }
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    fn user(&mut self, name: &str) -> Edited<&mut User> {
+        self.users.get_mut(name).ok_or(UsersRefusal::UserNotFound)
+    }
+
+    fn role(&mut self, name: &str) -> Edited<&mut Role> {
+        self.roles.get_mut(name).ok_or(UsersRefusal::RoleNotFound)
+    }
+}
+
+/// The name of the role that comes and goes with `user`.
+fn own_role(user: &str) -> String {
+    format!("paxosd:{user}")
+}

@@ -1,0 +1,115 @@
+//! Encodes and decodes the table of users and its edits, in the way of the other requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+
+use super::command::DecodeError;
+use super::kv::{
+    Coded, Input, alternatives, decode, encode, messages, put_all, put_bytes, structures,
+};
+use crate::kv::users::{
+    Credential, Edit, Fetched, Login, Permission, Powers, Role, Table, TokenHash, User,
+};
+use crate::types::Pass;
+
+messages! { Table }
+
+structures! {
+    Table { version, is_enabled, last_number, users, roles }
+    User { credential, roles, generation, pass }
+    Role { permissions, powers }
+    Permission { keys, may_read, may_write }
+    Powers { administer, backup, monitor }
+    Login { token, generation, expires_ms }
+    Fetched { digest, table, logins }
+}
+
+alternatives! {
+    Pass { 1 = File, 2 = User(number) }
+    Credential { 1 = Password(hash), 2 = NoPassword, 3 = Token(hash), 4 = Certificate(name) }
+    Edit {
+        1 = Enable(is_enabled), 2 = AddUser(name, credential), 3 = AddCaller(name, credential, role),
+        4 = DeleteUser(name), 5 = SetPassword(name, hash), 6 = GrantRole(name, role),
+        7 = RevokeRole(name, role), 8 = AddRole(name), 9 = DeleteRole(name),
+        10 = Permit(name, permission), 11 = Forbid(name, keys), 12 = LogIn { login, now_ms },
+        13 = ForgetLogins
+    }
+}
+
+impl Coded for Arc<Table> {
+    fn size(&self) -> usize {
+        Table::size(self)
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        Table::put(self, out);
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        from.take().map(Self::new)
+    }
+}
+
+impl Coded for TokenHash {
+    fn size(&self) -> usize {
+        self.len()
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        out.put_slice(self);
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        from.array()
+    }
+}
+
+impl Coded for String {
+    fn size(&self) -> usize {
+        4 + self.len()
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        put_bytes(out, self.as_bytes());
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        Self::from_utf8(from.take::<Bytes>()?.to_vec()).map_err(|_| DecodeError::Keys)
+    }
+}
+
+impl Coded for BTreeSet<String> {
+    fn size(&self) -> usize {
+        4 + self.iter().map(String::size).sum::<usize>()
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        put_all(out, self.iter());
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        let names: Vec<String> = from.take()?;
+        let is_ordered = names.is_sorted_by(|one, next| one < next);
+        is_ordered.then(|| names.into_iter().collect()).ok_or(DecodeError::Keys)
+    }
+}
+
+/// All names, and then all values.
+impl<T: Coded> Coded for BTreeMap<String, T> {
+    fn size(&self) -> usize {
+        8 + self.iter().map(|(name, value)| name.size() + value.size()).sum::<usize>()
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        put_all(out, self.keys());
+        put_all(out, self.values());
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        let (names, values): (BTreeSet<String>, Vec<T>) = (from.take()?, from.take()?);
+        let is_whole = names.len() == values.len();
+        is_whole.then(|| names.into_iter().zip(values).collect()).ok_or(DecodeError::Keys)
+    }
+}

@@ -1,0 +1,204 @@
+//! Lets a call in: asks the guard, confirms the node's copy of the users where that matters, and
+//! checks the options.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::Request;
+use hyper::body::Incoming;
+use tokio::sync::watch;
+use tracing::info;
+
+use super::problem::refused;
+use super::request::{is_linearizable, timeout_of};
+use super::routes::{ADMINISTER, Endpoint};
+use super::{audit, options};
+use crate::etcd::Rpc;
+use crate::http::access::{Admission, CHECKS_USERS, Denial};
+use crate::http::{Caller, Guard, Needs, Problem, Query, link};
+use crate::kv::Refusal;
+use crate::node::Shared;
+use crate::node::client::{confirm_users, log_demands_users};
+use crate::types::Role;
+
+/// How long a call that needs no quorum waits for newer users.
+pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+
+type Guards = watch::Receiver<Arc<Guard>>;
+
+/// What keeps a revoked user from a call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Check {
+    /// Its requests carry a pass, which the learners check.
+    Pass,
+    /// The node confirms its copy of the users first.
+    Confirm,
+    /// The same, unless the caller asks for a stale read.
+    ConfirmUnlessStale,
+    /// Only the node's copy, because the call must work without a quorum.
+    Copy,
+}
+
+/// Checks that the caller may make this call, by the newest of `guards`.
+pub(super) async fn admit(
+    shared: &Shared,
+    guards: &mut Guards,
+    route @ (needs, endpoint): (Needs, Endpoint),
+    request: &mut Request<Incoming>,
+) -> Result<Admission, Denial> {
+    let authorized = guards.borrow_and_update().authorize(needs, request);
+    let mut admission = match authorized {
+        Ok(admission) => admission,
+        // In boxes, so that other calls need not carry their memory.
+        Err(denial) => Box::pin(reconsider(shared, guards, route, request, denial)).await?,
+    };
+    read_options(shared, endpoint, &admission.caller, request)?;
+    let check = check_of(endpoint);
+    if matches!(check, Check::Confirm | Check::ConfirmUnlessStale) && !needs.is_open() {
+        if shared.access.depends_on_users(&admission) && !check.takes_copy(request) {
+            admission = Box::pin(confirm(shared, guards, route, request)).await?;
+        }
+        refuse_unchecked(shared, route, &mut admission, request)?;
+    }
+    if needs == ADMINISTER && admission.caller != Caller::Anybody {
+        let token = if let Caller::Named(name) = &admission.caller {
+            name
+        } else {
+            "(the key of the nodes)"
+        };
+        info!(token, method = %request.method(), uri = %request.uri(), "administrative call");
+    }
+    Ok(admission)
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "a new call gets the safe way")]
+#[rustfmt::skip]
+const fn check_of(endpoint: Endpoint) -> Check {
+    use Endpoint as E;
+    match endpoint {
+        E::Send | E::Propose | E::ReadKeys | E::PutKey | E::DeleteKey | E::DeleteKeys | E::Txn
+        | E::Compact | E::RaiseRevision | E::Leases | E::Lease | E::GrantLease | E::RenewLease
+        | E::RevokeLease | E::LookUpKeys | E::ScanRange
+        | E::Etcd(
+            Rpc::Range | Rpc::RangeStream | Rpc::Put | Rpc::DeleteRange | Rpc::Txn | Rpc::Compact
+            | Rpc::LeaseGrant | Rpc::LeaseRevoke | Rpc::LeaseKeepAlive | Rpc::LeaseTimeToLive
+            | Rpc::Lock | Rpc::Unlock | Rpc::Campaign | Rpc::Proclaim | Rpc::Leader | Rpc::Resign
+            | Rpc::LeaseLeases | Rpc::Hash | Rpc::HashKv
+        ) => Check::Pass,
+        E::Read | E::GetValues | E::Keys | E::Key | E::Overview(_) | E::ReadOverview(_)
+        | E::Backup => Check::ConfirmUnlessStale,
+        E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
+        | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
+        | E::ObeysUsers
+        | E::Etcd(Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment) => Check::Copy,
+        _ => Check::Confirm,
+    }
+}
+
+impl Check {
+    fn takes_copy(self, request: &Request<Incoming>) -> bool {
+        let is_stale = || matches!(is_linearizable(Query::of(request.uri())), Ok(false));
+        self == Self::Copy || self == Self::ConfirmUnlessStale && is_stale()
+    }
+}
+
+/// The guard has refused a call. Its caller may be a user that this node does not know yet.
+async fn reconsider(
+    shared: &Shared,
+    guards: &mut Guards,
+    route @ (needs, endpoint): (Needs, Endpoint),
+    request: &Request<Incoming>,
+    denial: Denial,
+) -> Result<Admission, Denial> {
+    let guard = shared.access.guard();
+    if matches!(denial, Denial::NoTls) || !guard.could_admit(needs, request) {
+        return Err(report(shared, route, request, denial));
+    }
+    if !check_of(endpoint).takes_copy(request) {
+        return confirm(shared, guards, route, request).await;
+    }
+    let confirmed = confirm_users(shared, guard.unknown_login(request), PATIENCE).await;
+    let guard = guards.borrow_and_update().clone();
+    if guard.table().is_none() && guard.tokens.is_none() {
+        confirmed.map_err(Problem::from)?;
+    }
+    guard.authorize(needs, request).map_err(|denial| report(shared, route, request, denial))
+}
+
+/// Decides by every change of the users that was answered before.
+async fn confirm(
+    shared: &Shared,
+    guards: &mut Guards,
+    route @ (needs, _): (Needs, Endpoint),
+    request: &Request<Incoming>,
+) -> Result<Admission, Denial> {
+    let login = shared.access.guard().unknown_login(request);
+    let timeout = timeout_of(shared, Query::of(request.uri()));
+    let patience = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
+    confirm_users(shared, login, patience).await.map_err(Problem::from)?;
+    let authorized = guards.borrow_and_update().authorize(needs, request);
+    authorized.map_err(|denial| report(shared, route, request, denial))
+}
+
+/// While the users are enabled, a node that does not check them must not be a way in: neither
+/// this one, nor one that asks this learner.
+fn refuse_unchecked(
+    shared: &Shared,
+    (needs, endpoint): (Needs, Endpoint),
+    admission: &mut Admission,
+    request: &Request<Incoming>,
+) -> Result<(), Problem> {
+    let may_be_forwarded =
+        shared.me.role == Role::Learner && needs != ADMINISTER && endpoint != Endpoint::Backup;
+    admission.is_unchecked = if admission.caller == Caller::Node {
+        may_be_forwarded && !request.headers().contains_key(CHECKS_USERS)
+    } else {
+        !shared.access.obeys_users && !admission.is_of_files
+    };
+    if admission.is_unchecked && log_demands_users(shared) {
+        return Err(refused(Refusal::NotAdmitted));
+    }
+    Ok(())
+}
+
+/// Logs a refusal, and returns it.
+fn report(
+    shared: &Shared,
+    route @ (needs, endpoint): (Needs, Endpoint),
+    request: &Request<Incoming>,
+    denial: Denial,
+) -> Denial {
+    if needs == Needs::Node {
+        tell_refused(shared, request, &denial.clone().into());
+    }
+    // Nodes try their links and their gossip again and again.
+    if !matches!(endpoint, Endpoint::Peer | Endpoint::Gossip) {
+        audit::refused((shared, &shared.access.guard()), route, request, &denial);
+    }
+    denial
+}
+
+/// Makes the query canonical, and refuses options that `endpoint` would ignore.
+fn read_options(
+    shared: &Shared,
+    endpoint: Endpoint,
+    caller: &Caller,
+    request: &mut Request<Incoming>,
+) -> Result<(), Problem> {
+    // A client node has checked the rights of its caller. A released one did that by its own
+    // reading of the query, so the learner must read the same.
+    let is_forwarded = || matches!(caller, Caller::Node) && shared.me.role == Role::Learner;
+    if request.uri().query().is_some() && !is_forwarded() && !shared.config().api.literal_plus {
+        Query::make_canonical(request.uri_mut())?;
+    }
+    options::check(endpoint, request)
+}
+
+/// Logs that a node may not link to this one. Without TLS, the other node's log is enough.
+fn tell_refused(shared: &Shared, request: &Request<Incoming>, problem: &Problem) {
+    let Some(certificates) = shared.access.tls().now() else { return };
+    if let Some(node) = link::caller(request.headers()) {
+        let name = shared.name_of(node);
+        certificates.warn(&format!("refused a link of {name}: {problem}"));
+    }
+}

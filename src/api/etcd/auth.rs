@@ -1,0 +1,138 @@
+//! Serves etcd's calls for users and roles.
+
+#![expect(clippy::wildcard_enum_match_arm, reason = "only the calls of this service come here")]
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use hyper::Response;
+
+use super::{Etcd, Format, unexpected};
+use crate::etcd::auth::{
+    EditResponse, GrantPermissionRequest, GrantRoleRequest, NameRequest, PasswordRequest,
+    Permission, RevokePermissionRequest, RevokeRoleRequest, RoleRequest, RoleResponse,
+    RolesResponse, UserAddRequest, UsersResponse,
+};
+use crate::etcd::{Error, Rpc};
+use crate::http::{Body, Caller};
+use crate::kv::KeyRange;
+use crate::kv::users::{self, Credential, Edit, ROOT, Table, UsersRefusal};
+use crate::node::access::PASSWORD_BYTES_MAX;
+
+impl Etcd {
+    pub(super) async fn manage_users(
+        &self,
+        rpc: Rpc,
+        format: Format,
+        body: &Bytes,
+    ) -> Result<Response<Body>, Error> {
+        let guard = self.service.users.confirmed().await?;
+        if let Some(edit) = self.edit_of(rpc, format, body).await? {
+            let revision = self.service.users.edit(&self.caller, edit).await?;
+            return Ok(format.answer(&EditResponse { header: self.member().header(revision) }));
+        }
+        let table = guard.table().ok_or_else(unexpected)?;
+        let header = self.member().header(self.revision().await?);
+        Ok(match rpc {
+            Rpc::UserGet => {
+                let roles = self.roles_of(table, &format.read::<NameRequest>(body)?.name)?;
+                format.answer(&RolesResponse { header, roles })
+            }
+            Rpc::RoleGet => {
+                let perm = self.permissions_of(table, &format.read::<RoleRequest>(body)?.role)?;
+                format.answer(&RoleResponse { header, perm })
+            }
+            Rpc::UserList => {
+                let users = table.users.keys().cloned().collect();
+                format.answer(&UsersResponse { header, users })
+            }
+            Rpc::RoleList => {
+                let roles = table.roles.keys().cloned().collect();
+                format.answer(&RolesResponse { header, roles })
+            }
+            _ => return Err(Error::unimplemented("this call")),
+        })
+    }
+
+    /// `None` if the call only reads.
+    async fn edit_of(&self, rpc: Rpc, format: Format, body: &Bytes) -> Result<Option<Edit>, Error> {
+        Ok(Some(match rpc {
+            Rpc::AuthEnable => Edit::Enable(true),
+            Rpc::AuthDisable => Edit::Enable(false),
+            Rpc::UserAdd => match format.read(body)? {
+                UserAddRequest { name, options: Some(options), .. } if options.no_password => {
+                    Edit::AddUser(name, Credential::NoPassword)
+                }
+                UserAddRequest { name, password, .. } => {
+                    Edit::AddUser(name, Credential::Password(self.hashed(password).await?))
+                }
+            },
+            Rpc::UserDelete => Edit::DeleteUser(format.read::<NameRequest>(body)?.name),
+            Rpc::UserChangePassword => {
+                let PasswordRequest { name, password, hashedPassword: given } =
+                    format.read(body)?;
+                // As in etcd, no password fits if the request has neither.
+                let hash = if password.is_empty() || !given.is_empty() {
+                    STANDARD.decode(given).map_err(|_| UsersRefusal::Invalid)?.into()
+                } else {
+                    self.hashed(password).await?
+                };
+                Edit::SetPassword(name, hash)
+            }
+            Rpc::UserGrantRole => {
+                let GrantRoleRequest { user, role } = format.read(body)?;
+                Edit::GrantRole(user, role)
+            }
+            Rpc::UserRevokeRole => {
+                let RevokeRoleRequest { name, role } = format.read(body)?;
+                Edit::RevokeRole(name, role)
+            }
+            Rpc::RoleAdd => Edit::AddRole(format.read::<NameRequest>(body)?.name),
+            Rpc::RoleDelete => Edit::DeleteRole(format.read::<RoleRequest>(body)?.role),
+            Rpc::RoleGrantPermission => {
+                let GrantPermissionRequest { name, perm } = format.read(body)?;
+                let missing = || Error::invalid("etcdserver: permission not given");
+                Edit::Permit(name, perm.and_then(Permission::for_table).ok_or_else(missing)?)
+            }
+            Rpc::RoleRevokePermission => {
+                let RevokePermissionRequest { role, key, range_end } = format.read(body)?;
+                Edit::Forbid(role, KeyRange::new(key, range_end))
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    async fn hashed(&self, password: String) -> Result<Bytes, Error> {
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(Error::invalid(format!(
+                "a password has at most {PASSWORD_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(self.service.passwords.hash(password).await?)
+    }
+
+    fn roles_of(&self, table: &Table, user: &str) -> Result<Vec<String>, Error> {
+        if !self.caller.may_administer && self.user_name() != Some(user) {
+            return Err(Error::permission_denied());
+        }
+        let user = table.users.get(user).ok_or(UsersRefusal::UserNotFound)?;
+        Ok(user.roles.iter().cloned().collect())
+    }
+
+    fn permissions_of(&self, table: &Table, name: &str) -> Result<Vec<Permission>, Error> {
+        let user = self.user_name().and_then(|it| table.users.get(it));
+        if !self.caller.may_administer && !user.is_some_and(|user| user.roles.contains(name)) {
+            return Err(Error::permission_denied());
+        }
+        let role = table.roles.get(name).ok_or(UsersRefusal::RoleNotFound)?;
+        let all = vec![users::Permission::new(KeyRange::From(Bytes::new()), true, true)];
+        let permissions = if name == ROOT { &all } else { &role.permissions };
+        Ok(permissions.iter().map(Permission::from).collect())
+    }
+
+    /// The name of the caller, if it is a user of the table.
+    fn user_name(&self) -> Option<&str> {
+        let Caller::Named(name) = &self.caller.caller else { return None };
+        self.caller.user_pass.map(|_| &**name)
+    }
+}

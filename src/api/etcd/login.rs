@@ -1,0 +1,92 @@
+//! Serves etcd's login, and tells whether callers need one.
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::Etcd;
+use crate::api::admission::PATIENCE;
+use crate::etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
+use crate::etcd::{Code, Error};
+use crate::http::access::{LOGIN_PREFIX, Users, hash};
+use crate::kv::Request as Change;
+use crate::kv::users::{Credential, Edit, Login, UsersRefusal};
+use crate::node::audit::Origin;
+use crate::node::client::confirm_users;
+use crate::types::Revision;
+
+/// How long the token of a login is valid. Its use does not extend that, unlike in etcd.
+const LOGIN_MS: u64 = 24 * 60 * 60 * 1000;
+
+impl Etcd {
+    /// A password may be a token itself. Then the name does not matter, and nothing is written.
+    pub(super) async fn authenticate(
+        &self,
+        request: AuthenticateRequest,
+    ) -> Result<AuthenticateResponse, Error> {
+        let access = &self.service.shared.access;
+        let mut guard = access.guard();
+        if access.obeys_users && guard.log_in(&request.password).is_none() {
+            guard = self.service.users.confirmed().await?;
+        }
+        let token = match (guard.log_in(&request.password), guard.users_in_force()) {
+            (None, Some(users)) => self.log_in(users, &request).await?,
+            (None, None) if guard.tokens.is_none() => {
+                // Clients go on without a token then, and may have a certificate.
+                let text = "etcdserver: authentication is not enabled";
+                return Err(Error::new(Code::FailedPrecondition, text));
+            }
+            (token, _) => token,
+        };
+        let Some(token) = token else {
+            // Only the name of a user: people type their password there by mistake.
+            let is_user = guard.table().is_some_and(|it| it.users.contains_key(&request.name));
+            let whose = if is_user { format!(" of {}", request.name) } else { String::new() };
+            access.audit_refusal(Origin::current(), "login", &format!("wrong password{whose}"));
+            return Err(UsersRefusal::WrongPassword.into());
+        };
+        Ok(AuthenticateResponse { header: self.member().header(Revision::ZERO), token })
+    }
+
+    pub(super) async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {
+        let shared = &self.service.shared;
+        let confirmed = if shared.access.obeys_users {
+            confirm_users(shared, None, PATIENCE).await
+        } else {
+            Ok(())
+        };
+        let guard = shared.access.guard();
+        if guard.table().is_none() && !guard.is_on() {
+            confirmed?;
+        }
+        // Programs that set up users ask this to see whether `auth enable` is still to do.
+        let enabled =
+            if guard.users.is_some() { guard.users_in_force().is_some() } else { guard.is_on() };
+        Ok(AuthStatusResponse {
+            header: self.member().header(Revision::ZERO),
+            enabled,
+            authRevision: guard.table().map_or(0, |table| table.version) + 1,
+        })
+    }
+
+    /// A new token for a user of the table. `None` if the name or the password is wrong.
+    async fn log_in(
+        &self,
+        users: &Users,
+        AuthenticateRequest { name, password }: &AuthenticateRequest,
+    ) -> Result<Option<String>, Error> {
+        let user = users.replica().table().and_then(|table| table.users.get(name));
+        let stored = match user.map(|user| &user.credential) {
+            Some(Credential::Password(stored)) => stored.clone(),
+            Some(_) | None => Bytes::new(),
+        };
+        let is_correct = self.service.passwords.is_correct(name, password, stored).await?;
+        let Some(user) = user.filter(|_| is_correct) else { return Ok(None) };
+        let token = format!("{LOGIN_PREFIX}{}", Uuid::new_v4().simple());
+        let now_ms = self.service.shared.clock.unix_ms();
+        let login = Login::new(hash(token.as_bytes()), user.generation, now_ms + LOGIN_MS);
+        let change = Change::Users(Box::new(Edit::LogIn { login, now_ms }));
+        self.service.kv.change(change, self.timeout()).await?;
+        users.remember(&[login]);
+        Ok(Some(token))
+    }
+}

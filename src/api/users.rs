@@ -1,0 +1,212 @@
+//! Lists and changes the users in the log: `/users`, and what etcd's Auth service shares with it.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use percent_encoding::percent_decode_str;
+use serde_json::{Value, json};
+
+use super::admission::PATIENCE;
+use super::kv::prefixes_of;
+use super::request::json_body;
+use super::response::HttpResult;
+use crate::config::NodeConfig;
+use crate::http::access::{Admission, Entry, Tokens, rights_of};
+use crate::http::body::{json as json_answer, parse_json};
+use crate::http::{Address, Guard, Problem, Right};
+use crate::kv::users::{Edit, Table, User, UsersRefusal};
+use crate::kv::{Refusal, Request as Change};
+use crate::node::Shared;
+use crate::node::client::{CallError, KvClient, confirm_users};
+use crate::types::Revision;
+
+/// The most prefixes of one new user. Each of its requests with a lease carries them.
+const PREFIXES_MAX: usize = 1000;
+
+/// Serves the users on a client node.
+#[derive(Debug, Clone)]
+pub(super) struct UsersService {
+    shared: Arc<Shared>,
+    kv: KvClient,
+}
+
+/// Why the users cannot be read or changed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UsersError {
+    #[error("users need `api.users: true` in the configuration of all nodes, and their restart")]
+    Off,
+    #[error(
+        "users need format version 8: start and upgrade all nodes, and check cluster.format_max"
+    )]
+    OldFormat,
+    #[error("all nodes must run with `api.users: true`, and these do not: {}", .0.join(", "))]
+    Ignored(Vec<String>),
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
+impl From<UsersError> for Problem {
+    fn from(error: UsersError) -> Self {
+        if let UsersError::Call(error) = error {
+            return error.into();
+        }
+        Self::conflict("The cluster is not ready for users").detail(error.to_string())
+    }
+}
+
+impl UsersService {
+    pub(super) const fn new(shared: Arc<Shared>, kv: KvClient) -> Self {
+        Self { shared, kv }
+    }
+
+    /// `GET /users`.
+    pub(super) async fn list(&self) -> HttpResult {
+        let guard = self.confirmed().await?;
+        let all =
+            |table: &Table| table.users.iter().map(|it| described(table, it)).collect::<Value>();
+        let body = json!({
+            "in_force": guard.users_in_force().is_some(),
+            "users": guard.table().map(all),
+            "in_file": guard.tokens.iter().flat_map(Tokens::names).collect::<Value>(),
+        });
+        Ok(json_answer(StatusCode::OK, &body))
+    }
+
+    /// `POST /users`, with an entry like those in the file of tokens.
+    pub(super) async fn add(
+        &self,
+        caller: &Admission,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
+        let entry: Entry = parse_json(&json_body(&self.shared, &mut request).await?)?;
+        let (name, wrong) =
+            (entry.name.clone(), |why| Problem::bad_request("Bad user").detail(why));
+        if entry.prefixes.iter().chain(&entry.read_prefixes).flatten().count() > PREFIXES_MAX {
+            return Err(wrong(format!("a user can have at most {PREFIXES_MAX} prefixes")));
+        }
+        let edit = entry.into_edit().map_err(|error| wrong(error.to_string()))?;
+        if self.is_in_file(&name) {
+            return Err(in_file(&name).hint("choose another name"));
+        }
+        let taken = || {
+            Problem::conflict("The user exists")
+                .detail(format!(
+                    "a user has the name `{name}` already, or this token or common name"
+                ))
+                .hint("choose another name, or revoke that user first")
+        };
+        self.answer(self.edit(caller, edit).await, (UsersRefusal::UserExists, taken))
+    }
+
+    /// `DELETE /users/{id}`.
+    pub(super) async fn revoke(&self, caller: &Admission, name: &str) -> HttpResult {
+        let name = percent_decode_str(name).decode_utf8_lossy();
+        let missing = || {
+            if self.is_in_file(&name) {
+                return in_file(&name).hint("delete its line in that file, on all machines");
+            }
+            Problem::not_found("this name")
+                .detail(format!("there is no user `{name}`"))
+                .hint("`paxosd users list` shows the users")
+        };
+        let edited = self.edit(caller, Edit::DeleteUser(name.to_string())).await;
+        self.answer(edited, (UsersRefusal::UserNotFound, missing))
+    }
+
+    /// The guard, with every change of the users that was answered before.
+    pub(super) async fn confirmed(&self) -> Result<Arc<Guard>, UsersError> {
+        check_on(&self.shared)?;
+        confirm_users(&self.shared, None, self.shared.client_timeout()).await?;
+        Ok(self.shared.access.guard())
+    }
+
+    /// Changes the table. Returns the revision of the keys, which stays the same.
+    pub(super) async fn edit(
+        &self,
+        caller: &Admission,
+        edit: Edit,
+    ) -> Result<Revision, UsersError> {
+        check_on(&self.shared)?;
+        if edit == Edit::Enable(true) && !self.confirmed().await?.are_users_enabled() {
+            self.check_all_obey().await?;
+        }
+        let change = Change::Users(Box::new(edit));
+        let changed = match self.kv.change_for(caller, change, self.shared.client_timeout()).await {
+            Err(CallError::Refused(Refusal::Malformed)) => return Err(UsersError::OldFormat),
+            changed => changed?,
+        };
+        // So the status and the streams of this node follow at once.
+        confirm_users(&self.shared, None, PATIENCE).await.ok();
+        Ok(changed.after)
+    }
+
+    async fn check_all_obey(&self) -> Result<(), UsersError> {
+        let (shared, config) = (&self.shared, self.shared.config());
+        let others = config.nodes.iter().filter(|node| !shared.neighbours.has(node.id));
+        let asked: Vec<_> = others.map(|node| name_unless_obeying(shared, node)).collect();
+        let names: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
+        if names.is_empty() { Ok(()) } else { Err(UsersError::Ignored(names)) }
+    }
+
+    fn is_in_file(&self, name: &str) -> bool {
+        self.shared.access.guard().tokens.iter().flat_map(Tokens::names).any(|it| it == name)
+    }
+
+    /// The answer to an edit. Its `usual` refusal gets words of its own.
+    fn answer(
+        &self,
+        edited: Result<Revision, UsersError>,
+        (usual, explain): (UsersRefusal, impl FnOnce() -> Problem),
+    ) -> HttpResult {
+        if let Err(UsersError::Call(CallError::Refused(Refusal::Users(refusal)))) = edited {
+            if refusal == usual {
+                return Err(explain());
+            } else if refusal == UsersRefusal::Invalid {
+                let why = "the user `root` must stay while `auth enable` is in force";
+                return Err(Problem::conflict("Not possible").detail(why));
+            }
+        }
+        edited?;
+        let in_force = self.shared.access.guard().users_in_force().is_some();
+        Ok(json_answer(StatusCode::OK, &json!({ "in_force": in_force })))
+    }
+}
+
+/// `GET /peer/users`: another node is about to enable the users.
+pub(super) async fn obeys(shared: &Shared) -> HttpResult {
+    check_on(shared)?;
+    // Then the callers of the file have their passes in time.
+    confirm_users(shared, None, PATIENCE).await.ok();
+    Ok(json_answer(StatusCode::OK, &json!({ "obeys_users": true })))
+}
+
+const fn check_on(shared: &Shared) -> Result<(), UsersError> {
+    if shared.access.obeys_users { Ok(()) } else { Err(UsersError::Off) }
+}
+
+async fn name_unless_obeying(shared: &Shared, node: &NodeConfig) -> Option<String> {
+    let address = Address::new(&node.host, node.api_port);
+    let reply = shared.http.get(&address, "/peer/users", 6 * PATIENCE).await;
+    (!reply.is_ok_and(|reply| reply.status == StatusCode::OK)).then(|| node.name.clone())
+}
+
+fn in_file(name: &str) -> Problem {
+    Problem::conflict("Not possible").detail(format!("`{name}` is a caller of the file of tokens"))
+}
+
+fn described(table: &Table, (name, user): (&String, &User)) -> Value {
+    let scope = table.scope_of(user);
+    let may = rights_of(table, user, scope.reaches_any());
+    let (prefixes, read_prefixes) = prefixes_of(&scope);
+    json!({
+        "name": name,
+        "credential": user.credential.kind(),
+        "roles": user.roles,
+        "may": may.into_iter().map(Right::as_str).collect::<Value>(),
+        "is_limited": scope.reaches_any() != scope.reaches_all(),
+        "prefixes": prefixes,
+        "read_prefixes": read_prefixes,
+    })
+}

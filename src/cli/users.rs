@@ -1,0 +1,137 @@
+//! `paxosd users`: adds, lists and revokes the users in the log.
+
+use bytes::Bytes;
+use hyper::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersOrder};
+use super::ask::Effect;
+use super::exit::{Exit, Failure};
+use super::keys::change::Change;
+use super::keys::{nodes, read, shown};
+use super::output::{self, NOTHING, Table};
+use super::token::secret;
+use crate::config::Env;
+use crate::http::access::Entry;
+
+#[derive(Deserialize)]
+struct Answer {
+    in_force: bool,
+    #[serde(default)]
+    users: Vec<User>,
+    #[serde(default)]
+    in_file: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct User {
+    name: String,
+    credential: String,
+    roles: Vec<String>,
+    may: Vec<String>,
+    is_limited: bool,
+    prefixes: Vec<String>,
+    read_prefixes: Vec<String>,
+}
+
+/// Does what `args` say.
+pub(super) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
+    match args.order {
+        UsersOrder::Add(user) => add(&user, env).await,
+        UsersOrder::List(gateways) => list(&gateways, env).await,
+        UsersOrder::Revoke { name, gateways } => {
+            let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
+            let doubt = ("the user is revoked", "it is safe to try again");
+            let text = |answer: Answer| {
+                answer.warn();
+                format!("ok: {} is revoked", shown(name.as_bytes()))
+            };
+            Change::new(Method::DELETE, path, Bytes::new()).apply(doubt, text, &gateways, env).await
+        }
+    }
+}
+
+async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
+    let token = user.common_name.is_none().then(secret);
+    let fields = [
+        ("name", json!(user.name)),
+        ("sha256", json!(token.as_deref().map(Entry::hash_of))),
+        ("common_name", json!(user.common_name)),
+        ("may", user.may.iter().map(|may| may.right().as_str()).collect()),
+        ("prefixes", json!(user.prefixes)),
+        ("read_prefixes", json!(user.read_prefixes)),
+    ];
+    let given = fields.into_iter().filter(|(_, value)| !value.is_null() && *value != json!([]));
+    let entry: Map<_, _> = given.map(|(name, value)| (name.to_owned(), value)).collect();
+    let (mut nodes, body) = (nodes(&user.gateways, env).await?, Value::from(entry).to_string());
+    let reply = nodes.call(Effect::Write, Method::POST, "/users", body.into()).await;
+    let reply = match reply.map_err(explain_doubt) {
+        Err(failure) if user.gateways.output == Format::Json => return output::raw(Err(failure)),
+        reply => reply?,
+    };
+    let answer: Answer = read(&reply)?;
+    answer.warn();
+    output::line(&match user.gateways.output {
+        Format::Json => {
+            json!({ "ok": true, "token": token, "in_force": answer.in_force }).to_string()
+        }
+        Format::Text => token.unwrap_or_else(|| format!("ok: {} is added", user.name)),
+    })
+}
+
+fn explain_doubt(failure: Failure) -> Failure {
+    if failure.exit != Exit::Unknown {
+        return failure;
+    }
+    let hint = "revoke the user if `paxosd users list` shows it, and add it again";
+    failure.about("it is not known whether the user was added").first_hint(hint.into())
+}
+
+async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+    let reply = nodes(gateways, env).await?.get("/users").await;
+    if gateways.output == Format::Json {
+        return output::raw(reply);
+    }
+    let answer: Answer = read(&reply?)?;
+    let mut table = Table::new([("NAME", 0), ("SHOWS", 1), ("MAY", 0), ("KEYS", 0)]);
+    for user in &answer.users {
+        let may = if user.may.is_empty() { NOTHING.to_owned() } else { user.may.join(",") };
+        let cells = [&user.name, &user.credential, &may, &user.keys()];
+        table.row(cells.map(|text| shown(text.as_bytes()).into()));
+    }
+    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    if !answer.in_file.is_empty() {
+        output::complain(&format!("the file of tokens also has {}", answer.in_file.join(", ")));
+    }
+    answer.warn();
+    Ok(())
+}
+
+impl Answer {
+    fn warn(&self) {
+        if !self.in_force {
+            output::complain(
+                "warning: callers need not be users yet\n  hint: name a file in api.tokens_file, \
+                 which may be empty, or run `etcdctl auth enable`",
+            );
+        }
+    }
+}
+
+impl User {
+    fn keys(&self) -> String {
+        if !self.may.iter().any(|right| right == "read" || right == "write") {
+            NOTHING.to_owned()
+        } else if !self.is_limited {
+            "all".to_owned()
+        } else if self.roles == [format!("paxosd:{}", self.name)] {
+            let read_only = self.read_prefixes.iter().map(|prefix| format!("{prefix} (read)"));
+            self.prefixes.iter().cloned().chain(read_only).collect::<Vec<_>>().join(", ")
+        } else {
+            // Roles of etcd can have any ranges.
+            format!("roles: {}", self.roles.join(", "))
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The users and roles in a snapshot of etcd, in both directions.
+
+use std::io::{Read, Seek};
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::SavedError;
+use crate::etcd::auth::{Permission, StoredRole, StoredUser, UserOptions};
+use crate::etcd::bolt::{Pair, Reader};
+use crate::kv::users::{Credential, Role, Table, User};
+
+const AUTH: &str = "auth";
+const USERS: &str = "authUsers";
+const ROLES: &str = "authRoles";
+
+/// The names in `AUTH`.
+const ENABLED: &str = "authEnabled";
+const REVISION: &str = "authRevision";
+
+pub(super) fn read(database: &mut Reader<impl Read + Seek>) -> Result<Table, SavedError> {
+    let mut table = Table::default();
+    for pair in database.bucket(AUTH)? {
+        let (name, value) = pair?;
+        table.is_enabled |= name == ENABLED && *value == [1];
+    }
+    for pair in database.bucket(USERS)? {
+        let stored = StoredUser::decode(pair?.1)?;
+        let mut user = User::new(credential_of(&stored));
+        user.roles.extend(stored.roles);
+        table.users.insert(stored.name, user);
+    }
+    for pair in database.bucket(ROLES)? {
+        let (stored, mut role) = (StoredRole::decode(pair?.1)?, Role::default());
+        role.powers.administer = stored.administer;
+        role.powers.backup = stored.backup;
+        role.powers.monitor = stored.monitor;
+        for permission in stored.keyPermission.into_iter().filter_map(Permission::for_table) {
+            role.widen(permission);
+        }
+        table.roles.insert(stored.name, role);
+    }
+    Ok(table)
+}
+
+/// The buckets for `table`, each with its pairs in order.
+pub(super) fn buckets(table: &Table) -> [(&'static str, Vec<Pair>); 3] {
+    let switch = [
+        (ENABLED.into(), vec![u8::from(table.is_enabled)].into()),
+        (REVISION.into(), (table.version + 1).to_be_bytes().to_vec().into()),
+    ];
+    [
+        (AUTH, if table.is_used() { switch.into() } else { Vec::new() }),
+        (USERS, table.users.iter().map(|(name, it)| pair(name, &stored_user(name, it))).collect()),
+        (ROLES, table.roles.iter().map(|(name, it)| pair(name, &stored_role(name, it))).collect()),
+    ]
+}
+
+fn credential_of(stored: &StoredUser) -> Credential {
+    if let Ok(hash) = (*stored.token).try_into() {
+        Credential::Token(hash)
+    } else if !stored.common_name.is_empty() {
+        Credential::Certificate(stored.common_name.clone())
+    } else if stored.options.as_ref().is_some_and(|options| options.no_password) {
+        Credential::NoPassword
+    } else {
+        Credential::Password(stored.password.clone())
+    }
+}
+
+fn stored_user(name: &str, user: &User) -> StoredUser {
+    let no_password = !matches!(user.credential, Credential::Password(_));
+    let mut stored = StoredUser {
+        name: name.to_owned(),
+        roles: user.roles.iter().cloned().collect(),
+        options: Some(UserOptions { no_password }),
+        ..StoredUser::default()
+    };
+    match user.credential.clone() {
+        Credential::Password(hash) => stored.password = hash,
+        Credential::Token(hash) => stored.token = Bytes::copy_from_slice(&hash),
+        Credential::Certificate(common_name) => stored.common_name = common_name,
+        Credential::NoPassword | _ => {}
+    }
+    stored
+}
+
+fn stored_role(name: &str, role: &Role) -> StoredRole {
+    StoredRole {
+        name: name.to_owned(),
+        keyPermission: role.permissions.iter().map(Permission::from).collect(),
+        administer: role.powers.administer,
+        backup: role.powers.backup,
+        monitor: role.powers.monitor,
+    }
+}
+
+fn pair(name: &str, message: &impl Message) -> Pair {
+    (name.to_owned().into(), message.encode_to_vec().into())
+}

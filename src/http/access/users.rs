@@ -1,0 +1,118 @@
+//! A node's copy of the table of users, in the form that the guard needs.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::tokens::{Account, UserRights};
+use super::{Hash, Right};
+use crate::kv::users::{Credential, Fetched, Login, Replica, Table, User};
+
+/// Begins the token of a login. Only such tokens are looked up at a learner.
+pub(crate) const LOGIN_PREFIX: &str = "paxosd-login.";
+
+/// With more logins, a node forgets all, and looks them up again.
+const LOGINS_MAX: usize = 100_000;
+
+/// The users that a node knows. It starts without a table, and admits none then.
+#[derive(Debug, Clone, Default)]
+pub struct Users {
+    replica: Replica,
+    index: Arc<Index>,
+    /// The logins that the node has looked up. Later tables share them.
+    logins: Arc<RwLock<BTreeMap<Hash, Login>>>,
+}
+
+/// Finds users, each by its generation.
+#[derive(Debug, Default)]
+struct Index {
+    /// An account is made at its first use, because many users may share a large role.
+    accounts: BTreeMap<u64, (String, OnceLock<Account>)>,
+    by_token: BTreeMap<Hash, u64>,
+    by_common_name: BTreeMap<String, u64>,
+}
+
+impl PartialEq for Users {
+    fn eq(&self, other: &Self) -> bool {
+        self.replica == other.replica
+    }
+}
+
+impl Eq for Users {}
+
+impl Users {
+    pub(crate) const fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// Keeps the logins in a learner's answer. Returns the next users if it has a newer table.
+    pub(crate) fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
+        self.remember(&fetched.logins);
+        let replica = self.replica.after(fetched, is_linearizable)?;
+        let mut index = Index::default();
+        for (name, User { credential, generation, .. }) in &replica.table()?.users {
+            index.accounts.insert(*generation, (name.clone(), OnceLock::new()));
+            if let Credential::Token(hash) = credential {
+                index.by_token.insert(*hash, *generation);
+            }
+            let common_name = credential.common_name(name);
+            index.by_common_name.extend(common_name.map(|it| (it.to_owned(), *generation)));
+        }
+        Some(Self { replica, index: Arc::new(index), logins: self.logins.clone() })
+    }
+
+    pub(crate) fn remember(&self, new: &[Login]) {
+        let mut logins = self.logins.write().unwrap_or_else(PoisonError::into_inner);
+        if logins.len() > LOGINS_MAX {
+            logins.clear();
+        }
+        logins.extend(new.iter().map(|login| (login.token, *login)));
+    }
+
+    /// The generation of the user that has got `token` for its password, unless it has expired.
+    pub(super) fn logged_in(&self, token: &Hash) -> Option<u64> {
+        let login = *self.logins.read().unwrap_or_else(PoisonError::into_inner).get(token)?;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        (now.as_millis() < login.expires_ms.into()).then_some(login.generation)
+    }
+
+    pub(super) fn of_token(&self, token: &Hash) -> Option<&Account> {
+        self.of_generation(*self.index.by_token.get(token)?)
+    }
+
+    pub(super) fn of_certificate(&self, common_name: &str) -> Option<&Account> {
+        self.of_generation(*self.index.by_common_name.get(common_name)?)
+    }
+
+    pub(super) fn of_generation(&self, generation: u64) -> Option<&Account> {
+        let (name, account) = self.index.accounts.get(&generation)?;
+        account.get().or_else(|| {
+            let table = self.replica.table()?;
+            let user = table.users.get(name)?;
+            Some(account.get_or_init(|| account_of(table, name, user)))
+        })
+    }
+}
+
+/// The rights of `user`, if it `reaches` keys for reading and for writing.
+pub(crate) fn rights_of(table: &Table, user: &User, reaches: [bool; 2]) -> Vec<Right> {
+    let ([reads, writes], powers) = (reaches, table.powers_of(user));
+    let rights = [
+        (Right::Read, reads),
+        (Right::Write, writes),
+        (Right::Administer, powers.administer),
+        (Right::Backup, powers.backup),
+        (Right::Monitor, powers.monitor),
+    ];
+    rights.into_iter().filter_map(|(right, has)| has.then_some(right)).collect()
+}
+
+fn account_of(table: &Table, name: &str, user: &User) -> Account {
+    let scope = table.scope_of(user);
+    // etcd checks only keys. So its users need no role to grant a lease or to list the members.
+    let is_of_etcd = matches!(user.credential, Credential::Password(_) | Credential::NoPassword);
+    let may = rights_of(table, user, if is_of_etcd { [true; 2] } else { scope.reaches_any() });
+    let on_all_keys = rights_of(table, user, scope.reaches_all());
+    let user = Some(UserRights { pass: user.pass(), on_all_keys });
+    Account { name: name.into(), may, scope, user }
+}

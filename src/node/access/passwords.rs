@@ -1,0 +1,134 @@
+//! Hashes and checks passwords, one at a time, so that logins never take more than one core.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bcrypt::Version;
+use bytes::Bytes;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::task::spawn_blocking;
+use uuid::Uuid;
+
+use crate::http::access::hash;
+use crate::kv::users::TokenHash;
+
+/// bcrypt ignores the rest of a longer password.
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
+
+/// As in etcd.
+const COST: u32 = 10;
+
+/// Logins wait in one of these queues, by their user's name, and the queues take turns. So a flood
+/// under one name hardly delays other users.
+const QUEUES: usize = 16;
+
+/// The most logins in one queue.
+const WAITING_MAX: usize = 256;
+
+/// With more correct passwords, a queue forgets all.
+const REMEMBERED_MAX: usize = 1024;
+
+/// Too many logins wait, or the node stops.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Busy;
+
+#[derive(Debug, Default)]
+pub(crate) struct Passwords {
+    /// Held while bcrypt runs.
+    turn: Arc<Mutex<()>>,
+    queues: [Queue; QUEUES],
+}
+
+#[derive(Debug)]
+struct Queue {
+    places: Semaphore,
+    /// The digests of hashes with their correct passwords. Only the first login of the queue may
+    /// look, so they do not make guessing faster.
+    correct: Arc<Mutex<BTreeSet<TokenHash>>>,
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self { places: Semaphore::new(WAITING_MAX), correct: Arc::default() }
+    }
+}
+
+impl Passwords {
+    /// The hash of a new password.
+    pub(crate) async fn hash(&self, password: String) -> Result<Bytes, Busy> {
+        let turn = self.turn.clone().lock_owned().await;
+        let hashed = spawn_blocking(move || {
+            let _turn = turn;
+            bcrypt_of(password.as_bytes())
+        });
+        hashed.await.map_err(|_| Busy)
+    }
+
+    /// Whether `password` has the hash that is `stored` for the user `name`. Without a valid hash,
+    /// it takes as long as for a wrong password.
+    pub(crate) async fn is_correct(
+        &self,
+        name: &str,
+        password: &str,
+        stored: Bytes,
+    ) -> Result<bool, Busy> {
+        let [number, ..] = hash(name.as_bytes());
+        let queue = self.queues.get(usize::from(number) % QUEUES).ok_or(Busy)?;
+        let _place = queue.places.try_acquire().map_err(|_| Busy)?;
+        let password: Vec<u8> = password.bytes().take(PASSWORD_BYTES_MAX).collect();
+        let digest = hash(&[&hash(&stored), &*password].concat());
+        let (mut correct, turn) = (queue.correct.clone().lock_owned().await, self.turn.clone());
+        if correct.contains(&digest) {
+            return Ok(true);
+        }
+        // It holds up the queue even if its caller goes.
+        let checked = spawn_blocking(move || {
+            let _turn = turn.blocking_lock();
+            let verified = bcrypt::verify(&password, &String::from_utf8_lossy(&stored));
+            let is_correct = verified.unwrap_or_else(|_| {
+                std::hint::black_box(bcrypt_of(&password));
+                false
+            });
+            if correct.len() == REMEMBERED_MAX {
+                correct.clear();
+            }
+            correct.extend(is_correct.then_some(digest));
+            is_correct
+        });
+        checked.await.map_err(|_| Busy)
+    }
+}
+
+fn bcrypt_of(password: &[u8]) -> Bytes {
+    let parts = bcrypt::hash_with_salt(password, COST, Uuid::new_v4().into_bytes());
+    parts.expect("the cost is valid").format_for_version(Version::TwoA).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_remembered_password_counts_only_for_its_own_hash() {
+        let passwords = Passwords::default();
+        let old = passwords.hash("old".to_owned()).await.unwrap();
+        let new = passwords.hash("new".to_owned()).await.unwrap();
+        for (stored, is_correct) in
+            [(&old, true), (&old, true), (&new, false), (&Bytes::new(), false)]
+        {
+            assert_eq!(passwords.is_correct("ann", "old", stored.clone()).await, Ok(is_correct));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_flood_under_one_name_fills_only_its_own_queue() {
+        let passwords = Passwords::default();
+        let _turn = passwords.turn.lock().await;
+        let login = |name| Box::pin(passwords.is_correct(name, "", Bytes::new()));
+        let mut flood: Vec<_> = (0..WAITING_MAX).map(|_| login("ann")).collect();
+        assert!(flood.iter_mut().all(|it| it.now_or_never().is_none()));
+        assert_eq!(["ann", "bob"].map(|it| login(it).now_or_never()), [Some(Err(Busy)), None]);
+    }
+}

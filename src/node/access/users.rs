@@ -1,0 +1,66 @@
+//! Keeps a node's copy of the users, and the calls that wait until it is confirmed.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::{Notify, oneshot};
+
+use super::Access;
+use crate::http::access::Admission;
+use crate::kv::users::{Fetched, TokenHash};
+use crate::types::Pass;
+
+/// The most calls that wait for one lookup.
+const WAITING_MAX: usize = 16_384;
+
+/// A call that waits, perhaps with a login to look up. Its reply is dropped if the lookup fails.
+type Waiting = (Option<TokenHash>, oneshot::Sender<()>);
+
+/// The calls that share the next linearizable lookup of the users.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Confirmations {
+    waiting: Mutex<Vec<Waiting>>,
+    pub(in crate::node) wanted: Notify,
+}
+
+impl Confirmations {
+    /// Waits for a lookup that has not begun yet. Returns whether it has succeeded.
+    pub(in crate::node) async fn next(&self, login: Option<TokenHash>) -> bool {
+        let (reply, confirmed) = oneshot::channel();
+        {
+            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            if waiting.len() == WAITING_MAX {
+                return false;
+            }
+            waiting.push((login, reply));
+        }
+        self.wanted.notify_one();
+        confirmed.await.is_ok()
+    }
+
+    pub(in crate::node) fn take(&self) -> Vec<Waiting> {
+        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Access {
+    /// Whether a change of the users can change what this call may do.
+    pub(crate) const fn depends_on_users(&self, admission: &Admission) -> bool {
+        self.obeys_users && !admission.is_of_files && !admission.is_lasting()
+    }
+
+    /// The pass that the requests of this call carry.
+    pub(crate) fn pass_of(&self, admission: &Admission) -> Option<Pass> {
+        if self.obeys_users && admission.is_of_files {
+            return self.guard.borrow().users.as_ref()?.replica().file_pass();
+        }
+        admission.user_pass
+    }
+
+    /// Uses a learner's answer from now on.
+    pub(in crate::node) fn take_users(&self, fetched: &Fetched, is_linearizable: bool) {
+        let next = self.guard().users.as_ref().and_then(|it| it.take(fetched, is_linearizable));
+        if next.is_some() {
+            self.guard.send_modify(|guard| Arc::make_mut(guard).users = next);
+        }
+    }
+}

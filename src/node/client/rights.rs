@@ -1,0 +1,95 @@
+//! The rights of a caller during one request. After a refusal, the node confirms its copy of the
+//! users, and decides again.
+
+use super::{CallError, confirm_users};
+use crate::http::access::{Admission, Denial, out_of_scope};
+use crate::kv::users::{Attempts, Setback};
+use crate::kv::{OutOfScope, Refusal, Scope};
+use crate::node::Shared;
+use crate::types::Pass;
+
+pub(crate) struct Rights<'a> {
+    shared: &'a Shared,
+    first: &'a Admission,
+    /// What the guard has decided since.
+    renewed: Option<Box<Admission>>,
+    attempts: Attempts,
+}
+
+impl<'a> Rights<'a> {
+    pub(crate) fn of(shared: &'a Shared, admission: &'a Admission) -> Self {
+        Self { shared, first: admission, renewed: None, attempts: Attempts::default() }
+    }
+
+    pub(super) fn scope(&self) -> &Scope {
+        &self.admission().scope
+    }
+
+    /// The pass that belongs to the scope which was checked last.
+    pub(crate) fn pass(&self) -> Option<Pass> {
+        self.shared.access.pass_of(self.admission())
+    }
+
+    /// Checks the keys of a request. Repeat this before each attempt.
+    pub(crate) async fn check(
+        &mut self,
+        check: impl Fn(&Scope) -> Result<(), OutOfScope>,
+    ) -> Result<(), CallError> {
+        while let Err(why) = check(self.scope()) {
+            if !self.confirms_after(Setback::Denied) {
+                return Err(self.denied(out_of_scope(self.scope(), why).into()));
+            }
+            self.renew().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether to make another attempt, after one has ended with `error` or without.
+    pub(crate) async fn retries(&mut self, error: Option<&CallError>) -> Result<bool, CallError> {
+        let retries = match error {
+            Some(CallError::Refused(Refusal::NotAdmitted)) => {
+                self.confirms_after(Setback::NotAdmitted)
+            }
+            // The learners have checked the lease against the scope that this node has named.
+            Some(CallError::Refused(Refusal::SharedLease)) => self.confirms_after(Setback::Denied),
+            Some(_) | None => false,
+        };
+        if retries {
+            self.renew().await?;
+        }
+        Ok(retries)
+    }
+
+    /// Makes sure of the rights, for a read that carries no pass.
+    pub(crate) async fn confirm(&mut self) -> Result<(), CallError> {
+        if self.depends_on_users() && self.renewed.is_none() { self.renew().await } else { Ok(()) }
+    }
+
+    fn admission(&self) -> &Admission {
+        self.renewed.as_deref().unwrap_or(self.first)
+    }
+
+    const fn depends_on_users(&self) -> bool {
+        self.shared.access.depends_on_users(self.first)
+    }
+
+    fn confirms_after(&mut self, setback: Setback) -> bool {
+        // A caller of the file lacks its pass until the node has heard of the first user.
+        let lacks_pass = self.shared.access.obeys_users && setback == Setback::NotAdmitted;
+        (lacks_pass || self.depends_on_users()) && self.attempts.confirms_after(setback)
+    }
+
+    async fn renew(&mut self) -> Result<(), CallError> {
+        confirm_users(self.shared, self.first.unknown_login(), self.shared.client_timeout())
+            .await?;
+        if self.depends_on_users() {
+            let renewed = self.shared.access.guard().readmit(self.first);
+            self.renewed = Some(Box::new(renewed.map_err(|denial| self.denied(denial))?));
+        }
+        Ok(())
+    }
+
+    fn denied(&self, denial: Denial) -> CallError {
+        CallError::Denied { denial, has_token: self.first.has_token() }
+    }
+}

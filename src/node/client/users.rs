@@ -1,0 +1,111 @@
+//! Fetches the users for a node of any role: every second, and whenever a call must be sure.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::kv::{path, post_to};
+use super::search::search;
+use super::{CallError, LocalLearner};
+use crate::kv::users::TokenHash;
+use crate::kv::{Lookup, LookupContent, LookupResult};
+use crate::node::{Shared, answer};
+use crate::reads::{Read, Route};
+
+/// How often a node looks for changes by itself. Streams end that late.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a learner may take for one lookup.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Between two lookups for one call.
+const RETRY: Duration = Duration::from_millis(100);
+
+const UNCONFIRMED: &str = "no learner with a quorum answers, so the caller's rights are not known";
+
+/// Follows the users until the node stops, if it obeys them.
+pub(in crate::node) fn follow_users(shared: &Arc<Shared>) {
+    if !shared.access.obeys_users {
+        return;
+    }
+    let node = shared.clone();
+    shared.tracker.spawn(async move {
+        let _guard = node.failed.on_panic("follower of the users");
+        node.stop.run_until_cancelled(Box::pin(follow(&node))).await;
+    });
+}
+
+/// Waits until this node has every change of the users that was answered before, and `login`.
+///
+/// # Errors
+/// When that takes longer than `patience`, or fails on a node that is cut off.
+pub(crate) async fn confirm_users(
+    shared: &Shared,
+    login: Option<TokenHash>,
+    patience: Duration,
+) -> Result<(), CallError> {
+    let confirmed = shared.unless_cut_off(async {
+        while !shared.access.confirmations.next(login).await {
+            sleep(RETRY).await;
+        }
+    });
+    // In a box, so that other calls need not carry its memory.
+    let confirmed = Box::pin(timeout(patience, confirmed)).await.ok().flatten();
+    confirmed.ok_or_else(|| CallError::LookupFailed(Some(UNCONFIRMED.to_owned())))
+}
+
+/// Whether this process has a learner by whose log the users are enabled.
+pub(crate) fn log_demands_users(shared: &Shared) -> bool {
+    shared.neighbours.learner().is_some_and(|(_, learner)| *learner.demands_users.borrow())
+}
+
+async fn follow(shared: &Arc<Shared>) {
+    let confirmations = &shared.access.confirmations;
+    loop {
+        let (logins, replies): (Vec<_>, Vec<_>) = confirmations.take().into_iter().unzip();
+        let logins: Vec<TokenHash> = logins.into_iter().flatten().collect();
+        if fetch(shared, logins.clone(), true).await.is_some() {
+            for reply in replies {
+                answer(reply, ());
+            }
+        } else {
+            // Stale reads and the status work without a quorum.
+            fetch(shared, logins, false).await;
+            drop(replies);
+        }
+        timeout(INTERVAL, confirmations.wanted.notified()).await.ok();
+    }
+}
+
+async fn fetch(shared: &Arc<Shared>, logins: Vec<TokenHash>, is_linearizable: bool) -> Option<()> {
+    let lookup = shared.access.guard().users.as_ref()?.replica().lookup(logins);
+    let found = match look_up_here(shared, &lookup, is_linearizable).await {
+        Some(found) => found,
+        None => look_up_over_http(shared, &lookup, is_linearizable).await?,
+    };
+    let LookupContent::Users(fetched) = found.content else { return None };
+    shared.access.take_users(&fetched, is_linearizable);
+    Some(())
+}
+
+async fn look_up_here(
+    shared: &Arc<Shared>,
+    lookup: &Lookup,
+    is_linearizable: bool,
+) -> Option<LookupResult> {
+    let (_, handle) = shared.neighbours.learner().filter(|(_, it)| it.has_caught_up())?;
+    let learner = LocalLearner::new(shared.clone(), handle.clone());
+    Some(learner.store(is_linearizable, LOOKUP_TIMEOUT).await.ok()?.look_up(lookup))
+}
+
+async fn look_up_over_http(
+    shared: &Shared,
+    lookup: &Lookup,
+    is_linearizable: bool,
+) -> Option<LookupResult> {
+    let read = Read::new(&[Route::Http], is_linearizable, LOOKUP_TIMEOUT);
+    let (path, body) = (&path("/keys", read), &lookup.to_bytes());
+    let ask = |attempt| async move { Ok((post_to(shared, attempt, path, body).await?, None)) };
+    LookupResult::decode(search(shared, read, ask).await.ok()?).ok()
+}
