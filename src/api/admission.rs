@@ -15,6 +15,7 @@ use super::routes::{ADMINISTER, Endpoint};
 use super::{audit, options};
 use crate::etcd::Rpc;
 use crate::http::access::{Admission, CHECKS_USERS, Denial};
+use crate::http::body::is_ndjson;
 use crate::http::{Caller, Guard, Needs, Problem, Query, link};
 use crate::kv::Refusal;
 use crate::node::Shared;
@@ -53,13 +54,19 @@ pub(super) async fn admit(
         Err(denial) => Box::pin(reconsider(shared, guards, route, request, denial)).await?,
     };
     read_options(shared, endpoint, &admission.caller, request)?;
-    let check = check_of(endpoint);
+    // The lines of a stream are not sent again with a newer pass.
+    let has_lines = endpoint == Endpoint::Send && is_ndjson(request.headers());
+    let check = if has_lines { Check::Confirm } else { check_of(endpoint) };
     if matches!(check, Check::Confirm | Check::ConfirmUnlessStale) && !needs.is_open() {
         if shared.access.depends_on_users(&admission) && !check.takes_copy(request) {
             admission = Box::pin(confirm(shared, guards, route, request)).await?;
         }
-        refuse_unchecked(shared, route, &mut admission, request)?;
+        admission.is_unchecked = is_unchecked(shared, route, &admission, request);
+    } else if matches!(endpoint, Endpoint::LookUpKeys | Endpoint::ScanRange) {
+        // Only a node may name a pass.
+        admission.is_unchecked = admission.caller != Caller::Node;
     }
+    refuse_unchecked(shared, &admission)?;
     if needs == ADMINISTER && admission.caller != Caller::Anybody {
         let token = if let Caller::Named(name) = &admission.caller {
             name
@@ -119,7 +126,7 @@ async fn reconsider(
     }
     let confirmed = confirm_users(shared, guard.unknown_login(request), PATIENCE).await;
     let guard = guards.borrow_and_update().clone();
-    if guard.table().is_none() && guard.tokens.is_none() {
+    if guard.table().is_none() || guard.unknown_login(request).is_some() {
         confirmed.map_err(Problem::from)?;
     }
     guard.authorize(needs, request).map_err(|denial| report(shared, route, request, denial))
@@ -140,25 +147,31 @@ async fn confirm(
     authorized.map_err(|denial| report(shared, route, request, denial))
 }
 
-/// While the users are enabled, a node that does not check them must not be a way in: neither
-/// this one, nor one that asks this learner.
-fn refuse_unchecked(
+/// While the users are enabled, a node that does not check them must not be a way in. Repeat this
+/// after the call: the learner may have caught up meanwhile.
+pub(super) fn refuse_unchecked(shared: &Shared, admission: &Admission) -> Result<(), Problem> {
+    let are_enabled = || log_demands_users(shared) || shared.access.guard().are_users_enabled();
+    if admission.is_unchecked && are_enabled() {
+        Err(refused(Refusal::NotAdmitted))
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether this node does not check users, or the node that asks this learner does not.
+fn is_unchecked(
     shared: &Shared,
     (needs, endpoint): (Needs, Endpoint),
-    admission: &mut Admission,
+    admission: &Admission,
     request: &Request<Incoming>,
-) -> Result<(), Problem> {
+) -> bool {
     let may_be_forwarded =
         shared.me.role == Role::Learner && needs != ADMINISTER && endpoint != Endpoint::Backup;
-    admission.is_unchecked = if admission.caller == Caller::Node {
+    if admission.caller == Caller::Node {
         may_be_forwarded && !request.headers().contains_key(CHECKS_USERS)
     } else {
         !shared.access.obeys_users && !admission.is_of_files
-    };
-    if admission.is_unchecked && log_demands_users(shared) {
-        return Err(refused(Refusal::NotAdmitted));
     }
-    Ok(())
 }
 
 /// Logs a refusal, and returns it.

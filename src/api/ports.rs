@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span, info};
 
-use super::admission::admit;
+use super::admission::{admit, refuse_unchecked};
 use super::audit::Audited;
 use super::cors::ListedOrigin;
 use super::files::Port;
@@ -312,6 +312,9 @@ impl PortService {
                 format.map(etcd::revoked).ok_or_else(|| revocation::problem(&audited.origin.method))
             }
         };
+        let is_read = needs == Needs::Node || audited.origin.method.is_safe();
+        let answer =
+            if is_read { refuse_unchecked(&self.shared, &admission).and(answer) } else { answer };
         audited.end(&self.shared, &answer);
         (answer, Some(admission))
     }

@@ -164,10 +164,11 @@ impl ListService {
     /// Writes the values, and responds with `status` when they are delivered.
     async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
         let is_list = write.is_list;
+        let mut rights = Rights::of(&self.shared, caller);
         if !write.wait {
+            rights.confirm().await?;
             self.await_users().await;
         }
-        let mut rights = Rights::of(&self.shared, caller);
         let settled = loop {
             let settled = self.list.settled(self.submit(rights.pass(), write.clone()).await?).await;
             if !rights.retries(settled.as_ref().err()).await? {

@@ -119,9 +119,9 @@ impl Guard {
     /// has lost none of its keys.
     #[must_use]
     pub fn still_allows(&self, admission: &Admission) -> bool {
-        let has_lost_nothing = |now: Admission| {
-            now.scope.includes(&admission.scope)
-                && (now.user_pass.is_none() || now.user_pass == admission.user_pass)
+        let has_lost_nothing = |now: Admission| match now.user_pass {
+            None => now.scope.includes(&admission.scope),
+            pass => pass == admission.user_pass,
         };
         let is_shut_out = admission.is_unchecked && self.are_users_enabled();
         admission.is_lasting()

@@ -58,7 +58,13 @@ impl Users {
             let common_name = credential.common_name(name);
             index.by_common_name.extend(common_name.map(|it| (it.to_owned(), *generation)));
         }
-        Some(Self { replica, index: Arc::new(index), logins: self.logins.clone() })
+        // After a restore, the generation of an old login can be that of another user.
+        let version = |it: &Replica| it.table().map(|table| table.version);
+        let is_restored = version(&replica) <= version(&self.replica);
+        let logins = if is_restored { Arc::default() } else { self.logins.clone() };
+        let next = Self { replica, index: Arc::new(index), logins };
+        next.remember(&fetched.logins);
+        Some(next)
     }
 
     pub(crate) fn remember(&self, new: &[Login]) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bcrypt::Version;
+use bcrypt::{HashParts, Version};
 use bytes::Bytes;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
@@ -17,6 +17,9 @@ pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 
 /// As in etcd.
 const COST: u32 = 10;
+
+/// No password fits a hash with a higher cost. One attempt would hold up all logins for too long.
+const COST_MAX: u32 = 15;
 
 /// Logins wait in one of these queues, by their user's name, and the queues take turns. So a flood
 /// under one name hardly delays other users.
@@ -84,8 +87,7 @@ impl Passwords {
         // It holds up the queue even if its caller goes.
         let checked = spawn_blocking(move || {
             let _turn = turn.blocking_lock();
-            let verified = bcrypt::verify(&password, &String::from_utf8_lossy(&stored));
-            let is_correct = verified.unwrap_or_else(|_| {
+            let is_correct = verify(&password, &stored).unwrap_or_else(|| {
                 std::hint::black_box(bcrypt_of(&password));
                 false
             });
@@ -97,6 +99,13 @@ impl Passwords {
         });
         checked.await.map_err(|_| Busy)
     }
+}
+
+/// `None` if `stored` is not a hash that this node checks.
+fn verify(password: &[u8], stored: &[u8]) -> Option<bool> {
+    let stored = str::from_utf8(stored).ok()?;
+    stored.parse::<HashParts>().ok().filter(|parts| parts.get_cost() <= COST_MAX)?;
+    bcrypt::verify(password, stored).ok()
 }
 
 fn bcrypt_of(password: &[u8]) -> Bytes {
@@ -120,6 +129,12 @@ mod tests {
         {
             assert_eq!(passwords.is_correct("ann", "old", stored.clone()).await, Ok(is_correct));
         }
+    }
+
+    #[test]
+    fn a_hash_that_takes_too_long_is_not_checked() {
+        let costly = String::from_utf8_lossy(&bcrypt_of(b"a")).replace("$10$", "$16$");
+        assert_eq!(verify(b"a", costly.as_bytes()), None);
     }
 
     #[tokio::test]

@@ -164,10 +164,10 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<LookupResult, CallError> {
         let has_keys = matches!(lookup, Lookup::Range(_) | Lookup::Txn(_));
-        let read = self.read(is_linearizable, has_keys, timeout);
         let mut rights = Rights::of(&self.shared, caller);
         let found = loop {
             rights.check(|scope| scope.check_lookup(lookup)).await?;
+            let read = self.read(is_linearizable || rights.is_renewed(), has_keys, timeout);
             let found = self.find(&lookup.clone().with_pass(rights.pass()), read).await;
             if !rights.retries(found.as_ref().err()).await? {
                 break found?;

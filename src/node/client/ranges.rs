@@ -197,7 +197,8 @@ impl KvClient {
         loop {
             rights.check(|scope| scope.check_read(&range.keys)).await?;
             let lookup = Lookup::Range(range.clone()).with_pass(rights.pass());
-            let opened = self.open(&lookup, self.read(is_linearizable, true, timeout)).await;
+            let read = self.read(is_linearizable || rights.is_renewed(), true, timeout);
+            let opened = self.open(&lookup, read).await;
             let error = opened.as_ref().err();
             if !rights.retries(error).await? {
                 return opened;

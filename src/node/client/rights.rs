@@ -60,9 +60,14 @@ impl<'a> Rights<'a> {
         Ok(retries)
     }
 
-    /// Makes sure of the rights, for a read that carries no pass.
+    /// Makes sure of the rights, for a read without a pass, or a write that nobody sends again.
     pub(crate) async fn confirm(&mut self) -> Result<(), CallError> {
         if self.depends_on_users() && self.renewed.is_none() { self.renew().await } else { Ok(()) }
+    }
+
+    /// Whether the pass is so new that a learner which lags would refuse it.
+    pub(super) const fn is_renewed(&self) -> bool {
+        self.renewed.is_some()
     }
 
     fn admission(&self) -> &Admission {

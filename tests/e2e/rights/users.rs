@@ -69,6 +69,12 @@ fn every_kind_of_call_is_refused_right_after_a_revocation_elsewhere() {
         assert_eq!(ask(port, &token, call, &body).status, 401, "{call}");
     }
     assert_eq!(cluster.values("learner1"), [1]);
+    let token = admin(&cluster, "users add app --may write");
+    let send = || ask(port, &token, "POST /send?wait=false", &json!({ "value": 2 })).status;
+    assert_eq!(
+        [send(), status(&cluster, "client1", TOKEN, "DELETE /users/app"), send()],
+        [202, 200, 401]
+    );
 }
 
 #[test]

@@ -118,10 +118,7 @@ impl Table {
 
     fn apply(&mut self, edit: &Edit) -> Edited {
         match edit {
-            Edit::Enable(is_enabled) => {
-                self.is_enabled = *is_enabled;
-                if *is_enabled { self.check_root() } else { Ok(()) }
-            }
+            Edit::Enable(is_enabled) => self.enable(*is_enabled),
             Edit::AddUser(name, credential) => self.add_user(name, credential).map(|_| ()),
             Edit::AddCaller(name, credential, role) => self.add_caller(name, credential, role),
             Edit::DeleteUser(name) => self.delete_user(name),
@@ -141,11 +138,19 @@ impl Table {
                 let permissions = &mut self.role(name)?.permissions;
                 let at = permissions.iter().position(|it| it.keys == *keys);
                 permissions.remove(at.ok_or(UsersRefusal::NotPermitted)?);
-                self.renew_passes(name);
+                self.renew_passes(|user| user.roles.contains(name));
                 Ok(())
             }
             Edit::LogIn { .. } | Edit::ForgetLogins => Ok(()),
         }
+    }
+
+    fn enable(&mut self, is_enabled: bool) -> Edited {
+        if std::mem::replace(&mut self.is_enabled, is_enabled) && !is_enabled {
+            // Open streams reach all keys from now on, so they must not outlast the next switch.
+            self.renew_passes(|_| true);
+        }
+        if is_enabled { self.check_root() } else { Ok(()) }
     }
 
     fn check_root(&self) -> Edited {
@@ -213,7 +218,7 @@ impl Table {
             return Err(UsersRefusal::Invalid);
         }
         self.roles.remove(name).ok_or(UsersRefusal::RoleNotFound)?;
-        self.renew_passes(name);
+        self.renew_passes(|user| user.roles.contains(name));
         for user in self.users.values_mut() {
             user.roles.remove(name);
         }
@@ -229,15 +234,15 @@ impl Table {
         let is_wider = |it: &&mut Permission| it.keys == permission.keys && **it != *permission;
         if let Some(wider) = role.permissions.iter_mut().find(is_wider) {
             *wider = permission.clone();
-            self.renew_passes(name);
+            self.renew_passes(|user| user.roles.contains(name));
         }
         Ok(())
     }
 
-    /// The users with `role` may have lost a right.
-    fn renew_passes(&mut self, role: &str) {
-        let has_role = |user: &&mut User| user.roles.contains(role) && !planted(Bug::KeepOldPass);
-        for user in self.users.values_mut().filter(has_role) {
+    /// Gives a new pass to each user that `may_lose` a right.
+    fn renew_passes(&mut self, may_lose: impl Fn(&User) -> bool) {
+        for user in self.users.values_mut().filter(|it| may_lose(it) && !planted(Bug::KeepOldPass))
+        {
             self.last_number += 1;
             user.pass = self.last_number;
         }

@@ -33,6 +33,15 @@ fn only_a_user_that_may_have_lost_a_right_needs_a_new_pass() {
 }
 
 #[test]
+fn no_pass_outlasts_a_time_without_users() {
+    let mut store =
+        store([user(ROOT), Edit::GrantRole(ROOT.into(), ROOT.into()), Edit::Enable(true)]);
+    let pass = store.users().users[ROOT].pass();
+    edit(&mut store, Edit::Enable(false)).unwrap();
+    assert!(!store.admits(Some(pass)));
+}
+
+#[test]
 fn the_table_has_a_limit_of_its_own_and_takes_no_revision() {
     let mut store = Store::default();
     store.apply(&Request::Limit(Limits { bytes: 0, ..Limits::default() })).unwrap();
