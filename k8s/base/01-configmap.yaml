@@ -199,6 +199,10 @@ data:
       ring: 10000                   # how many of the newest events are kept
       slots_per_s_max: 1000         # slots per second with all their events; more are only sampled
 
+    # The archive that `paxosd archive run` writes.
+    # backup:
+    #   max_age_s: 0                # warn if it was last complete longer ago; 0: never
+
     # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
     keys:
       max_bytes: 603979776

@@ -32,7 +32,10 @@ impl Audited {
         let is_about_users = matches!(endpoint, Endpoint::Etcd(_)) || endpoint.label() == "/users";
         let action = if needs == ADMINISTER && !is_about_users {
             Some("administer")
-        } else if matches!(endpoint, Endpoint::Backup | Endpoint::Etcd(Rpc::Snapshot)) {
+        } else if matches!(
+            endpoint,
+            Endpoint::Backup | Endpoint::Base | Endpoint::Etcd(Rpc::Snapshot)
+        ) {
             Some("backup")
         } else {
             let appends = matches!(endpoint, Endpoint::Send | Endpoint::Propose);

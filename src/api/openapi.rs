@@ -91,7 +91,9 @@ mod tests {
     const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
     /// Routes that a program of a caller has no use for.
-    const LEFT_OUT: [&str; 11] = [
+    const LEFT_OUT: [&str; 13] = [
+        "GET /backup/base",
+        "GET /backup/increment",
         "GET /",
         "GET /page/{file}",
         "GET /deliveries/{client}",

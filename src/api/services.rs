@@ -7,7 +7,7 @@ use std::sync::Arc;
 use hyper::Request;
 use hyper::body::Incoming;
 
-use super::admin::{AdminService, LiveCluster, MembersService};
+use super::admin::{AdminService, ArchiveService, LiveCluster, MembersService};
 use super::etcd::EtcdService;
 use super::kv::{KvService, StoreService, caller};
 use super::list::{ListService, ValuesService};
@@ -38,6 +38,7 @@ pub(super) struct Services {
     learner: Option<LocalLearner>,
     values: Option<ValuesService>,
     store: Option<StoreService>,
+    archive: Option<ArchiveService>,
 }
 
 impl Services {
@@ -66,6 +67,7 @@ impl Services {
             ballots: roles.acceptor.clone().map(|it| BallotService::new(node(), it)),
             values: learner.clone().map(|it| ValuesService::new(node(), it)),
             store: learner.clone().map(|it| StoreService::new(node(), it)),
+            archive: learner.clone().map(|it| ArchiveService::new(node(), it)),
             admin: AdminService::new(node(), roles, gossip),
             shared,
             inbound,
@@ -149,6 +151,10 @@ impl Services {
             Endpoint::Backup => Box::pin(async move {
                 admin::backup(&self.shared, of(self.learner.as_ref()), admission, &request).await
             }),
+            Endpoint::Base => Box::pin(of(self.archive.as_ref()).base()),
+            Endpoint::Increment => {
+                Box::pin(async move { of(self.archive.as_ref()).increment(&request).await })
+            }
             Endpoint::Files => Box::pin(ready(Ok(self.admin.files()))),
             Endpoint::Scrub => Box::pin(ready(Ok(self.admin.scrub()))),
             Endpoint::Send => Box::pin(of(self.list.as_ref()).send(admission, request)),

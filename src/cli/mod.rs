@@ -7,11 +7,12 @@
 //!   nodes are, and `machines` shows that by machine.
 //! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
 //!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`, `check`,
-//!   `users`: one verb each.
+//!   `users`, `archive`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates. `init`: uses both to prepare the machines of a cluster.
 //! - `manual`: completions and manual pages, for packages.
 
+mod archive;
 pub mod args;
 mod ask;
 mod backup;
@@ -113,6 +114,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Members(args) => wait_for(members::members(args, env)),
         Verb::Health(args) => wait_for(health::health(args, env)),
         Verb::Backup(args) => wait_for(backup::backup(args, env)),
+        Verb::Archive(args) => archive::archive(&args, env),
         Verb::Scrub(args) => wait_for(scrub::scrub(args, env)),
         Verb::Restore(args) => restore::restore(&args, env),
         Verb::Recover(args) => recover::recover(&args, env),

@@ -8,7 +8,7 @@ use crate::config::{Config, Env, NodeConfig, variable};
 use crate::http::HttpClient;
 use crate::node::clock::rfc3339;
 use crate::survey::capacity::size;
-use crate::survey::cluster::{Node, Severity, Votes};
+use crate::survey::cluster::{Archived, Node, Severity, Votes};
 use crate::survey::{Cluster, Kind, Plan, Surveyor, Target, closed_entrance};
 use crate::types::{NodeId, Role};
 
@@ -299,7 +299,8 @@ pub(super) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
             reasons.push_str(&wrapped(&kept, width));
         }
     }
-    for line in copies(cluster).into_iter().chain(store_size(cluster)) {
+    let archive = cluster.archive.map(Archived::sentence);
+    for line in copies(cluster).into_iter().chain(archive).chain(store_size(cluster)) {
         reasons.push('\n');
         reasons.push_str(&wrapped(&line, width));
     }

@@ -45,8 +45,8 @@ pub use machines::MachineConfig;
 pub use origin::Origin;
 pub use ports::Entrance;
 pub use schema::{
-    Acceptor, Api, Client, Cluster, Config, Election, Events, Gossip, Journal, Keys, Learner,
-    Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,
+    Acceptor, Api, Backup, Client, Cluster, Config, Election, Events, Gossip, Journal, Keys,
+    Learner, Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,
 };
 use serde_yaml::Value;
 use source::Source;

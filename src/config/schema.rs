@@ -426,6 +426,22 @@ section! {
 }
 
 section! {
+    /// The archive that `paxosd archive run` writes.
+    #[non_exhaustive]
+    Backup {
+        /// `paxosd why` and an alert warn if the archive was last complete more than so many
+        /// seconds ago. With 0, they never do.
+        max_age_s: u64 = 0, [0..=31_536_000], now;
+    }
+}
+
+impl Backup {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+section! {
     /// The protocol events that `/view-logs` shows.
     Events {
         /// How many of the newest events are kept.
@@ -585,6 +601,9 @@ pub struct Config {
     /// The protocol events that `/view-logs` shows.
     #[serde(default)]
     pub events: Events,
+    /// The archive.
+    #[serde(default, skip_serializing_if = "Backup::is_default")]
+    pub backup: Backup,
     /// More addresses for the first gossip messages, from `SEED_NODES`. They never change who
     /// votes.
     #[serde(skip)]
@@ -618,6 +637,7 @@ pub(super) const SECTIONS: &[(&str, Settings)] = &[
     ("tls", Tls::SETTINGS),
     ("log", Log::SETTINGS),
     ("events", Events::SETTINGS),
+    ("backup", Backup::SETTINGS),
 ];
 
 /// The values that the setting `key` can have, if `known` contains it.

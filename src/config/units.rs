@@ -27,6 +27,7 @@ impl Unit {
         name.split('_').find_map(|word| match word {
             "bytes" => Some(Self::Bytes),
             "ms" => Some(Self::Milliseconds),
+            "s" if name.ends_with("_s") => Some(Self::Seconds),
             "minutes" => Some(Self::Minutes),
             "hours" => Some(Self::Hours),
             _ => None,

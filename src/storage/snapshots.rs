@@ -140,12 +140,20 @@ impl Snapshot {
         Ok(bytes.into())
     }
 
+    /// Its state hash. This reads the whole file, but keeps no keys.
+    pub(crate) fn hash(&self) -> Result<u128, DiskError> {
+        Ok(self.decode(Decoder::without_keys())?.into_log().hash())
+    }
+
     fn load(&self) -> Result<Checkpoint, DiskError> {
+        self.decode(Decoder::default())
+    }
+
+    fn decode(&self, mut state: Decoder) -> Result<Checkpoint, DiskError> {
         let damaged = || DiskError::Damaged {
             path: self.path.clone(),
             reason: "it is not as it was written, or a later version wrote it".into(),
         };
-        let mut state = Decoder::default();
         for offset in (0..self.length).step_by(READ_BYTES) {
             state.add(&self.part(offset, READ_BYTES)?).map_err(|_| damaged())?;
         }

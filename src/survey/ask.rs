@@ -109,6 +109,8 @@ pub(super) struct State {
     /// The highest format version that the program knows. The first release does not send it.
     pub(super) format_version_max: Option<u32>,
     pub(super) credentials: Credentials,
+    pub(super) archive: Option<super::cluster::Archived>,
+    pub(super) archive_max_age_s: u64,
     pub(super) capacity: Capacity,
     pub(super) files: FileReport,
     pub(super) limits: Vec<Used>,

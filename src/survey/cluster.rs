@@ -40,12 +40,32 @@ pub struct Cluster {
     pub values: Vec<Value>,
     /// The size of the key-value store, if a learner tells it.
     pub keys: Option<KeyStore>,
+    /// The newest report of an archiver, if a learner has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<Archived>,
     /// What is wrong, the worst first. Empty if all is well.
     pub findings: Vec<Finding>,
     /// Whether the server that sends this can also stop and start nodes.
     pub controls: bool,
     /// The path that writes a value on the same port: `send` or `propose`.
     pub send: Option<String>,
+}
+
+/// When the archive was last known to be complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Archived {
+    /// How many seconds ago.
+    pub age_s: u64,
+    /// Its last slot.
+    pub slot: u64,
+}
+
+impl Archived {
+    pub(crate) fn sentence(self) -> String {
+        let age = humantime::format_duration(std::time::Duration::from_secs(self.age_s));
+        format!("The archive was last known to be complete {age} ago.")
+    }
 }
 
 /// A machine that runs one node of each role.

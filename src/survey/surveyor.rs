@@ -113,6 +113,7 @@ impl Surveyor {
             machines: plan.machines.clone(),
             learners: Some(count(&nodes, Role::Learner)),
             keys: picture.key_store(),
+            archive: picture.archived(),
             findings: certain,
             controls: plan.controls,
             send: None,

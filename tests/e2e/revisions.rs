@@ -267,7 +267,7 @@ fn an_import_says_what_a_wrong_file_is_and_warns_without_a_checksum() {
     let file = cluster.data_dir().join("file");
     for (bytes, code, said) in [
         (&b"\x1f\x8b\x08\0 packed"[..], 1, "it is a gzip file\n  hint: unpack it"),
-        (b"PXBACKU1\x01", 1, "it is a backup of paxosd"),
+        (b"PXBACKU1\x01", 1, "it is not complete"),
         (b"", 1, "it is empty"),
         (&unchecked[..unchecked.len() - 4096], 1, "it is not complete"),
         (unchecked, 0, "has no checksum"),

@@ -8,7 +8,7 @@
 //! - [`watch`]: how changes of keys get to their watchers.
 //! - [`reads`]: how a client node finds a learner that answers a read.
 //! - [`paxos`]: the protocol: proposers, acceptors, learners, gateways and the journal.
-//! - [`backup`]: the format of backups, and how a new cluster begins with one.
+//! - [`backup`]: backups and archives, and how a new cluster begins with one.
 //! - [`gossip`]: which nodes exist and who seems to lead. Safety never depends on it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -9,12 +9,14 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Request, Response};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::api::list::read_query;
 use crate::api::problem::{FAULT_RETRY, stopping};
 use crate::api::response::{HttpResult, abort_unless};
+use crate::backup::archive::Head;
 use crate::http::access::{Admission, hashes_refused};
 use crate::http::body::BodySender;
 use crate::http::{Body, Problem, Query};
@@ -41,9 +43,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PARTS_AT_ONCE: usize = 8;
 
 /// Where the backup comes from.
-enum Source {
+pub(super) enum Source {
     Copy(Box<Snapshot>),
     Log(PartsLeft),
+    /// Some slots for an archive. They never pause, or the learner might delete the next ones.
+    Increment(PartsLeft),
 }
 
 /// Streams a backup of the slots that are delivered now. It has every write that was confirmed
@@ -57,61 +61,99 @@ pub(in crate::api) async fn backup(
     let (reading, timeout) = read_query(shared, Query::of(request.uri()))?;
     local.plan(reading, timeout).await?;
     let learner = local.serving()?;
-    if shared.disk.report().missing_count > 0 {
-        return Err(not_now("it has lost values; `paxosd why` says which"));
-    }
-    let permit = learner.backups.clone().try_acquire_owned();
-    let permit = permit.map_err(|_| not_now("it is making another one"))?;
-    let (contents, source) = match learner.ask(Call::Copy).await.ok_or_else(stopping)? {
-        Some((contents, state)) => (contents, Source::Copy(Box::new(state))),
-        None => find_log(learner).await?,
-    };
+    let permit = permit(shared, learner)?;
+    let (_, contents, state) = head(learner, true).await?;
+    let source = source(learner, contents.slot, state).await?;
     // Only now, so that it covers all slots of the backup.
     if !caller.may_have_hashes && local.store(false, timeout).await?.users().is_used() {
         return Err(hashes_refused());
     }
+    Ok(respond(shared, local, permit, contents.to_bytes(), (contents, source)))
+}
+
+/// The permit for the one backup that a learner makes at a time.
+pub(super) fn permit(
+    shared: &Shared,
+    learner: &LearnerHandle,
+) -> Result<OwnedSemaphorePermit, Problem> {
+    if shared.disk.report().missing_count > 0 {
+        return Err(not_now("it has lost values; `paxosd why` says which"));
+    }
+    learner.backups.clone().try_acquire_owned().map_err(|_| not_now("it is making another one"))
+}
+
+/// What is delivered now.
+pub(super) async fn head(
+    learner: &LearnerHandle,
+    with_copy: bool,
+) -> Result<(Head, Contents, Option<Snapshot>), Problem> {
+    let head = learner.ask(|reply| Call::Head(with_copy, reply)).await.ok_or_else(stopping)?;
+    head.ok_or_else(|| not_now("it does not have the cluster's state yet"))
+}
+
+/// Streams `first`, and then the parts of `source`.
+pub(super) fn respond(
+    shared: &Shared,
+    local: &LocalLearner,
+    permit: OwnedSemaphorePermit,
+    first: Vec<u8>,
+    (contents, source): (Contents, Source),
+) -> Response<Body> {
     let (mut to, gone, body) = Body::channel(1);
     let (local, closing) = (local.clone(), shared.closing.clone());
     shared.tracker.spawn(async move {
         let _permit = permit;
-        let sent = closing.run_until_cancelled(send_backup(&local, &contents, source, &mut to));
+        let sent = closing.run_until_cancelled(async {
+            send(&mut to, first).await?;
+            send_backup(&local, &contents, source, &mut to).await
+        });
         let is_whole = gone.run_until_cancelled(sent).await.flatten().flatten().is_some();
         abort_unless(is_whole, to);
     });
     let mut response = Response::new(body);
     let binary = HeaderValue::from_static("application/octet-stream");
     response.headers_mut().insert(CONTENT_TYPE, binary);
-    Ok(response)
+    response
 }
 
-/// What is delivered now, and where it is on disk.
-async fn find_log(learner: &LearnerHandle) -> Result<(Contents, Source), Problem> {
-    let contents = learner.ask(Call::Contents).await.ok_or_else(stopping)?;
-    let contents = contents.ok_or_else(|| not_now("it does not have the cluster's state yet"))?;
-    let last = contents.slot;
+/// The log on disk, once it has the slot `last`.
+pub(super) async fn stored(learner: &LearnerHandle, last: Slot) -> Result<Start, Problem> {
     wait_until_stored(learner, last).await?;
-    let Start { deleted, mark, snapshots, volumes } =
-        learner.ask(Call::Start).await.ok_or_else(stopping)?;
-    if deleted.slot > last || mark.is_none() && deleted.slot < last {
+    let start = learner.ask(Call::Start).await.ok_or_else(stopping)?;
+    let deleted = start.deleted.slot;
+    if deleted > last || start.marks.before(deleted.next()).is_none() && deleted < last {
         return Err(not_now("its log has just changed"));
     }
+    Ok(start)
+}
+
+/// The copy of the `state` at the slot `last`, or else the log through that slot.
+pub(super) async fn source(
+    learner: &LearnerHandle,
+    last: Slot,
+    state: Option<Snapshot>,
+) -> Result<Source, Problem> {
+    if let Some(state) = state {
+        return Ok(Source::Copy(Box::new(state)));
+    }
+    let Start { deleted, marks, snapshots, volumes } = stored(learner, last).await?;
+    let mark = marks.before(deleted.slot.next());
     // Only the caller would notice damage in these bytes.
     learner.reader.suspect(FileId::Snapshot(deleted));
     let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
     let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
     let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);
     let values = volumes.iter().map(|volume| (volume.mark(), deleted.slot.next()));
-    Ok((contents, Source::Log(parts.with_values(values))))
+    Ok(Source::Log(parts.with_values(values)))
 }
 
-/// Sends a backup. Returns `None` unless all of it was sent.
+/// Sends what follows the head. Returns `None` unless all of it was sent.
 async fn send_backup(
     local: &LocalLearner,
     contents: &Contents,
     source: Source,
     to: &mut BodySender,
 ) -> Option<()> {
-    send(to, contents.to_bytes()).await?;
     match source {
         Source::Copy(state) => {
             let gaps = state.gaps();
@@ -121,7 +163,8 @@ async fn send_backup(
             send_state(parts, to).await?;
             send_values(local, contents.index, |index| gaps.next_value(index), to).await?;
         }
-        Source::Log(parts) => send_log(local, parts, to).await?,
+        Source::Log(parts) => send_log(local, parts, true, to).await?,
+        Source::Increment(parts) => send_log(local, parts, false, to).await?,
     }
     local.serving().ok()?;
     send(to, end_part()).await
@@ -175,7 +218,12 @@ async fn send_values(
     Some(())
 }
 
-async fn send_log(local: &LocalLearner, mut parts: PartsLeft, to: &mut BodySender) -> Option<()> {
+async fn send_log(
+    local: &LocalLearner,
+    mut parts: PartsLeft,
+    pauses: bool,
+    to: &mut BodySender,
+) -> Option<()> {
     loop {
         let learner = local.serving().ok()?;
         let permit = learner.reading.clone().acquire_owned().await.ok()?;
@@ -193,7 +241,9 @@ async fn send_log(local: &LocalLearner, mut parts: PartsLeft, to: &mut BodySende
             })
             .ok()?;
         let Some(part) = part else { return Some(()) };
-        pause.wait(learner).await;
+        if pauses {
+            pause.wait(learner).await;
+        }
         send(to, part).await?;
     }
 }
@@ -232,7 +282,7 @@ async fn wait_until_stored(learner: &LearnerHandle, slot: Slot) -> Result<(), Pr
     Ok(())
 }
 
-fn not_now(why: &str) -> Problem {
+pub(super) fn not_now(why: &str) -> Problem {
     Problem::unavailable("This learner cannot make a backup now", FAULT_RETRY)
         .detail(why)
         .hint("try again, or ask another learner")

@@ -86,6 +86,9 @@ impl AdminService {
                 fields.insert("users_enabled".to_owned(), log_demands_users(&self.shared).into());
             }
             let state = state.with("credentials", &credentials);
+            let archive = self.shared.metrics.archive().newest(self.shared.clock.unix_ms());
+            let state = state.with("archive", &archive);
+            let state = state.with("archive_max_age_s", &self.shared.config().backup.max_age_s);
             let state = state.with("twins", &self.shared.links.twins().all());
             let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);
             let state = state.with("files", &*self.shared.disk.report());

@@ -14,6 +14,7 @@ impl AdminService {
         let metrics = &self.shared.metrics;
         let gauges = metrics.gauges();
         metrics.files().set(&self.shared.disk.report());
+        metrics.archive().max_age_s.set(self.shared.config().backup.max_age_s);
         let leader = self.shared.leader_node();
         gauges.has_leader.set(i64::from(leader.is_some()));
         gauges.leader_id.set(leader.map_or(0, |leader| i64::from(leader.get())));

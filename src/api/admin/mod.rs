@@ -1,5 +1,6 @@
 //! What operators and their tools call: health, metrics, events, surveys, members and backups.
 
+mod archive;
 mod backup;
 mod brief;
 mod cluster;
@@ -15,6 +16,7 @@ mod state;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
+pub(super) use self::archive::ArchiveService;
 pub(super) use self::backup::backup;
 pub(crate) use self::cluster::start_surveys;
 pub use self::cluster::{LiveCluster, Nodes};

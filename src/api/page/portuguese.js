@@ -132,6 +132,10 @@ export const FINDINGS = {
         `Os programas usam ${value}% das conexões ou das observações de ${all(nodes)}.`,
         "Faça os programas compartilharem conexões e observações, ou aumente os limites.",
     ],
+    archive_late: () => [
+        "O backup contínuo está atrasado. Uma restauração perderia as escritas mais recentes.",
+        "Inicie `paxosd archive run`. Se ele já estiver rodando, o log dele mostra a falha.",
+    ],
     users_ignored: (nodes) => [
         `${all(nodes)} ${fits(nodes, "ignora", "ignoram")} os usuários do cluster.`,
         "Escreva `users: true` na seção `api:` da configuração desses nós e reinicie-os.",

@@ -42,6 +42,8 @@ pub(super) enum Endpoint {
     Outcome,
     Deliveries,
     Backup,
+    Base,
+    Increment,
     Files,
     Scrub,
     Send,
@@ -90,6 +92,7 @@ pub(super) const READ: Needs = Needs::OneOf(&[Right::Read]);
 pub(super) const WRITE: Needs = Needs::OneOf(&[Right::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Right::Administer]);
 const METRICS: Needs = Needs::OneOf(&[Right::Read, Right::Monitor]);
+const ARCHIVE: Needs = Needs::OneOf(&[Right::Backup, Right::Administer]);
 /// `read` is enough only until the cluster has users. The learner checks that.
 const BACKUP: Needs = Needs::OneOf(&[Right::Read, Right::Backup, Right::Administer]);
 
@@ -157,6 +160,8 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/requests/{id}", OUTCOME, Endpoint::Outcome),
             (Method::GET, "/deliveries/{client}", READ, Endpoint::Deliveries),
             (Method::GET, "/backup", BACKUP, Endpoint::Backup),
+            (Method::GET, "/backup/base", ARCHIVE, Endpoint::Base),
+            (Method::GET, "/backup/increment", ARCHIVE, Endpoint::Increment),
             (Method::GET, "/scrub", READ, Endpoint::Files),
             (Method::POST, "/scrub", ADMINISTER, Endpoint::Scrub),
             (Method::GET, "/keys", READ_KEYS, Endpoint::Keys),
@@ -249,6 +254,8 @@ impl Endpoint {
             Self::Outcome | Self::Request => "/requests/{id}",
             Self::Deliveries => "/deliveries/{client}",
             Self::Backup => "/backup",
+            Self::Base => "/backup/base",
+            Self::Increment => "/backup/increment",
             Self::Files | Self::Scrub => "/scrub",
             Self::Send => "/send",
             Self::Notify => "/notify",

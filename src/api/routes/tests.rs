@@ -63,6 +63,8 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /requests/{id}", "read write prefix"),
     ("GET /deliveries/{client}", "read"),
     ("GET /backup", "read backup administer"),
+    ("GET /backup/base", "backup administer"),
+    ("GET /backup/increment", "backup administer"),
     ("GET /scrub", "read"),
     ("POST /scrub", "administer"),
     ("POST /send", "write"),
@@ -191,7 +193,7 @@ fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certific
         }
         assert_eq!(with_token("team"), expected(has("prefix"), 403), "{call}");
         assert_eq!(with_certificate(&guard, &app), expected(has("read"), 403), "{call}");
-        let is_usual = !matches!(*who, "node" | "administer");
+        let is_usual = !matches!(*who, "node" | "administer" | "backup administer");
         assert_eq!(with_certificate(&short, &stranger), expected(is_usual, 403), "{call}");
         let plain = status(&encrypted, route, None, None);
         assert_eq!(plain, if who.is_empty() { 200 } else { 403 }, "{call}");

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 
-use super::{GatewayArgs, UrlArgs};
+use super::{GatewayArgs, MomentArgs, UrlArgs};
 use crate::kv::RAISE_MAX;
 
 /// What to import.
@@ -18,6 +19,9 @@ pub struct ImportArgs {
     /// Only read the file, and say what it contains.
     #[arg(long)]
     pub dry_run: bool,
+    /// Only the keys that begin with PREFIX, and their leases. May be given more than once.
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
+    pub prefixes: Vec<String>,
     /// The nodes to ask.
     #[command(flatten)]
     pub gateways: GatewayArgs,
@@ -65,11 +69,14 @@ pub struct ScrubArgs {
 /// The backup to restore, and the learner that gets it.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The backup, or a file of `etcdctl snapshot save`. `-` is a backup on standard input.
+    /// The backup, an archive, or a snapshot of etcd. `-` is a backup on standard input.
     pub file: PathBuf,
     /// The learner that gets it.
     #[command(flatten)]
     pub founder: FounderArgs,
+    /// The moment, if it is an archive.
+    #[command(flatten)]
+    pub moment: MomentArgs,
 }
 
 /// What is left of the old cluster, and the learner that gets it.

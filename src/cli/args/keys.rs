@@ -136,7 +136,7 @@ pub enum KeysOrder {
         #[command(flatten)]
         gateways: GatewayArgs,
     },
-    /// Write the keys in a file of `paxosd keys export` or of `etcdctl snapshot save`.
+    /// Write the keys in a backup, an export, or a file of `etcdctl snapshot save`.
     Import(ImportArgs),
     /// Print keys and values as lines of JSON, for `paxosd keys import`.
     ///

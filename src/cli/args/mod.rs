@@ -27,6 +27,7 @@ pub use self::daemon::*;
 pub use self::data::*;
 pub use self::keys::*;
 pub(super) use self::units::InUnit;
+pub use super::archive::{ArchiveArgs, MomentArgs};
 pub use super::bench::args::{Api, BenchArgs, Work};
 pub use super::init::InitArgs;
 pub use super::lock::{LockArgs, UnderArgs};
@@ -227,7 +228,17 @@ pub enum Verb {
         "paxosd backup - | gpg -e -r ops > monday.gpg"
     ))]
     Backup(BackupArgs),
-    /// Begin a new cluster with the contents of a backup, or of a snapshot of etcd.
+    /// Back up continuously to S3 or a directory, and go back to any moment.
+    ///
+    /// S3 needs `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, and `AWS_REGION` or
+    /// `AWS_ENDPOINT_URL`.
+    #[command(after_help = example!(
+        "paxosd token > a.key"
+        "paxosd archive run s3://backups/paxos --key-file a.key"
+        "paxosd archive extract s3://backups/paxos old --key-file a.key --at 14:05"
+    ))]
+    Archive(ArchiveArgs),
+    /// Begin a new cluster with a backup, an archive, or a snapshot of etcd.
     ///
     /// Run it once, for one learner, before the first start of the nodes. The other learners get
     /// everything from that one.
@@ -237,6 +248,7 @@ pub enum Verb {
     #[command(after_help = example!(
         "paxosd restore monday.backup --config new.yaml --name learner1"
         "paxosd restore monday.backup --skip-to 5000000"
+        "paxosd restore s3://backups/paxos --key-file archive.key --at 14:05"
         "paxosd restore etcd.db --config new.yaml --name learner1"
     ))]
     Restore(RestoreArgs),

@@ -1,13 +1,14 @@
-//! `paxosd restore`: creates the directory of a learner from a backup or from a snapshot of
-//! etcd, and so a new cluster.
+//! `paxosd restore`: creates the directory of a learner from a backup, an archive or a snapshot
+//! of etcd, and so a new cluster.
 
 mod etcd;
 
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::args::{FounderArgs, RestoreArgs};
+use super::archive::{extract, is_archive, showing};
+use super::args::{FounderArgs, MomentArgs, RestoreArgs};
 use super::backup::{input, keys_in, unusable};
 use super::endpoint::{config_file, own_machine};
 use super::exit::{Exit, Failure};
@@ -23,6 +24,16 @@ use crate::types::{Index, Revision, Role};
 /// Restores the backup.
 pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
     let founder = Founder::of(&args.founder, env)?;
+    if is_archive(&args.file) {
+        return restore_archive(args, &founder, env);
+    }
+    if args.moment != MomentArgs::default() {
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("{} is not an archive", args.file.display()),
+        )
+        .hint("--at, --revision, --cluster and --key-file need s3://BUCKET/PATH or a directory"));
+    }
     if etcd::is_snapshot(&args.file) {
         return etcd::restore(&args.file, &founder);
     }
@@ -34,6 +45,15 @@ pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
     };
     let backup = Backup::open(input(&args.file)?).map_err(broken)?;
     founder.begin_with(backup, broken)
+}
+
+fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(), Failure> {
+    // A large archive takes long to replay.
+    founder.check(Index::ZERO)?;
+    let scratch = founder.path.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new("."));
+    let extract = extract(&args.file.to_string_lossy(), &args.moment, scratch, env)?;
+    let broken = |error: BackupError| unusable(&args.file, &error);
+    founder.begin_with(extract.into_backup().map_err(broken)?, broken)
 }
 
 /// The learner with which a new cluster begins.
@@ -97,22 +117,26 @@ impl Founder {
     /// Says with which revisions the keys continue, if the newest one is `newest`. `redo` is what
     /// the operator must do before another option can take effect.
     pub(super) fn revisions(&self, newest: Revision, redo: &str) -> String {
+        self.revisions_above(self.above, newest, redo)
+    }
+
+    fn revisions_above(&self, seen: Option<Revision>, newest: Revision, redo: &str) -> String {
         if self.continuation.keeps_revisions {
             return "The keys continue with the next revision, which callers may have seen before."
                 .to_owned();
         }
-        let above = self.above.map(|it| format!(" above {it}")).unwrap_or_default();
+        let above = seen.map(|it| format!(" above {it}")).unwrap_or_default();
         let mut text = format!(
             "The keys continue at a far higher revision{above}, and all earlier ones are compacted."
         );
-        if self.above.is_none() {
+        if seen.is_none() {
             text = format!(
                 "{text}\nPrograms may have seen even higher ones if the cluster had a restore, a \
                  recovery or an import after this data was saved, above all a restore by the \
                  release 29557ec. Then {redo}, and run this again with --above REVISION."
             );
         }
-        if Jump::may_be_long(self.above.unwrap_or_default().max(newest), self.settings.1) {
+        if Jump::may_be_long(seen.unwrap_or_default().max(newest), self.settings.1) {
             text += "\nRevisions can have more than 14 digits, so programs in Lua, such as \
                      APISIX, can miss changes.";
         }
@@ -127,15 +151,17 @@ impl Founder {
     ) -> Result<(), Failure> {
         let next = self.next(backup.contents().index);
         let backup = backup.continuing_above(self.above.unwrap_or_default());
-        let keys =
+        let seen = backup.seen().or(self.above);
+        let restored = showing("writing the directory", None, || {
             restore_directory(&self.path, &self.identity, backup, self.continuation, self.settings)
-                .map_err(|error| refused(error, broken))?;
+        });
+        let keys = restored.map_err(|error| refused(error, broken))?;
         output::line(&format!(
             "{} has everything now. Start all nodes of the new cluster; the next value gets index \
              {next}.\nIt has {}. {}",
             self.name,
             keys_in(&keys),
-            self.revisions(keys.revision(), &format!("delete {}", self.path.display()))
+            self.revisions_above(seen, keys.revision(), &format!("delete {}", self.path.display()))
         ))?;
         self.tell_users(keys.users())
     }

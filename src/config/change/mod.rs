@@ -141,6 +141,7 @@ impl Config {
             tls,
             log,
             events,
+            backup,
             source: _,
         } = self;
         let at = KeyPath::top;
@@ -169,6 +170,7 @@ impl Config {
             tls: tls.follow(&new.tls, &at("tls"), changes),
             log: log.follow(&new.log, &at("log"), changes),
             events: events.follow(&new.events, &at("events"), changes),
+            backup: backup.follow(&new.backup, &at("backup"), changes),
             source: new.source.clone(),
         }
     }

@@ -8,11 +8,12 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use super::HubChannel;
 use super::log_writer::Progress;
 use super::read::{PieceBudget, Plan};
+use crate::backup::archive::Head;
 use crate::kv::{Lookup, PageCounts, Store};
 use crate::node::inbox::Input;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::learner::{Known, LearnerStatus};
-use crate::paxos::log_file::{Cut, Mark, Search, Volume};
+use crate::paxos::log_file::{Cut, Mark, Marks, Search, Volume};
 use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use crate::storage::{Contents, Reader, Snapshots};
 use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
@@ -59,6 +60,8 @@ pub enum Call {
     Copy(oneshot::Sender<Option<(Contents, Snapshot)>>),
     /// Where the log begins on disk, for a backup.
     Start(oneshot::Sender<Start>),
+    /// What is delivered, for an archive. If the flag is set, with the state of [`Call::Copy`].
+    Head(bool, oneshot::Sender<Option<(Head, Contents, Option<Snapshot>)>>),
 }
 
 /// Where the log begins on disk.
@@ -66,8 +69,8 @@ pub enum Call {
 pub struct Start {
     /// Everything before this cut is deleted.
     pub(crate) deleted: Cut,
-    /// The position of the first slot. `None` if there is none.
-    pub(crate) mark: Option<Mark>,
+    /// Where the slots are.
+    pub(crate) marks: Marks,
     /// The snapshots, with the one at the cut.
     pub(crate) snapshots: Snapshots,
     /// The volumes with the values before the cut.

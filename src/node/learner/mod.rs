@@ -43,6 +43,7 @@ use self::watches::Watches;
 use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
+use crate::backup::archive::Head;
 use crate::config::Config;
 pub use crate::former::handlers::*;
 use crate::kv::Store;
@@ -266,11 +267,11 @@ impl Task {
             Call::Passed(marks) => self.add_marks(marks),
             Call::Contents(reply) => super::answer(reply, self.contents()),
             Call::Copy(reply) => super::answer(reply, self.copy()),
+            Call::Head(with_copy, reply) => super::answer(reply, self.head(with_copy)),
             Call::Start(reply) => {
                 let (deleted, snapshots) = (self.marks.start().cut, self.snapshots.clone());
-                let (mark, volumes) =
-                    (self.marks.before(deleted.slot.next()), self.marks.start().volumes.clone());
-                super::answer(reply, Start { deleted, mark, snapshots, volumes });
+                let (marks, volumes) = (self.marks.clone(), self.marks.start().volumes.clone());
+                super::answer(reply, Start { deleted, marks, snapshots, volumes });
             }
         }
     }
@@ -283,12 +284,16 @@ impl Task {
 
     /// What a backup contains that is made now. Absent until the cluster is formed.
     fn contents(&self) -> Option<Contents> {
-        let (log, epoch) = (self.learner.log()?, self.learner.formed()?.clone());
-        let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
-        Some(Contents { epoch, slot, index, format, hash })
+        Some(Contents::of(self.learner.formed()?.clone(), self.learner.log()?))
     }
 
-    /// The same with a copy of the state, unless a backup should have the slots instead. Older
+    fn head(&self, with_copy: bool) -> Option<(Head, Contents, Option<Snapshot>)> {
+        let contents = self.contents()?;
+        let head = Head::of(&contents.epoch, self.learner.log()?, self.shared.clock.unix_ms());
+        Some((head, contents, with_copy.then(|| self.copy()).flatten().map(|(_, state)| state)))
+    }
+
+    /// The contents with a copy of the state, unless a backup should have the slots instead. Older
     /// programs need them, and without keys they have nothing that is gone.
     fn copy(&self) -> Option<(Contents, Snapshot)> {
         // A disk that is full or damaged may not have all slots.

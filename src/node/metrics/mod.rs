@@ -1,6 +1,7 @@
 //! The metrics of `/metrics`. Counters and histograms change when something happens. Gauges are set
 //! for each request.
 
+mod archive;
 mod brief;
 mod capacity;
 mod files;
@@ -21,6 +22,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use self::archive::ArchiveMetrics;
 use self::capacity::CapacityGauges;
 use self::files::FileMetrics;
 pub use self::watches::WatchMetrics;
@@ -77,6 +79,7 @@ pub struct Metrics {
     dropped: Counter,
     leader_changes: Counter,
     watches: WatchMetrics,
+    archive: ArchiveMetrics,
     config: Following,
     gauges: Gauges,
     capacity: CapacityGauges,
@@ -165,6 +168,7 @@ impl Metrics {
             dropped: Counter::default(),
             leader_changes: Counter::default(),
             watches: WatchMetrics::default(),
+            archive: ArchiveMetrics::default(),
             config: Following::default(),
             gauges: Gauges::default(),
             capacity: CapacityGauges::default(),
@@ -227,6 +231,7 @@ impl Metrics {
             dropped,
         );
         metrics.watches.register(&mut registry);
+        metrics.archive.register(&mut registry);
         metrics.config.register(&mut registry);
         metrics.gauges.register(&mut registry);
         metrics.capacity.register(&mut registry);
@@ -263,6 +268,10 @@ impl Metrics {
     pub fn sync_observer(&self) -> impl Fn(Duration) + Send + 'static {
         let disk_sync = self.disk_sync.clone();
         move |took| disk_sync.observe(took.as_secs_f64())
+    }
+
+    pub(crate) const fn archive(&self) -> &ArchiveMetrics {
+        &self.archive
     }
 
     /// The metrics of the watches.

@@ -8,10 +8,11 @@
 //! - `credentials`: tokens, keys and certificates. `twins`: two processes with one id.
 //! - `edits`: the members do not have an edit of the file yet.
 //! - `joining`: new machines do not find their cluster.
-//! - `limits`: callers nearly use up connections or watches.
+//! - `limits`: callers nearly use up connections or watches. `archive`: it is too old.
 //! - `promise`: what must be so before anybody says "All is well".
 //! - `words`: names and reasons as parts of sentences.
 
+mod archive;
 mod copies;
 mod credentials;
 mod damage;
@@ -171,6 +172,8 @@ kinds! {
     TokensDiffer = "tokens_differ", Warning;
     /// The cluster has users, and a node lacks `api.users`.
     UsersIgnored = "users_ignored", Error;
+    /// The archive was last complete too long ago.
+    ArchiveLate = "archive_late", Warning;
 }
 
 /// The findings of a survey.
@@ -205,6 +208,7 @@ impl Picture<'_> {
         self.limits(&mut found);
         self.damage(&mut found);
         self.copies(&mut found);
+        found.doubtful.extend(self.archive_late());
         self.setup(&mut found);
         self.credentials(&mut found);
         self.twins(&mut found);

@@ -4,6 +4,7 @@
 //! the values from before it that are not deleted, the slots after it, and an end. The reader
 //! delivers the slots again, so it knows that the state at the end is the one that the learner had.
 
+pub mod archive;
 mod restore;
 
 use std::io::{self, Read};
@@ -12,6 +13,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 pub use self::restore::{Continuation, LoadError, load, skip};
+use crate::kv::RAISE_MAX;
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
 use crate::paxos::state_machine::{ListCheck, StateMachine, UnreadableSlot};
@@ -32,6 +34,10 @@ const SLOTS: u8 = 3;
 const END: u8 = 4;
 /// From format version 7 on.
 const VALUES: u8 = 5;
+/// After the head of a backup that comes from an archive: the highest revision in that archive.
+const SEEN: u8 = 6;
+/// Only in an archive: its own head.
+const ARCHIVE_HEAD: u8 = 7;
 
 /// What a backup contains: the state of a learner at one slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +83,13 @@ pub enum BackupError {
 }
 
 impl Contents {
+    /// What a backup of `log` contains.
+    #[must_use]
+    pub fn of(epoch: Epoch, log: &StateMachine) -> Self {
+        let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
+        Self { epoch, slot, index, format, hash }
+    }
+
     /// The beginning of a backup.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
@@ -98,6 +111,13 @@ impl Contents {
         };
         Some(Self { epoch: epoch?, slot, index, format, hash })
     }
+}
+
+/// Whether a file that begins with `head` is a backup, perhaps of a later version.
+#[must_use]
+pub fn is_backup(head: &[u8]) -> bool {
+    let [name @ .., _version] = MAGIC;
+    head.starts_with(&name)
 }
 
 /// The next part of a snapshot of the learner. They come before all slots.
@@ -169,7 +189,7 @@ pub struct Backup<R> {
     has_read_values: bool,
     /// A part that was read too early: where it begins, its kind and its payload.
     next: Option<(u64, u8, Bytes)>,
-    /// The highest revision that callers have seen since, as far as the operator knows.
+    /// The highest revision that callers have seen since, as far as anybody knows.
     seen: Revision,
 }
 
@@ -193,6 +213,13 @@ impl<R: Read> Backup<R> {
         let contents = contents.ok_or_else(|| damaged(begin, "its head cannot be read"))?;
         let mut log = StateMachine::new(contents.epoch.limits);
         let mut next = read_part(&mut input, &mut at)?;
+        let mut seen = Revision::ZERO;
+        if next.1 == SEEN {
+            let revision =
+                next.2.try_get_u64_le().map_err(|_| damaged(next.0, "it is too short"))?;
+            seen = Revision::new(revision.min(RAISE_MAX));
+            next = read_part(&mut input, &mut at)?;
+        }
         if next.1 == SNAPSHOT {
             let (begin, mut snapshot) = (next.0, Decoder::default());
             let unreadable = || damaged(begin, "its snapshot cannot be read");
@@ -203,7 +230,7 @@ impl<R: Read> Backup<R> {
             log = snapshot.finish().ok_or_else(unreadable)?.into_log();
         }
         let values = ListCheck::before(&log);
-        let (next, seen) = (Some(next), Revision::ZERO);
+        let next = Some(next);
         Ok(Self { input, at, contents, log, values, has_read_values: false, next, seen })
     }
 

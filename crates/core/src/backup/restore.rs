@@ -88,7 +88,13 @@ impl<R> Backup<R> {
     /// keeps its revisions. `seen` counts up to [`RAISE_MAX`], so that all jumps fit above it.
     #[must_use]
     pub fn continuing_above(self, seen: Revision) -> Self {
-        Self { seen: seen.min(Revision::new(RAISE_MAX)), ..self }
+        Self { seen: self.seen.max(seen).min(Revision::new(RAISE_MAX)), ..self }
+    }
+
+    /// The revision above which it continues, if an archive or the operator has named one.
+    #[must_use]
+    pub fn seen(&self) -> Option<Revision> {
+        Some(self.seen).filter(|seen| *seen > Revision::ZERO)
     }
 }
 
@@ -100,9 +106,9 @@ impl Backup<Cursor<Vec<u8>>> {
     #[must_use]
     pub fn of_keys(store: Store, limits: LogLimits) -> Self {
         let log = StateMachine::with_keys(limits, store);
-        let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
+        let slot = log.slot();
         let epoch = Epoch::restored("keys".to_owned(), limits, EpochDigest(0), (slot, no_ballot()));
-        let file = [Contents { epoch, slot, index, format, hash }.to_bytes(), end_part()].concat();
+        let file = [Contents::of(epoch, &log).to_bytes(), end_part()].concat();
         let empty = Self::open(Cursor::new(file)).expect("this program reads what it writes");
         Self { log, ..empty }
     }

@@ -385,6 +385,28 @@ bugs! {
     KeepOldPass,
     /// A node takes an older table of users from a learner that lags.
     TakeOlderTable,
+    /// An archiver continues after an increment that the bucket has not taken.
+    AdvanceBeforeStored,
+    /// A chain gets its marker before its base is stored.
+    CompleteBeforeBase,
+    /// After a broken response, an archiver writes other bytes under the same names.
+    ReuseObjectName,
+    /// An extract takes a missing increment for the end of its chain.
+    SkipHole,
+    /// A chain continues although the cluster has chosen other slots before its end.
+    JoinOtherHistory,
+    /// An archiver asks for increments only when the base is stored.
+    FollowAfterBase,
+    /// Retention deletes the chains of another cluster.
+    ExpireOtherCluster,
+    /// Retention counts an incomplete chain among the two that stay.
+    CountIncompleteChain,
+    /// An extract includes the command that passes its revision.
+    StopOneCommandLate,
+    /// A restore from an archive ignores the revisions of its other chains.
+    ForgetHighestRevision,
+    /// Each restore from an archive counts the time since 2020 again.
+    ForgetJumpedTime,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
-use super::{addresses, files, renewals, repairs, stalls, users};
+use super::{addresses, archive, files, renewals, repairs, stalls, users};
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
@@ -103,6 +103,44 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::PreviousWithoutRead, play: users::no_call_is_judged_by_an_old_table },
     Case { bug: Bug::KeepOldPass, play: users::no_call_is_judged_by_an_old_table },
     Case { bug: Bug::TakeOlderTable, play: users::no_call_is_judged_by_an_old_table },
+    Case {
+        bug: Bug::AdvanceBeforeStored,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case {
+        bug: Bug::CompleteBeforeBase,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case {
+        bug: Bug::ReuseObjectName,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case { bug: Bug::SkipHole, play: archive::a_missing_object_is_an_error },
+    Case {
+        bug: Bug::JoinOtherHistory,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case { bug: Bug::FollowAfterBase, play: archive::a_slow_base_loses_no_slots },
+    Case {
+        bug: Bug::ExpireOtherCluster,
+        play: archive::retention_keeps_two_complete_chains_and_other_clusters,
+    },
+    Case {
+        bug: Bug::CountIncompleteChain,
+        play: archive::retention_keeps_two_complete_chains_and_other_clusters,
+    },
+    Case {
+        bug: Bug::StopOneCommandLate,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case {
+        bug: Bug::ForgetHighestRevision,
+        play: archive::revisions_rise_with_each_restore_and_stay_short,
+    },
+    Case {
+        bug: Bug::ForgetJumpedTime,
+        play: archive::revisions_rise_with_each_restore_and_stay_short,
+    },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -15,6 +15,7 @@
 
 mod acceptor;
 mod addresses;
+mod archive;
 mod catalogue;
 mod cluster;
 pub mod directed;

@@ -1,14 +1,15 @@
-//! `paxosd keys import`: writes the keys of a file of `etcdctl snapshot save`, or of `lines`.
+//! `paxosd keys import`: writes the keys of a snapshot of etcd, of a `backup`, or of `lines`.
 //!
 //! For a snapshot, the revision is first raised above the file's. Then the keys are written, many
 //! in one transaction (`step`). A key is created only if it does not exist, so the command can be
 //! repeated after an error.
 
+mod backup;
 mod lines;
 mod step;
 mod summary;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::mem;
 use std::path::Path;
@@ -78,6 +79,9 @@ struct Applied {
 
 /// Copies the keys of a file.
 pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
+    if backup::is_in(&args.file) {
+        return backup::import(args, env).await;
+    }
     let Some(mut lines) = KeyLines::open(&args.file)? else {
         return import_snapshot(args, env).await;
     };
@@ -85,6 +89,9 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
     while let Some((key, ttl)) = lines.next().map_err(|failure| import.stopped(failure))? {
         if let Some(ttl) = ttl {
             import.leases.insert(key.lease, ttl);
+        }
+        if !import.wants(&key.key) {
+            continue;
         }
         if import.has_lease(key.lease).await.map_err(|failure| import.stopped(failure))? {
             import.take(key).await?;
@@ -105,7 +112,10 @@ async fn import_snapshot(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
         import.raise_revision().await.map_err(|failure| import.stopped(failure))?;
     }
     for key in saved.keys().map_err(broken)? {
-        import.take(key.map_err(broken)?).await?;
+        let key = key.map_err(broken)?;
+        if import.wants(&key.key) {
+            import.take(key).await?;
+        }
     }
     import.finish().await
 }
@@ -156,6 +166,11 @@ impl<'a> Import<'a> {
         })
     }
 
+    fn wants(&self, key: &[u8]) -> bool {
+        let prefixes = &self.args.prefixes;
+        prefixes.is_empty() || prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+    }
+
     /// Takes the next key of the file.
     async fn take(&mut self, key: KeyValue) -> Result<(), Failure> {
         // Lines can repeat a key. The last one wins if it may overwrite, and else the first.
@@ -178,11 +193,13 @@ impl<'a> Import<'a> {
         // of its own, in their order.
         let mut leased: Vec<KeyValue> = mem::take(&mut self.leased).into_values().collect();
         leased.sort_by_key(|key| key.create_revision);
+        let used: BTreeSet<i64> = leased.iter().map(|key| key.lease).collect();
         for key in leased {
             self.add(key).await?;
             self.write().await?;
         }
         // Programs renew leases that have no keys yet too.
+        self.leases.retain(|id, _| self.args.prefixes.is_empty() || used.contains(id));
         for id in self.leases.clone().into_keys() {
             self.lease(id).await.map_err(|failure| self.stopped(failure))?;
         }

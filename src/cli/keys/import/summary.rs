@@ -13,7 +13,7 @@ const NAME_BYTES_MAX: usize = 200;
 /// What was done, or would be done.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Summary {
-    /// The revision of etcd at which the file was saved. 0 for lines.
+    /// The revision at which the file was saved. 0 for lines.
     pub(super) revision: u64,
     /// The revision to which the cluster's was raised before the first key, if it was.
     pub(super) raised_to: Option<u64>,

@@ -8,7 +8,7 @@ use crate::types::{Index, Slot};
 const EVERY_BYTES: u64 = 64 << 10;
 
 /// Marks, in the order of their slots.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Marks {
     marks: Vec<Mark>,
     start: LogStart,

@@ -128,7 +128,7 @@ pub struct StateMachine {
     /// How many requests to the keys were applied or refused.
     requests: u64,
     /// The time that the last [`Jump`] has counted, in milliseconds since 1970, or else 0.
-    jumped_ms: u64,
+    pub(crate) jumped_ms: u64,
     format: FormatVersion,
     /// The last record of the configuration file.
     file: Option<FileRecord>,

@@ -1,0 +1,261 @@
+//! Writes chains. Its host runs one [`Archiver::round`] after the other, and stores each [`Base`]
+//! beside them.
+
+use std::io::{self, Read};
+use std::time::Duration;
+
+use super::chains::{marker_of, name_for};
+use super::objects::{BASE, Download, Upload, Uploaded, check_parts};
+use super::{Bucket, Head, Learners, Tip};
+use crate::types::{Bug, Instant, planted};
+
+/// A new chain begins after this time.
+const CHAIN_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// It also begins when the increments are larger than so many bases, and than so many bytes.
+const BASES_MAX: u64 = 4;
+const INCREMENT_BYTES_MIN: u64 = 1 << 30;
+
+/// Rounds come so often that an increment has about this size. A learner keeps a segment at least.
+const ROUND_BYTES: u64 = 4 << 20;
+
+/// The time from the start of a chain to its second round. Each later period at most doubles.
+const FIRST_PERIOD: Duration = Duration::from_millis(250);
+
+/// Follows one cluster.
+#[derive(Debug)]
+pub struct Archiver {
+    interval: Duration,
+    object_bytes: usize,
+    /// The newest complete chain. It goes on until the next one is complete.
+    complete: Option<Writer>,
+    /// The chain whose base is being stored.
+    next: Option<Writer>,
+    /// When the host last asked for a base.
+    asked_at: Option<Instant>,
+}
+
+/// The one writer of a chain.
+#[derive(Debug)]
+struct Writer {
+    chain: String,
+    begun: Instant,
+    /// Absent when the chain cannot go on.
+    tip: Option<Tip>,
+    /// The chain has every write that was confirmed before this moment.
+    as_of: Instant,
+    last_response: u64,
+    /// An increment whose last object may or may not be stored, with its tip and its moment.
+    doubtful: Option<(Uploaded, Tip, Instant)>,
+    base_size: u64,
+    increments_size: u64,
+}
+
+/// A base whose head has arrived.
+#[derive(Debug)]
+pub struct Base<R> {
+    /// The name of its chain.
+    pub chain: String,
+    /// What it contains.
+    pub head: Head,
+    response: R,
+    object_bytes: usize,
+}
+
+/// What has happened in a round.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Round {
+    /// When the next one is due.
+    pub next_at: Instant,
+    /// The chains that cannot go on. What they have stays.
+    pub ended: Vec<String>,
+    /// Why a chain has not got its increment.
+    pub error: Option<io::Error>,
+}
+
+impl Archiver {
+    /// An archiver that asks at least every `interval`. It never continues an existing chain.
+    #[must_use]
+    pub const fn new(interval: Duration, object_bytes: usize) -> Self {
+        Self { interval, object_bytes, complete: None, next: None, asked_at: None }
+    }
+
+    /// The name of its newest complete chain.
+    #[must_use]
+    pub fn chain(&self) -> Option<&str> {
+        self.complete.as_ref().map(|writer| &*writer.chain)
+    }
+
+    /// Whether the host must ask for a base now, and [`begin`](Self::begin) with it.
+    pub fn wants_base(&mut self, now: Instant) -> bool {
+        let wants = self.next.is_none()
+            && self.complete.as_ref().is_none_or(|writer| writer.needs_successor(now))
+            && self.asked_at.is_none_or(|at| now.since(at) >= self.interval);
+        self.asked_at = wants.then_some(now).or(self.asked_at);
+        wants
+    }
+
+    /// Begins a chain with the `response` to a request that was sent at `now`. The host stores the
+    /// base, and then calls [`on_base`](Self::on_base).
+    ///
+    /// # Errors
+    /// When the response has no head.
+    pub fn begin<R: Read>(
+        &mut self,
+        now: Instant,
+        mut response: R,
+        random: u64,
+    ) -> io::Result<Base<R>> {
+        let head = Head::read(&mut response)?;
+        let chain = name_for(head.tip, random);
+        self.next = Some(Writer {
+            chain: chain.clone(),
+            begun: now,
+            tip: Some(head.tip),
+            as_of: now,
+            last_response: BASE,
+            doubtful: None,
+            base_size: 0,
+            increments_size: 0,
+        });
+        Ok(Base { chain, head, response, object_bytes: self.object_bytes })
+    }
+
+    /// The base is stored and has this size, or has failed.
+    pub fn on_base(&mut self, size: Option<u64>) {
+        if let Some((writer, base_size)) = self.next.take().zip(size) {
+            self.complete = Some(Writer { base_size, ..writer });
+        }
+    }
+
+    /// Adds an increment to each chain that goes on.
+    pub fn round(
+        &mut self,
+        now: Instant,
+        learners: &mut impl Learners,
+        bucket: &impl Bucket,
+    ) -> Round {
+        let mut round = Round { next_at: now + self.interval, ended: Vec::new(), error: None };
+        let next = self.next.as_mut().filter(|_| !planted(Bug::FollowAfterBase));
+        for (writer, is_complete) in [(self.complete.as_mut(), true), (next, false)] {
+            let Some(writer) = writer.filter(|writer| writer.tip.is_some()) else { continue };
+            let (since, size) = (now.since(writer.as_of), writer.increments_size);
+            match writer.follow(now, is_complete, learners, (bucket, self.object_bytes)) {
+                Err(error) => round.error = Some(error),
+                Ok(()) if writer.tip.is_none() => {
+                    round.ended.push(writer.chain.clone());
+                    round.next_at = now;
+                }
+                Ok(()) => {
+                    let period = next_period(since, writer.increments_size - size);
+                    round.next_at = round.next_at.min(now + period);
+                }
+            }
+        }
+        round
+    }
+}
+
+impl Writer {
+    fn needs_successor(&self, now: Instant) -> bool {
+        self.tip.is_none()
+            || now.since(self.begun) >= CHAIN_LIFE
+            || self.increments_size > (BASES_MAX * self.base_size).max(INCREMENT_BYTES_MIN)
+    }
+
+    fn follow(
+        &mut self,
+        now: Instant,
+        is_complete: bool,
+        learners: &mut impl Learners,
+        (bucket, object_bytes): (&impl Bucket, usize),
+    ) -> io::Result<()> {
+        self.settle(bucket)?;
+        // An idle chain stores nothing, so it would not notice that the bucket was emptied.
+        match is_complete.then(|| bucket.get(&marker_of(&self.chain))) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => self.tip = None,
+            Some(Err(error)) => return Err(error),
+            Some(Ok(_)) | None => {}
+        }
+        let Some(tip) = self.tip else { return Ok(()) };
+        let age_ms = u64::try_from(now.since(self.as_of).as_millis()).ok().filter(|_| is_complete);
+        let Some(mut response) = learners.increment(tip, age_ms)? else {
+            self.tip = None;
+            return Ok(());
+        };
+        let head = Head::read(&mut response)?;
+        let next = Tip { anchor: head.tip.anchor.or(tip.anchor), ..head.tip };
+        if next.slot == tip.slot {
+            check_parts(&mut response, self.last_response + 1)?;
+            (self.tip, self.as_of) = (Some(next), now);
+            return Ok(());
+        }
+        if planted(Bug::AdvanceBeforeStored) {
+            self.tip = Some(next);
+        }
+        let number = self.last_response + 1;
+        let uploaded = Upload::run(bucket, (&self.chain, number), (&head, response), object_bytes);
+        if uploaded.is_ok() || !planted(Bug::ReuseObjectName) {
+            self.last_response = number;
+        }
+        self.doubtful = Some((uploaded?, next, now));
+        self.settle(bucket)
+    }
+
+    /// Sends the last object of an increment until the bucket confirms it. So increments never
+    /// overlap.
+    fn settle(&mut self, bucket: &impl Bucket) -> io::Result<()> {
+        if let Some((uploaded, tip, as_of)) = &self.doubtful {
+            bucket.put(&uploaded.last.name_in(&self.chain), uploaded.last_bytes.clone())?;
+            self.increments_size += uploaded.size;
+            (self.tip, self.as_of, self.doubtful) = (Some(*tip), *as_of, None);
+        }
+        Ok(())
+    }
+}
+
+impl<R: Read> Base<R> {
+    /// Stores it, reads it back, and marks its chain as complete. Returns its size.
+    ///
+    /// # Errors
+    /// When the learner or the bucket fails.
+    pub fn store(self, bucket: &impl Bucket) -> io::Result<u64> {
+        let Self { chain, head, response, object_bytes } = self;
+        let mark = || bucket.put(&marker_of(&chain), head.to_part().into());
+        if planted(Bug::CompleteBeforeBase) {
+            mark()?;
+        }
+        let Uploaded { last, last_bytes, size } =
+            Upload::run(bucket, (&chain, BASE), (&head, response), object_bytes)?;
+        bucket.put(&last.name_in(&chain), last_bytes)?;
+        let mut stored = Download::new(bucket, &chain, last);
+        let found =
+            Head::read(&mut stored).and_then(|it| Ok((it, check_parts(&mut stored, BASE)?)));
+        if found.map_err(|error| stored.blame(&error))? != (head.clone(), size) {
+            return Err(io::Error::other("the bucket returns another base than it has taken"));
+        }
+        mark().map(|()| size)
+    }
+}
+
+/// The time until the next round, if the last `period` has brought `size` bytes.
+fn next_period(period: Duration, size: u64) -> Duration {
+    let steady_us = period.as_micros() * u128::from(ROUND_BYTES) / u128::from(size.max(1));
+    let longest = (2 * period).max(FIRST_PERIOD);
+    let steady = u64::try_from(steady_us).ok().filter(|_| size > 0).map(Duration::from_micros);
+    steady.map_or(longest, |steady| steady.min(longest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_come_sooner_under_load_and_slow_down_step_by_step() {
+        let second = Duration::from_secs(1);
+        assert_eq!(next_period(10 * second, 10 * ROUND_BYTES), second);
+        assert_eq!(next_period(second, 1), 2 * second);
+        assert_eq!(next_period(Duration::ZERO, 0), FIRST_PERIOD);
+    }
+}

@@ -1,0 +1,106 @@
+//! Finds the chains of an archive by the names of their objects, and deletes the old ones.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use super::objects::Place;
+use super::{Bucket, Head, Tip};
+use crate::types::{Bug, planted};
+
+/// The object that says that the base of its chain was read back. It has the head of the base.
+const MARKER: &str = "/complete";
+
+/// So many of a cluster's newest complete chains stay, however old they are.
+const KEPT_CHAINS: usize = 2;
+
+/// A folder with a base and its increments.
+#[derive(Debug, Clone, Default)]
+pub struct Chain {
+    /// The name of the folder.
+    pub name: String,
+    /// The digest of its cluster's first epoch.
+    pub cluster: u64,
+    /// The size of all its objects.
+    pub bytes: u64,
+    /// When it became complete, in milliseconds since 1970.
+    pub completed_ms: Option<u64>,
+    /// When it got its last object.
+    pub(super) written_ms: u64,
+    pub(super) objects: BTreeSet<Place>,
+}
+
+impl Chain {
+    /// All chains. Objects with other names are left alone.
+    ///
+    /// # Errors
+    /// When the bucket cannot be listed.
+    pub fn all(bucket: &impl Bucket) -> io::Result<Vec<Self>> {
+        let mut chains = BTreeMap::<String, Self>::new();
+        for (name, bytes, at_ms) in bucket.list()? {
+            let (folder, place) = Place::of(&name).unzip();
+            let Some(folder) = folder.or_else(|| name.strip_suffix(MARKER)) else { continue };
+            let Some(cluster) = cluster_in(folder) else { continue };
+            let new = || Self { name: folder.to_owned(), cluster, ..Self::default() };
+            let chain = chains.entry(folder.to_owned()).or_insert_with(new);
+            (chain.bytes, chain.written_ms) = (chain.bytes + bytes, chain.written_ms.max(at_ms));
+            chain.completed_ms = chain.completed_ms.or(place.is_none().then_some(at_ms));
+            chain.objects.extend(place);
+        }
+        Ok(chains.into_values().collect())
+    }
+
+    /// The head of the base of a complete chain.
+    ///
+    /// # Errors
+    /// When its marker cannot be read.
+    pub fn first_head(&self, bucket: &impl Bucket) -> io::Result<Head> {
+        Head::read(&mut &*bucket.get(&marker_of(&self.name))?)
+    }
+
+    /// The last object of each whole response, in order.
+    pub(super) fn responses(&self) -> impl DoubleEndedIterator<Item = Place> {
+        self.objects.iter().copied().filter(|place| place.is_last)
+    }
+}
+
+/// Deletes the chains of one cluster that have got no object since `before_ms`, and returns their
+/// names. `own` is the complete chain that this archiver writes; it names the cluster.
+///
+/// # Errors
+/// When the bucket refuses. A chain that has lost any object is no longer complete.
+pub fn expire(bucket: &impl Bucket, own: &str, before_ms: u64) -> io::Result<Vec<String>> {
+    let mut chains = Chain::all(bucket)?;
+    chains.retain(|it| Some(it.cluster) == cluster_in(own) || planted(Bug::ExpireOtherCluster));
+    let completed = |it: &Chain| {
+        it.completed_ms.or(planted(Bug::CountIncompleteChain).then_some(it.written_ms))
+    };
+    chains.sort_by_key(|chain| Reverse(completed(chain)));
+    let kept = chains.iter().take(KEPT_CHAINS).filter_map(completed).count();
+    let mut deleted = Vec::new();
+    for Chain { name, completed_ms, written_ms, objects, .. } in chains.into_iter().skip(kept) {
+        if name != own && written_ms < before_ms {
+            if completed_ms.is_some() {
+                bucket.delete(&[marker_of(&name)])?;
+            }
+            bucket.delete(&objects.iter().map(|it| it.name_in(&name)).collect::<Vec<_>>())?;
+            deleted.push(name);
+        }
+    }
+    Ok(deleted)
+}
+
+/// The name of a chain whose base ends at `tip`. No two writers draw the same `random` number.
+pub(super) fn name_for(tip: Tip, random: u64) -> String {
+    format!("{:016x}-{:012}-{random:016x}", tip.cluster, tip.slot.get())
+}
+
+pub(super) fn marker_of(chain: &str) -> String {
+    format!("{chain}{MARKER}")
+}
+
+fn cluster_in(chain: &str) -> Option<u64> {
+    let numbers = chain.split('-').map(|field| u64::from_str_radix(field, 16).ok());
+    let [cluster, Some(_), Some(_)] = numbers.collect::<Vec<_>>()[..] else { return None };
+    cluster
+}

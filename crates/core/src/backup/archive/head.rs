@@ -1,0 +1,127 @@
+//! The head of a response: the state of the cluster at the end of that response.
+
+use std::fmt;
+use std::io::{self, Read};
+use std::str::FromStr;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+
+use super::objects::next_part;
+use crate::backup::{ARCHIVE_HEAD, part};
+use crate::paxos::state_machine::StateMachine;
+use crate::types::{BatchDigest, Epoch, Index, Revision, Slot};
+
+/// A slot with commands, and their digest. Commands have random ids, so no other history has them.
+pub(super) type Anchor = (Slot, BatchDigest);
+
+/// The end of a chain. As text, it is what an archiver sends to ask for more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Tip {
+    /// The digest of the cluster's first epoch.
+    pub cluster: u64,
+    /// The last slot.
+    pub slot: Slot,
+    pub(super) hash: u128,
+    /// The last slot with commands, unless the learner has deleted it.
+    pub(super) anchor: Option<Anchor>,
+}
+
+/// What a learner had when it began a response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Head {
+    /// Where a chain ends with that response.
+    pub tip: Tip,
+    /// The name of the cluster.
+    pub name: String,
+    /// The highest index.
+    pub index: Index,
+    /// The revision of the keys.
+    pub revision: Revision,
+    /// The learner's time, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The time that the last jump of the revisions has counted.
+    pub(super) jumped_ms: u64,
+}
+
+impl Head {
+    /// The head for `log`. It must still be [anchored](Self::anchored).
+    #[must_use]
+    pub fn of(epoch: &Epoch, log: &StateMachine, at_ms: u64) -> Self {
+        let cluster = epoch.id().founded.0;
+        Self {
+            tip: Tip { cluster, slot: log.slot(), hash: log.hash(), anchor: None },
+            name: epoch.cluster.clone(),
+            index: log.index(),
+            revision: log.store().revision(),
+            at_ms,
+            jumped_ms: log.jumped_ms,
+        }
+    }
+
+    /// The first part of a response.
+    #[must_use]
+    pub fn to_part(&self) -> Vec<u8> {
+        let mut payload = self.tip.hash.to_le_bytes().to_vec();
+        let own = [self.index.get(), self.revision.get(), self.at_ms, self.jumped_ms];
+        for number in self.tip.numbers().into_iter().chain(own) {
+            payload.put_u64_le(number);
+        }
+        payload.put_slice(self.name.as_bytes());
+        part(ARCHIVE_HEAD, &payload)
+    }
+
+    pub(super) fn read(response: &mut impl Read) -> io::Result<Self> {
+        let (kind, payload) = next_part(response)?;
+        let head = Self::decode(payload).filter(|_| kind == ARCHIVE_HEAD);
+        head.ok_or_else(|| io::Error::other("its head is damaged, or of a later version"))
+    }
+
+    fn decode(mut payload: Bytes) -> Option<Self> {
+        let hash = payload.try_get_u128_le().ok()?;
+        let mut next = || payload.try_get_u64_le().ok();
+        Some(Self {
+            tip: Tip::of_numbers(hash, &mut next)?,
+            index: Index::new(next()?),
+            revision: Revision::new(next()?),
+            at_ms: next()?,
+            jumped_ms: next()?,
+            name: String::from_utf8(payload.to_vec()).ok()?,
+        })
+    }
+}
+
+impl Tip {
+    /// Whether both stand for the same state.
+    pub(super) fn is_like(self, other: Self) -> bool {
+        (self.cluster, self.slot, self.hash) == (other.cluster, other.slot, other.hash)
+    }
+
+    fn numbers(self) -> [u64; 4] {
+        let (anchor, digest) = self.anchor.map_or((0, 0), |(slot, digest)| (slot.get(), digest.0));
+        [self.cluster, self.slot.get(), anchor, digest]
+    }
+
+    fn of_numbers(hash: u128, mut next: impl FnMut() -> Option<u64>) -> Option<Self> {
+        let [cluster, slot, anchor, digest] = [next()?, next()?, next()?, next()?];
+        let anchor = (anchor > 0).then_some((Slot::new(anchor), BatchDigest(digest)));
+        Some(Self { cluster, slot: Slot::new(slot), hash, anchor })
+    }
+}
+
+impl fmt::Display for Tip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [cluster, slot, anchor, digest] = self.numbers();
+        write!(f, "{}.{cluster}.{slot}.{anchor}.{digest}", self.hash)
+    }
+}
+
+impl FromStr for Tip {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut numbers = text.split('.');
+        let hash = numbers.next().and_then(|it| it.parse().ok());
+        let tip = hash.and_then(|hash| Self::of_numbers(hash, || numbers.next()?.parse().ok()));
+        tip.ok_or("it is not the end of a chain")
+    }
+}

@@ -1,0 +1,57 @@
+//! Continuous backup, and the way back to any moment in it (ADR 0053).
+//!
+//! An archive is a folder of *chains*. A chain has one writer, and holds the responses of learners:
+//! a *base*, which is an ordinary backup, and *increments* with the slots after it.
+//!
+//! - `head` begins each response. `seam` is the learner's check that its log continues a chain.
+//! - `objects` cuts responses into objects, and joins them again. `chains` lists and expires them.
+//! - `archiver` writes chains. `catalog` finds the chains for a moment, and `replay` extracts it.
+
+mod archiver;
+mod catalog;
+mod chains;
+mod head;
+mod objects;
+mod replay;
+mod seam;
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+
+pub use self::archiver::{Archiver, Base, Round};
+pub use self::catalog::{ArchiveError, Catalog, Span, Target};
+pub use self::chains::{Chain, expire};
+pub use self::head::{Head, Tip};
+pub use self::objects::OBJECT_BYTES;
+pub use self::replay::Extract;
+pub use self::seam::StoredLog;
+
+/// Where an archive is. Every call may block, and a failed one may have had its effect.
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "a missing object is `NotFound`; no other kind counts"
+)]
+pub trait Bucket {
+    /// Stores an object, whole or not at all.
+    fn put(&self, name: &str, bytes: Bytes) -> io::Result<()>;
+    /// Reads an object.
+    fn get(&self, name: &str) -> io::Result<Bytes>;
+    /// All objects, each with its name, its size, and its time in milliseconds since 1970.
+    fn list(&self) -> io::Result<Vec<(String, u64, u64)>>;
+    /// Deletes objects.
+    fn delete(&self, names: &[String]) -> io::Result<()>;
+}
+
+/// The learners of a cluster.
+pub trait Learners {
+    /// A response that may break off.
+    type Response: Read;
+
+    /// Asks for the increment after `tip`. `None` if no learner can continue there. For a complete
+    /// chain, `age_ms` reports how long ago it had every write.
+    ///
+    /// # Errors
+    /// When no learner answers.
+    fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<Self::Response>>;
+}

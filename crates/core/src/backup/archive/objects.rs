@@ -1,0 +1,162 @@
+//! Stores a response as numbered objects, and reads it back.
+//!
+//! `CHAIN/0000000007-000002-end` is the third and last object of the response 7. The base is the
+//! response 0. A response without a last object broke off, and does not count.
+
+use std::io::{self, Read};
+
+use bytes::{Buf as _, Bytes};
+
+use super::{Bucket, Head};
+use crate::backup::{BackupError, END, MAGIC, read_part};
+
+/// The usual limit for the size of an object.
+pub const OBJECT_BYTES: usize = 8 << 20;
+
+/// The number of the base among the responses of its chain.
+pub(super) const BASE: u64 = 0;
+
+/// The name of an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    pub(super) response: u64,
+    pub(super) number: u64,
+    pub(super) is_last: bool,
+}
+
+impl Place {
+    pub(super) fn name_in(self, chain: &str) -> String {
+        let end = if self.is_last { "-end" } else { "" };
+        format!("{chain}/{:010}-{:06}{end}", self.response, self.number)
+    }
+
+    /// The chain and the place of the object `name`, if an archiver has written it.
+    pub(super) fn of(name: &str) -> Option<(&str, Self)> {
+        let (chain, rest) = name.split_once('/')?;
+        let mut fields = rest.split('-');
+        let (response, number) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let place = Self { response, number, is_last: fields.next().is_some() };
+        (place.name_in(chain) == name).then_some((chain, place))
+    }
+}
+
+/// Stores what is read through it.
+pub(super) struct Upload<'a, B, R> {
+    bucket: &'a B,
+    chain: &'a str,
+    response: R,
+    next: Place,
+    unsent: Vec<u8>,
+    object_bytes: usize,
+}
+
+/// A response that was whole. All but its last object are stored.
+#[derive(Debug)]
+pub(super) struct Uploaded {
+    pub(super) last: Place,
+    pub(super) last_bytes: Bytes,
+    /// Its size without compression.
+    pub(super) size: u64,
+}
+
+impl<'a, B: Bucket, R: Read> Upload<'a, B, R> {
+    /// Stores the response with this `number`, whose `head` is read already.
+    pub(super) fn run(
+        bucket: &'a B,
+        (chain, number): (&'a str, u64),
+        (head, response): (&Head, R),
+        object_bytes: usize,
+    ) -> io::Result<Uploaded> {
+        let next = Place { response: number, number: 0, is_last: false };
+        let mut upload =
+            Self { bucket, chain, response, next, unsent: head.to_part(), object_bytes };
+        let size = check_parts(&mut upload, number)?;
+        let last = Place { is_last: true, ..upload.next };
+        Ok(Uploaded { last, last_bytes: upload.unsent.into(), size })
+    }
+}
+
+impl<B: Bucket, R: Read> Read for Upload<'_, B, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.unsent.len() >= self.object_bytes {
+            self.bucket
+                .put(&self.next.name_in(self.chain), std::mem::take(&mut self.unsent).into())?;
+            self.next.number += 1;
+        }
+        let room = buffer.len().min(self.object_bytes - self.unsent.len());
+        let count = self.response.read(buffer.split_at_mut(room).0)?;
+        self.unsent.extend_from_slice(buffer.split_at(count).0);
+        Ok(count)
+    }
+}
+
+/// Reads the objects of one response, through the one at `last`.
+pub(super) struct Download<'a, B> {
+    bucket: &'a B,
+    chain: &'a str,
+    last: Place,
+    fetched: u64,
+    unread: Bytes,
+}
+
+impl<'a, B> Download<'a, B> {
+    pub(super) const fn new(bucket: &'a B, chain: &'a str, last: Place) -> Self {
+        Self { bucket, chain, last, fetched: 0, unread: Bytes::new() }
+    }
+
+    /// The name of the object that is being read.
+    pub(super) fn name(&self) -> String {
+        let number = self.fetched.saturating_sub(1);
+        let is_last = self.last.is_last && number == self.last.number;
+        Place { number, is_last, ..self.last }.name_in(self.chain)
+    }
+
+    /// `error` with the name of that object.
+    pub(super) fn blame(&self, error: &io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("the object {} cannot be used: {error}", self.name()))
+    }
+}
+
+impl<B: Bucket> Read for Download<'_, B> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.unread.is_empty() && self.fetched <= self.last.number {
+            self.fetched += 1;
+            self.unread = self.bucket.get(&self.name())?;
+        }
+        (&mut self.unread).reader().read(buffer)
+    }
+}
+
+/// Reads the rest of the response with this `number`, and checks each part. It keeps nothing, and
+/// returns the size without compression.
+pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u64> {
+    if number == BASE {
+        let mut magic = [0; MAGIC.len()];
+        response.read_exact(&mut magic)?;
+        if magic != MAGIC {
+            return Err(as_io(BackupError::Foreign));
+        }
+    }
+    let mut size = 0;
+    loop {
+        match next_part(response)? {
+            (END, _) => return Ok(size),
+            (_, payload) => size += u64::try_from(payload.len()).unwrap_or(0),
+        }
+    }
+}
+
+/// The kind and the payload of the next part.
+pub(super) fn next_part(response: &mut impl Read) -> io::Result<(u8, Bytes)> {
+    read_part(response, &mut 0).map(|(_, kind, payload)| (kind, payload)).map_err(as_io)
+}
+
+/// Leaves out the position, which is not that in an object.
+pub(super) fn as_io(error: BackupError) -> io::Error {
+    match error {
+        BackupError::Io(error) => error,
+        BackupError::Cut { .. } => io::Error::other("it is not complete"),
+        BackupError::Damaged { reason, .. } => io::Error::other(format!("it is damaged: {reason}")),
+        BackupError::Foreign | BackupError::Newer(_) => io::Error::other(error),
+    }
+}

@@ -1,0 +1,244 @@
+//! Replays one chain up to a target, and turns that state into an ordinary backup.
+
+use std::io::{self, Cursor, Read, Write};
+
+use super::objects::{BASE, Download, as_io, next_part};
+use super::{ArchiveError, Bucket, Chain, Head, Target};
+use crate::backup::{
+    Backup, BackupError, Contents, END, SEEN, SLOTS, end_part, next_entry, part, snapshot_part,
+    values_part,
+};
+use crate::paxos::log_file::{Entry, StoredEntry, snapshot_parts};
+use crate::paxos::state_machine::{ListCheck, StateMachine};
+use crate::types::{Batch, Bug, Command, Epoch, Revision, planted};
+
+/// The state of a cluster at one moment.
+#[derive(Debug)]
+pub struct Extract<W> {
+    /// The state, without the values of the list.
+    pub log: StateMachine,
+    /// The time of its last slot or of the base, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Those values. Rewind it before you make a backup.
+    pub values: W,
+    /// The cluster as it was at the base.
+    pub epoch: Epoch,
+    /// Damage in the archive that has not kept it from its target.
+    pub avoided: Option<String>,
+    pub(super) seen: Revision,
+}
+
+impl<W: Read> Extract<W> {
+    /// Writes it as a backup.
+    ///
+    /// # Errors
+    /// When a file fails.
+    pub fn write_to(mut self, file: &mut impl Write) -> io::Result<()> {
+        file.write_all(&self.head())?;
+        for piece in snapshot_parts(&self.epoch, &self.log.snapshot()) {
+            file.write_all(&snapshot_part(&piece))?;
+        }
+        io::copy(&mut self.values, file)?;
+        file.write_all(&end_part())
+    }
+
+    /// The same backup, open, and without a second copy of the keys.
+    ///
+    /// # Errors
+    /// When the values cannot be read.
+    pub fn into_backup(self) -> Result<Backup<impl Read>, BackupError> {
+        let file = Cursor::new(self.head()).chain(self.values).chain(Cursor::new(end_part()));
+        Ok(Backup { values: ListCheck::before(&self.log), log: self.log, ..Backup::open(file)? })
+    }
+
+    fn head(&self) -> Vec<u8> {
+        let contents = Contents::of(self.epoch.clone(), &self.log);
+        [contents.to_bytes(), part(SEEN, &self.seen.get().to_le_bytes())].concat()
+    }
+}
+
+/// Why a replay cannot go on.
+enum Fault {
+    /// An object cannot be read. The slots before it are sound.
+    Object(io::Error),
+    /// The slots do not lead to the state that their learner had.
+    Differs,
+    Write(io::Error),
+}
+
+impl From<io::Error> for Fault {
+    fn from(error: io::Error) -> Self {
+        Self::Object(error)
+    }
+}
+
+struct Replay<W> {
+    target: Target,
+    extract: Extract<W>,
+    /// The end of the last response whose hash was right.
+    checked: Head,
+    /// Once the target is reached: the state that goes on to the end of the increment, for its hash.
+    beyond: Option<StateMachine>,
+}
+
+pub(super) fn replay<W: Write>(
+    bucket: &impl Bucket,
+    chain: &Chain,
+    target: Target,
+    values: W,
+) -> Result<Extract<W>, ArchiveError> {
+    let mut responses = chain.responses();
+    let Some(base) = responses.next().filter(|place| place.response == BASE) else {
+        let why = format!("the last object of the base of {} is missing", chain.name);
+        return Err(ArchiveError::Broken(io::Error::other(why), None));
+    };
+    let mut download = Download::new(bucket, &chain.name, base);
+    let mut replay =
+        Replay::begin(&mut download, target, values).map_err(|it| it.at(&download, None))?;
+    for last in responses {
+        let is_due = matches!(target, Target::Time(at_ms) if replay.checked.at_ms >= at_ms);
+        if is_due || replay.beyond.is_some() {
+            break;
+        }
+        let mut download = Download::new(bucket, &chain.name, last);
+        let has_revision = target == Target::Revision(replay.checked.revision);
+        match replay.add(&mut download) {
+            Ok(()) => {}
+            Err(Fault::Object(error)) if has_revision || planted(Bug::SkipHole) => {
+                replay.extract.avoided = Some(download.blame(&error).to_string());
+                break;
+            }
+            Err(fault) => return Err(fault.at(&download, Some(replay.checked))),
+        }
+    }
+    Ok(replay.extract)
+}
+
+impl<W: Write> Replay<W> {
+    fn begin(base: &mut impl Read, target: Target, mut values: W) -> Result<Self, Fault> {
+        let checked = Head::read(base)?;
+        let mut backup = Backup::open(base).map_err(as_io)?;
+        while let Some(entries) = backup.values().map_err(as_io)? {
+            keep_values(&mut values, &entries)?;
+        }
+        while let Some(entries) = backup.slots().map_err(as_io)? {
+            keep_values(&mut values, &entries.iter().map(StoredEntry::from).collect::<Vec<_>>())?;
+        }
+        let Backup { log, contents: Contents { epoch, .. }, .. } = backup;
+        check(&log, &checked)?;
+        let (at_ms, seen) = (checked.at_ms, Revision::ZERO);
+        let extract = Extract { log, at_ms, values, epoch, avoided: None, seen };
+        Ok(Self { target, extract, checked, beyond: None })
+    }
+
+    fn add(&mut self, increment: &mut impl Read) -> Result<(), Fault> {
+        let head = Head::read(increment)?;
+        while let Some(entries) = next_slots(increment)? {
+            if self.beyond.is_none() && !self.target.lies_before(&head) {
+                self.take(&entries)?;
+                continue;
+            }
+            let is_reached = self.beyond.is_some();
+            let mut ahead = self.beyond.take().unwrap_or_else(|| self.extract.log.clone());
+            let mut passing = None;
+            for (position, entry) in entries.iter().enumerate() {
+                deliver(&mut ahead, entry)?;
+                passing = passing.or(self.target.is_passed(entry, &ahead).then_some(position));
+            }
+            if !is_reached {
+                let (before, rest) = entries.split_at(passing.unwrap_or(entries.len()));
+                self.take(before)?;
+                self.take(rest.first().and_then(|entry| self.shortened(entry)).as_slice())?;
+            }
+            self.beyond = (is_reached || passing.is_some()).then_some(ahead);
+        }
+        check(self.beyond.as_ref().unwrap_or(&self.extract.log), &head)?;
+        self.checked = head;
+        Ok(())
+    }
+
+    fn take(&mut self, entries: &[StoredEntry]) -> Result<(), Fault> {
+        let mut delivered = Vec::new();
+        let result = entries.iter().try_for_each(|entry| {
+            delivered.push(StoredEntry::from(&deliver(&mut self.extract.log, entry)?));
+            self.extract.at_ms = entry.at_ms;
+            Ok(())
+        });
+        keep_values(&mut self.extract.values, &delivered).and(result)
+    }
+
+    /// The next slot with only those commands that do not pass the target, if it has any.
+    fn shortened(&self, entry: &StoredEntry) -> Option<StoredEntry> {
+        let commands: Vec<Command> = entry.batch.commands().map_while(Result::ok).collect();
+        let first =
+            |count| StoredEntry { batch: Batch::of(commands.split_at(count).0), ..entry.clone() };
+        let fits = |count: &usize| {
+            let mut log = self.extract.log.clone();
+            deliver(&mut log, &first(*count)).is_ok() && !self.target.is_passed(entry, &log)
+        };
+        let count = (1..commands.len()).collect::<Vec<_>>().partition_point(fits);
+        let count = (count + usize::from(planted(Bug::StopOneCommandLate))).min(commands.len());
+        (count > 0).then(|| first(count))
+    }
+}
+
+impl Target {
+    /// Whether the response with this head can pass it.
+    fn lies_before(self, head: &Head) -> bool {
+        match self {
+            Self::Newest => false,
+            Self::Time(at_ms) => at_ms < head.at_ms,
+            Self::Revision(revision) => revision < head.revision,
+        }
+    }
+
+    /// Whether `entry`, which has led to the state `after`, is too late.
+    fn is_passed(self, entry: &StoredEntry, after: &StateMachine) -> bool {
+        match self {
+            Self::Newest => false,
+            Self::Time(at_ms) => entry.at_ms > at_ms,
+            Self::Revision(revision) => after.store().revision() > revision,
+        }
+    }
+}
+
+impl Fault {
+    fn at<B>(self, download: &Download<'_, B>, sound: Option<Head>) -> ArchiveError {
+        let error = match self {
+            Self::Object(error) => error,
+            Self::Differs => io::Error::other("it leads to another state than its learner had"),
+            Self::Write(error) => return ArchiveError::Write(error),
+        };
+        ArchiveError::Broken(download.blame(&error), sound.map(Box::new))
+    }
+}
+
+/// `None` at the end of the increment.
+fn next_slots(increment: &mut impl Read) -> io::Result<Option<Vec<StoredEntry>>> {
+    match next_part(increment)? {
+        (END, _) => Ok(None),
+        (SLOTS, mut payload) => {
+            let next = || (!payload.is_empty()).then(|| next_entry(0, &mut payload).map_err(as_io));
+            std::iter::from_fn(next).collect::<io::Result<_>>().map(Some)
+        }
+        _ => Err(as_io(BackupError::Foreign)),
+    }
+}
+
+fn deliver(log: &mut StateMachine, entry: &StoredEntry) -> io::Result<Entry> {
+    if entry.slot != log.slot().next() {
+        let why = format!("an earlier object, with the slot {}, is missing", log.slot().next());
+        return Err(io::Error::other(why));
+    }
+    let delivered = log.deliver(entry.slot, entry.ballot, entry.batch.clone());
+    Ok(Entry { delivered: delivered.map_err(io::Error::other)?, at_ms: entry.at_ms })
+}
+
+fn check(log: &StateMachine, head: &Head) -> Result<(), Fault> {
+    let is_same = (log.slot(), log.hash()) == (head.tip.slot, head.tip.hash);
+    if is_same { Ok(()) } else { Err(Fault::Differs) }
+}
+
+fn keep_values(values: &mut impl Write, entries: &[StoredEntry]) -> Result<(), Fault> {
+    values.write_all(&values_part(entries)).map_err(Fault::Write)
+}

@@ -1,0 +1,126 @@
+//! What an archiver asks of a learner: a base, and then the slots after the end of its chain.
+
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use hyper::Request;
+use hyper::body::Incoming;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use super::backup::{self, Source, not_now};
+use crate::api::problem::stopping;
+use crate::api::response::HttpResult;
+use crate::backup::archive::{StoredLog, Tip};
+use crate::http::{Problem, Query};
+use crate::node::Shared;
+use crate::node::client::LocalLearner;
+use crate::node::learner::{LearnerHandle, Start};
+use crate::paxos::log_file::{LogReader as _, StoredEntry};
+use crate::storage::{PartsLeft, Reader};
+use crate::types::{FormatVersion, Slot};
+
+/// The most increments that a learner sends at the same time.
+const INCREMENTS_MAX: usize = 4;
+
+#[derive(Debug)]
+pub(in crate::api) struct ArchiveService {
+    shared: Arc<Shared>,
+    local: LocalLearner,
+    increments: Arc<Semaphore>,
+}
+
+impl ArchiveService {
+    pub(in crate::api) fn new(shared: Arc<Shared>, local: LocalLearner) -> Self {
+        Self { shared, local, increments: Arc::new(Semaphore::new(INCREMENTS_MAX)) }
+    }
+
+    /// `GET /backup/base`: a head, and an ordinary backup.
+    pub(in crate::api) async fn base(&self) -> HttpResult {
+        let learner = self.up_to_date().await?;
+        let permit = backup::permit(&self.shared, learner)?;
+        let (head, contents, state) = backup::head(learner, true).await?;
+        if contents.format < FormatVersion::JUMPS {
+            return Err(not_now("an archive needs format version 7"));
+        }
+        let head = on_disk(learner, contents.slot, |log| head.anchored(log)).await?;
+        let source = backup::source(learner, contents.slot, state).await?;
+        let first = [head.to_part(), contents.to_bytes()].concat();
+        Ok(backup::respond(&self.shared, &self.local, permit, first, (contents, source)))
+    }
+
+    /// `GET /backup/increment`: a head, and the slots `after` the end of a chain.
+    pub(in crate::api) async fn increment(&self, request: &Request<Incoming>) -> HttpResult {
+        let (query, asked_ms) = (Query::of(request.uri()), self.shared.clock.unix_ms());
+        let tip: Tip = query.get("after").and_then(|it| it.parse().ok()).ok_or_else(|| {
+            Problem::bad_request("Bad query").hint("only `paxosd archive run` makes this call")
+        })?;
+        let age_ms: Option<u64> = query.parse("age_ms")?;
+        let learner = self.up_to_date().await?;
+        let permit = self.increments.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| not_now("too many archivers ask at once"))?;
+        let (head, contents, _) = backup::head(learner, false).await?;
+        let found = on_disk(learner, contents.slot, move |log| {
+            let head = head.anchored(log)?;
+            Ok(head.follows(tip, log)?.then(|| (head, log.start.marks.before(tip.slot.next()))))
+        });
+        let (head, mark) = found.await?.ok_or_else(|| {
+            Problem::gone("The chain cannot go on")
+                .detail("this learner has deleted its next slots, or has another history")
+        })?;
+        if let Some(age_ms) = age_ms {
+            self.shared.metrics.archive().on_report(tip.slot, asked_ms.saturating_sub(age_ms));
+        }
+        let source = Source::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
+        Ok(backup::respond(&self.shared, &self.local, permit, head.to_part(), (contents, source)))
+    }
+
+    /// The learner, once it has every write that was confirmed before.
+    async fn up_to_date(&self) -> Result<&LearnerHandle, Problem> {
+        self.local.store(true, self.shared.client_timeout()).await?;
+        Ok(self.local.serving()?)
+    }
+}
+
+/// Runs `read` on a thread that may block, once the log on disk has the slot `last`.
+async fn on_disk<T: Send + 'static>(
+    learner: &LearnerHandle,
+    last: Slot,
+    read: impl FnOnce(&Log) -> io::Result<T> + Send + 'static,
+) -> Result<T, Problem> {
+    let log = Log { start: backup::stored(learner, last).await?, reader: learner.reader.clone() };
+    let read = spawn_blocking(move || read(&log)).await.map_err(|_| stopping())?;
+    read.map_err(|error| not_now(&format!("it cannot read its log: {error}")))
+}
+
+struct Log {
+    start: Start,
+    reader: Reader,
+}
+
+impl StoredLog for Log {
+    fn deleted(&self) -> Slot {
+        self.start.deleted.slot
+    }
+
+    fn hash_at_cut(&self) -> io::Result<u128> {
+        let snapshot = self.start.snapshots.open(self.start.deleted);
+        snapshot.and_then(|snapshot| snapshot.hash()).map_err(io::Error::other)
+    }
+
+    fn scan(
+        &self,
+        slots: RangeInclusive<Slot>,
+        mut visit: impl FnMut(&StoredEntry),
+    ) -> io::Result<()> {
+        let mark = self.start.marks.before(*slots.start()).ok_or(io::ErrorKind::NotFound)?;
+        let scanned = self.reader.scan_before(mark, slots.end().next(), |entry| {
+            if slots.contains(&entry.slot) {
+                visit(&entry);
+            }
+            true
+        });
+        scanned.map(drop).map_err(io::Error::other)
+    }
+}

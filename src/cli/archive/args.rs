@@ -1,0 +1,110 @@
+//! The options of `paxosd archive`. `paxosd restore` shares some of them.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, value_parser};
+
+use crate::cli::args::{InUnit, UrlArgs};
+use crate::config::Unit;
+
+/// What to do with an archive.
+#[derive(Debug, Args)]
+pub struct ArchiveArgs {
+    #[command(subcommand)]
+    pub(super) order: Order,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Order {
+    /// Copy the cluster to the archive, and then all changes, until SIGTERM or SIGINT.
+    #[command(after_help = "Example:\n  \
+        paxosd archive run s3://backups/paxos --key-file archive.key")]
+    Run(RunArgs),
+    /// Print which moments the archive has.
+    #[command(after_help = "Example:\n  \
+        paxosd archive list s3://backups/paxos --key-file archive.key")]
+    List {
+        /// `s3://BUCKET/PATH`, or a directory.
+        archive: String,
+        #[command(flatten)]
+        access: AccessArgs,
+    },
+    /// Replay the archive up to a moment, to see that it can be restored.
+    #[command(after_help = "Example:\n  \
+        paxosd archive check s3://backups/paxos --key-file archive.key")]
+    Check {
+        /// `s3://BUCKET/PATH`, or a directory.
+        archive: String,
+        #[command(flatten)]
+        moment: MomentArgs,
+    },
+    /// Write the cluster's state at one moment into a backup.
+    #[command(after_help = "Example:\n  \
+        paxosd archive extract /srv/archive old.backup --key-file a.key --at 14:05")]
+    Extract {
+        /// `s3://BUCKET/PATH`, or a directory.
+        archive: String,
+        /// The backup, for `paxosd keys import` or `paxosd restore`.
+        file: PathBuf,
+        #[command(flatten)]
+        moment: MomentArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RunArgs {
+    /// `s3://BUCKET/PATH`, or a directory.
+    pub(super) archive: String,
+    #[command(flatten)]
+    pub(super) access: AccessArgs,
+    /// Store the data as it is, without a key.
+    #[arg(long, conflicts_with = "key_file")]
+    pub(super) no_encryption: bool,
+    /// Delete chains whose last object is older. The two newest complete ones stay.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 7,
+        value_parser = InUnit(Unit::Days, value_parser!(u64).range(1..=36_500))
+    )]
+    pub(super) keep_days: u64,
+    /// The longest time between two uploads of changes, in milliseconds.
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 10_000,
+        value_parser = InUnit(Unit::Milliseconds, value_parser!(u64).range(100..=3_600_000))
+    )]
+    pub(super) interval_ms: u64,
+    #[command(flatten)]
+    pub(super) cluster: UrlArgs,
+    /// The configuration file. Its learners are asked. Default: see --url.
+    #[arg(long, value_name = "FILE")]
+    pub(super) config: Option<PathBuf>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Args)]
+pub(super) struct AccessArgs {
+    /// The keys of the archive, one on each line. The first one encrypts.
+    #[arg(long, value_name = "FILE")]
+    pub(super) key_file: Option<PathBuf>,
+    /// Without `AWS_ACCESS_KEY_ID`, ask the cloud for the role of this machine or pod.
+    #[arg(long)]
+    pub(super) cloud_credentials: bool,
+}
+
+/// Which moment of an archive to take. The default is its end.
+#[derive(Debug, Default, PartialEq, Eq, Args)]
+pub struct MomentArgs {
+    #[command(flatten)]
+    pub(super) access: AccessArgs,
+    /// The moment in the archive, such as 14:05, '10m ago' or '2026-12-29 14:05 UTC'.
+    #[arg(long = "at", value_name = "TIME", value_parser = super::moment::parse)]
+    pub(super) at_ms: Option<u64>,
+    /// The last moment in the archive at which the keys had this revision.
+    #[arg(long, value_name = "N", conflicts_with = "at_ms")]
+    pub(super) revision: Option<u64>,
+    /// Which cluster, if the archive has several. `paxosd archive list` shows their ids.
+    #[arg(long, value_name = "ID")]
+    pub(super) cluster: Option<String>,
+}

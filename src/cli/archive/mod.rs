@@ -1,0 +1,203 @@
+//! `paxosd archive`: continuous backup, and the state of the cluster at any moment in it.
+//!
+//! The decisions are in [`crate::backup::archive`]. `run` hosts the archiver, between `learners` and
+//! `bucket`. `seal` encrypts, `moment` reads and prints times, and `progress` shows long steps.
+
+mod args;
+mod bucket;
+mod learners;
+mod moment;
+mod progress;
+mod run;
+mod seal;
+
+use std::fs::File;
+use std::io::{self, Seek as _, Write};
+use std::path::Path;
+
+use bytesize::ByteSize;
+
+use self::args::{AccessArgs, Order};
+pub use self::args::{ArchiveArgs, MomentArgs};
+use self::bucket::Archive;
+pub(super) use self::progress::showing;
+use super::backup::{Replacement, keys_in};
+use super::exit::{Exit, Failure};
+use super::output::{self, Table, printable};
+use crate::backup::archive::{ArchiveError, Catalog, Extract, Head, Span, Target};
+use crate::config::Env;
+use crate::types::Revision;
+
+/// Does what `args` say.
+pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
+    match &args.order {
+        Order::Run(args) => run::run(args, env),
+        Order::List { archive, access } => list(archive, access, env),
+        Order::Check { archive, moment } => {
+            if replay(archive, moment, env, || Ok(io::sink()))?.avoided.is_some() {
+                return Err(Failure::new(
+                    Exit::Error,
+                    "that moment can be restored, but the archive is damaged",
+                )
+                .hint("restart the archiver, so that it begins a new chain"));
+            }
+            output::line("It can be restored.")
+        }
+        Order::Extract { archive, file, moment } => {
+            let failed = |error| Failure::io(format!("write {}", file.display()), &error);
+            if file.is_dir() || file == Path::new("-") {
+                return Err(failed(io::Error::other("name a file")));
+            }
+            let beside = file.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+            let extract = extract(archive, moment, beside, env)?;
+            let mut new = Replacement::of(file).map_err(failed)?;
+            showing("writing the backup", None, || extract.write_to(&mut new.file))
+                .map_err(failed)?;
+            new.finish().map_err(failed)
+        }
+    }
+}
+
+/// Whether `restore` must take `place` for an archive.
+pub(super) fn is_archive(place: &Path) -> bool {
+    place.is_dir() || place.to_string_lossy().contains("://")
+}
+
+/// The state at a moment. The values of its list wait in a file without a name in `scratch`.
+pub(super) fn extract(
+    url: &str,
+    moment: &MomentArgs,
+    scratch: &Path,
+    env: &Env,
+) -> Result<Extract<File>, Failure> {
+    let mut extract = replay(url, moment, env, || tempfile::tempfile_in(scratch))?;
+    extract.values.rewind().map_err(|error| Failure::io("read a temporary file", &error))?;
+    Ok(extract)
+}
+
+/// Replays the archive, and says which point that has reached.
+fn replay<W: Write>(
+    url: &str,
+    moment: &MomentArgs,
+    env: &Env,
+    scratch: impl FnMut() -> io::Result<W>,
+) -> Result<Extract<W>, Failure> {
+    let (archive, catalog) = open(url, &moment.access, env)?;
+    let cluster = moment.cluster.as_deref().map(|id| cluster_called(id, &catalog)).transpose()?;
+    let revision = moment.revision.map(|it| Target::Revision(Revision::new(it)));
+    let target = moment.at_ms.map(Target::Time).or(revision).unwrap_or(Target::Newest);
+    if let Some(at_ms) = moment.at_ms {
+        output::line(&format!("Going back to {}.", moment::exact(at_ms)))?;
+    }
+    let work = || catalog.extract(&archive, (cluster, target), scratch);
+    let extract = showing("replaying the archive", Some(&archive.moved), work);
+    let extract = extract.map_err(|error| failure(url, &catalog, &error))?;
+    for fault in extract.avoided.iter().chain(catalog.spans.iter().flat_map(|it| &it.fault)) {
+        output::complain(&format!("warning: {fault}"));
+    }
+    let Extract { log, at_ms, epoch, .. } = &extract;
+    let (name, at, keys) = (printable(&epoch.cluster), moment::exact(*at_ms), keys_in(log.store()));
+    let mut text = format!(
+        "At {at}, the cluster `{name}` had {keys}, and values through index {}.",
+        log.index()
+    );
+    if catalog.highest_index() > log.index() {
+        let highest = catalog.highest_index();
+        text = format!(
+            "{text} The archive has indices through {highest}; --skip-to of a restore must be higher."
+        );
+    }
+    output::line(&output::wrapped(&text, output::width()))?;
+    Ok(extract)
+}
+
+fn open(url: &str, access: &AccessArgs, env: &Env) -> Result<(Archive, Catalog), Failure> {
+    let archive = Archive::open(url, access, false, env)?;
+    let catalog = showing("listing the archive", None, || Catalog::read(&archive));
+    let catalog = catalog.map_err(|error| archive.failure(&error))?;
+    Ok((archive, catalog))
+}
+
+fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
+    let (_, catalog) = open(url, access, env)?;
+    for cluster in catalog.clusters() {
+        let mut table =
+            Table::new([("FROM", 0), ("TO", 0), ("ZONE", 0), ("REVISIONS", 0), ("SIZE", 1)]);
+        for Span { chain, first, last, .. } in
+            catalog.spans.iter().filter(|it| it.chain.cluster == cluster)
+        {
+            let Some((first, last)) = first.as_ref().zip(last.as_ref()) else { continue };
+            // Rounded inwards, so that --at takes both.
+            let from_ms = first.at_ms.next_multiple_of(1000).min(last.at_ms);
+            table.row([
+                moment::short(from_ms).into(),
+                moment::short(last.at_ms).into(),
+                moment::zone(last.at_ms).into(),
+                format!("{}-{}", first.revision, last.revision).into(),
+                ByteSize(chain.bytes).to_string().into(),
+            ]);
+        }
+        let table = table.render(output::takes_colour(env), output::width());
+        output::line(&format!("Cluster {}\n{table}", described(cluster, &catalog)))?;
+    }
+    for span in catalog.spans.iter().filter(|it| it.chain.completed_ms.is_none()) {
+        output::complain(&format!("the chain {} is not complete", span.chain.name));
+    }
+    if let Some(fault) = catalog.spans.iter().rev().find_map(|span| span.fault.clone()) {
+        return Err(Failure::new(Exit::Error, fault));
+    }
+    if catalog.clusters().is_empty() {
+        Err(failure(url, &catalog, &ArchiveError::Empty))
+    } else {
+        Ok(())
+    }
+}
+
+/// The one cluster whose id begins with `id`.
+fn cluster_called(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
+    let mut fitting =
+        catalog.clusters().into_iter().filter(|it| format!("{it:016x}").starts_with(id));
+    fitting.next().filter(|_| fitting.next().is_none()).ok_or_else(|| {
+        Failure::new(
+            Exit::Usage,
+            format!("`{id}` is not the id of one cluster{}", clusters(catalog)),
+        )
+    })
+}
+
+/// A line for each cluster.
+fn clusters(catalog: &Catalog) -> String {
+    let lines = catalog.clusters().into_iter().map(|it| format!("\n  {}", described(it, catalog)));
+    lines.collect::<Vec<_>>().concat()
+}
+
+fn described(cluster: u64, catalog: &Catalog) -> String {
+    let own = catalog.spans.iter().filter(|it| it.chain.cluster == cluster && it.first.is_some());
+    let newest = own.flat_map(|span| &span.last).max_by_key(|head| head.at_ms);
+    let more =
+        newest.map(|it| format!(" `{}`, until {}", printable(&it.name), moment::exact(it.at_ms)));
+    format!("{cluster:016x}{}", more.unwrap_or_default())
+}
+
+fn failure(url: &str, catalog: &Catalog, error: &ArchiveError) -> Failure {
+    let failure = Failure::new(Exit::Error, format!("the archive {url}: {error}"));
+    let nearest = |Head { at_ms, revision, .. }: &Head| {
+        format!("the nearest point is --at '{}', or --revision {revision}", moment::exact(*at_ms))
+    };
+    match error {
+        ArchiveError::Empty => {
+            failure.hint("check the path; a new archiver needs time for its base")
+        }
+        ArchiveError::SeveralClusters => {
+            Failure::new(Exit::Usage, failure.message + &clusters(catalog))
+                .hint("name one with --cluster ID")
+        }
+        ArchiveError::Outside(head) | ArchiveError::Broken(_, Some(head)) => {
+            failure.hint(nearest(head))
+        }
+        ArchiveError::Broken(_, None) => {
+            failure.hint("`paxosd archive list` shows the other chains")
+        }
+        ArchiveError::Write(_) | _ => Failure::new(Exit::Error, error.to_string()),
+    }
+}

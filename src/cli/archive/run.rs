@@ -1,0 +1,195 @@
+//! `paxosd archive run`: hosts the core's archiver. Rounds run on this thread, and each base on
+//! another one.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+use rand_chacha::rand_core::Rng as _;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::args::RunArgs;
+use super::bucket::Archive;
+use super::learners::Cluster;
+use super::showing;
+use crate::backup::archive::{Archiver, Chain, OBJECT_BYTES, expire};
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::output::complain;
+use crate::config::Env;
+use crate::node::clock::Clock;
+use crate::types::Instant;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+enum Event {
+    /// The base is stored and has this size, or has failed.
+    Base(io::Result<u64>),
+    Stop,
+}
+
+struct Host<'a> {
+    archiver: Archiver,
+    archive: Arc<Archive>,
+    cluster: Cluster<'a>,
+    clock: Clock,
+    keep_ms: u64,
+    events: SyncSender<Event>,
+    /// What was logged last about increments, and about bases. It is not repeated.
+    behind: Option<String>,
+    baseless: Option<String>,
+}
+
+pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
+    if args.access.key_file.is_none() && !args.no_encryption {
+        return Err(Failure::new(Exit::Usage, "an archive needs --key-file, or --no-encryption")
+            .hint("`paxosd token` prints a new key; keep a copy away from the cluster"));
+    }
+    let archive = Arc::new(Archive::open(&args.archive, &args.access, true, env)?);
+    check_key(&archive)?;
+    let cluster = Cluster::find(args, env, archive.runtime.handle().clone())?;
+    let (events, inbox) = sync_channel(2);
+    stop_at_signal(&archive, events.clone())
+        .map_err(|error| Failure::io("wait for signals", &error))?;
+    let mut host = Host {
+        archiver: Archiver::new(Duration::from_millis(args.interval_ms), OBJECT_BYTES),
+        archive,
+        cluster,
+        clock: Clock::start(),
+        keep_ms: args.keep_days * DAY_MS,
+        events,
+        behind: None,
+        baseless: None,
+    };
+    loop {
+        host.begin_chain_if_due()?;
+        match inbox.recv_timeout(host.round().since(host.clock.now())) {
+            Ok(Event::Base(stored)) => host.on_base(stored)?,
+            Ok(Event::Stop) => {
+                host.round();
+                return Ok(());
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// A wrong key would otherwise show only at the restore.
+fn check_key(archive: &Archive) -> Result<(), Failure> {
+    let chains = Chain::all(archive).map_err(|error| archive.failure(&error))?;
+    match chains.iter().max_by_key(|it| it.completed_ms).map(|it| it.first_head(archive)) {
+        Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => Err(archive
+            .failure(&error)
+            .hint("to change the key, write the new one above the old one; or use another folder")),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()> {
+    let _entered = archive.runtime.enter();
+    let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = term.recv() => {}
+            _ = int.recv() => {}
+        }
+        complain("stopping after a last increment");
+        events.try_send(Event::Stop).ok();
+    });
+    Ok(())
+}
+
+impl Host<'_> {
+    fn begin_chain_if_due(&mut self) -> Result<(), Failure> {
+        let now = self.clock.now();
+        if !self.archiver.wants_base(now) {
+            return Ok(());
+        }
+        let random = crate::node::start::rng().next_u64();
+        let base = match self.cluster.base().and_then(|it| self.archiver.begin(now, it, random)) {
+            Ok(base) => base,
+            Err(error) if self.is_fatal(&error) => {
+                return Err(Failure::new(Exit::Refused, error.to_string()));
+            }
+            Err(error) => {
+                warn(&mut self.baseless, format!("no new chain can begin: {error}"));
+                return Ok(());
+            }
+        };
+        if self.baseless.is_none() {
+            complain(&format!("a new chain begins at revision {}", base.head.revision));
+        }
+        let (archive, events, clock, keep_ms) =
+            (self.archive.clone(), self.events.clone(), self.clock, self.keep_ms);
+        thread::spawn(move || {
+            let chain = base.chain.clone();
+            let stored = showing("storing and checking a base", Some(&archive.moved), || {
+                base.store(&*archive)
+            });
+            let is_complete = stored.is_ok();
+            if events.send(Event::Base(stored)).is_ok() && is_complete {
+                delete_old(&archive, &chain, clock.unix_ms().saturating_sub(keep_ms));
+            }
+        });
+        Ok(())
+    }
+
+    fn on_base(&mut self, stored: io::Result<u64>) -> Result<(), Failure> {
+        self.archiver.on_base(stored.as_ref().ok().copied());
+        match stored {
+            Ok(_) => {
+                self.baseless = None;
+                complain(&format!(
+                    "the chain {} is complete",
+                    self.archiver.chain().unwrap_or_default()
+                ));
+            }
+            Err(error) if self.is_fatal(&error) => return Err(self.archive.failure(&error)),
+            Err(error) => {
+                self.cluster.try_another();
+                warn(&mut self.baseless, format!("a base was not stored: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns when the next one is due.
+    fn round(&mut self) -> Instant {
+        let round = self.archiver.round(self.clock.now(), &mut self.cluster, &*self.archive);
+        for chain in &round.ended {
+            self.behind = None;
+            complain(&format!(
+                "warning: the chain {chain} ends: no learner has its next slots, or it was deleted"
+            ));
+        }
+        if let Some(error) = round.error {
+            self.cluster.try_another();
+            warn(&mut self.behind, format!("the archive falls behind: {error}"));
+        } else if self.behind.take().is_some() && self.baseless.is_none() {
+            complain("increments are stored again");
+        }
+        round.next_at
+    }
+
+    /// Wrong credentials end a run that has never worked. Later, somebody may be replacing them.
+    fn is_fatal(&self, error: &io::Error) -> bool {
+        error.kind() == ErrorKind::PermissionDenied && self.archiver.chain().is_none()
+    }
+}
+
+fn delete_old(archive: &Archive, own: &str, before_ms: u64) {
+    match expire(archive, own, before_ms) {
+        Ok(chains) if chains.is_empty() => {}
+        Ok(chains) => complain(&format!("these old chains are deleted: {}", chains.join(", "))),
+        Err(error) => complain(&format!("warning: old chains cannot be deleted: {error}")),
+    }
+}
+
+/// Logs `text`, unless it is the `last` warning.
+fn warn(last: &mut Option<String>, text: String) {
+    if last.as_ref() != Some(&text) {
+        complain(&format!("warning: {text}"));
+    }
+    *last = Some(text);
+}

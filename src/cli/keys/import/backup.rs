@@ -1,0 +1,46 @@
+//! Imports the keys of a backup, to undo a deletion. The revision is not raised, so watches go on.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::Import;
+use crate::backup::{Backup, is_backup};
+use crate::cli::archive::showing;
+use crate::cli::args::ImportArgs;
+use crate::cli::backup::{input, unusable};
+use crate::cli::exit::Failure;
+use crate::config::Env;
+use crate::kv::{KeyRange, Store};
+
+/// Whether `file` has a backup. A pipe is not read, because that would use it up.
+pub(super) fn is_in(file: &Path) -> bool {
+    let mut head = [0; 8];
+    file.is_file()
+        && File::open(file).and_then(|mut it| it.read_exact(&mut head)).is_ok()
+        && is_backup(&head)
+}
+
+pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
+    let store = showing("reading the backup", None, || read(&args.file))?;
+    let mut import = Import::new(args, env).await?;
+    import.summary.revision = store.revision().get();
+    let ttl = |id| i64::try_from(store.lease(id)?.ttl).ok();
+    import.leases = store.leases().filter_map(|id| Some((id.get(), ttl(id)?))).collect();
+    let all = KeyRange::prefix(Bytes::new());
+    for entry in store.entries(&all, None).into_iter().flatten() {
+        if import.wants(entry.key().as_bytes()) {
+            import.take(entry.into()).await?;
+        }
+    }
+    import.finish().await
+}
+
+fn read(file: &Path) -> Result<Store, Failure> {
+    let broken = |error| unusable(file, &error);
+    let mut backup = Backup::open(input(file)?).map_err(broken)?;
+    while backup.slots().map_err(broken)?.is_some() {}
+    Ok(backup.log().store().clone())
+}
