@@ -98,6 +98,7 @@ Architecture: $architecture
 Maintainer: The paxosd authors
 Installed-Size: $(du -sk --apparent-size "$root" | cut -f 1)
 Depends: passwd, ${needs#shlibs:Depends=}
+Recommends: ca-certificates
 Section: database
 Priority: optional
 Description: replicated log and key-value store with the API of etcd

@@ -295,6 +295,22 @@ groups:
             Nodes that have one: {{ $value }}. The other nodes ignore it. Usually a machine that was
             replaced has booted again. Run `paxosd why` for its address, and stop paxosd there.
 
+      - alert: PaxosdArchiveLate
+        expr: |-
+          max by (cluster, namespace) (paxosd_archive_max_age_seconds > 0)
+            < min by (cluster, namespace) (
+              timestamp(paxosd_archive_complete_timestamp_seconds)
+                - paxosd_archive_complete_timestamp_seconds
+            )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of paxosd is more than {{ $value }} seconds behind.
+          description: >-
+            A restore would lose the newer writes. Start the archiver. If it runs, its log says what
+            fails. `paxosd why` says when the archive was last known to be complete.
+
       - alert: PaxosdLogLinesDropped
         expr: |-
           max by (cluster, namespace, name) (

@@ -10,6 +10,7 @@ mod access;
 mod alone;
 mod answers;
 mod api;
+mod archive;
 mod backup;
 mod bad_input;
 mod bench;

@@ -15,6 +15,7 @@ if [[ -z ${KUBERNETES:-} ]]; then
         exit 1
     fi
     "$root/tests/containers/base.sh"
+    "$root/tests/minio.sh"
     TOOLS=$("$KUBERNETES/tools.sh")
     export TOOLS
     # In a network of its own, the commands can open any port, and reach nobody else.
@@ -43,6 +44,7 @@ clean_up() {
         kubectl get events -n paxos --sort-by=.lastTimestamp | tail -n 20 || true
         tail -n 3 "$TOOLS"/cluster/*/{output,run/log/*} || true
     fi >&2
+    [[ -z ${s3:-} ]] || kill "$s3" || true
     "$KUBERNETES/cluster.sh" stop
     docker image rm "${images[@]}" >/dev/null 2>&1 || true
     rm -rf -- "$copy"
@@ -107,6 +109,25 @@ all_well() { soon '10 of 10 nodes healthy' paxosd_in client1 status; }
 
 # expect TEXT: the last output has it.
 expect() { [[ $output == *"$1"* ]] || fail "\"$1\" is not in: $output"; }
+
+# archive: the Deployment of the archiver stores the cluster in an S3 server on this computer.
+archive() {
+    local machine server=198.18.77.1:9000
+    "$root/tests/minio.sh" "$server" "$copy/s3" >"$copy/s3.log" 2>&1 &
+    s3=$!
+    for machine in 1 2 3; do ip route replace "10.244.$machine.0/24" via "198.18.77.1$machine"; done
+    soon '' curl --fail --silent --noproxy '*' "http://$server/minio/health/cluster"
+    mkdir archiver
+    paxosd token >archiver/archive.key
+    printf '%s\n' ARCHIVE=s3://backups/paxos "AWS_ENDPOINT_URL=http://$server" \
+        AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY=test-secret >archiver/archive.env
+    shown 'kubectl apply -f k8s/more/archive.yaml'
+    soon 'values through index 2' paxosd_in archive \
+        archive check s3://backups/paxos --key-file /etc/paxosd-archive/archive.key
+    kubectl delete -f k8s/more/archive.yaml
+    kill "$s3"
+    s3=
+}
 
 # expect_values VALUE...: the cluster has these, and no others.
 expect_values() {
@@ -246,6 +267,7 @@ repository
     awk 'BEGIN { RS = ORS = "---\n" } !/\n  name: acceptor3/' "$root/k8s/base/03-acceptors.yaml" \
         >k8s/base/03-acceptors.yaml
 
+    archive
     shown 'kubectl create job -n paxos --from=cronjob/backup backup-now'
     expect 'is complete: 2 values'
     paxosd_in client1 send 'after the backup'

@@ -151,6 +151,12 @@ const WRONG: &[Wrong] = &[
         value: "4",
     },
     Wrong {
+        alert: "PaxosdArchiveLate",
+        changes: &[("paxosd_archive_complete", "learner1", "0+60x10 600x50")],
+        name: None,
+        value: "120",
+    },
+    Wrong {
         alert: "PaxosdLogLinesDropped",
         changes: &[("paxosd_log_lines_dropped_total", "client2", "0x10 0+7x50")],
         name: Some("client2"),
@@ -235,6 +241,8 @@ impl Series {
             ("config_refused", "", "0x60"),
             ("credentials_refused", "", "0x60"),
             ("twins", "", "0x60"),
+            ("archive_max_age_seconds", "", has(node.role == Role::Learner, "120x60")),
+            ("archive_complete_timestamp_seconds", "", has(node.name == "learner1", "0+60x60")),
             ("log_lines_dropped_total", "", "0x60"),
         ] {
             self.add(scraper, node, metric, labels, values);

@@ -96,3 +96,23 @@ wait "$writer"
 lost=$(admin 'comm -23 <(sort confirmed) <(paxosd keys list load/ | sort)')
 [[ -z $lost ]] || fail "these confirmed writes are lost: $lost"
 say "replaced a machine, grew to five and shrank to three; $(admin 'wc -l <confirmed') writes are kept"
+
+as_admin 'mkdir -m 700 archiver'
+as_admin 'paxosd token > archiver/archive.key'
+as_admin 'paxosd users add archiver --may backup > archiver/archive.token'
+admin 'echo ARCHIVE=/srv/archive >archiver/archive.env'
+bring ./archiver machine4
+on machine4 'install -d -o paxosd /srv/archive'
+as_shown machine4 'sudo install -o paxosd -m 400 -t /etc/paxosd archiver/*'
+as_shown machine4 'sudo systemctl enable --now paxosd-archive'
+says 'paxosd status' 'The archive was last known to be complete'
+admin 'paxosd keys put hello archive' >/dev/null
+for machine in machine{4..6}; do
+    on "$machine" "systemctl stop paxosd-archive; systemctl stop 'paxosd@*'; rm -r /var/lib/paxosd/*"
+done
+restore=$(grep '^sudo .* paxosd restore ' docs/operate/archive.md)
+is_shown "$restore"
+on machine4 "${restore/machine1/machine4}" >/dev/null
+for machine in machine{4..6}; do on "$machine" "systemctl start paxosd@$machine"; done
+says 'paxosd keys get hello' archive
+say "the unit of the archiver has stored what a restore brings back"

@@ -10,7 +10,7 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.."
 source tests/scripts/blocks.bash
 # shellcheck source=tests/package/hosts.bash
 source tests/package/hosts.bash
-pages=(docs/operate/{install,nodes,members,backup,docker,security,upgrades}.md)
+pages=(docs/operate/{install,nodes,members,backup,archive,docker,security,upgrades}.md)
 image=${IMAGE:-paxosd-test-debian}
 tag=paxosd-package-$$
 work=$(mktemp -d)

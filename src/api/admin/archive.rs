@@ -70,7 +70,7 @@ impl ArchiveService {
                 .detail("this learner has deleted its next slots, or has another history")
         })?;
         if let Some(age_ms) = age_ms {
-            self.shared.metrics.archive().on_report(tip.slot, asked_ms.saturating_sub(age_ms));
+            self.shared.metrics.archive().on_report(tip.slot, age_ms, asked_ms);
         }
         let source = Source::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
         Ok(backup::respond(&self.shared, &self.local, permit, head.to_part(), (contents, source)))

@@ -14,7 +14,8 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{
-    ClientOptions, Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig,
+    ClientConfigKey, ClientOptions, Error, ObjectMeta, ObjectStore, ObjectStoreExt as _,
+    RetryConfig,
 };
 use tokio::runtime::Runtime;
 
@@ -24,7 +25,7 @@ use crate::backup::archive::Bucket;
 use crate::cli::exit::{Exit, Failure};
 use crate::config::{Env, variable};
 
-/// How long one request may take. An object then needs a line of about 1 Mbit/s.
+/// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How often a failed request is repeated. The library's default hides a wrong address for minutes.
@@ -188,7 +189,11 @@ fn s3(place: &str, access: &AccessArgs, env: &Env) -> Result<Box<dyn ObjectStore
             return Err(wrong(format!("{name} has characters that it cannot have")));
         }
         if is_endpoint && value.starts_with("http://") {
-            builder = builder.with_allow_http(true);
+            // The library fails on a system without certificates, even if it needs none.
+            let no_roots = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
+            builder = builder
+                .with_allow_http(true)
+                .with_config(no_roots, (!access.cloud_credentials).to_string());
         }
         builder = builder.with_config(key, value);
     }

@@ -20,6 +20,9 @@ use crate::types::Role;
 /// How long a learner may take to begin, and how long it may be silent within an increment.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long each learner gets at first, so that a frozen one does not hold up the archive.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// How long it may be silent within a base. While clients write, it pauses between the parts.
 const BASE_SILENCE: Duration = Duration::from_secs(120);
 
@@ -32,6 +35,7 @@ pub(super) struct Cluster<'a> {
     runtime: Handle,
     nodes: Nodes,
     found_at: Instant,
+    round_at: Instant,
     /// The position of the learner that is asked first.
     first: usize,
 }
@@ -40,12 +44,20 @@ impl<'a> Cluster<'a> {
     pub(super) fn find(args: &'a RunArgs, env: &'a Env, runtime: Handle) -> Result<Self, Failure> {
         let nodes =
             runtime.block_on(Nodes::find(&args.cluster.urls, args.config.as_deref(), env))?;
-        Ok(Self { args, env, runtime, nodes, found_at: Instant::now(), first: 0 })
+        Ok(Self {
+            args,
+            env,
+            runtime,
+            nodes,
+            found_at: Instant::now(),
+            round_at: Instant::now(),
+            first: 0,
+        })
     }
 
     /// Asks for a base. The error is `PermissionDenied` if the learners refuse the token.
     pub(super) fn base(&mut self) -> io::Result<Response> {
-        self.ask("/backup/base", BASE_SILENCE)?
+        self.ask(|| "/backup/base".to_owned(), TIMEOUT, BASE_SILENCE)?
             .ok_or_else(|| io::Error::other("no learner sends a base"))
     }
 
@@ -54,17 +66,28 @@ impl<'a> Cluster<'a> {
         self.first += 1;
     }
 
-    /// Asks one learner after the other. `None` if none responds, and some say that they never can.
-    fn ask(&mut self, path: &str, silence: Duration) -> io::Result<Option<Response>> {
+    /// The archiver counts the age of its chain up to now. Reports add the time that passes.
+    pub(super) fn begin_round(&mut self) {
+        self.round_at = Instant::now();
+    }
+
+    /// Asks one learner after the other. `None` if all say that they can never respond.
+    fn ask(
+        &mut self,
+        path: impl Fn() -> String,
+        patience: Duration,
+        silence: Duration,
+    ) -> io::Result<Option<Response>> {
         if self.found_at.elapsed() > REFRESH
             && let Ok(found) = Self::find(self.args, self.env, self.runtime.clone())
         {
-            *self = Self { first: self.first, ..found };
+            *self = Self { first: self.first, round_at: self.round_at, ..found };
         }
         let learners: Vec<_> = self.nodes.with_role(Role::Learner).enumerate().collect();
         let mut failures = Vec::new();
         for (position, node) in learners.iter().cycle().skip(self.first).take(learners.len()) {
-            match self.runtime.block_on(ask::get(&self.nodes.client, &node.api, path, TIMEOUT)) {
+            match self.runtime.block_on(ask::get(&self.nodes.client, &node.api, &path(), patience))
+            {
                 Ok(Received::Events(body)) => {
                     self.first = *position;
                     let (learner, runtime) = (node.name.clone(), self.runtime.clone());
@@ -83,7 +106,9 @@ impl<'a> Cluster<'a> {
         let with = |statuses: &[u16]| {
             failures.iter().find(|it| it.status().is_some_and(|it| statuses.contains(&it)))
         };
-        if with(&[410]).is_some() {
+        if with(&[410]).is_some()
+            && failures.iter().all(|it| matches!(it.status(), Some(404 | 410)))
+        {
             return Ok(None);
         }
         if let Some(refusal) = with(&[401, 403]) {
@@ -103,8 +128,13 @@ impl Learners for Cluster<'_> {
     type Response = Response;
 
     fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<Response>> {
-        let report = age_ms.map(|age_ms| format!("&age_ms={age_ms}")).unwrap_or_default();
-        self.ask(&format!("/backup/increment?after={tip}{report}"), TIMEOUT)
+        let round_at = self.round_at;
+        let path = || {
+            let age_ms = age_ms.map(|it| u128::from(it) + round_at.elapsed().as_millis());
+            let report = age_ms.map(|age_ms| format!("&age_ms={age_ms}")).unwrap_or_default();
+            format!("/backup/increment?after={tip}{report}")
+        };
+        self.ask(path, FIRST_TIMEOUT, TIMEOUT).or_else(|_| self.ask(path, TIMEOUT, TIMEOUT))
     }
 }
 

@@ -91,11 +91,21 @@ fn replay<W: Write>(
     }
     let work = || catalog.extract(&archive, (cluster, target), scratch);
     let extract = showing("replaying the archive", Some(&archive.moved), work);
-    let extract = extract.map_err(|error| failure(url, &catalog, &error))?;
-    for fault in extract.avoided.iter().chain(catalog.spans.iter().flat_map(|it| &it.fault)) {
+    let avoided = extract.iter().flat_map(|it| &it.avoided);
+    for fault in avoided.chain(catalog.spans.iter().flat_map(|it| &it.fault)) {
         output::complain(&format!("warning: {fault}"));
     }
+    let extract = extract.map_err(|error| failure(url, &catalog, &error))?;
     let Extract { log, at_ms, epoch, .. } = &extract;
+    for Span { chain, last, .. } in catalog.spans.iter().filter(|it| it.first.is_none()) {
+        let is_later = last.as_ref().is_some_and(|it| it.tip.slot > log.slot());
+        if target == Target::Newest && chain.cluster == epoch.id().founded.0 && is_later {
+            let name = &chain.name;
+            output::complain(&format!(
+                "warning: the chain {name} has later writes, but is not complete"
+            ));
+        }
+    }
     let (name, at, keys) = (printable(&epoch.cluster), moment::exact(*at_ms), keys_in(log.store()));
     let mut text = format!(
         "At {at}, the cluster `{name}` had {keys}, and values through index {}.",

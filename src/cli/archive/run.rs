@@ -14,7 +14,7 @@ use super::args::RunArgs;
 use super::bucket::Archive;
 use super::learners::Cluster;
 use super::showing;
-use crate::backup::archive::{Archiver, Chain, OBJECT_BYTES, expire};
+use crate::backup::archive::{Archiver, Chain, OBJECT_BYTES, discard, expire};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::complain;
 use crate::config::Env;
@@ -24,8 +24,8 @@ use crate::types::Instant;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 enum Event {
-    /// The base is stored and has this size, or has failed.
-    Base(io::Result<u64>),
+    /// The base of this chain is stored and has this size, or has failed.
+    Base(String, io::Result<u64>),
     Stop,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     loop {
         host.begin_chain_if_due()?;
         match inbox.recv_timeout(host.round().since(host.clock.now())) {
-            Ok(Event::Base(stored)) => host.on_base(stored)?,
+            Ok(Event::Base(chain, stored)) => host.on_base(&chain, stored)?,
             Ok(Event::Stop) => {
                 host.round();
                 return Ok(());
@@ -96,6 +96,9 @@ fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()
         }
         complain("stopping after a last increment");
         events.try_send(Event::Stop).ok();
+        int.recv().await;
+        #[expect(clippy::exit, reason = "the main thread may wait for S3 for minutes")]
+        std::process::exit(1);
     });
     Ok(())
 }
@@ -120,35 +123,35 @@ impl Host<'_> {
         if self.baseless.is_none() {
             complain(&format!("a new chain begins at revision {}", base.head.revision));
         }
-        let (archive, events, clock, keep_ms) =
-            (self.archive.clone(), self.events.clone(), self.clock, self.keep_ms);
+        // One clock that is ahead must not delete everything.
+        let before_ms = self.clock.unix_ms().min(base.head.at_ms).saturating_sub(self.keep_ms);
+        let (archive, events) = (self.archive.clone(), self.events.clone());
         thread::spawn(move || {
             let chain = base.chain.clone();
             let stored = showing("storing and checking a base", Some(&archive.moved), || {
                 base.store(&*archive)
             });
             let is_complete = stored.is_ok();
-            if events.send(Event::Base(stored)).is_ok() && is_complete {
-                delete_old(&archive, &chain, clock.unix_ms().saturating_sub(keep_ms));
+            if events.send(Event::Base(chain.clone(), stored)).is_ok() && is_complete {
+                delete_old(&archive, &chain, before_ms);
             }
         });
         Ok(())
     }
 
-    fn on_base(&mut self, stored: io::Result<u64>) -> Result<(), Failure> {
+    fn on_base(&mut self, chain: &str, stored: io::Result<u64>) -> Result<(), Failure> {
         self.archiver.on_base(stored.as_ref().ok().copied());
         match stored {
             Ok(_) => {
                 self.baseless = None;
-                complain(&format!(
-                    "the chain {} is complete",
-                    self.archiver.chain().unwrap_or_default()
-                ));
+                complain(&format!("the chain {chain} is complete"));
             }
             Err(error) if self.is_fatal(&error) => return Err(self.archive.failure(&error)),
             Err(error) => {
                 self.cluster.try_another();
                 warn(&mut self.baseless, format!("a base was not stored: {error}"));
+                // If this fails too, the chain expires like any other.
+                discard(&*self.archive, chain).ok();
             }
         }
         Ok(())
@@ -156,6 +159,7 @@ impl Host<'_> {
 
     /// Returns when the next one is due.
     fn round(&mut self) -> Instant {
+        self.cluster.begin_round();
         let round = self.archiver.round(self.clock.now(), &mut self.cluster, &*self.archive);
         for chain in &round.ended {
             self.behind = None;
@@ -166,7 +170,7 @@ impl Host<'_> {
         if let Some(error) = round.error {
             self.cluster.try_another();
             warn(&mut self.behind, format!("the archive falls behind: {error}"));
-        } else if self.behind.take().is_some() && self.baseless.is_none() {
+        } else if self.behind.take().is_some() && self.archiver.chain().is_some() {
             complain("increments are stored again");
         }
         round.next_at

@@ -129,7 +129,7 @@ impl Founder {
         let mut text = format!(
             "The keys continue at a far higher revision{above}, and all earlier ones are compacted."
         );
-        if seen.is_none() {
+        if self.above.is_none() {
             text = format!(
                 "{text}\nPrograms may have seen even higher ones if the cluster had a restore, a \
                  recovery or an import after this data was saved, above all a restore by the \

@@ -116,6 +116,7 @@ impl Task {
             Call::OpenChannel(reply) => answer(reply, None),
             Call::Contents(reply) => answer(reply, None),
             Call::Copy(reply) => answer(reply, None),
+            Call::Head(_, reply) => answer(reply, None),
             Call::Hint(_) => {}
             Call::ToHub(..)
             | Call::Find(..)

@@ -1,5 +1,6 @@
 //! Clusters that `paxosd init` has prepared. Each machine has a loopback address of its own.
 
+mod archive;
 mod busy;
 mod certificates;
 mod moving;

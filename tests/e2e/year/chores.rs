@@ -12,6 +12,7 @@ use rustix::process::Signal;
 
 use super::layout::{Layout, peer_port, without};
 use super::{PATIENCE, Year};
+use crate::archive::tools::Running;
 
 /// The cluster grows to at most so many hosts of one kind.
 const HOSTS_MAX: usize = 5;
@@ -215,13 +216,23 @@ impl Year {
     fn back_up_and_restore(&mut self) {
         let learner = self.any_listed(self.layout_kind("learner"));
         let (all, desk) = (self.listed(""), self.hosts.desk.clone());
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("saved");
+        // Machines come back from an archive, and ten nodes from a single backup.
+        let archiver = (self.layout == Layout::Machines).then(|| {
+            let run = format!("archive run {} --no-encryption", file.display());
+            Running::archiver(desk.paxosd("token", &run))
+        });
+        sleep(Duration::from_secs(1));
         // Writes after the backup would be lost, as the manual says.
         let _paused = self.writer.pause();
-        desk.ok("backup last.backup");
+        match archiver {
+            Some(archiver) => archiver.stop(),
+            None => drop(desk.ok(&format!("backup {}", file.display()))),
+        }
         for name in &all {
             self.hosts.wipe(name);
         }
-        let file = desk.path("last.backup");
         let name = learner.replace("machine", "learner");
         self.hosts.run_on(&learner, &format!("restore {} --name {name}", file.display())).unwrap();
         for name in &all {

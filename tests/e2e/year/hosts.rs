@@ -51,6 +51,10 @@ impl Desk {
 
     /// The same with the token in another file of the administrator.
     pub(super) fn run_as(&self, token_file: &str, line: &str) -> Result<String, String> {
+        outcome(&mut self.paxosd(token_file, line))
+    }
+
+    pub(super) fn paxosd(&self, token_file: &str, line: &str) -> Command {
         let mut command = self.command(env!("CARGO_BIN_EXE_paxosd"), self.dir.path());
         let files = [
             ("CONFIG", "cluster.yaml"),
@@ -62,7 +66,8 @@ impl Desk {
             let path = self.path(ADMIN).join(file);
             command.envs(path.exists().then(|| (format!("PAXOSD_{variable}"), path)));
         }
-        outcome(command.args(line.split(' ')))
+        command.args(line.split(' '));
+        command
     }
 
     #[track_caller]

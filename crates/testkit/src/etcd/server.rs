@@ -100,7 +100,8 @@ impl Server {
     }
 
     fn post(&self, path: &str, body: String) -> Option<hyper::Response<Incoming>> {
-        let mut request = Request::post(format!("http://127.0.0.1:{}{path}", self.port));
+        let mut request =
+            Request::post(format!("http://{}{path}", crate::ports::address(self.port)));
         if let Some(token) = &self.token {
             request = request.header("authorization", token);
         }

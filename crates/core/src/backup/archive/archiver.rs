@@ -16,6 +16,12 @@ const CHAIN_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
 const BASES_MAX: u64 = 4;
 const INCREMENT_BYTES_MIN: u64 = 1 << 30;
 
+/// And when a chain has got nothing for three intervals, and for so long.
+const STALL_MIN: Duration = Duration::from_secs(30);
+
+/// After each failed base, the pause doubles, up to so many intervals.
+const PAUSE_MAX: u32 = 16;
+
 /// Rounds come so often that an increment has about this size. A learner keeps a segment at least.
 const ROUND_BYTES: u64 = 4 << 20;
 
@@ -33,6 +39,8 @@ pub struct Archiver {
     next: Option<Writer>,
     /// When the host last asked for a base.
     asked_at: Option<Instant>,
+    /// How many intervals later it may ask again.
+    pause: u32,
 }
 
 /// The one writer of a chain.
@@ -78,7 +86,7 @@ impl Archiver {
     /// An archiver that asks at least every `interval`. It never continues an existing chain.
     #[must_use]
     pub const fn new(interval: Duration, object_bytes: usize) -> Self {
-        Self { interval, object_bytes, complete: None, next: None, asked_at: None }
+        Self { interval, object_bytes, complete: None, next: None, asked_at: None, pause: 1 }
     }
 
     /// The name of its newest complete chain.
@@ -90,8 +98,11 @@ impl Archiver {
     /// Whether the host must ask for a base now, and [`begin`](Self::begin) with it.
     pub fn wants_base(&mut self, now: Instant) -> bool {
         let wants = self.next.is_none()
-            && self.complete.as_ref().is_none_or(|writer| writer.needs_successor(now))
-            && self.asked_at.is_none_or(|at| now.since(at) >= self.interval);
+            && self
+                .complete
+                .as_ref()
+                .is_none_or(|writer| writer.needs_successor(now, self.interval))
+            && self.asked_at.is_none_or(|at| now.since(at) >= self.interval * self.pause);
         self.asked_at = wants.then_some(now).or(self.asked_at);
         wants
     }
@@ -124,6 +135,7 @@ impl Archiver {
 
     /// The base is stored and has this size, or has failed.
     pub fn on_base(&mut self, size: Option<u64>) {
+        self.pause = if size.is_some() { 1 } else { PAUSE_MAX.min(2 * self.pause) };
         if let Some((writer, base_size)) = self.next.take().zip(size) {
             self.complete = Some(Writer { base_size, ..writer });
         }
@@ -158,8 +170,9 @@ impl Archiver {
 }
 
 impl Writer {
-    fn needs_successor(&self, now: Instant) -> bool {
+    fn needs_successor(&self, now: Instant, interval: Duration) -> bool {
         self.tip.is_none()
+            || now.since(self.as_of) >= STALL_MIN.max(3 * interval)
             || now.since(self.begun) >= CHAIN_LIFE
             || self.increments_size > (BASES_MAX * self.base_size).max(INCREMENT_BYTES_MIN)
     }

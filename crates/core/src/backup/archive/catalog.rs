@@ -134,7 +134,13 @@ impl Catalog {
         target: Target,
     ) -> Result<Vec<&Chain>, ArchiveError> {
         let known: Vec<_> = self.complete(cluster).filter_map(Span::ends).collect();
-        let newest = known.iter().max_by_key(|(_, _, last)| last.at_ms);
+        // A learner's clock may have been ahead. Slots alone do not tell either: disks can go back.
+        let is_overtaken = |chain: &Chain, last: &Head| {
+            known.iter().any(|(other, _, end)| {
+                end.tip.slot > last.tip.slot && other.written_ms >= chain.written_ms
+            })
+        };
+        let newest = known.iter().max_by_key(|(it, _, last)| (!is_overtaken(it, last), last.at_ms));
         // An end that cannot be read may be the newest one.
         let may_be_newer = |span: &&Span| match newest {
             Some((chain, ..)) => {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::objects::Place;
+use super::objects::{BASE, Place};
 use super::{Bucket, Head, Tip};
 use crate::types::{Bug, planted};
 
@@ -62,6 +62,13 @@ impl Chain {
     pub(super) fn responses(&self) -> impl DoubleEndedIterator<Item = Place> {
         self.objects.iter().copied().filter(|place| place.is_last)
     }
+
+    fn delete(&self, bucket: &impl Bucket) -> io::Result<()> {
+        if self.completed_ms.is_some() {
+            bucket.delete(&[marker_of(&self.name)])?;
+        }
+        bucket.delete(&self.objects.iter().map(|it| it.name_in(&self.name)).collect::<Vec<_>>())
+    }
 }
 
 /// Deletes the chains of one cluster that have got no object since `before_ms`, and returns their
@@ -78,16 +85,23 @@ pub fn expire(bucket: &impl Bucket, own: &str, before_ms: u64) -> io::Result<Vec
     chains.sort_by_key(|chain| Reverse(completed(chain)));
     let kept = chains.iter().take(KEPT_CHAINS).filter_map(completed).count();
     let mut deleted = Vec::new();
-    for Chain { name, completed_ms, written_ms, objects, .. } in chains.into_iter().skip(kept) {
-        if name != own && written_ms < before_ms {
-            if completed_ms.is_some() {
-                bucket.delete(&[marker_of(&name)])?;
-            }
-            bucket.delete(&objects.iter().map(|it| it.name_in(&name)).collect::<Vec<_>>())?;
-            deleted.push(name);
+    for chain in chains.into_iter().skip(kept) {
+        if chain.name != own && chain.written_ms < before_ms {
+            chain.delete(bucket)?;
+            deleted.push(chain.name);
         }
     }
     Ok(deleted)
+}
+
+/// Deletes the chain `own` if its base broke off. Otherwise, failing bases would fill the bucket.
+///
+/// # Errors
+/// When the bucket refuses.
+pub fn discard(bucket: &impl Bucket, own: &str) -> io::Result<()> {
+    let is_cut = |chain: &Chain| chain.responses().all(|last| last.response != BASE);
+    let chains = Chain::all(bucket)?;
+    chains.iter().filter(|it| it.name == own && is_cut(it)).try_for_each(|it| it.delete(bucket))
 }
 
 /// The name of a chain whose base ends at `tip`. No two writers draw the same `random` number.

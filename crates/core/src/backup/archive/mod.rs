@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 pub use self::archiver::{Archiver, Base, Round};
 pub use self::catalog::{ArchiveError, Catalog, Span, Target};
-pub use self::chains::{Chain, expire};
+pub use self::chains::{Chain, discard, expire};
 pub use self::head::{Head, Tip};
 pub use self::objects::OBJECT_BYTES;
 pub use self::replay::Extract;

@@ -8,7 +8,8 @@ use std::io::{self, Read};
 use bytes::{Buf as _, Bytes};
 
 use super::{Bucket, Head};
-use crate::backup::{BackupError, END, MAGIC, read_part};
+use crate::backup::{BackupError, END, MAGIC, SNAPSHOT, read_part};
+use crate::paxos::log_file::Decoder;
 
 /// The usual limit for the size of an object.
 pub const OBJECT_BYTES: usize = 8 << 20;
@@ -137,12 +138,22 @@ pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u
             return Err(as_io(BackupError::Foreign));
         }
     }
-    let mut size = 0;
+    // A learner can send the file of its snapshot unread, with right checksums around damage.
+    let damaged = || io::Error::other("the snapshot of its learner is damaged");
+    let (mut size, mut snapshot) = (0, None::<Decoder>);
     loop {
-        match next_part(response)? {
-            (END, _) => return Ok(size),
-            (_, payload) => size += u64::try_from(payload.len()).unwrap_or(0),
+        let (kind, payload) = next_part(response)?;
+        if kind == SNAPSHOT {
+            snapshot
+                .get_or_insert_with(Decoder::without_keys)
+                .add(&payload)
+                .map_err(|_| damaged())?;
+        } else if snapshot.take().is_some_and(|it| it.finish().is_none()) {
+            return Err(damaged());
+        } else if kind == END {
+            return Ok(size);
         }
+        size += u64::try_from(payload.len()).unwrap_or(0);
     }
 }
 
@@ -158,5 +169,17 @@ pub(super) fn as_io(error: BackupError) -> io::Error {
         BackupError::Cut { .. } => io::Error::other("it is not complete"),
         BackupError::Damaged { reason, .. } => io::Error::other(format!("it is damaged: {reason}")),
         BackupError::Foreign | BackupError::Newer(_) => io::Error::other(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::{end_part, snapshot_part};
+
+    #[test]
+    fn a_damaged_snapshot_in_sound_parts_is_no_base() {
+        let base = [&MAGIC[..], &snapshot_part(b"damage"), &end_part()].concat();
+        assert!(check_parts(&mut &*base, BASE).unwrap_err().to_string().contains("snapshot"));
     }
 }

@@ -45,7 +45,8 @@ impl Head {
         let anchor = if is_idle { own.anchor } else { anchor(log, tip.slot)? };
         Ok(match (anchor, tip.anchor) {
             _ if planted(Bug::JoinOtherHistory) => true,
-            (Some(anchor), Some(theirs)) => anchor == theirs,
+            // Two histories can end in the same command of a leader, such as a new format.
+            (Some(anchor), Some(theirs)) => anchor == theirs && (!is_idle || own.hash == tip.hash),
             (None, Some((slot, _))) if slot > log.deleted() => false,
             _ if is_idle => own.hash == tip.hash,
             (None, _) => log.hash_at_cut()? == tip.hash,

@@ -6,7 +6,9 @@ mod world;
 use std::io::Cursor;
 use std::time::Duration;
 
-use paxosd_core::backup::archive::{ArchiveError, Archiver, Base, Catalog, Chain, Target, expire};
+use paxosd_core::backup::archive::{
+    ArchiveError, Archiver, Base, Catalog, Chain, Target, discard, expire,
+};
 use paxosd_core::backup::{Backup, Continuation};
 use paxosd_core::kv::KeyRange;
 use paxosd_core::paxos::state_machine::{Jump, StateMachine};
@@ -48,7 +50,9 @@ pub(super) fn every_extract_is_true_and_what_was_reported_stays() {
         for _ in 0..8 {
             world.set_faults(8);
             for _ in 0..12 {
-                hosts.iter_mut().for_each(|host| world.disturb(host, may_go_back));
+                for host in &mut hosts {
+                    world.disturb(host, may_go_back);
+                }
             }
             world.set_faults(0);
             compared += world.check(may_go_back);
@@ -165,7 +169,9 @@ impl World {
 
     fn store_base(&self, Host(archiver, base): &mut Host) {
         if let Some(base) = base.take() {
+            let chain = base.chain.clone();
             archiver.on_base(base.store(&self.bucket).ok());
+            discard(&self.bucket, &chain).ok();
         }
     }
 
@@ -207,6 +213,7 @@ impl World {
     }
 
     /// The state in an extracted backup of the cluster, and the highest revision that it names.
+    #[expect(clippy::unwrap_in_result, reason = "these are the checks of the case")]
     fn extract(&self, target: Target) -> Result<(StateMachine, Revision), ArchiveError> {
         let catalog = Catalog::read(&self.bucket).expect("the bucket works");
         let wanted = (Some(self.cluster.epoch.id().founded.0), target);
@@ -238,5 +245,39 @@ impl World {
             log.slot() >= *reported && log == self.cluster.state_at(log.slot())
         };
         assert!(is_true, "an extract differs from the cluster at its point");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_was_ahead_does_not_make_its_chain_the_newest() {
+        let mut world = World::new(1);
+        world.cluster.now_ms += DAY_MS;
+        world.write_chain(2);
+        world.bucket.objects.borrow_mut().values_mut().for_each(|(_, at_ms)| *at_ms -= DAY_MS);
+        world.cluster.now_ms -= DAY_MS;
+        world.write_chain(2);
+        assert_eq!(world.extract(Target::Newest).unwrap().0.slot(), world.cluster.log.slot());
+    }
+
+    #[test]
+    fn a_stalled_chain_gets_a_successor_and_broken_bases_leave_nothing() {
+        let (mut world, mut host, mut bases) = (World::new(1), Host::new(), 0);
+        (0..20).for_each(|_| world.cluster.write());
+        world.round(&mut host);
+        world.store_base(&mut host);
+        world.cluster.faults = 100;
+        world.cluster.now_ms += 60_000;
+        for _ in 0..100 {
+            world.cluster.now_ms += 20;
+            world.round(&mut host);
+            bases += usize::from(host.1.is_some());
+            world.store_base(&mut host);
+        }
+        assert!((3..15).contains(&bases), "{bases} bases");
+        assert_eq!(Chain::all(&world.bucket).unwrap().len(), 1);
     }
 }
