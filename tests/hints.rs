@@ -40,7 +40,7 @@ fn every_option_is_one_of_the_command_that_names_it() {
 #[test]
 fn every_route_is_served() {
     let messages = messages();
-    let tables = messages.iter().filter(|(file, _)| file == "src/api/routes.rs");
+    let tables = messages.iter().filter(|(file, _)| file.starts_with("src/api/routes/"));
     let routes: Vec<&str> =
         tables.map(|(_, text)| &**text).filter(|it| it.starts_with('/')).collect();
     check(5, paths, |_, path| {
@@ -59,6 +59,7 @@ fn every_setting_is_in_the_configuration() {
     // It is written only if it is set.
     config.api.open_member_list = true;
     config.api.users = true;
+    config.backup.max_age_s = 1;
     let config = serde_json::to_value(config).unwrap();
     let settings = |text: &str| -> Vec<String> {
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"._/-".contains(it));

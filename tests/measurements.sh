@@ -37,3 +37,4 @@ compare --grown 3000000 --seconds 1
 scripts/join.sh 1000000
 scripts/keys.py --keys 20000 --overwrite-s 1
 scripts/distance.py --writes 10 --rounds 1
+scripts/archive.sh 16 1

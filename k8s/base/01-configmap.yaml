@@ -178,7 +178,7 @@ data:
                                     # not as a space
       # audit_writes: false         # log who makes each write, not only who deletes a range
       # open_member_list: false     # etcd's member list needs no login, for Patroni up to 4.1.0
-      # users: false                # obey the users and roles in the log; needs a restart
+      # users: false                # (restart) obey the users and roles in the log
 
     # Encryption, for callers and between nodes. Without this section there is none. `paxosd certs` makes
     # the files; {name} stands for the name of the node.
@@ -201,7 +201,7 @@ data:
 
     # The archive that `paxosd archive run` writes.
     # backup:
-    #   max_age_s: 0                # warn if it was last complete longer ago; 0: never
+      # max_age_s: 120              # warn if it was last complete longer ago; by default never
 
     # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
     keys:

@@ -52,7 +52,7 @@ impl From<UsersError> for Problem {
         if let UsersError::Call(error) = error {
             return error.into();
         }
-        Self::conflict("The cluster is not ready for users").detail(error.to_string())
+        not_ready(&error)
     }
 }
 
@@ -95,7 +95,7 @@ impl UsersService {
                 .detail(format!(
                     "a user has the name `{name}` already, or this token or common name"
                 ))
-                .hint("choose another name, or revoke that user first")
+                .hint("choose other ones, or revoke that user first")
         };
         self.answer(self.edit(caller, edit).await, (UsersRefusal::UserExists, taken))
     }
@@ -163,14 +163,19 @@ impl UsersService {
         if let Err(UsersError::Call(CallError::Refused(Refusal::Users(refusal)))) = edited {
             if refusal == usual {
                 return Err(explain());
+            } else if refusal == UsersRefusal::RoleExists {
+                let hint = "choose another name, or delete the role `paxosd:NAME` with etcdctl";
+                return Err(Problem::conflict("Not possible").detail("its role exists").hint(hint));
             } else if refusal == UsersRefusal::Invalid {
                 let why = "the user `root` must stay while `auth enable` is in force";
                 return Err(Problem::conflict("Not possible").detail(why));
             }
         }
         edited?;
-        let in_force = self.shared.access.guard().users_in_force().is_some();
-        Ok(json_answer(StatusCode::OK, &json!({ "in_force": in_force })))
+        let guard = self.shared.access.guard();
+        let in_file: Value = guard.tokens.iter().flat_map(Tokens::names).collect();
+        let body = json!({ "in_force": guard.users_in_force().is_some(), "in_file": in_file });
+        Ok(json_answer(StatusCode::OK, &body))
     }
 }
 
@@ -190,6 +195,10 @@ async fn name_unless_obeying(shared: &Shared, node: &NodeConfig) -> Option<Strin
     let address = Address::new(&node.host, node.api_port);
     let reply = shared.http.get(&address, "/peer/users", 6 * PATIENCE).await;
     (!reply.is_ok_and(|reply| reply.status == StatusCode::OK)).then(|| node.name.clone())
+}
+
+fn not_ready(error: &UsersError) -> Problem {
+    Problem::conflict("The cluster is not ready for users").detail(error.to_string())
 }
 
 fn in_file(name: &str) -> Problem {

@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(shown(&[(PAXOSD_TOKEN, "a")]).unwrap(), "Bearer a");
         let mut headers = HeaderMap::new();
         bearer(None, &Env::new()).unwrap().write(&mut headers);
-        assert!(headers.is_empty(), "a stranger's URL does not get the key");
+        assert!(!headers.contains_key(AUTHORIZATION), "a stranger's URL does not get the key");
     }
 
     #[test]

@@ -46,6 +46,9 @@ pub(super) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
             let doubt = ("the user is revoked", "it is safe to try again");
             let text = |answer: Answer| {
                 answer.warn();
+                if answer.in_file.contains(&name) {
+                    output::complain("warning: the file of tokens still has a caller of that name");
+                }
                 format!("ok: {} is revoked", shown(name.as_bytes()))
             };
             Change::new(Method::DELETE, path, Bytes::new()).apply(doubt, text, &gateways, env).await
@@ -79,6 +82,7 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
         }
         Format::Text => token.unwrap_or_else(|| format!("ok: {} is added", user.name)),
     })
+    .map_err(|failure| failure.hint("the user is added; revoke it, and add it again"))
 }
 
 fn explain_doubt(failure: Failure) -> Failure {

@@ -59,6 +59,7 @@ pub(in crate::config) fn with_new_settings(shipped: &str) -> String {
     };
     // These whole sections are new.
     let shipped = shipped.replace("# tls:\n", "tls:\n").replace("# keys:\n", "keys:\n");
+    let shipped = shipped.replace("# backup:\n", "backup:\n");
     let line = |line: &str| if is_new(line) { line.replacen("# ", "", 1) } else { line.to_owned() };
     shipped.lines().map(line).collect::<Vec<_>>().join("\n")
 }

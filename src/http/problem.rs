@@ -122,7 +122,7 @@ impl Problem {
         let mut problem =
             Self::new(StatusCode::UNAUTHORIZED, "unauthorized", "Unauthorized", error)
                 .outcome(Outcome::NotApplied)
-                .hint("set PAXOSD_TOKEN, or send the header `Authorization: Bearer TOKEN`");
+                .hint("set PAXOSD_TOKEN to a valid token, or send `Authorization: Bearer TOKEN`");
         for scheme in ["Bearer realm=\"paxosd\"", "Basic realm=\"paxosd\", charset=\"UTF-8\""] {
             let scheme = HeaderValue::from_static(scheme);
             problem.0.headers.append(WWW_AUTHENTICATE, scheme);

@@ -54,7 +54,7 @@ impl ArchiveService {
     pub(in crate::api) async fn increment(&self, request: &Request<Incoming>) -> HttpResult {
         let (query, asked_ms) = (Query::of(request.uri()), self.shared.clock.unix_ms());
         let tip: Tip = query.get("after").and_then(|it| it.parse().ok()).ok_or_else(|| {
-            Problem::bad_request("Bad query").hint("only `paxosd archive run` makes this call")
+            Problem::bad_request("Bad query").hint("only the archiver makes this call")
         })?;
         let age_ms: Option<u64> = query.parse("age_ms")?;
         let learner = self.up_to_date().await?;

@@ -134,7 +134,7 @@ export const FINDINGS = {
     ],
     archive_late: () => [
         "O backup contínuo está atrasado. Uma restauração perderia as escritas mais recentes.",
-        "Inicie `paxosd archive run`. Se ele já estiver rodando, o log dele mostra a falha.",
+        "Inicie `paxosd archive run URL`. Se ele já estiver rodando, o log dele mostra a falha.",
     ],
     users_ignored: (nodes) => [
         `${all(nodes)} ${fits(nodes, "ignora", "ignoram")} os usuários do cluster.`,

@@ -1,7 +1,7 @@
 //! `paxosd archive`: continuous backup, and the state of the cluster at any moment in it.
 //!
-//! The decisions are in [`crate::backup::archive`]. `run` hosts the archiver, between `learners` and
-//! `bucket`. `seal` encrypts, `moment` reads and prints times, and `progress` shows long steps.
+//! The decisions are in [`crate::backup::archive`]. `run` hosts the archiver, between `learners`
+//! and `bucket`. `seal` encrypts, `moment` reads and prints times, `progress` shows long steps.
 
 mod args;
 mod bucket;
@@ -113,9 +113,8 @@ fn replay<W: Write>(
     );
     if catalog.highest_index() > log.index() {
         let highest = catalog.highest_index();
-        text = format!(
-            "{text} The archive has indices through {highest}; --skip-to of a restore must be higher."
-        );
+        text =
+            format!("{text} The archive has indices through {highest}; a restore can skip them.");
     }
     output::line(&output::wrapped(&text, output::width()))?;
     Ok(extract)

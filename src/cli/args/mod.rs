@@ -233,7 +233,6 @@ pub enum Verb {
     /// S3 needs `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, and `AWS_REGION` or
     /// `AWS_ENDPOINT_URL`.
     #[command(after_help = example!(
-        "paxosd token > a.key"
         "paxosd archive run s3://backups/paxos --key-file a.key"
         "paxosd archive extract s3://backups/paxos old --key-file a.key --at 14:05"
     ))]

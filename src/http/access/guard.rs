@@ -10,7 +10,7 @@ use crate::http::problem::Problem;
 use crate::http::tls::{Certificate, Issuers, ListedNode, OpenedPlain, Secured};
 use crate::kv::users::{ROOT, Table};
 
-/// Decides about each call. Without tokens, users and a CA for callers, everybody may do everything.
+/// Decides about each call. Without tokens, users and a CA for callers, it allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Guard {
     /// The file of tokens, if there is one.

@@ -1,7 +1,7 @@
 //! Decides which changes of keys the audit trail has, and describes them.
 
 use super::{Line, Origin};
-use crate::kv::users::Edit;
+use crate::kv::users::{Edit, Permission, Role};
 use crate::kv::{Answer, KeyRange, Op, Request, Txn};
 use crate::types::Revision;
 
@@ -78,21 +78,37 @@ fn edit_of(edit: &Edit) -> Option<String> {
     Some(match edit {
         Edit::Enable(true) => "enable users".to_owned(),
         Edit::Enable(false) => "disable users".to_owned(),
-        Edit::AddUser(name, _) | Edit::AddCaller(name, ..) => format!("add {}", user(name)),
+        Edit::AddUser(name, _) => format!("add {}", user(name)),
+        Edit::AddCaller(name, _, role) => format!("add {} to {}", user(name), rights_of(role)),
         Edit::DeleteUser(name) => format!("delete {}", user(name)),
         Edit::SetPassword(name, _) => format!("change the password of {}", user(name)),
         Edit::GrantRole(to, name) => format!("grant {} to {}", role(name), user(to)),
         Edit::RevokeRole(from, name) => format!("revoke {} from {}", role(name), user(from)),
         Edit::AddRole(name) => format!("add {}", role(name)),
         Edit::DeleteRole(name) => format!("delete {}", role(name)),
-        Edit::Permit(name, it) => {
-            let verbs = [it.may_read.then_some("read"), it.may_write.then_some("write")];
-            let verbs = verbs.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-            format!("let {} {verbs} {}", role(name), range_of(&it.keys))
-        }
+        Edit::Permit(name, it) => format!("let {} {}", role(name), permission_of(it)),
         Edit::Forbid(name, keys) => format!("take {} from {}", range_of(keys), role(name)),
         Edit::LogIn { .. } | Edit::ForgetLogins | _ => return None,
     })
+}
+
+fn rights_of(Role { permissions, powers, .. }: &Role) -> String {
+    const SHOWN: usize = 8;
+    let powers = [
+        (powers.administer, "administer"),
+        (powers.backup, "back up"),
+        (powers.monitor, "monitor"),
+    ];
+    let powers = powers.into_iter().filter(|it| it.0).map(|it| it.1.to_owned());
+    let more = (permissions.len() > SHOWN).then(|| "and more".to_owned());
+    let keys = permissions.iter().take(SHOWN).map(permission_of);
+    powers.chain(keys).chain(more).collect::<Vec<_>>().join(", ")
+}
+
+fn permission_of(permission: &Permission) -> String {
+    let verbs = [permission.may_read.then_some("read"), permission.may_write.then_some("write")];
+    let verbs = verbs.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    format!("{verbs} {}", range_of(&permission.keys))
 }
 
 fn range_of(keys: &KeyRange) -> String {

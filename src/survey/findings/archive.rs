@@ -20,7 +20,7 @@ impl Picture<'_> {
             None => "No archiver has reported a complete archive.".to_owned(),
         };
         let text = format!("{state} A restore would lose the newer writes.");
-        let advice = "Start `paxosd archive run`. If it runs, its log says what fails.";
+        let advice = "Start `paxosd archive run URL`. If it runs, its log says what fails.";
         Some(finding(Kind::ArchiveLate, &[], text, advice))
     }
 }

@@ -52,6 +52,13 @@ fn one_command_adds_a_user_on_all_ten_nodes_and_one_revokes_it() {
     assert_eq!(status(&cluster, "client1", TOKEN, "DELETE /users/team"), 200);
     watch.until_cut();
     cluster.wait_logged(&cluster.process_of("client1"), "delete user 'team'");
+    let logs = ["client1", "client2"].map(|it| cluster.log(&cluster.process_of(it))).concat();
+    assert!(logs.contains("add user 'team' to read and write prefix 'a/', read prefix 's/'"));
+
+    let namesake = json!({ "name": "reader", "options": { "no_password": true } });
+    assert_eq!(ask(port, TOKEN, "POST /v3/auth/user/add", &namesake).status, 200);
+    let revoked = paxosd(&cluster, "users revoke reader", &[]);
+    assert!(String::from_utf8_lossy(&revoked.stderr).contains("still has a caller"), "{revoked:?}");
 }
 
 /// Each call is the first one after a revocation, so its node still has the old table.

@@ -115,7 +115,7 @@ impl Catalog {
         Err(first_error.unwrap_or(ArchiveError::Empty))
     }
 
-    /// Lets a restore of `extract` jump from the highest revision and the latest jump in the archive.
+    /// Lets a restore of `extract` jump from the archive's highest revision and latest jump.
     fn above_all<W>(&self, mut extract: Extract<W>, avoided: Option<ArchiveError>) -> Extract<W> {
         if !planted(Bug::ForgetHighestRevision) {
             extract.seen = self.highest(|head| head.revision);

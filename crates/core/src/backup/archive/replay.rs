@@ -77,7 +77,7 @@ struct Replay<W> {
     extract: Extract<W>,
     /// The end of the last response whose hash was right.
     checked: Head,
-    /// Once the target is reached: the state that goes on to the end of the increment, for its hash.
+    /// After the target: the state that goes on to the end of the increment, for its hash.
     beyond: Option<StateMachine>,
 }
 

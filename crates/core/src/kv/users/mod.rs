@@ -1,8 +1,8 @@
 //! The users of the cluster: who they are, what they may do, and who has logged in (ADR 0052).
 //!
 //! The [`Table`] is part of the store, and `edit` changes it. A node checks a caller against its
-//! [`Replica`], which may be old. So each request carries the caller's [`Pass`], and learners refuse
-//! a pass that is no longer valid. A user gets a new pass whenever it may have lost a right.
+//! [`Replica`], which may be old. So each request carries the caller's [`Pass`], and learners
+//! refuse a pass that is no longer valid. A user gets a new pass whenever it may have lost a right.
 
 mod edit;
 mod logins;

@@ -76,8 +76,8 @@ pub enum Setback {
 pub struct Attempts(u32);
 
 impl Attempts {
-    /// Whether the node must confirm its copy by a linearizable lookup, and check the request again.
-    /// Otherwise the refusal is final.
+    /// Whether the node must confirm its copy by a linearizable lookup, and check the request
+    /// again. Otherwise the refusal is final.
     pub fn confirms_after(&mut self, setback: Setback) -> bool {
         self.0 += 1;
         match setback {

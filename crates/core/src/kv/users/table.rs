@@ -44,8 +44,8 @@ pub struct User {
     pub(crate) pass: u64,
 }
 
-/// How a user proves who it is. As in etcd, the first two kinds may also show a certificate with the
-/// user's name.
+/// How a user proves who it is. As in etcd, the first two kinds may also show a certificate with
+/// the user's name.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Credential {

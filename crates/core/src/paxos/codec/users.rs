@@ -30,7 +30,8 @@ alternatives! {
     Pass { 1 = File, 2 = User(number) }
     Credential { 1 = Password(hash), 2 = NoPassword, 3 = Token(hash), 4 = Certificate(name) }
     Edit {
-        1 = Enable(is_enabled), 2 = AddUser(name, credential), 3 = AddCaller(name, credential, role),
+        1 = Enable(is_enabled), 2 = AddUser(name, credential),
+        3 = AddCaller(name, credential, role),
         4 = DeleteUser(name), 5 = SetPassword(name, hash), 6 = GrantRole(name, role),
         7 = RevokeRole(name, role), 8 = AddRole(name), 9 = DeleteRole(name),
         10 = Permit(name, permission), 11 = Forbid(name, keys), 12 = LogIn { login, now_ms },
