@@ -21,7 +21,7 @@ use self::args::{AccessArgs, Order};
 pub use self::args::{ArchiveArgs, MomentArgs};
 use self::bucket::Archive;
 pub(super) use self::progress::showing;
-use super::backup::{Replacement, keys_in};
+use super::backup::{Replacement, has_backup, keys_in};
 use super::exit::{Exit, Failure};
 use super::output::{self, Table, printable};
 use crate::backup::archive::{ArchiveError, Catalog, Extract, Head, Span, Target};
@@ -48,7 +48,12 @@ pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             if file.is_dir() || file == Path::new("-") {
                 return Err(failed(io::Error::other("name a file")));
             }
+            // It may be the key.
+            if file.metadata().is_ok_and(|it| it.len() > 0) && !has_backup(file) {
+                return Err(failed(io::Error::other("it exists, and is not a backup")));
+            }
             let beside = file.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+            beside.metadata().map_err(failed)?;
             let extract = extract(archive, moment, beside, env)?;
             let mut new = Replacement::of(file).map_err(failed)?;
             showing("writing the backup", None, || extract.write_to(&mut new.file))
@@ -91,21 +96,20 @@ fn replay<W: Write>(
     }
     let work = || catalog.extract(&archive, (cluster, target), scratch);
     let extract = showing("replaying the archive", Some(&archive.moved), work);
+    let error = extract.as_ref().err().map(ToString::to_string);
     let avoided = extract.iter().flat_map(|it| &it.avoided);
-    for fault in avoided.chain(catalog.spans.iter().flat_map(|it| &it.fault)) {
+    let faults = avoided.chain(catalog.spans.iter().flat_map(|it| &it.fault));
+    for fault in faults.filter(|it| Some(*it) != error.as_ref()) {
         output::complain(&format!("warning: {fault}"));
     }
-    let extract = extract.map_err(|error| failure(url, &catalog, &error))?;
-    let Extract { log, at_ms, epoch, .. } = &extract;
-    for Span { chain, last, .. } in catalog.spans.iter().filter(|it| it.first.is_none()) {
-        let is_later = last.as_ref().is_some_and(|it| it.tip.slot > log.slot());
-        if target == Target::Newest && chain.cluster == epoch.id().founded.0 && is_later {
-            let name = &chain.name;
-            output::complain(&format!(
-                "warning: the chain {name} has later writes, but is not complete"
-            ));
-        }
+    let mut extract = extract.map_err(|error| failure(url, &catalog, &error))?;
+    let later = catalog.incomplete_after(extract.epoch.id().founded.0, extract.log.slot());
+    if let Some((chain, is_alone)) = later.filter(|_| target == Target::Newest) {
+        let fault = format!("the chain {} has later writes, but is not complete", chain.name);
+        output::complain(&format!("warning: {fault}"));
+        extract.avoided = extract.avoided.or(is_alone.then_some(fault));
     }
+    let Extract { log, at_ms, epoch, .. } = &extract;
     let (name, at, keys) = (printable(&epoch.cluster), moment::exact(*at_ms), keys_in(log.store()));
     let mut text = format!(
         "At {at}, the cluster `{name}` had {keys}, and values through index {}.",
@@ -155,6 +159,9 @@ fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
     if let Some(fault) = catalog.spans.iter().rev().find_map(|span| span.fault.clone()) {
         return Err(Failure::new(Exit::Error, fault));
     }
+    if let Some(Span { chain, .. }) = catalog.spans.iter().find(|it| it.chain.lacks_object()) {
+        return Err(Failure::new(Exit::Error, format!("an object of {} is missing", chain.name)));
+    }
     if catalog.clusters().is_empty() {
         Err(failure(url, &catalog, &ArchiveError::Empty))
     } else {
@@ -193,6 +200,8 @@ fn failure(url: &str, catalog: &Catalog, error: &ArchiveError) -> Failure {
     let nearest = |Head { at_ms, revision, .. }: &Head| {
         format!("the nearest point is --at '{}', or --revision {revision}", moment::exact(*at_ms))
     };
+    let is_end =
+        |head: &Head| catalog.spans.iter().flat_map(|it| &it.last).all(|it| it.at_ms <= head.at_ms);
     match error {
         ArchiveError::Empty => {
             failure.hint("check the path; a new archiver needs time for its base")
@@ -201,11 +210,14 @@ fn failure(url: &str, catalog: &Catalog, error: &ArchiveError) -> Failure {
             Failure::new(Exit::Usage, failure.message + &clusters(catalog))
                 .hint("name one with --cluster ID")
         }
+        ArchiveError::Outside(head) if is_end(head) => failure
+            .hint(nearest(head))
+            .also_hint("the archive ends there: later changes, if any, are not uploaded yet"),
         ArchiveError::Outside(head) | ArchiveError::Broken(_, Some(head)) => {
             failure.hint(nearest(head))
         }
         ArchiveError::Broken(_, None) => {
-            failure.hint("`paxosd archive list` shows the other chains")
+            failure.hint("with the right key, `paxosd archive list` shows the other chains")
         }
         ArchiveError::Write(_) | _ => Failure::new(Exit::Error, error.to_string()),
     }

@@ -23,6 +23,8 @@ use crate::types::Instant;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
+const NOT_STORED: &str = "the last increment is not stored";
+
 enum Event {
     /// The base of this chain is stored and has this size, or has failed.
     Base(String, io::Result<u64>),
@@ -68,7 +70,7 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
             Ok(Event::Base(chain, stored)) => host.on_base(&chain, stored)?,
             Ok(Event::Stop) => {
                 host.round();
-                return Ok(());
+                return host.behind.map_or(Ok(()), |_| Err(Failure::new(Exit::Error, NOT_STORED)));
             }
             Err(_) => {}
         }
@@ -97,6 +99,7 @@ fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()
         complain("stopping after a last increment");
         events.try_send(Event::Stop).ok();
         int.recv().await;
+        complain(NOT_STORED);
         #[expect(clippy::exit, reason = "the main thread may wait for S3 for minutes")]
         std::process::exit(1);
     });

@@ -111,6 +111,14 @@ pub(super) fn counted(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Whether `file` has a backup. A pipe is not read, because that would use it up.
+pub(super) fn has_backup(file: &Path) -> bool {
+    let mut head = [0; 8];
+    file.is_file()
+        && File::open(file).and_then(|mut it| it.read_exact(&mut head)).is_ok()
+        && crate::backup::is_backup(&head)
+}
+
 /// The file, or standard input.
 pub(super) fn input(file: &Path) -> Result<Box<dyn Read>, Failure> {
     if file == Path::new(STANDARD) {

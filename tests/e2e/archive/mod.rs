@@ -75,6 +75,7 @@ fn a_wrong_key_and_a_bad_object_are_named_and_leave_no_result() {
     fs::write(dir.join("other"), ok(&cluster, "token")).unwrap();
     fails(paxosd(&cluster, "archive run archive --key-file other"), "key");
     fails(paxosd(&cluster, "archive run archive"), "--no-encryption");
+    fails(paxosd(&cluster, "archive extract archive key --key-file key"), "is not a backup");
     wipe_all(&mut cluster);
 
     let before = entries(&dir);
@@ -97,6 +98,8 @@ fn a_wrong_key_and_a_bad_object_are_named_and_leave_no_result() {
     let keys = ["other", "key"].map(|it| fs::read(dir.join(it)).unwrap());
     fs::write(dir.join("both"), keys.concat()).unwrap();
     ok(&cluster, "restore archive --name learner1 --key-file both");
+    fs::remove_file(&objects[0]).unwrap();
+    fails(paxosd(&cluster, "archive list archive --key-file key"), "is missing");
 }
 
 #[test]
@@ -137,16 +140,14 @@ fn old_chains_are_deleted_but_the_two_newest_stay() {
         }
         old.push(chain);
     }
+    ok(&cluster, "keys put later x");
     archiver(&cluster).wait_until(|log| log.contains("old chains are deleted"));
     assert_eq!([old[0].join("complete").exists(), old[1].join("complete").exists()], [false, true]);
-    ok(&cluster, "keys put later x");
-    let before = chains();
-    archiver(&cluster).stop();
-    let newest = chains().into_iter().find(|it| !before.contains(it)).unwrap();
+    let check = "archive check archive --key-file key";
+    ok(&cluster, check);
+    let newest = chains().into_iter().find(|it| !old.contains(it)).unwrap();
     fs::remove_file(newest.join("complete")).unwrap();
-    let checked = paxosd(&cluster, "archive check archive --key-file key").output().unwrap();
-    done(&checked);
-    assert!(String::from_utf8_lossy(&checked.stderr).contains("has later writes"), "{checked:?}");
+    fails(paxosd(&cluster, check), "has later writes");
 }
 
 #[test]

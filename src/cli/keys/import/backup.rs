@@ -1,27 +1,17 @@
 //! Imports the keys of a backup, to undo a deletion. The revision is not raised, so watches go on.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 use bytes::Bytes;
 
 use super::Import;
-use crate::backup::{Backup, is_backup};
+use crate::backup::Backup;
 use crate::cli::archive::showing;
 use crate::cli::args::ImportArgs;
 use crate::cli::backup::{input, unusable};
 use crate::cli::exit::Failure;
 use crate::config::Env;
 use crate::kv::{KeyRange, Store};
-
-/// Whether `file` has a backup. A pipe is not read, because that would use it up.
-pub(super) fn is_in(file: &Path) -> bool {
-    let mut head = [0; 8];
-    file.is_file()
-        && File::open(file).and_then(|mut it| it.read_exact(&mut head)).is_ok()
-        && is_backup(&head)
-}
 
 pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
     let store = showing("reading the backup", None, || read(&args.file))?;

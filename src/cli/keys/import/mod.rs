@@ -28,7 +28,7 @@ use self::summary::{Summary, name_of};
 use super::read;
 use crate::cli::args::{Format, ImportArgs};
 use crate::cli::ask::{Effect, ask_with, http_client};
-use crate::cli::backup::counted;
+use crate::cli::backup::{counted, has_backup};
 use crate::cli::endpoint::{Call, Endpoint, find_gateways};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
@@ -79,7 +79,11 @@ struct Applied {
 
 /// Copies the keys of a file.
 pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
-    if backup::is_in(&args.file) {
+    if args.file.starts_with("s3:") {
+        return Err(Failure::new(Exit::Usage, "an archive cannot be imported")
+            .hint("`paxosd archive extract URL FILE` makes a file that can"));
+    }
+    if has_backup(&args.file) {
         return backup::import(args, env).await;
     }
     let Some(mut lines) = KeyLines::open(&args.file)? else {

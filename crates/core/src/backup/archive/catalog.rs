@@ -7,10 +7,13 @@ use std::io::{self, Write};
 use super::objects::{BASE, Download, Place};
 use super::replay::replay;
 use super::{Bucket, Chain, Extract, Head};
-use crate::types::{Bug, Index, Revision, planted};
+use crate::types::{Bug, Index, Revision, Slot, planted};
 
 /// If the last response of a chain is damaged, so many are tried to find out where it ends.
 const HEADS_TRIED: usize = 4;
+
+/// A chain that is so far behind another one has stopped.
+const STOPPED_MS: u64 = 60_000;
 
 /// The moment to go back to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +92,18 @@ impl Catalog {
     #[must_use]
     pub fn highest_index(&self) -> Index {
         self.highest(|head| head.index)
+    }
+
+    /// A chain of `cluster` that is not complete and has writes after `slot`. Also whether all
+    /// complete chains have stopped long before it, which no base in progress explains.
+    #[must_use]
+    pub fn incomplete_after(&self, cluster: u64, slot: Slot) -> Option<(&Chain, bool)> {
+        let Span { chain, .. } = self.spans.iter().rfind(|Span { chain, last, .. }| {
+            let is_later = last.as_ref().is_some_and(|it| it.tip.slot > slot);
+            chain.cluster == cluster && chain.completed_ms.is_none() && is_later
+        })?;
+        let has_stopped = |it: &Span| it.chain.written_ms + STOPPED_MS < chain.written_ms;
+        Some((chain, self.complete(Some(cluster)).all(has_stopped)))
     }
 
     /// Replays a chain up to `target`. If that fails, it tries the others that have the target.
@@ -211,11 +226,12 @@ impl Span {
 }
 
 impl Target {
-    fn distance(self, head: &Head) -> u64 {
+    /// Earlier points come first: a later one may have the mistake that somebody wants to undo.
+    fn distance(self, head: &Head) -> (bool, u64) {
         match self {
-            Self::Newest => u64::MAX - head.at_ms,
-            Self::Time(at_ms) => at_ms.abs_diff(head.at_ms),
-            Self::Revision(revision) => revision.get().abs_diff(head.revision.get()),
+            Self::Newest => (false, u64::MAX - head.at_ms),
+            Self::Time(at_ms) => (head.at_ms > at_ms, at_ms.abs_diff(head.at_ms)),
+            Self::Revision(it) => (head.revision > it, it.get().abs_diff(head.revision.get())),
         }
     }
 }

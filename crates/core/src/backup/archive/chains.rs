@@ -58,6 +58,21 @@ impl Chain {
         Head::read(&mut &*bucket.get(&marker_of(&self.name))?)
     }
 
+    /// Whether the names show that an object is missing. Only a replay finds a missing increment:
+    /// a response that broke off skips a number too.
+    #[must_use]
+    pub fn lacks_object(&self) -> bool {
+        let is_whole = |last: Place| {
+            (0..last.number)
+                .all(|number| self.objects.contains(&Place { number, is_last: false, ..last }))
+        };
+        self.completed_ms.is_some() && !(self.has_base() && self.responses().all(is_whole))
+    }
+
+    fn has_base(&self) -> bool {
+        self.responses().next().is_some_and(|last| last.response == BASE)
+    }
+
     /// The last object of each whole response, in order.
     pub(super) fn responses(&self) -> impl DoubleEndedIterator<Item = Place> {
         self.objects.iter().copied().filter(|place| place.is_last)
@@ -99,9 +114,8 @@ pub fn expire(bucket: &impl Bucket, own: &str, before_ms: u64) -> io::Result<Vec
 /// # Errors
 /// When the bucket refuses.
 pub fn discard(bucket: &impl Bucket, own: &str) -> io::Result<()> {
-    let is_cut = |chain: &Chain| chain.responses().all(|last| last.response != BASE);
     let chains = Chain::all(bucket)?;
-    chains.iter().filter(|it| it.name == own && is_cut(it)).try_for_each(|it| it.delete(bucket))
+    chains.iter().filter(|it| it.name == own && !it.has_base()).try_for_each(|it| it.delete(bucket))
 }
 
 /// The name of a chain whose base ends at `tip`. No two writers draw the same `random` number.

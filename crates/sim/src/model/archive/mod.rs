@@ -264,6 +264,17 @@ mod tests {
     }
 
     #[test]
+    fn the_way_out_of_a_gap_leads_back() {
+        let mut world = World::new(1);
+        world.write_chain(2);
+        world.cluster.now_ms += DAY_MS;
+        let at_ms = world.cluster.now_ms;
+        world.write_chain(2);
+        let error = world.extract(Target::Time(at_ms)).unwrap_err();
+        assert!(matches!(error, ArchiveError::Outside(nearest) if nearest.at_ms < at_ms));
+    }
+
+    #[test]
     fn a_stalled_chain_gets_a_successor_and_broken_bases_leave_nothing() {
         let (mut world, mut host, mut bases) = (World::new(1), Host::new(), 0);
         (0..20).for_each(|_| world.cluster.write());
