@@ -217,7 +217,7 @@ fn failure(url: &str, catalog: &Catalog, error: &ArchiveError) -> Failure {
             failure.hint(nearest(head))
         }
         ArchiveError::Broken(_, None) => {
-            failure.hint("with the right key, `paxosd archive list` shows the other chains")
+            failure.hint("with the right key, `paxosd archive list URL` shows the other chains")
         }
         ArchiveError::Write(_) | _ => Failure::new(Exit::Error, error.to_string()),
     }
