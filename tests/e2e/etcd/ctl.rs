@@ -168,7 +168,7 @@ fn etcdctl_shows_the_cluster() {
     }
     assert!(etcdctl.run(&["endpoint", "hashkv"]).contains(&etcdctl.endpoint));
     etcdctl.run(&["defrag"]);
-    let refused = etcdctl.output(&["user", "list"], "");
+    let refused = etcdctl.output(&["member", "remove", "1"], "");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("paxosd does not offer"));
 }
 
