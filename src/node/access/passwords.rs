@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use bcrypt::{HashParts, Version};
 use bytes::Bytes;
@@ -31,14 +33,18 @@ const WAITING_MAX: usize = 256;
 /// With more correct passwords, a queue forgets all.
 const REMEMBERED_MAX: usize = 1024;
 
+/// After a wrong password, bcrypt rests for so many times as long as it has worked, up to a limit.
+const REST_FACTOR: u32 = 4;
+const REST_MAX: Duration = Duration::from_millis(300);
+
 /// Too many logins wait, or the node stops.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Busy;
 
 #[derive(Debug, Default)]
 pub(crate) struct Passwords {
-    /// Held while bcrypt runs.
-    turn: Arc<Mutex<()>>,
+    /// Held while bcrypt runs. After a wrong password, it says when the next check may begin.
+    turn: Arc<Mutex<Option<Instant>>>,
     queues: [Queue; QUEUES],
 }
 
@@ -86,11 +92,17 @@ impl Passwords {
         }
         // It holds up the queue even if its caller goes.
         let checked = spawn_blocking(move || {
-            let _turn = turn.blocking_lock();
+            let mut rests_until = turn.blocking_lock();
+            if let Some(end) = *rests_until {
+                thread::sleep(end.saturating_duration_since(Instant::now()));
+            }
+            let begun = Instant::now();
             let is_correct = verify(&password, &stored).unwrap_or_else(|| {
                 std::hint::black_box(bcrypt_of(&password));
                 false
             });
+            let rest = (begun.elapsed() * REST_FACTOR).min(REST_MAX);
+            *rests_until = (!is_correct).then(|| Instant::now() + rest);
             if correct.len() == REMEMBERED_MAX {
                 correct.clear();
             }
@@ -129,6 +141,15 @@ mod tests {
         {
             assert_eq!(passwords.is_correct("ann", "old", stored.clone()).await, Ok(is_correct));
         }
+    }
+
+    #[tokio::test]
+    async fn only_a_wrong_password_delays_the_next_check() {
+        let (passwords, stored) = (Passwords::default(), bcrypt_of(b"right"));
+        assert_eq!(passwords.is_correct("ann", "wrong", stored.clone()).await, Ok(false));
+        let end = passwords.turn.lock().await.unwrap();
+        assert_eq!(passwords.is_correct("ann", "right", stored).await, Ok(true));
+        assert!(Instant::now() >= end && passwords.turn.lock().await.is_none());
     }
 
     #[test]
