@@ -193,3 +193,23 @@ events:
 # The archive that `paxosd archive run` writes.
 # backup:
   # max_age_s: 120              # warn if it was last complete longer ago; by default never
+
+# How large transactions may be. More than this needs format version 8.
+# txn:
+  # operations: 128             # conditions, and operations of each branch; up to 16384
+  # answer_bytes: 4194304       # keys and values in an answer; up to 64 MiB
+
+# What the clients and the tools of etcd expect.
+# etcd:
+  # write_bytes: 1572864        # the largest write; up to 32 MiB, and limits.request_bytes
+  # login_s: 86400              # how long the token of a login is valid
+  # metrics: false              # /metrics has etcd's names too
+  # quorum_health: false        # /health and /readyz of a client answer 503 without a quorum
+
+# With `machines:`, rules of its own for the callers' port, as `paxosd etcd` sets them.
+# callers:
+  # separate: false             # (restart) only the peer port is for nodes, and `tls` covers only it
+  # certificate_file: server.crt  # (restart) the certificate that callers see
+  # key_file: server.key        # (restart) its key
+  # ca_file: callers.crt        # (restart) every caller with TLS needs a certificate from this CA
+  # common_names: false         # (restart) the common name of that certificate names the caller

@@ -12,12 +12,12 @@ use tracing::{Instrument as _, Span, error_span, info};
 
 use crate::api::{self, App, OtherRoles};
 use crate::config::{Config, MachineConfig, NodeConfig, Origin};
-use crate::node::Failure;
 use crate::node::client::Feed;
 use crate::node::neighbours::Neighbours;
 use crate::node::reload::{self, Reloads};
 use crate::node::start::{PreparedNode, RunningNode, rng};
 use crate::node::telemetry::LogControl;
+use crate::node::{Failure, readiness};
 use crate::types::Incarnation;
 
 /// Runs `nodes` of the cluster `config` until SIGTERM or SIGINT. Meanwhile, each applies changes of
@@ -123,7 +123,13 @@ async fn start(
     let (config, me) = (shared.config(), &shared.me);
     let (api, monitor) = (config.api_entrance(me).port, config.monitor_entrance(me).port);
     let peer = config.machine_of(&me.name).and_then(MachineConfig::open_peer_port);
-    info!(node = %me.name, role = %me.role, api, monitor, peer, "serving");
+    if let Some(machine) = config.machine_of(&me.name).filter(|_| config.callers.separate) {
+        let callers = config.client_urls(machine).first().map(ToString::to_string);
+        info!(node = %me.name, role = %me.role, callers, peer, "serving");
+    } else {
+        info!(node = %me.name, role = %me.role, api, monitor, peer, "serving");
+    }
+    readiness::announce(shared, roles);
     reload::start(shared, reloads);
     Ok(node)
 }

@@ -59,7 +59,14 @@ pub(super) async fn admit(
     let check = if has_lines { Check::Confirm } else { check_of(endpoint) };
     if matches!(check, Check::Confirm | Check::ConfirmUnlessStale) && !needs.is_open() {
         if shared.access.depends_on_users(&admission) && !check.takes_copy(request) {
-            admission = Box::pin(confirm(shared, guards, route, request)).await?;
+            match Box::pin(confirm(shared, guards, route, request)).await {
+                // Recovery from a lost quorum begins with a snapshot. It is a stale read then.
+                Err(Denial::Other(problem))
+                    if endpoint == Endpoint::Etcd(Rpc::Snapshot)
+                        && problem.status().is_server_error()
+                        && shared.is_cut_off() => {}
+                confirmed => admission = confirmed?,
+            }
         }
         admission.is_unchecked = is_unchecked(shared, route, &admission, request);
     } else if matches!(endpoint, Endpoint::LookUpKeys | Endpoint::ScanRange) {
@@ -96,7 +103,7 @@ const fn check_of(endpoint: Endpoint) -> Check {
         | E::Backup => Check::ConfirmUnlessStale,
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
-        | E::ObeysUsers
+        | E::ObeysUsers | E::StoreSummary
         | E::Etcd(Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment) => Check::Copy,
         _ => Check::Confirm,
     }

@@ -11,6 +11,7 @@ use hyper::{Method, Request, Response, Uri};
 use tracing::{Instrument as _, Span};
 
 use super::ports::PortService;
+use super::separate::Separation;
 use crate::config::Entrance;
 use crate::http::{Body, OfCluster, Problem, Service, Tls};
 use crate::node::Shared;
@@ -76,6 +77,7 @@ pub(super) enum Audience {
 /// Answers the requests of one shared port.
 pub(super) struct MachinePort {
     pub(super) audience: Audience,
+    pub(super) separation: Option<Separation>,
     pub(super) shared: Arc<Shared>,
     /// Gets all paths without a prefix.
     pub(super) client: Arc<OfCluster<PortService>>,
@@ -83,8 +85,15 @@ pub(super) struct MachinePort {
 }
 
 impl Service for MachinePort {
-    async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-        match without_prefix(request.uri()) {
+    async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
+        let picked = without_prefix(request.uri());
+        if let Some(rules) = &self.separation
+            && let Err(problem) =
+                rules.admit(&mut request, picked.as_ref().map(|(_, uri)| uri.path()))
+        {
+            return problem.into_response();
+        }
+        match picked {
             // Boxed, so that the calls of the client need no room for a second service.
             Some((role, uri)) => Box::pin(self.pass_on(role, uri, request)).await,
             None => self.client.clone().call(request).await,
@@ -92,7 +101,7 @@ impl Service for MachinePort {
     }
 
     fn tls(&self) -> Tls {
-        self.shared.access.tls()
+        self.separation.as_ref().map_or_else(|| self.shared.access.tls(), |it| it.tls.clone())
     }
 }
 

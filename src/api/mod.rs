@@ -6,6 +6,7 @@
 //!   handler. `machine` serves the ports that nodes share. `revocation` ends the calls of a caller
 //!   that has lost its rights. `options` refuses misleading options, `cors` admits the pages of
 //!   other websites, and `openapi` describes the routes. `admission` lets a call in.
+//! - `listeners` opens the ports, and `separate` has their rules with `callers.separate`.
 //! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
 //!   keys with etcd's API.
 //! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
@@ -21,6 +22,7 @@ mod etcd;
 pub mod files;
 mod kv;
 pub mod list;
+mod listeners;
 mod machine;
 mod manual;
 mod openapi;
@@ -32,14 +34,16 @@ mod request;
 mod response;
 mod revocation;
 mod routes;
+mod separate;
 mod services;
 mod users;
 
 use std::sync::Arc;
 
 use self::admin::LiveCluster;
+pub use self::listeners::{Listeners, bind};
 pub use self::machine::OtherRoles;
-pub use self::ports::{Listeners, bind, start};
+pub use self::ports::start;
 use crate::http::link::InboundLinks;
 use crate::node::client::Feed;
 use crate::node::gossip::GossipHandle;

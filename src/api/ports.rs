@@ -1,37 +1,35 @@
 //! Serves the two ports of a node: finds the route of a request, checks its caller, and calls the
 //! service.
 
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
-use tracing::{Instrument as _, Span, info};
+use tracing::{Instrument as _, Span};
 
 use super::admission::{admit, refuse_unchecked};
 use super::audit::Audited;
 use super::cors::ListedOrigin;
 use super::files::Port;
+use super::listeners::{Leads, Listeners};
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
 use super::response::{HttpResult, counted_status};
 use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
+use super::separate::Separation;
 use super::services::Services;
 use super::{App, elsewhere, etcd, files, revocation};
-use crate::config::MachineConfig;
 use crate::etcd::{Rpc, route_of};
-use crate::http;
-use crate::http::access::Admission;
+use crate::http::access::{Admission, SeparatePort};
 use crate::http::body::{pretty, within_budget};
 use crate::http::{
-    Address, BindError, Body, Claim, ConnectionSlots, Guard, Needs, OfCluster, Problem, Query,
-    Router, ServerLimits, Service, Tls, serve_fairly,
+    Body, Claim, ConnectionSlots, Guard, Needs, OfCluster, Problem, Query, Router, ServerLimits,
+    Service, Tls, serve_fairly,
 };
 use crate::node::Shared;
 use crate::node::audit::Origin;
@@ -41,74 +39,6 @@ use crate::types::Role;
 /// so callers and proxies must close first: nginx and most load balancers do after 60 s, Go and
 /// Rust after 90 s, others after 120 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(125);
-
-/// The listeners of a node, each with the service that it leads to.
-#[derive(Debug)]
-pub struct Listeners(Vec<(TcpListener, Leads)>);
-
-#[derive(Debug, Clone, Copy)]
-enum Leads {
-    /// To this node alone.
-    Own(Port),
-    /// To all nodes of the machine.
-    Shared(Audience),
-}
-
-/// Opens the ports of a node, before anything else is started. A client also opens those of its
-/// machine.
-///
-/// # Errors
-/// When one is taken by another process.
-pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
-    let (config, me) = (shared.config(), &shared.me);
-    let has_own = config.sharing_machine(&me.name).is_none();
-    let machine = config.machine_of(&me.name).filter(|_| me.role == Role::Client);
-    // A client's file may list machines later.
-    let api = match me.role {
-        Role::Client => (Some(me.api_port), Leads::Shared(Audience::Callers), "api"),
-        Role::Proposer | Role::Acceptor | Role::Learner => {
-            (has_own.then_some(me.api_port), Leads::Own(Port::Api), "api")
-        }
-    };
-    let ports = [
-        api,
-        (has_own.then_some(me.monitor_port), Leads::Own(Port::Monitor), "monitor"),
-        (
-            machine.and_then(MachineConfig::open_peer_port),
-            Leads::Shared(Audience::Machines),
-            "peer",
-        ),
-        (machine.and_then(|it| it.monitor_port), Leads::Shared(Audience::Monitoring), "monitor"),
-    ];
-    let mut listeners = Vec::new();
-    for (port, leads, name) in ports {
-        let Some(port) = port else { continue };
-        let listener =
-            listen(shared, port).await.with_context(|| format!("open the {name} port"))?;
-        listeners.push((listener, leads));
-    }
-    Ok(Listeners(listeners))
-}
-
-/// Logs once that everybody on the network can use this node, if that is so.
-fn tell_if_open(shared: &Shared) {
-    let config = shared.config();
-    let listens_at = config.listen_host(&shared.me);
-    let is_local = listens_at.is_some_and(|host| {
-        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-    });
-    if !is_local && !shared.access.guard().is_on() && !config.api.users {
-        info!("everybody who reaches the ports can read and write; tokens and TLS change that");
-    }
-}
-
-/// Listens on `port`, on the host that the configuration gives for this node.
-async fn listen(shared: &Shared, port: u16) -> Result<TcpListener, BindError> {
-    match shared.config().listen_host(&shared.me) {
-        Some(host) => http::bind(&Address::new(host, port)).await,
-        None => http::bind_all(port).await,
-    }
-}
 
 /// Serves the ports until the node closes.
 ///
@@ -122,7 +52,6 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let shared = app.shared.clone();
     let role = shared.me.role;
-    tell_if_open(&shared);
     let services = Arc::new(Services::start(app));
     let send = match role {
         Role::Client => Some("send"),
@@ -140,7 +69,7 @@ pub fn start(
     let is_client = role == Role::Client;
     let api = service(api_routes(role)?, send, is_client.then(|| other_roles.clone()));
     let monitor = service(table(MONITOR.iter())?, None, None);
-    for (listener, leads) in listeners.0 {
+    for (listener, url, leads) in listeners.0 {
         let port = match leads {
             Leads::Own(port) => port,
             Leads::Shared(Audience::Callers | Audience::Machines) => Port::Api,
@@ -151,8 +80,14 @@ pub fn start(
             Leads::Own(_) => spawn(&shared, (port, listener), own, tracker),
             Leads::Shared(audience) => {
                 let other_roles = other_roles.clone();
-                let all =
-                    MachinePort { audience, shared: shared.clone(), client: own, other_roles };
+                let separation = Separation::of(&shared, audience, url.is_https);
+                let all = MachinePort {
+                    audience,
+                    separation,
+                    shared: shared.clone(),
+                    client: own,
+                    other_roles,
+                };
                 spawn(&shared, (port, listener), Arc::new(all), tracker);
             }
         }
@@ -236,7 +171,7 @@ impl Service for PortService {
                 ("none", (Err(problem), None))
             }
             Ok(found) => {
-                let route @ (_, endpoint) = self.as_configured(*found.endpoint);
+                let route @ (_, endpoint) = self.as_configured(*found.endpoint, &request);
                 let param =
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
                 (
@@ -328,9 +263,15 @@ impl PortService {
     }
 
     /// A route with what its caller needs by the current settings.
-    fn as_configured(&self, (needs, endpoint): (Needs, Endpoint)) -> (Needs, Endpoint) {
+    fn as_configured(
+        &self,
+        (needs, endpoint): (Needs, Endpoint),
+        request: &Request<Incoming>,
+    ) -> (Needs, Endpoint) {
         let is_open = endpoint == Endpoint::Etcd(Rpc::MemberList)
-            && self.shared.config().api.open_member_list;
+            && self.shared.config().api.open_member_list
+            || endpoint == Endpoint::Metrics
+                && matches!(request.extensions().get(), Some(SeparatePort::Callers { .. }));
         (if is_open { Needs::Encryption } else { needs }, endpoint)
     }
 }

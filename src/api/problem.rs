@@ -98,6 +98,10 @@ fn rejected(why: Rejection) -> Problem {
             .hint("start and upgrade all nodes, and check cluster.format_max"),
         Rejection::NoPrefixes => Problem::unavailable("Not all nodes know prefixes yet", RETRY)
             .hint("start and upgrade all nodes, and check cluster.format_max"),
+        Rejection::NoLargeTxns => {
+            Problem::unavailable("Not all nodes know large transactions yet", RETRY)
+                .hint("start and upgrade all nodes, and check cluster.format_max")
+        }
         Rejection::JournalFull(_) => {
             Problem::unavailable("The acceptors' journals are full", RETRY)
                 .hint("start these learners; the journals then shrink by themselves")

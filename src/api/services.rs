@@ -55,7 +55,7 @@ impl Services {
                 let client = KvClient::new(node(), gateway.clone(), feed);
                 kv = Some(KvService::new(node(), client.clone(), learners.clone()));
                 users = Some(UsersService::new(node(), client.clone()));
-                etcd = Some(Arc::new(EtcdService::new(node(), client)));
+                etcd = Some(Arc::new(EtcdService::new(node(), client, gossip.clone())));
             }
             list = Some(ListService::new(node(), client, learners, roles.proposer.clone()));
         }
@@ -101,7 +101,7 @@ impl Services {
     ) -> Pin<Box<dyn Future<Output = HttpResult> + Send + 'a>> {
         let scope = &admission.scope;
         match endpoint {
-            Endpoint::Health => Box::pin(async move { Ok(self.admin.health().await) }),
+            Endpoint::Health => Box::pin(async move { Ok(self.admin.health(&request).await) }),
             Endpoint::Livez => Box::pin(async move { self.admin.livez(&request).await }),
             Endpoint::Readyz => Box::pin(async move { self.admin.readyz(&request).await }),
             Endpoint::Metrics => {
@@ -189,6 +189,7 @@ impl Services {
             Endpoint::SaveKeys => {
                 Box::pin(async move { of(self.store.as_ref()).save_keys(&request).await })
             }
+            Endpoint::StoreSummary => Box::pin(of(self.store.as_ref()).summary()),
             Endpoint::Txn => Box::pin(of(self.kv.as_ref()).txn(admission, request)),
             Endpoint::RaiseRevision => {
                 Box::pin(of(self.kv.as_ref()).raise_revision(admission, request))

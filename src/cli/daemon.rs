@@ -16,8 +16,8 @@ use crate::{api, daemon, node};
 /// How long it may take to print why the node ended.
 const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs the nodes until it is told to stop.
-pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
+/// Runs the nodes until it is told to stop. The log begins with the `warnings`.
+pub(super) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), Failure> {
     if let Some(parent) = args.parent {
         die_with(parent)?;
     }
@@ -28,6 +28,9 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     })?;
     let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
     let (log, last_lines) = node::telemetry::init(&config.log).context("start the log")?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     api::files::raise_limit();
     let runtime = runtime(&config).context("start the runtime")?;
     let outcome = runtime.block_on(daemon::run(config, nodes, log));

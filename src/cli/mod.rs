@@ -7,7 +7,7 @@
 //!   nodes are, and `machines` shows that by machine.
 //! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
 //!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`, `check`,
-//!   `users`, `archive`: one verb each.
+//!   `users`, `archive`, `etcd`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates. `init`: uses both to prepare the machines of a cluster.
 //! - `manual`: completions and manual pages, for packages.
@@ -22,6 +22,7 @@ mod check;
 mod daemon;
 mod dev;
 pub mod endpoint;
+mod etcd;
 mod exit;
 mod get;
 mod health;
@@ -49,6 +50,7 @@ mod users;
 mod why;
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use crate::config::Env;
 
@@ -59,7 +61,10 @@ use exit::Failure;
 /// Runs the command line `args` in the environment `env`, and returns how it ended. The first of
 /// `args` is the name of the program.
 pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
-    let args = with_help_as_option(args);
+    let mut args = with_help_as_option(args);
+    if args.first().is_some_and(|program| Path::new(program).ends_with("etcd")) {
+        args.splice(..1, ["paxosd".into(), "etcd".into()]);
+    }
     let cli = match Cli::parse_line(&args) {
         Ok(cli) => cli,
         Err(mut error) => {
@@ -98,7 +103,8 @@ fn with_help_as_option(args: impl IntoIterator<Item = OsString>) -> Vec<OsString
 
 fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
     match verb {
-        Verb::Run(args) => daemon::run(&args, env),
+        Verb::Run(args) => daemon::run(&args, env, &[]),
+        Verb::Etcd(args) => etcd::etcd(&args, env),
         Verb::Dev(args) => dev::dev(&args, env),
         Verb::Send(args) => wait_for(send::send(args, env)),
         Verb::Read(args) => wait_for(read::read(args, env)),

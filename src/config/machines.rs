@@ -9,6 +9,7 @@ use super::locate::KeyPath;
 use super::rules::{not_a_host, not_a_label};
 use super::schema::{Config, Kind, NodeConfig, Settings};
 use super::source::Source;
+use super::url::Url;
 use super::written;
 use crate::types::{NodeId, Role};
 
@@ -48,6 +49,21 @@ pub struct MachineConfig {
     /// Their monitor ports. Default: 8001 to 8004.
     #[serde(default, deserialize_with = "written::read")]
     pub monitor_ports: Option<[u16; 4]>,
+    /// Its name in etcd's member list. Default: `name`.
+    #[serde(default, deserialize_with = "written::read")]
+    pub member_name: Option<String>,
+    /// Its URLs for callers in that list. Default: `host` and `port`.
+    #[serde(default, deserialize_with = "written::read")]
+    pub client_urls: Vec<String>,
+    /// With `callers.separate`: where it listens for callers, in place of `port`.
+    #[serde(default, deserialize_with = "written::read")]
+    pub listen_urls: Vec<String>,
+    /// Likewise for the other machines, which call it at `host` and `peer_port`.
+    #[serde(default, deserialize_with = "written::read")]
+    pub peer_listen_urls: Vec<String>,
+    /// Likewise in place of `monitor_port`.
+    #[serde(default, deserialize_with = "written::read")]
+    pub monitor_listen_urls: Vec<String>,
 }
 
 impl MachineConfig {
@@ -61,9 +77,17 @@ impl MachineConfig {
         ("number", Kind::Number { least: 1, most: 999_999 }),
     ];
 
-    /// The ports that its nodes share.
-    pub(super) const PORTS: Settings =
-        &[("port", PORT), ("peer_port", PORT), ("monitor_port", PORT)];
+    /// The fields that it may have.
+    pub(super) const OPTIONAL: Settings = &[
+        ("port", PORT),
+        ("peer_port", PORT),
+        ("monitor_port", PORT),
+        ("member_name", Kind::Text),
+        ("client_urls", Kind::Texts),
+        ("listen_urls", Kind::Texts),
+        ("peer_listen_urls", Kind::Texts),
+        ("monitor_listen_urls", Kind::Texts),
+    ];
 
     /// The fields with a value for each role.
     pub(super) const LISTS: Settings = &[
@@ -96,14 +120,20 @@ impl MachineConfig {
     }
 
     /// The ids depend on nothing but this entry, so they stay when other machines come or go.
-    fn nodes(&self) -> impl Iterator<Item = NodeConfig> {
-        let ids = self.ids.unwrap_or_else(|| Self::ids_of(self.number()));
-        let ports = self.node_api_ports().into_iter().zip(self.node_monitor_ports());
-        ROLES.into_iter().zip(ids).zip(ports).map(|((role, id), (api_port, monitor_port))| {
-            let id = NodeId::new(id).expect("`shape` has checked the number and the ids");
-            let (name, host) = (self.node_name(role), self.host.clone());
-            NodeConfig { name, id, role, host, api_port, monitor_port }
-        })
+    pub(super) fn node_ids(&self) -> [u64; 4] {
+        self.ids.unwrap_or_else(|| Self::ids_of(self.number()))
+    }
+
+    /// Its nodes, in a file that lists the machines `all`.
+    fn nodes(&self, all: &[Self]) -> impl Iterator<Item = NodeConfig> {
+        let ports = self.api_ports_among(all).into_iter().zip(self.node_monitor_ports());
+        ROLES.into_iter().zip(self.node_ids()).zip(ports).map(
+            |((role, id), (api_port, monitor_port))| {
+                let id = NodeId::new(id).expect("`shape` has checked the number and the ids");
+                let (name, host) = (self.node_name(role), self.host.clone());
+                NodeConfig { name, id, role, host, api_port, monitor_port }
+            },
+        )
     }
 }
 
@@ -134,13 +164,14 @@ impl Config {
     /// Adds the nodes of the machines. Returns the mistakes in the machines, each only once and in
     /// the words of the file.
     pub(super) fn expand_machines(&mut self) -> Vec<ConfigError> {
-        self.nodes.extend(self.machines.iter().flat_map(MachineConfig::nodes));
+        self.nodes.extend(self.machines.iter().flat_map(|it| it.nodes(&self.machines)));
         let mut seen = Seen::of(&self.source);
         for (at, machine) in self.machines.iter().enumerate() {
             let path = KeyPath::top("machines").item(at);
             seen.check_name(&path, machine, self.named(&machine.name).is_some());
             seen.check_nodes(&path, machine);
-            seen.check_ports(&path, machine);
+            seen.check_ports(&path, machine, self);
+            seen.check_urls(&path, machine);
         }
         seen.errors
     }
@@ -152,16 +183,16 @@ struct Seen<'a> {
     names: BTreeSet<&'a str>,
     /// Each with the name of its machine.
     numbers: BTreeMap<u64, &'a str>,
-    ids: BTreeMap<NodeId, &'a str>,
-    /// The first machine of each host.
-    hosts: BTreeMap<String, &'a MachineConfig>,
+    ids: BTreeMap<u64, &'a str>,
+    /// Each with its host.
+    ports: BTreeMap<(String, u16), &'a MachineConfig>,
     errors: Vec<ConfigError>,
 }
 
 impl<'a> Seen<'a> {
     fn of(source: &'a Source) -> Self {
-        let (numbers, ids, hosts) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { source, names: BTreeSet::new(), numbers, ids, hosts, errors: Vec::new() }
+        let (numbers, ids, ports) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { source, names: BTreeSet::new(), numbers, ids, ports, errors: Vec::new() }
     }
 
     fn refuse(&mut self, path: &KeyPath, message: Option<String>) {
@@ -184,24 +215,37 @@ impl<'a> Seen<'a> {
             return self.refuse(&path.key("number"), Some(message));
         }
         let key = if machine.ids.is_some() { "ids" } else { "number" };
-        let taken = machine.nodes().find_map(|NodeConfig { id, .. }| {
+        let taken = machine.node_ids().into_iter().find_map(|id| {
             let first = self.ids.insert(id, &machine.name)?;
             Some(format!("a node of {first} already has the id {id}; change `{key}`"))
         });
         self.refuse(&path.key(key), taken);
     }
 
-    fn check_ports(&mut self, path: &KeyPath, machine: &'a MachineConfig) {
+    fn check_ports(&mut self, path: &KeyPath, machine: &'a MachineConfig, config: &Config) {
         if let Some((key, message)) = machine.port_fault() {
             self.refuse(&path.key(key), Some(message));
         }
-        let first = *self.hosts.entry(machine.host.to_ascii_lowercase()).or_insert(machine);
-        let clashes = !first.has_node_ports() || !machine.has_node_ports();
-        let message = (clashes && !std::ptr::eq(first, machine)).then(|| {
-            let first = &first.name;
-            format!("{first} has this host already; write another, such as 127.0.0.2 for a trial")
+        let mut ports = BTreeSet::from(machine.api_ports_among(&config.machines));
+        ports.extend(machine.open_peer_port().into_iter().chain(machine.monitor_port));
+        ports.extend((!config.callers.separate).then(|| machine.caller_port()));
+        let message = ports.into_iter().find_map(|port| {
+            let first = self.ports.insert((machine.host.to_ascii_lowercase(), port), machine)?;
+            // `rules` names the clashes of nodes that have ports of their own.
+            (!first.has_node_ports() || !machine.has_node_ports()).then(|| {
+                let first = &first.name;
+                format!("{first} has this host already, and its port {port}; write other ports")
+            })
         });
         self.refuse(&path.key("host"), message);
+    }
+
+    fn check_urls(&mut self, path: &KeyPath, machine: &MachineConfig) {
+        for (key, urls) in
+            machine.listen_lists().into_iter().chain([("client_urls", &machine.client_urls)])
+        {
+            self.refuse(&path.key(key), urls.iter().find_map(|url| url.parse::<Url>().err()));
+        }
     }
 }
 
@@ -291,7 +335,7 @@ mod tests {
             ("name: b, host: 'h2:1', number: 2", "host: `h2:1` is not a valid host"),
             ("name: b, host: h2, number: 2, idss: 1", "unknown key `idss`"),
             ("name: b, host: h2, number: 2, api_ports: [1, 1, 2, 3]", "api_ports: h2:1 is already"),
-            ("name: b, host: H1, number: 2, port: 1, peer_port: 2", "a has this host already"),
+            ("name: b, host: H1, number: 2, peer_port: 2", "a has this host already"),
             ("name: b, host: h2, number: 2, port: 7001", "peer_port: this machine uses the number"),
             ("name: b, host: h2, number: 2, peer_port: 4001", "peer_port: this machine uses"),
             (

@@ -4,6 +4,7 @@
 //! - `schema`: every setting with its default, range and meaning.
 //! - `shape` checks each setting alone, and `rules` checks them together. Both report all mistakes.
 //! - `machines`: the short way to list the nodes. `usual_names`: those of unlisted machines.
+//! - `ports`, `url`: where a machine is reached. `separate`: ports with rules of their own.
 //! - `change`: what a running node does with a changed file.
 //! - `formed`: how the file differs from what the cluster was formed with.
 //! - `environment`: variables such as `PAXOSD__SECTION__KEY`. `identity`: which node this is, and
@@ -23,12 +24,14 @@ mod origin;
 mod ports;
 mod rules;
 mod schema;
+mod separate;
 mod shape;
 mod sizes;
 mod source;
 mod text;
 mod together;
 mod units;
+mod url;
 mod usual_names;
 mod written;
 
@@ -44,14 +47,17 @@ pub use identity::Seed;
 pub use machines::MachineConfig;
 pub use origin::Origin;
 pub use ports::Entrance;
+pub(crate) use rules::not_a_label;
 pub use schema::{
-    Acceptor, Api, Backup, Client, Cluster, Config, Election, Events, Gossip, Journal, Keys,
-    Learner, Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,
+    Acceptor, Api, Backup, Callers, Client, Cluster, Config, Election, Etcd, Events, Gossip,
+    Journal, Keys, Learner, Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,
+    Txn,
 };
 use serde_yaml::Value;
 use source::Source;
 pub use text::{Encoding, NotText};
 pub(crate) use units::Unit;
+pub(crate) use url::Url;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::types::{AcceptorId, NodeId, Quorum, Role};
@@ -102,6 +108,7 @@ impl Config {
         dev.api.admin_calls = true;
         dev.acceptor.replace_on_root_disk = true;
         dev.listen_address = None;
+        dev.callers = Callers::default();
         // Machines usually have the same ports, and here they share a host.
         let mut taken = BTreeSet::new();
         for node in dev.nodes.iter_mut().filter(|_| !self.machines.is_empty()) {
@@ -158,11 +165,12 @@ impl Config {
     }
 
     /// Whether the certificate of a machine needs no name but its host. Many programs have such a
-    /// certificate, so callers must have a CA of their own.
+    /// certificate, so callers must have a CA or a port of their own.
     #[must_use]
     pub fn knows_machines_by_host(&self) -> bool {
         let Tls { ca_file, client_ca_file, .. } = &self.tls;
-        !self.machines.is_empty() && !client_ca_file.is_empty() && client_ca_file != ca_file
+        self.callers.separate
+            || !self.machines.is_empty() && !client_ca_file.is_empty() && client_ca_file != ca_file
     }
 
     /// How the URLs of the nodes begin.
@@ -177,9 +185,13 @@ impl Config {
         &self.source.text
     }
 
-    /// A digest of the file's text. Nodes with the same file have the same digest.
+    /// A digest of the file's text. Nodes with the same file have the same digest. With
+    /// `callers.separate`, each machine has its own file, and only what they must share counts.
     #[must_use]
     pub fn digest(&self) -> u64 {
+        if self.callers.separate {
+            return xxh3_64(self.shared_settings().as_bytes());
+        }
         xxh3_64(self.source.text.as_bytes())
     }
 

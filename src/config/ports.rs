@@ -6,6 +6,7 @@
 
 use super::machines::{MachineConfig, ROLES};
 use super::schema::{Config, NodeConfig};
+use super::url::Url;
 use crate::types::Role;
 
 /// The API ports of a machine's nodes, unless it lists others.
@@ -13,6 +14,9 @@ pub(super) const API_PORTS: [u16; 4] = [3001, 4001, 5001, 6001];
 
 /// Their monitor ports.
 const MONITOR_PORTS: [u16; 4] = [8001, 8002, 8003, 8004];
+
+/// If machines share a host, the nodes of all but the first add this and their ids to their ports.
+const GUEST_OFFSET: u16 = 100;
 
 /// The port at which machines call each other.
 const PEER_PORT: u16 = 7001;
@@ -75,6 +79,32 @@ impl MachineConfig {
         [proposer, acceptor, learner, self.port.unwrap_or(client)]
     }
 
+    /// The ports in the addresses of its nodes, in a file that lists the machines `all`.
+    pub(super) fn api_ports_among(&self, all: &[Self]) -> [u16; 4] {
+        let is_before =
+            |it: &Self| it.host.eq_ignore_ascii_case(&self.host) && it.number() < self.number();
+        let is_guest = !self.has_node_ports() && all.iter().any(is_before);
+        if is_guest { self.guest_ports() } else { self.node_api_ports() }
+    }
+
+    fn guest_ports(&self) -> [u16; 4] {
+        let mut ports = API_PORTS;
+        for (port, id) in ports.iter_mut().zip(self.node_ids()) {
+            *port += GUEST_OFFSET + u16::try_from(id).unwrap_or(0);
+        }
+        let [proposer, acceptor, learner, client] = ports;
+        [proposer, acceptor, learner, self.port.unwrap_or(client)]
+    }
+
+    /// Where it listens for callers, for machines and for monitoring, each with its key.
+    pub(super) const fn listen_lists(&self) -> [(&'static str, &Vec<String>); 3] {
+        [
+            ("listen_urls", &self.listen_urls),
+            ("peer_listen_urls", &self.peer_listen_urls),
+            ("monitor_listen_urls", &self.monitor_listen_urls),
+        ]
+    }
+
     pub(super) fn node_monitor_ports(&self) -> [u16; 4] {
         self.monitor_ports.unwrap_or(MONITOR_PORTS)
     }
@@ -121,9 +151,13 @@ impl Config {
         self.entrance(node, node.monitor_port)
     }
 
-    /// The callers' port of the machine of `node` if it shares that, otherwise `own_port`.
+    /// The callers' port of the machine of `node` if it shares that, otherwise `own_port`. With
+    /// `callers.separate`, a command that has the file calls the peer port, as a node does.
     fn entrance(&self, node: &NodeConfig, own_port: u16) -> Entrance {
-        let shared = |machine: &MachineConfig| Entrance::shared(machine.caller_port(), node.role);
+        let shared = |machine: &MachineConfig| {
+            let of_peers = machine.open_peer_port().filter(|_| self.callers.separate);
+            Entrance::shared(of_peers.unwrap_or(machine.caller_port()), node.role)
+        };
         self.sharing_machine(&node.name).map_or(Entrance::own(own_port), shared)
     }
 
@@ -142,11 +176,26 @@ impl Config {
     pub fn peer_entrance(&self, own_host: &str, host: &str, port: u16) -> Option<Entrance> {
         let at = |host| self.machines.iter().filter(move |it| it.host.eq_ignore_ascii_case(host));
         let host = if at(host).next().is_some() { host } else { own_host };
-        at(host).filter(|machine| !machine.has_node_ports()).find_map(|machine| {
-            let mut nodes = machine.node_api_ports().into_iter().zip(ROLES);
-            let (_, role) = nodes.find(|(its, _)| *its == port)?;
-            Some(Entrance::shared(machine.open_peer_port()?, role))
-        })
+        let find = |ports: &dyn Fn(&MachineConfig) -> [u16; 4]| {
+            at(host).filter(|machine| !machine.has_node_ports()).find_map(|machine| {
+                let (_, role) =
+                    ports(machine).into_iter().zip(ROLES).find(|(its, _)| *its == port)?;
+                Some(Entrance::shared(machine.open_peer_port()?, role))
+            })
+        };
+        // When the first machine of a host leaves, the next keeps its addresses until a restart.
+        find(&|it| it.api_ports_among(&self.machines)).or_else(|| find(&MachineConfig::guest_ports))
+    }
+
+    /// The URLs at which callers reach `machine`, as far as this file tells.
+    pub(crate) fn client_urls(&self, machine: &MachineConfig) -> Vec<Url> {
+        if !machine.client_urls.is_empty() {
+            return Url::all_in(&machine.client_urls).collect();
+        }
+        let usual = (self.callers_encrypt(), machine.caller_port());
+        let listed = Url::all_in(&machine.listen_urls).min_by_key(Url::is_loopback);
+        let (is_https, port) = listed.map_or(usual, |url| (url.is_https, url.port));
+        vec![Url { is_https, host: machine.host.clone(), port }]
     }
 }
 
@@ -179,6 +228,18 @@ mod tests {
             let node = config.named(name).unwrap();
             let found = [Config::api_entrance, Config::state_entrance, Config::monitor_entrance];
             assert_eq!(found.map(|entrance| shown(entrance(&config, node))), entrances, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_nodes_of_machines_on_one_host_have_different_addresses() {
+        let text = "machines:
+  - {name: b, host: h, number: 2, port: 21, peer_port: 22}
+  - {name: a, host: h, number: 1, port: 11, peer_port: 12}";
+        let config = Config::parse(String::new(), text.to_owned(), &Env::new()).unwrap();
+        for (name, entrance) in [("learner1", "12/learner"), ("learner2", "22/learner")] {
+            let port = config.named(name).unwrap().api_port;
+            assert_eq!(shown(config.peer_entrance("h", "h", port).unwrap()), entrance);
         }
     }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::error::ConfigError;
 use super::locate::KeyPath;
-use super::schema::{Config, TlsMode};
+use super::schema::{Config, Etcd, TlsMode};
 use crate::types::Role;
 
 /// How many bytes a message or journal record needs besides the values of a request, with some
@@ -31,6 +31,9 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     rules.access();
     rules.etcd_version();
     rules.origins();
+    for (path, message) in config.separation_faults() {
+        rules.refuse(&path, message);
+    }
     rules.errors
 }
 
@@ -278,6 +281,9 @@ impl Rules<'_> {
         let frame = setting!(config, limits.frame_bytes_max);
         let segment = setting!(config, journal.segment_bytes);
         self.within(&setting!(config, limits.value_bytes), &request);
+        if config.etcd.write_bytes > Etcd::default().write_bytes {
+            self.within(&setting!(config, etcd.write_bytes), &request);
+        }
         self.at_least(
             &frame,
             wide(config.limits.request_values)
@@ -313,7 +319,7 @@ impl Rules<'_> {
 
 /// Checks that `name` is a DNS label, because names are also hosts and directories. Returns the
 /// error message if not.
-pub(super) fn not_a_label(name: &str) -> Option<String> {
+pub(crate) fn not_a_label(name: &str) -> Option<String> {
     let inner = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let sound = (1..=63).contains(&name.len())
         && name.chars().all(|letter| inner(letter) || letter == '-')

@@ -266,13 +266,6 @@ section! {
     }
 }
 
-impl Keys {
-    /// Whether the file names no setting. Released programs refuse even the empty section.
-    fn is_unnamed(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 section! {
     /// How clients, and proposers that get requests, forward them to the leader.
     Client {
@@ -435,10 +428,53 @@ section! {
     }
 }
 
-impl Backup {
-    fn is_default(&self) -> bool {
-        *self == Self::default()
+section! {
+    /// How large the transactions of this node's callers may be.
+    #[non_exhaustive]
+    Txn {
+        /// Maximum number of conditions, and of operations in each branch.
+        operations: u64 = 128, [1..=16_384], now;
+        /// Maximum bytes of keys and values in an answer.
+        answer_bytes: u64 = 4_194_304, [4_194_304..=67_108_864], now;
     }
+}
+
+section! {
+    /// What the clients and the tools of etcd expect.
+    #[non_exhaustive]
+    Etcd {
+        /// Maximum size of a write through etcd's API, in bytes.
+        write_bytes: usize = 1_572_864, [1..=33_554_432], now;
+        /// Seconds for which the token of a login is valid.
+        login_s: u64 = 86_400, [1..=31_536_000], now;
+        /// Whether `/metrics` has etcd's names too.
+        metrics: bool = false, [flag], now;
+        /// Whether `/health` and `/readyz` of a client answer 503 without a quorum.
+        quorum_health: bool = false, [flag], now;
+    }
+}
+
+section! {
+    /// Rules of its own for the callers' port of a machine, as in etcd.
+    #[non_exhaustive]
+    Callers {
+        /// Whether the peer port is only for nodes, and the other ports are not for them. `tls`
+        /// then covers only the peer port.
+        separate: bool = false, [flag], next_start;
+        /// The file with the certificate that callers see. `{machine}` stands for the name.
+        certificate_file: String = String::new(), [text], next_start;
+        /// The file with its key.
+        key_file: String = String::new(), [text], next_start;
+        /// The file with the CAs from which every caller with TLS needs a certificate.
+        ca_file: String = String::new(), [text], next_start;
+        /// Whether the common name of such a certificate names the caller.
+        common_names: bool = false, [flag], next_start;
+    }
+}
+
+/// Released programs refuse a file that has a newer section.
+fn is_default<T: Default + PartialEq>(section: &T) -> bool {
+    *section == T::default()
 }
 
 section! {
@@ -575,7 +611,7 @@ pub struct Config {
     #[serde(default)]
     pub learner: Learner,
     /// The size of the key-value store.
-    #[serde(default, skip_serializing_if = "Keys::is_unnamed")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub keys: Keys,
     /// How clients, and proposers that get requests, forward them to the leader.
     #[serde(default)]
@@ -602,8 +638,17 @@ pub struct Config {
     #[serde(default)]
     pub events: Events,
     /// The archive.
-    #[serde(default, skip_serializing_if = "Backup::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub backup: Backup,
+    /// How large transactions may be.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub txn: Txn,
+    /// What the clients and the tools of etcd expect.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub etcd: Etcd,
+    /// Rules of its own for the callers' port.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub callers: Callers,
     /// More addresses for the first gossip messages, from `SEED_NODES`. They never change who
     /// votes.
     #[serde(skip)]
@@ -638,6 +683,9 @@ pub(super) const SECTIONS: &[(&str, Settings)] = &[
     ("log", Log::SETTINGS),
     ("events", Events::SETTINGS),
     ("backup", Backup::SETTINGS),
+    ("txn", Txn::SETTINGS),
+    ("etcd", Etcd::SETTINGS),
+    ("callers", Callers::SETTINGS),
 ];
 
 /// The values that the setting `key` can have, if `known` contains it.

@@ -93,7 +93,7 @@ impl Shape<'_> {
         for (key, value) in fields {
             let Some(key) = self.word(path, key) else { continue };
             let path = path.key(key);
-            let single = [MachineConfig::SETTINGS, MachineConfig::PORTS];
+            let single = [MachineConfig::SETTINGS, MachineConfig::OPTIONAL];
             if let Some(kind) = single.into_iter().find_map(|known| kind_of(known, key)) {
                 self.value(&path, value, kind);
             } else if let Some(kind) = kind_of(MachineConfig::LISTS, key) {
@@ -276,6 +276,9 @@ fn wanted(key: &str, kind: Kind) -> String {
         Kind::Text if key == "data_dir" => "a directory".to_owned(),
         Kind::Text if key.ends_with("_file") => "the path of a file".to_owned(),
         Kind::Text => "a name".to_owned(),
+        Kind::Texts if key.ends_with("_urls") => {
+            "a list, such as [http://10.0.0.1:2379]".to_owned()
+        }
         Kind::Texts => "a list, such as [https://app.example.com]".to_owned(),
     }
 }

@@ -18,6 +18,13 @@ macro_rules! calls {
                     $(Self::$call => $path,)*
                 }
             }
+
+            /// Its path in gRPC.
+            pub(crate) const fn grpc_path(self) -> &'static str {
+                match self {
+                    $(Self::$call => [$($other,)* $path][0],)*
+                }
+            }
         }
 
         /// The route of a path that gRPC uses, or that is written in another way.
@@ -124,6 +131,8 @@ calls! {
     RoleGrantPermission "/v3/auth/role/grant" "/etcdserverpb.Auth/RoleGrantPermission",
     /// Takes them away.
     RoleRevokePermission "/v3/auth/role/revoke" "/etcdserverpb.Auth/RoleRevokePermission",
+    /// Lets another member lead.
+    MoveLeader "/v3/maintenance/transfer-leadership" "/etcdserverpb.Maintenance/MoveLeader",
 }
 
 /// The path of the route that serves `path`. Clients of an older etcd write `v3beta`.

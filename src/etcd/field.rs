@@ -15,9 +15,9 @@ use serde::de::{DeserializeOwned, Error as _, SeqAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-/// The most elements of a list in a request. A transaction may have 128 operations. An empty one
-/// takes two bytes here, and hundreds in memory.
-const ELEMENTS_MAX: usize = 1000;
+/// The most elements of a list in a request: more than `txn.operations` can allow. An empty
+/// operation takes two bytes here, and hundreds in memory.
+const ELEMENTS_MAX: usize = 16_385;
 
 /// How much of a wrong value an error repeats.
 const SHOWN_CHARS_MAX: usize = 40;

@@ -1,13 +1,19 @@
 //! How gRPC writes messages into a stream: a byte that says whether the message is compressed, its
 //! length in four bytes, and the message.
 
+use std::io::Read as _;
+
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use flate2::bufread::GzDecoder;
 use prost::Message;
 
 use super::error::{Code, Error};
 
 /// The longest message that is read. etcd reads as much.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
+
+/// The longest message that is unpacked without a budget for its memory. Only writes have one.
+const UNPACKED_BYTES_MAX: usize = 32 << 10;
 
 const HEAD_BYTES: usize = 5;
 
@@ -31,34 +37,79 @@ impl Frames {
     /// Takes the next message, if it is complete.
     ///
     /// # Errors
-    /// When it is compressed or too long. The rest of the stream cannot be read then.
+    /// When it is invalid or too long. The rest of the stream cannot be read then.
     pub fn take<T: Message + Default>(&mut self) -> Result<Option<T>, Error> {
-        let Some(length) = first_length(&self.0)? else { return Ok(None) };
+        let Some(length) = first_length(&self.0, MESSAGE_BYTES_MAX)? else { return Ok(None) };
         unframe(self.0.split_to(HEAD_BYTES + length).freeze()).map(Some)
     }
 }
 
+/// One message as it was sent, perhaps with gzip.
+#[derive(Debug)]
+pub(crate) struct Packed {
+    bytes: Bytes,
+    /// The length that gzip announces for the message itself.
+    pub(crate) unpacked_bytes: Option<usize>,
+}
+
+impl Packed {
+    /// The first message in `bytes`, if it has at most `bytes_max`, packed and unpacked.
+    pub(crate) fn first_in(mut bytes: Bytes, bytes_max: usize) -> Result<Self, Error> {
+        let length = first_length(&bytes, bytes_max)?;
+        let length = length.ok_or_else(|| Error::invalid("the message is not complete"))?;
+        let flags = bytes.split_to(HEAD_BYTES).get_u8();
+        bytes.truncate(length);
+        let unpacked_bytes = match (flags, &*bytes) {
+            (0, _) => None,
+            (1, &[0x1f, 0x8b, .., a, b, c, d]) => {
+                Some(at_most(u32::from_le_bytes([a, b, c, d]), bytes_max)?)
+            }
+            _ => return Err(Error::unimplemented("another compression than gzip")),
+        };
+        Ok(Self { bytes, unpacked_bytes })
+    }
+
+    /// As [`Self::unpack`], unless that takes much time and memory.
+    pub(crate) fn unpack_short(self) -> Result<Bytes, Error> {
+        if self.unpacked_bytes > Some(UNPACKED_BYTES_MAX) {
+            let text = "with gzip, only a write may have more than 32 KiB; do not compress this";
+            return Err(Error::new(Code::ResourceExhausted, text));
+        }
+        self.unpack()
+    }
+
+    /// The message, still encoded. It never unpacks more than was announced.
+    pub(crate) fn unpack(self) -> Result<Bytes, Error> {
+        let Some(length) = self.unpacked_bytes else { return Ok(self.bytes) };
+        let (mut message, mut gzip) = (vec![0; length], GzDecoder::new(&*self.bytes));
+        // The last read compares the checksum.
+        match gzip.read_exact(&mut message).and_then(|()| gzip.read(&mut [0])) {
+            Ok(0) if gzip.get_ref().is_empty() => Ok(message.into()),
+            Ok(_) | Err(_) => Err(Error::invalid("the message is not valid gzip")),
+        }
+    }
+}
+
 /// The length of the first message in `bytes`, if it is complete.
-fn first_length(bytes: &[u8]) -> Result<Option<usize>, Error> {
-    let Some((&[flags, a, b, c, d], rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
+fn first_length(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Error> {
+    let Some((&[_, a, b, c, d], rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
         return Ok(None);
     };
-    if flags != 0 {
-        return Err(Error::unimplemented("compressed messages"));
-    }
-    let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
-    if length > MESSAGE_BYTES_MAX {
-        let text =
-            format!("grpc: received message larger than max ({length} vs. {MESSAGE_BYTES_MAX})");
-        return Err(Error::new(Code::ResourceExhausted, text));
-    }
+    let length = at_most(u32::from_be_bytes([a, b, c, d]), bytes_max)?;
     Ok((rest.len() >= length).then_some(length))
+}
+
+fn at_most(length: u32, bytes_max: usize) -> Result<usize, Error> {
+    usize::try_from(length).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
+        let text = format!("grpc: received message larger than max ({length} vs. {bytes_max})");
+        Error::new(Code::ResourceExhausted, text)
+    })
 }
 
 /// The first message in `bytes`. It shares their memory.
 ///
 /// # Errors
-/// When it is incomplete, invalid, compressed or too long.
+/// When it is incomplete, invalid or too long.
 pub fn unframe<T: Message + Default>(bytes: Bytes) -> Result<T, Error> {
     T::decode(message_in(bytes)?).map_err(|error| Error::invalid(error.to_string()))
 }
@@ -66,13 +117,9 @@ pub fn unframe<T: Message + Default>(bytes: Bytes) -> Result<T, Error> {
 /// The first message in `bytes`, still encoded.
 ///
 /// # Errors
-/// When it is incomplete, compressed or too long.
-pub fn message_in(mut bytes: Bytes) -> Result<Bytes, Error> {
-    let length =
-        first_length(&bytes)?.ok_or_else(|| Error::invalid("the message is not complete"))?;
-    bytes.advance(HEAD_BYTES);
-    bytes.truncate(length);
-    Ok(bytes)
+/// When it is incomplete, badly compressed or too long.
+pub fn message_in(bytes: Bytes) -> Result<Bytes, Error> {
+    Packed::first_in(bytes, MESSAGE_BYTES_MAX)?.unpack_short()
 }
 
 /// A message as a part of a stream.
@@ -91,6 +138,9 @@ pub fn frame(message: &impl Message) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use flate2::Compression;
+    use flate2::read::GzEncoder;
+
     use super::*;
     use crate::etcd::messages::LeaseStatus;
 
@@ -111,7 +161,23 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_compressed_or_too_long_is_refused() {
+    fn gzip_is_unpacked_only_up_to_the_limit_whatever_it_announces() {
+        let mut gzip = Vec::new();
+        GzEncoder::new(&[7; 1000][..], Compression::fast()).read_to_end(&mut gzip).unwrap();
+        let unpack = |announced: u32, bytes_max| {
+            let length = u32::try_from(gzip.len()).unwrap().to_be_bytes();
+            let frame = [&[1], &length[..], &gzip[..gzip.len() - 4], &announced.to_le_bytes()];
+            let unpacked =
+                Packed::first_in(frame.concat().into(), bytes_max).and_then(Packed::unpack);
+            unpacked.map_err(|error| error.code)
+        };
+        assert_eq!(unpack(1000, 1000), Ok(vec![7; 1000].into()));
+        assert_eq!(unpack(1000, 999), Err(Code::ResourceExhausted));
+        assert_eq!(unpack(999, 999), Err(Code::InvalidArgument));
+    }
+
+    #[test]
+    fn a_message_that_has_another_compression_or_is_too_long_is_refused() {
         let refused = |bytes: &[u8]| {
             let mut frames = Frames::default();
             frames.add(bytes);

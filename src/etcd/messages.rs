@@ -120,8 +120,12 @@ messages! {
     StatusResponse {
         1 header: Option<ResponseHeader>, 2 version: String, 3 dbSize: i64, 4 leader: u64,
         5 raftIndex: u64, 6 raftTerm: u64, 7 raftAppliedIndex: u64, 8 errors: Vec<String>,
-        9 dbSizeInUse: i64, 10 isLearner: bool,
+        9 dbSizeInUse: i64, 10 isLearner: bool, 11 storageVersion: String, 12 dbSizeQuota: i64,
     }
+    #[non_exhaustive]
+    MoveLeaderRequest { 1 targetID: u64 }
+    #[non_exhaustive]
+    MoveLeaderResponse { 1 header: Option<ResponseHeader> }
     AlarmRequest { 1 action: AlarmAction, 2 memberID: u64, 3 alarm: AlarmType }
     AlarmResponse { 1 header: Option<ResponseHeader>, 2 alarms: Vec<AlarmMember> }
     AlarmMember { 1 memberID: u64, 2 alarm: AlarmType }

@@ -31,6 +31,7 @@ pub use self::answers::{Member, event, fragments};
 pub(crate) use self::bolt::is_database;
 pub use self::calls::{Rpc, route_of};
 pub use self::error::{Code, Error};
+pub(crate) use self::frames::Packed;
 pub use self::frames::{Frames, frame, message_in, unframe};
 pub use self::requests::watch;
 pub use self::snapshot::{Saved, SavedError, Snapshot};

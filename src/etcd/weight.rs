@@ -6,7 +6,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use super::error::Error;
 use crate::kv::Refusal;
 
-/// The most objects in a request. Every valid transaction with two levels has fewer.
+/// The most objects in a request. With the usual limits, a transaction of two levels has fewer.
 const OBJECTS_MAX: usize = 50_000;
 
 /// The fields of a transaction that list operations.

@@ -189,10 +189,13 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// Starts the task that tells the others of this node's watermarks, for display.
 pub fn start_publishing(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
     let (stop, roles, gossip) = (shared.stop.clone(), roles.clone(), gossip.clone());
+    let node = shared.clone();
     shared.tracker.spawn(async move {
         let publish = async {
             loop {
-                if gossip.0.send(Call::Publish(facts(&roles).await)).await.is_err() {
+                let mut facts = facts(&roles).await;
+                facts.extend(super::advertised::facts(&node.config(), &node.me));
+                if gossip.0.send(Call::Publish(facts)).await.is_err() {
                     return;
                 }
                 tokio::time::sleep(PUBLISH_INTERVAL).await;

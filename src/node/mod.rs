@@ -5,6 +5,7 @@
 
 pub mod acceptor;
 pub mod access;
+pub(crate) mod advertised;
 pub(crate) mod audit;
 pub(crate) mod capacity;
 pub mod client;
@@ -22,6 +23,7 @@ pub mod neighbours;
 mod own_host;
 pub mod peers;
 pub mod proposer;
+pub(crate) mod readiness;
 pub mod reload;
 pub mod ring;
 mod roles;

@@ -7,9 +7,11 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use tokio::sync::mpsc;
 use tracing::debug;
 
+use super::acceptor::AcceptorHandle;
 use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
 use super::learner::LearnerHandle;
+use super::metrics::Metrics;
 use crate::http::ClusterId;
 use crate::http::link::LinkEvent;
 use crate::paxos::message::{
@@ -24,6 +26,8 @@ pub struct Neighbours {
     /// Locked only to look something up, never while waiting.
     started: RwLock<BTreeMap<NodeId, Neighbour>>,
     learner: OnceLock<(LearnerId, LearnerHandle)>,
+    /// The acceptor that started first, with its metrics.
+    pub(super) acceptor: OnceLock<(AcceptorHandle, Metrics)>,
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
 }
 
@@ -38,7 +42,13 @@ impl Neighbours {
     #[must_use]
     pub fn new(nodes: BTreeSet<NodeId>) -> Self {
         let gossips = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
-        Self { nodes, started: RwLock::default(), learner: OnceLock::new(), gossips }
+        Self {
+            nodes,
+            started: RwLock::default(),
+            learner: OnceLock::new(),
+            acceptor: OnceLock::new(),
+            gossips,
+        }
     }
 
     /// How many nodes this process runs.

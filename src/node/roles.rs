@@ -71,6 +71,7 @@ pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxe
         Role::Acceptor => {
             let (witness, inbox) = mpsc::channel(inputs_max);
             let acceptor = acceptor::start(shared, inbox)?;
+            shared.neighbours.acceptor.get_or_init(|| (acceptor.clone(), shared.metrics.clone()));
             inboxes.witness = Some(witness);
             inboxes.acceptor = Some(acceptor.inbox());
             roles.acceptor = Some(acceptor);

@@ -131,7 +131,7 @@ impl Shared {
 
     /// Where this node calls the node that gossip and links know at `host` and `port`. Nothing
     /// listens at that port if its machine shares one.
-    pub(super) fn called_at(&self, host: &str, port: u16) -> Address {
+    pub(crate) fn called_at(&self, host: &str, port: u16) -> Address {
         let shared = self.config().peer_entrance(&self.me.host, host, port);
         Address::new(host, shared.map_or(port, |entrance| entrance.port))
     }

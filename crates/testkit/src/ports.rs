@@ -61,7 +61,7 @@ impl Ports {
     }
 }
 
-/// Where `port` is open. Machines cannot share a host, so the ports of machine N are at 127.0.0.N.
+/// Where `port` is open. The ports of machine N are at 127.0.0.N.
 /// All other ports are at 127.0.0.1.
 pub fn address(port: u16) -> SocketAddr {
     let is_in_a_block = (FIRST..FIRST + BLOCKS * BLOCK).contains(&port);

@@ -12,6 +12,7 @@ use crate::api::response::HttpResult;
 use crate::config::{Config, MachineConfig, NodeConfig};
 use crate::gossip::{NodeStatus, State, View};
 use crate::http::{Address, Body, Query, sse};
+use crate::node::advertised::client_urls;
 use crate::node::clock::rfc3339;
 use crate::node::gossip::{Call, GossipHandle};
 use crate::node::{Shared, own_host};
@@ -123,6 +124,13 @@ impl Source for Nodes {
             me.ask_at = Address::new(host, shared.me.monitor_port);
         }
         if let Some(view) = self.gossip.ask(Call::View).await {
+            for target in plan.nodes.iter_mut().filter(|_| config.callers.separate) {
+                let Some(machine) = config.machine_of(&target.name) else { continue };
+                if let Some(url) = client_urls((&config, &shared.me), &view, machine).first() {
+                    (target.scheme, target.api) = (url.scheme(), Address::new(&url.host, url.port));
+                    target.monitor = Some(target.api.clone());
+                }
+            }
             let others = joined(&view, |node| config.node(node).is_some());
             let named =
                 |node: &NodeStatus| target(node, shared.name_of(node.member.id), config.scheme());

@@ -13,6 +13,7 @@ use crate::http::body::json as json_answer;
 use crate::http::{Body, Query};
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
 use crate::node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
+use crate::node::readiness::QuorumProbe;
 use crate::types::{FormatVersion, Role};
 
 /// Why an acceptor with an empty directory is not healthy.
@@ -42,8 +43,9 @@ impl Check {
 }
 
 impl AdminService {
-    pub(in crate::api) async fn health(&self) -> Response<Body> {
-        let checks = self.checks().await;
+    pub(in crate::api) async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
+        let mut checks = self.checks().await;
+        checks.extend(self.quorum_check(Query::of(request.uri())).await);
         let healthy = checks.iter().all(|check| check.ok);
         let mut body = json!({
             "status": if healthy { "healthy" } else { "unhealthy" },
@@ -108,6 +110,7 @@ impl AdminService {
     /// A released node ignores the option, so the same check works during an upgrade.
     pub(in crate::api) async fn readyz(&self, request: &Request<Incoming>) -> HttpResult {
         let mut checks = self.checks().await;
+        checks.extend(self.quorum_check(Query::of(request.uri())).await);
         if Query::of(request.uri()).flag("connected", false)? {
             checks.push(if self.shared.is_cut_off() {
                 Check::failed("connected", "this node reaches no leader that can write")
@@ -116,6 +119,16 @@ impl AdminService {
             });
         }
         probe(request, &checks)
+    }
+
+    /// The check of `etcd.quorum_health`, unless the caller leaves it out in one of etcd's ways.
+    async fn quorum_check(&self, query: Query<'_>) -> Option<Check> {
+        let is_left_out = query.get("serializable").is_some_and(|it| it == "true")
+            || query.get("exclude").is_some_and(|it| it == "linearizable_read");
+        let probe = QuorumProbe::of(&self.shared, &self.roles).filter(|_| !is_left_out)?;
+        Some(
+            probe.fault().await.map_or(Check::passed("quorum"), |why| Check::failed("quorum", why)),
+        )
     }
 
     pub(super) async fn checks(&self) -> Vec<Check> {

@@ -7,7 +7,9 @@ use super::{AdminService, exposition};
 use crate::http::Body;
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
 use crate::node::capacity::key_store;
+use crate::node::metrics::etcd_text;
 use crate::survey::limits::Used;
+use crate::types::Role;
 
 impl AdminService {
     pub(in crate::api) async fn metrics(&self, request: &HeaderMap) -> Response<Body> {
@@ -70,6 +72,13 @@ impl AdminService {
         if let Some(status) = self.roles.gateway_status().await {
             metrics.queue("commands_open", status.gateway.in_flight);
         }
-        exposition::respond(request, metrics.text())
+        let (config, mut text) = (self.shared.config(), metrics.text());
+        // The client speaks for its machine.
+        if config.etcd.metrics
+            && (config.machines.is_empty() || self.shared.me.role == Role::Client)
+        {
+            text.insert_str(0, &etcd_text(&self.shared, &self.roles).await);
+        }
+        exposition::respond(request, text)
     }
 }

@@ -1,52 +1,34 @@
-//! Serves etcd's calls for the member list, status, alarms and hashes.
+//! Serves etcd's calls for the status, alarms and hashes.
 
-use super::{Etcd, unexpected};
+use super::{Etcd, storage_version, unexpected};
 use crate::etcd::Error;
 use crate::etcd::messages::{
     AlarmAction, AlarmRequest, AlarmResponse, HashKVRequest, HashKVResponse, HashResponse,
-    MemberInfo, MemberListResponse, StatusResponse,
+    StatusResponse,
 };
-use crate::http::Address;
 use crate::kv::{Lookup, LookupContent};
-use crate::types::{Revision, Role};
+use crate::types::Revision;
 
 /// An empty database is not empty either. Programs divide by its size.
 const EMPTY_BYTES: u64 = 4096;
 
 impl Etcd {
-    /// The client nodes: each of them serves this API.
-    pub(super) async fn members(&self) -> Result<MemberListResponse, Error> {
-        let shared = &self.service.shared;
-        let config = shared.config();
-        let me = config.node(shared.me.id).unwrap_or(&shared.me);
-        let mut nodes = vec![(me.id, Address::new(&me.host, me.api_port))];
-        let directory = shared.peers.known().clone();
-        nodes.extend(directory.with_role(Role::Client).map(|peer| (peer.id, peer.address.clone())));
-        nodes.sort_unstable();
-        let scheme = config.scheme();
-        let members = nodes.into_iter().map(|(id, address)| MemberInfo {
-            ID: id.get().into(),
-            name: shared.name_of(id),
-            // Other nodes open their links at the API port too.
-            peerURLs: vec![format!("{scheme}://{address}")],
-            clientURLs: vec![format!("{scheme}://{address}")],
-            isLearner: false,
-        });
-        let header = self.member().header(self.revision().await?);
-        Ok(MemberListResponse { header, members: members.collect() })
-    }
-
     pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
         let found = self.look_up(Lookup::Size, false).await?;
         let LookupContent::Size(keys, history) = found.content else { return Err(unexpected()) };
         let long = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let header = self.member().header(found.revision);
-        let leader = self.service.shared.leader();
+        let summary = self.service.kv.summary().await.unwrap_or_default();
+        let leader = self.leading_member();
         Ok(StatusResponse {
             version: self.service.shared.config().client.etcd_version.clone(),
             dbSize: long(EMPTY_BYTES + keys + history),
             dbSizeInUse: long(EMPTY_BYTES + keys),
-            leader: leader.map_or(0, |leader| leader.proposer.node().get().into()),
+            leader: leader.map_or(0, |leader| leader.get().into()),
+            raftIndex: summary.seen_slot,
+            raftAppliedIndex: summary.delivered_slot,
+            dbSizeQuota: long(summary.quota_bytes),
+            storageVersion: storage_version(&self.service.shared.config()),
             raftTerm: header.as_ref().map_or(0, |header| header.raft_term),
             errors: if leader.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() },
             header,

@@ -76,10 +76,11 @@ mod tests {
 
     use super::*;
     use crate::api::etcd::Format;
+    use crate::node::metrics::CountedCall;
 
     /// The chunks that `texts` become after a revision of `encoded_len` was announced.
     async fn chunks_of(encoded_len: u64, texts: &[&'static str]) -> Vec<Bytes> {
-        let (mut answers, _gone, response) = Answers::begin(Format::Json);
+        let (mut answers, _gone, response) = Answers::begin(Format::Json, CountedCall::default());
         let write = async {
             let mut chunks = Chunks::default();
             chunks.expect(encoded_len);

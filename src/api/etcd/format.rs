@@ -18,11 +18,12 @@ use tokio_util::sync::CancellationToken;
 use crate::api::response::CountedAs;
 use crate::budget::hold;
 use crate::etcd::messages::TxnRequest;
-use crate::etcd::{Error, Frames, frame, message_in, unframe, weigh_json, weigh_txn};
+use crate::etcd::{Error, Frames, frame, weigh_json, weigh_txn};
 use crate::http::body::{BodyError, BodySender, JSON, json_bytes};
 use crate::http::grpc::GRPC;
 use crate::http::sse::unbuffered;
 use crate::http::{Body, grpc};
+use crate::node::metrics::CountedCall;
 
 /// Most messages are shorter in JSON, so their buffer need not grow.
 const USUAL_BYTES: usize = 512;
@@ -42,7 +43,7 @@ impl Format {
         if grpc::is_declared(headers) { Self::Grpc } else { Self::Json }
     }
 
-    /// Reads the only message of a request.
+    /// Reads the only message of a request, without the prefix that gRPC gives it.
     pub(super) fn read<T>(self, body: &Bytes) -> Result<T, Error>
     where
         T: Message + Default + DeserializeOwned,
@@ -53,14 +54,16 @@ impl Format {
                 weigh_json(body)?;
                 serde_json::from_slice(body).map_err(|error| Error::invalid(error.to_string()))
             }
-            Self::Grpc => unframe(body.clone()),
+            Self::Grpc => {
+                T::decode(body.clone()).map_err(|error| Error::invalid(error.to_string()))
+            }
         }
     }
 
     /// Reads a transaction.
     pub(super) fn read_txn(self, body: &Bytes) -> Result<TxnRequest, Error> {
         if self == Self::Grpc {
-            weigh_txn(&message_in(body.clone())?)?;
+            weigh_txn(body)?;
         }
         self.read(body)
     }
@@ -177,17 +180,24 @@ struct Sending {
     to: BodySender,
     /// Whether the last bytes have ended a line. Only then an error in JSON can follow.
     has_ended_line: bool,
+    counted: CountedCall,
 }
 
 impl Answers {
     /// Begins an answer. The token is cancelled when its caller has gone.
-    pub(super) fn begin(format: Format) -> (Self, CancellationToken, Response<Body>) {
+    pub(super) fn begin(
+        format: Format,
+        counted: CountedCall,
+    ) -> (Self, CancellationToken, Response<Body>) {
         let (to, gone, body) = Body::channel(WAITING_MAX);
         let mut response = unbuffered(Response::new(body));
         let kind = if format == Format::Json { JSON } else { GRPC };
         response.headers_mut().insert(CONTENT_TYPE, kind);
         (
-            Self { format, to: Arc::new(Mutex::new(Some(Sending { to, has_ended_line: true }))) },
+            Self {
+                format,
+                to: Arc::new(Mutex::new(Some(Sending { to, has_ended_line: true, counted }))),
+            },
             gone,
             response,
         )
@@ -218,7 +228,7 @@ impl Answers {
     /// Sends bytes that are in the format of this answer already.
     pub(super) async fn send_encoded(&mut self, bytes: Bytes) {
         let mut sending = self.to.lock().await;
-        let Some(Sending { to, has_ended_line }) = &mut *sending else { return };
+        let Some(Sending { to, has_ended_line, .. }) = &mut *sending else { return };
         let ends_line = bytes.ends_with(b"\n");
         drop(to.send_data(bytes).await);
         *has_ended_line = ends_line;
@@ -226,7 +236,10 @@ impl Answers {
 
     /// Ends the answer, maybe with an error.
     pub(super) async fn end(self, result: Result<(), Error>) {
-        let Some(Sending { mut to, has_ended_line }) = self.to.lock().await.take() else { return };
+        let Some(Sending { mut to, has_ended_line, counted }) = self.to.lock().await.take() else {
+            return;
+        };
+        counted.end(result.as_ref().err());
         // The caller may have gone; then nobody needs this.
         drop(match (self.format, result) {
             (Format::Json, Ok(())) => Ok(()),
@@ -274,7 +287,8 @@ mod tests {
     #[tokio::test]
     async fn an_error_never_continues_a_line_of_json() {
         for (sent, is_aborted) in [("{}\n", false), ("{\"result\":", true)] {
-            let (mut answers, _gone, response) = Answers::begin(Format::Json);
+            let (mut answers, _gone, response) =
+                Answers::begin(Format::Json, CountedCall::default());
             answers.send_encoded(sent.into()).await;
             answers.end(Err(Error::timed_out())).await;
             assert_eq!(response.into_body().collect().await.is_err(), is_aborted);
@@ -286,7 +300,9 @@ mod tests {
         let of = |op| TxnRequest { success: vec![op; 250], ..TxnRequest::default() };
         let inner = Some(of(RequestOp::default()));
         let txn = of(RequestOp { request_txn: inner, ..RequestOp::default() });
-        for (format, body) in [(Format::Grpc, frame(&txn)), (Format::Json, line(&txn))] {
+        for (format, body) in
+            [(Format::Grpc, txn.encode_to_vec().into()), (Format::Json, line(&txn))]
+        {
             let error = format.read_txn(&body).err();
             assert_eq!(error, Some(Refusal::TooManyOperations.into()), "{format:?}");
         }

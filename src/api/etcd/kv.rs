@@ -12,14 +12,11 @@ use crate::kv::{Answer, Lookup, LookupContent, Op, OpAnswer, Request as Change, 
 use crate::node::client::Changed;
 use crate::types::Revision;
 
-/// The longest write, in bytes. etcd has the same limit, and clients rely on it.
-const WRITE_BYTES_MAX: usize = 3 << 19;
-
 impl Etcd {
     pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Error> {
         let wants_previous = request.prev_kv;
         self.check_rights(wants_previous, true)?;
-        check_length(request.encoded_len())?;
+        self.check_length(request.encoded_len())?;
         let (answer, after) = self.apply(Op::Put(request.try_into()?)).await?;
         let header = self.member().header(after);
         match answer {
@@ -51,7 +48,7 @@ impl Etcd {
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
-        check_length(request.encoded_len())?;
+        self.check_length(request.encoded_len())?;
         let is_linearizable = !is_serializable(&request);
         let txn = Txn::try_from(request)?;
         self.check_rights(txn.reads(), !txn.is_read_only())?;
@@ -79,13 +76,6 @@ impl Etcd {
         let changed = self.change(Change::Compact(to)).await?;
         Ok(CompactionResponse { header: self.member().header(changed.after) })
     }
-}
-
-fn check_length(length: usize) -> Result<(), Error> {
-    if length <= WRITE_BYTES_MAX {
-        return Ok(());
-    }
-    Err(Error::too_large())
 }
 
 /// Whether the caller takes an answer that may be late: it says so in every read.

@@ -14,9 +14,6 @@ use crate::node::audit::Origin;
 use crate::node::client::confirm_users;
 use crate::types::Revision;
 
-/// How long the token of a login is valid. Its use does not extend that, unlike in etcd.
-const LOGIN_MS: u64 = 24 * 60 * 60 * 1000;
-
 impl Etcd {
     /// A password may be a token itself. Then the name does not matter, and nothing is written.
     pub(super) async fn authenticate(
@@ -83,7 +80,9 @@ impl Etcd {
         let Some(user) = user.filter(|_| is_correct) else { return Ok(None) };
         let token = format!("{LOGIN_PREFIX}{}", Uuid::new_v4().simple());
         let now_ms = self.service.shared.clock.unix_ms();
-        let login = Login::new(hash(token.as_bytes()), user.generation, now_ms + LOGIN_MS);
+        // Its use does not extend that, unlike in etcd.
+        let expires_ms = now_ms + self.service.shared.config().etcd.login_s * 1000;
+        let login = Login::new(hash(token.as_bytes()), user.generation, expires_ms);
         let change = Change::Users(Box::new(Edit::LogIn { login, now_ms }));
         self.service.kv.change(change, self.timeout()).await?;
         users.remember(&[login]);

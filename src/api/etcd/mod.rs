@@ -11,49 +11,47 @@ mod kv;
 mod lease;
 mod locks;
 mod login;
+mod members;
 mod pace;
 mod range;
+mod request;
 mod snapshot;
 mod terms;
 mod watch;
 
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, ORIGIN};
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode, Version};
 use serde_json::json;
-use xxhash_rust::xxh3::xxh3_64;
+use tokio::sync::OnceCell;
 
 use self::chunks::Chunks;
-use self::error::error_of;
 pub(super) use self::error::{refused, revoked};
 pub(super) use self::format::Format;
 use self::format::{Answers, Requests};
 use self::terms::{Terms, is_write};
 use super::users::UsersService;
+use crate::budget::Permit;
 use crate::config::Config;
 use crate::etcd::messages::DefragmentResponse;
 use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::access::Admission;
-use crate::http::body::{check_json, json_bytes, read};
-use crate::http::{Body, BodyLimit, MayWait, PollOnWake, grpc};
+use crate::http::body::json_bytes;
+use crate::http::{Body, MayWait, PollOnWake};
 use crate::kv::{Lookup, LookupResult, OutOfScope, Request as Change, Scope};
 use crate::node::Shared;
 use crate::node::access::Passwords;
 use crate::node::audit::Origin;
 use crate::node::client::{Changed, KvClient, Rights};
+use crate::node::gossip::GossipHandle;
+use crate::node::metrics::CountedCall;
 use crate::types::Revision;
-
-/// The longest request, unless `limits.request_bytes` is lower. A write has at most half of it; in
-/// JSON it is a third longer.
-const REQUEST_BYTES_MAX: usize = 3 << 20;
-
-/// How long a request may take to arrive.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the gateway tries a write after its caller's deadline. The gateway counts whole
 /// milliseconds, and must not give up before the caller.
@@ -65,9 +63,14 @@ const TOKEN: HeaderName = HeaderName::from_static("token");
 /// The answer to `GET /version`.
 pub(super) fn version(config: &Config) -> Response<Body> {
     let server = &config.client.etcd_version;
-    let minor = server.rsplit_once('.').map_or(&**server, |(minor, _)| minor);
-    let versions = json!({ "etcdserver": server, "etcdcluster": format!("{minor}.0") });
+    let versions = json!({ "etcdserver": server, "etcdcluster": storage_version(config) });
     json_bytes(StatusCode::OK, versions.to_string().into())
+}
+
+/// The reported version of etcd, with 0 as its last number.
+fn storage_version(config: &Config) -> String {
+    let server = &config.client.etcd_version;
+    format!("{}.0", server.rsplit_once('.').map_or(&**server, |(minor, _)| minor))
 }
 
 /// Lets a caller show its token in the way of etcd's clients: as `token`, or as `Authorization`
@@ -89,12 +92,22 @@ pub(super) struct EtcdService {
     kv: KvClient,
     users: UsersService,
     passwords: Passwords,
+    gossip: GossipHandle,
+    /// A learner tells it.
+    cluster_id: OnceCell<u64>,
 }
 
 impl EtcdService {
-    pub(super) fn new(shared: Arc<Shared>, kv: KvClient) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, kv: KvClient, gossip: GossipHandle) -> Self {
         let users = UsersService::new(shared.clone(), kv.clone());
-        Self { shared, kv, users, passwords: Passwords::default() }
+        Self {
+            shared,
+            kv,
+            users,
+            passwords: Passwords::default(),
+            gossip,
+            cluster_id: OnceCell::new(),
+        }
     }
 
     /// Answers a call of etcd's API.
@@ -112,12 +125,17 @@ impl EtcdService {
         // Locks write again after their caller has gone, so its deadline does not count for them.
         let write_terms = is_write(rpc).then_some(terms);
         let etcd = Etcd { service: self.clone(), caller: admission.clone(), write_terms };
+        let is_counted = format == Format::Grpc && self.shared.config().etcd.metrics;
+        let mut counted =
+            if is_counted { self.shared.metrics.grpc().begin(rpc) } else { CountedCall::default() };
         let answer = tokio::select! {
             biased;
-            answer = etcd.call(rpc, format, terms, request) => answer,
+            answer = etcd.call(rpc, format, terms, &mut counted, request) => answer,
             error = terms.broken(&self.shared) => Err(error),
         };
-        answer.unwrap_or_else(|error| format.refuse(&terms.explain(error)))
+        let answer = answer.map_err(|error| terms.explain(error));
+        counted.end(answer.as_ref().err());
+        answer.unwrap_or_else(|error| format.refuse(&error))
     }
 }
 
@@ -137,44 +155,27 @@ impl Etcd {
         rpc: Rpc,
         format: Format,
         terms: Terms,
+        counted: &mut CountedCall,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
         if rpc == Rpc::Unknown {
-            return Err(Error::unimplemented("this call"));
+            return Err(members::unimplemented(request.uri().path()));
         }
         terms.check(&self.service.shared)?;
+        if !self.service.cluster_id.initialized()
+            && !matches!(rpc, Rpc::HealthCheck | Rpc::HealthWatch)
+        {
+            Box::pin(self.learn_cluster_id()).await;
+        }
         if matches!(
             rpc,
             Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch | Rpc::RangeStream
         ) || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
         {
-            return Box::pin(self.stream(rpc, format, terms, request)).await;
+            return Box::pin(self.stream(rpc, format, terms, counted, request)).await;
         }
-        let body = self.body(format, &mut request).await?;
-        let _turn = if is_write(rpc) { pace::turn(body.len()).await? } else { None };
-        self.answer(rpc, format, terms, body).await
-    }
-
-    /// The body of a request. Programs need not declare it, but pages in a browser must declare
-    /// JSON: then the browser asks this node first, and other websites cannot write here.
-    async fn body(&self, format: Format, request: &mut Request<Incoming>) -> Result<Bytes, Error> {
-        if request.headers().contains_key(ORIGIN) {
-            check_json(request.headers()).map_err(|problem| error_of(&problem))?;
-        }
-        let limit = BodyLimit {
-            name: "the longest request of etcd's API",
-            bytes_max: self.request_bytes_max(),
-            read_timeout: READ_TIMEOUT,
-        };
-        let body = match format {
-            Format::Json => read(request, &limit).await,
-            Format::Grpc => grpc::read(request.body_mut(), &limit).await,
-        };
-        body.map_err(|problem| error_of(&problem))
-    }
-
-    fn request_bytes_max(&self) -> usize {
-        self.service.shared.config().limits.request_bytes.min(REQUEST_BYTES_MAX)
+        let message = self.message(format, is_write(rpc), &mut request).await?;
+        self.answer(rpc, format, terms, message).await
     }
 
     /// Answers a call with one request and one answer. Large futures are in boxes, so that reads
@@ -184,9 +185,9 @@ impl Etcd {
         rpc: Rpc,
         format: Format,
         terms: Terms,
-        owned: Bytes,
+        owned: (Bytes, Option<Permit>),
     ) -> Result<Response<Body>, Error> {
-        let body = &owned;
+        let body = &owned.0;
         Ok(match rpc {
             Rpc::Range => self.range(format.read(body)?, format, terms).await?,
             Rpc::Put => format.answer(&self.put(format.read(body)?).await?),
@@ -200,6 +201,9 @@ impl Etcd {
             Rpc::LeaseLeases => format.answer(&self.leases().await?),
             Rpc::MemberList => format.answer(&Box::pin(self.members()).await?),
             Rpc::Status => format.answer(&Box::pin(self.status()).await?),
+            Rpc::MoveLeader => {
+                format.answer(&Box::pin(self.move_leader(&format.read(body)?)).await?)
+            }
             Rpc::Alarm => format.answer(&self.alarms(&format.read(body)?).await?),
             // The keys are in memory, and leave no gaps. etcd sends no header here either.
             Rpc::Defragment => format.answer(&DefragmentResponse::default()),
@@ -275,9 +279,10 @@ impl Etcd {
         rpc: Rpc,
         format: Format,
         terms: Terms,
+        counted: &mut CountedCall,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
-        let (answers, gone, mut response) = Answers::begin(format);
+        let (answers, gone, mut response) = Answers::begin(format, mem::take(counted));
         let (shared, ending) = (self.service.shared.clone(), answers.clone());
         let bytes_max = self.request_bytes_max();
         let stream: Pin<Box<dyn Future<Output = ()> + Send>> = if rpc == Rpc::Watch {
@@ -285,7 +290,9 @@ impl Etcd {
             let chunks = has_chunks.then(Chunks::default);
             // With JSON, all requests are there before the first answer.
             let requests = match format {
-                Format::Json => Requests::of_json(&self.body(format, &mut request).await?)?,
+                Format::Json => {
+                    Requests::of_json(&self.message(format, false, &mut request).await?.0)?
+                }
                 Format::Grpc => Requests::of_grpc(request.into_body(), bytes_max),
             };
             Box::pin(self.watch(requests, answers, chunks, terms.needs_leader))
@@ -295,7 +302,7 @@ impl Etcd {
             Box::pin(self.save(answers))
         } else {
             // A copy, because the stream must not keep memory that is reserved for requests.
-            let body = Bytes::copy_from_slice(&self.body(format, &mut request).await?);
+            let body = Bytes::copy_from_slice(&self.message(format, false, &mut request).await?.0);
             if rpc == Rpc::Observe {
                 Box::pin(self.observe(format.read(&body)?, answers))
             } else if rpc == Rpc::RangeStream {
@@ -332,7 +339,7 @@ impl Etcd {
     /// Who answers.
     fn member(&self) -> Member {
         let shared = &self.service.shared;
-        let cluster_id = xxh3_64(shared.config().cluster.name.as_bytes());
+        let cluster_id = self.service.cluster_id.get().copied().unwrap_or(0);
         Member { cluster_id, member_id: shared.me.id.get().into() }
     }
 

@@ -31,8 +31,9 @@ pub(super) async fn turn(bytes: usize) -> Result<Option<Permit>, Error> {
 mod tests {
     use futures_util::FutureExt as _;
 
-    use super::super::REQUEST_BYTES_MAX;
     use super::*;
+
+    const REQUEST_BYTES_MAX: usize = 3 << 20;
 
     #[tokio::test]
     async fn large_writes_take_turns_and_short_ones_pass() {

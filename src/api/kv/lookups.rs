@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use tracing::debug;
 
 use super::StoreService;
@@ -11,10 +11,11 @@ use crate::api::problem::{RETRY, refused};
 use crate::api::request::{is_linearizable, node_body, timeout_of};
 use crate::api::response::HttpResult;
 use crate::http::access::Admission;
+use crate::http::body::json;
 use crate::http::duplex::Duplex;
 use crate::http::{Body, Problem, Query};
 use crate::kv::{Lookup, LookupResult, Request as Change};
-use crate::node::client::range_of;
+use crate::node::client::{CallError, range_of};
 use crate::node::learner::{Call, HubChannel, LearnerHandle};
 use crate::types::Revision;
 use crate::watch::{FromHub, ToHub};
@@ -33,6 +34,12 @@ impl StoreService {
             return Ok(found(&store.look_up(&lookup)));
         }
         self.read_blocking(query, move || found(&store.look_up(&lookup))).await
+    }
+
+    /// Tells a gateway the cluster id, the quota and the slots.
+    pub(in crate::api) async fn summary(&self) -> HttpResult {
+        let summary = self.learner.summary().await.ok_or(CallError::NotCaughtUp)?;
+        Ok(json(StatusCode::OK, &summary))
     }
 
     /// Streams a range of any size to a gateway.

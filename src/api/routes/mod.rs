@@ -58,6 +58,7 @@ pub(super) enum Endpoint {
     ScanRange,
     RecallAnswer,
     SaveKeys,
+    StoreSummary,
     WatchKeys,
     OpenChannel,
     ReadKeys,
@@ -176,6 +177,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::POST, "/watch", Needs::Node, Endpoint::WatchKeys),
             (Method::GET, duplex::PATH, Needs::Node, Endpoint::OpenChannel),
             (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
+            (Method::GET, "/peer/store", Needs::Node, Endpoint::StoreSummary),
         ],
         Role::Client => &[
             (Method::POST, "/send", WRITE, Endpoint::Send),
@@ -274,7 +276,7 @@ impl Endpoint {
             Self::Txn => "/txn",
             Self::RaiseRevision => "/revision",
             Self::Compact => "/compact",
-            Self::Overview(_) | Self::ReadOverview(_) => "/store",
+            Self::Overview(_) | Self::ReadOverview(_) | Self::StoreSummary => "/store",
             Self::Caller => "/caller",
             Self::WatchKeys | Self::KeyEvents => "/watch/keys",
             Self::Leases
@@ -320,6 +322,7 @@ const ETCD: &[Route] = &[
     route(Rpc::HashKv, READ),
     route(Rpc::Hash, READ),
     route(Rpc::Snapshot, BACKUP),
+    route(Rpc::MoveLeader, ADMINISTER),
     route(Rpc::Authenticate, Needs::Encryption),
     route(Rpc::AuthStatus, Needs::Encryption),
     route(Rpc::AuthEnable, ADMINISTER),

@@ -25,6 +25,15 @@ pub struct RunArgs {
     pub parent: Option<u32>,
 }
 
+/// The command line of an etcd.
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct EtcdArgs {
+    /// The flags of etcd, such as --name, --data-dir, --listen-client-urls and --initial-cluster.
+    #[arg(value_name = "FLAG", allow_hyphen_values = true, trailing_var_arg = true)]
+    pub flags: Vec<String>,
+}
+
 /// The cluster to run on this machine.
 #[derive(Debug, Args)]
 pub struct DevArgs {

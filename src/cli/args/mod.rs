@@ -323,6 +323,16 @@ pub enum Verb {
         "paxosd run --config /etc/paxosd/cluster.yaml --host machine1"
     ))]
     Run(RunArgs),
+    /// Run one machine with the flags and variables of etcd.
+    ///
+    /// The program does the same if its name is `etcd`. Each flag is translated, ignored with a
+    /// warning, or refused; docs/operate/etcd-flags.md has the table.
+    #[command(after_help = example!(
+        "paxosd etcd                  # one process, on port 2379"
+        "paxosd etcd --config-file /etc/etcd/etcd.yaml"
+        "paxosd etcd --print-config   # the same as a file for `paxosd run`"
+    ))]
+    Etcd(EtcdArgs),
     /// Print the completions of a shell, for it to load.
     #[command(after_help = example!(
         "paxosd completions bash > ~/.local/share/bash-completion/completions/paxosd"

@@ -131,5 +131,8 @@ impl Nodes {
 fn lists(config: &Config, url: &Endpoint) -> bool {
     let is_it = |node: &NodeConfig| url.address == Address::new(&node.host, node.api_port);
     let is_https = config.scheme() == "https";
-    url.prefix.is_empty() && (is_https || !url.is_https) && config.nodes.iter().any(is_it)
+    !config.callers.separate
+        && url.prefix.is_empty()
+        && (is_https || !url.is_https)
+        && config.nodes.iter().any(is_it)
 }

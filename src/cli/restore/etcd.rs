@@ -72,7 +72,11 @@ fn read(file: &Path, config: &Config) -> Result<Store, Failure> {
     }
     let history_ms = config.keys.history_minutes.map(|minutes| minutes * 60_000);
     let quota = NamedQuota { max_bytes: config.keys.max_bytes, history_ms };
-    let store = adoption.finish(quota).map_err(refused)?;
+    let mut store = adoption.finish(quota).map_err(refused)?;
+    // No node before format version 8 takes a file with `api.users`.
+    if config.api.users && config.cluster.format_max >= u64::from(FormatVersion::OWN_IDS.get()) {
+        store.begin_with_own_id();
+    }
     let users = if config.api.users { saved.users().map_err(damaged)? } else { Table::default() };
     if users == Table::default() {
         return Ok(store);

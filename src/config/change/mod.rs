@@ -142,6 +142,9 @@ impl Config {
             log,
             events,
             backup,
+            txn,
+            etcd,
+            callers,
             source: _,
         } = self;
         let at = KeyPath::top;
@@ -171,6 +174,9 @@ impl Config {
             log: log.follow(&new.log, &at("log"), changes),
             events: events.follow(&new.events, &at("events"), changes),
             backup: backup.follow(&new.backup, &at("backup"), changes),
+            txn: txn.follow(&new.txn, &at("txn"), changes),
+            etcd: etcd.follow(&new.etcd, &at("etcd"), changes),
+            callers: callers.follow(&new.callers, &at("callers"), changes),
             source: new.source.clone(),
         }
     }
@@ -214,6 +220,12 @@ impl Config {
         let peer_port = at_start("peer_port", (&open, &peer_port));
         let monitor_port = at_start("monitor_port", (&monitor_port, &is.monitor_port));
         (is.peer_port, is.monitor_port) = (peer_port, monitor_port);
+        let before =
+            was.map(|it| it.listen_lists().map(|(_, urls)| urls.clone())).unwrap_or_default();
+        for ((key, urls), before) in is.listen_lists().into_iter().zip(&before) {
+            changes.setting(&KeyPath::top(&is.name).key(key), When::NextStart, (before, urls));
+        }
+        [is.listen_urls, is.peer_listen_urls, is.monitor_listen_urls] = before;
         machines
     }
 

@@ -25,7 +25,7 @@ pub(super) fn error_for(head: &[u8]) -> SavedError {
         SavedError::Empty
     } else if let Some((name, ..)) = PACKED.iter().find(|(_, at, magic)| has(*at, *magic)) {
         SavedError::Packed(name)
-    } else if has(0, b"PXBACKU") {
+    } else if crate::backup::is_backup(head) {
         SavedError::Backup
     } else if head.iter().all(is_text) {
         SavedError::Text

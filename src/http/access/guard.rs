@@ -4,7 +4,7 @@ use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Method, Request};
 
 use super::admission::Identity;
-use super::proof::{Proof, token_for};
+use super::proof::{Proof, SeparatePort, token_for};
 use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Tokens, Users, hash};
 use crate::http::problem::Problem;
 use crate::http::tls::{Certificate, Issuers, ListedNode, OpenedPlain, Secured};
@@ -71,14 +71,20 @@ impl Guard {
         let secured = request.extensions().get::<Secured>();
         let is_late =
             || needs != Needs::Node && request.extensions().get::<OpenedPlain>().is_some();
-        if self.needs_tls && needs != Needs::Nothing && secured.is_none() && !is_late() {
+        let port = request.extensions().get();
+        let needs_tls = self.needs_tls && !matches!(port, Some(SeparatePort::Callers { .. }));
+        if needs_tls && needs != Needs::Nothing && secured.is_none() && !is_late() {
             return Err(Denial::NoTls);
+        }
+        // Nobody may try passwords there.
+        if needs == Needs::Encryption && port == Some(&SeparatePort::Peers) {
+            self.identify(&self.proof_in(request), needs)?;
         }
         if needs.is_open() {
             return Ok(Identity::Anybody.admission(needs, Proof::default()));
         }
         let proof = self.proof_in(request);
-        if self.needs_tls && needs == Needs::Node && !self.is_node(&proof, needs) {
+        if needs_tls && needs == Needs::Node && !self.is_node(&proof, needs) {
             let shown = proof.certificate.map_or("none".to_owned(), |it| it.to_string());
             return Err(Problem::forbidden("Certificate required")
                 .detail(format!(
@@ -149,7 +155,8 @@ impl Guard {
         let shows_nothing = proof.token.is_none() && proof.certificate.is_none();
         let is_up_to_file = shows_nothing && self.is_on()
             || self.identify(&proof, needs).is_ok_and(Identity::is_of_files);
-        self.users.is_some() && needs != Needs::Node && !is_up_to_file
+        let is_for_nodes = needs == Needs::Node || proof.port == Some(SeparatePort::Peers);
+        self.users.is_some() && !is_for_nodes && !is_up_to_file
     }
 
     /// The hash of the token in `request`, if it looks like a login that this node does not know.
@@ -182,7 +189,7 @@ impl Guard {
     }
 
     fn proof_in<B>(&self, request: &Request<B>) -> Proof {
-        Proof::read(request.headers(), request.extensions().get()).with_login(self.users.as_ref())
+        Proof::read(request.headers(), request.extensions()).with_login(self.users.as_ref())
     }
 
     /// A token wins over a caller's certificate, as in etcd.
@@ -190,9 +197,19 @@ impl Guard {
         if self.is_node(proof, needs) {
             return Ok(Identity::Node);
         }
+        if proof.port == Some(SeparatePort::Peers) {
+            let is_key =
+                proof.token.zip(self.keys.as_ref()).is_some_and(|(it, keys)| keys.accepts(&it));
+            return if is_key { Ok(Identity::Node) } else { Err(only_for_nodes()) };
+        }
+        if proof.is_at_callers_port() && needs == Needs::Node {
+            return Err(only_for_nodes());
+        }
         let has_users = self.users.is_some();
         let of_files = proof.token.as_ref().filter(|_| self.is_on() || has_users);
-        if let Some(identity) = of_files.and_then(|token| self.of_secret(token)) {
+        if let Some(identity) = of_files.and_then(|token| self.of_secret(token))
+            && !(proof.is_at_callers_port() && matches!(identity, Identity::Node))
+        {
             return Ok(identity);
         }
         let users = self.users_in_force();
@@ -214,9 +231,12 @@ impl Guard {
                     .into());
             }
         }
-        let is_vouched = |it: &&Certificate| self.issuers.as_ref().is_some_and(|ca| ca.issued(it));
-        let certificate = proof.certificate.as_deref().filter(|it| !self.is_of_former_machine(it));
-        let Some(certificate) = certificate.filter(is_vouched) else {
+        let is_vouched = |it: &&Certificate| {
+            proof.is_at_callers_port()
+                || self.issuers.as_ref().is_some_and(|ca| ca.issued(it))
+                    && !self.is_of_former_machine(it)
+        };
+        let Some(certificate) = proof.certificate.as_deref().filter(is_vouched) else {
             return Err(self.unidentified(proof).into());
         };
         let name = certificate.common_name();
@@ -230,7 +250,10 @@ impl Guard {
     }
 
     fn is_node(&self, proof: &Proof, needs: Needs) -> bool {
-        let Some(certificate) = &proof.certificate else { return false };
+        let Some(certificate) = proof.certificate.as_ref().filter(|_| !proof.is_at_callers_port())
+        else {
+            return false;
+        };
         let admits_unlisted = match self.unlisted {
             UnlistedRights::All => true,
             UnlistedRights::BetweenNodes => needs == Needs::Node,
@@ -241,7 +264,7 @@ impl Guard {
         certificate.has_names_of_a_node(&self.nodes)
             && (admits_unlisted || self.is_listed(certificate))
             || self.hosts.iter().any(|host| certificate.is_of(host))
-                && is_of_no_caller()
+                && (proof.port == Some(SeparatePort::Peers) || is_of_no_caller())
                 && !self.is_of_former_machine(certificate)
     }
 
@@ -280,6 +303,13 @@ impl Guard {
             ))
             .hint("set PAXOSD_CERT_FILE and PAXOSD_KEY_FILE, or give your client both files")
     }
+}
+
+fn only_for_nodes() -> Denial {
+    Problem::forbidden("Not allowed")
+        .detail("this needs the key of the nodes or a machine's certificate, at the peer port")
+        .hint("callers use the other port; with etcd's flags, all members need the same token")
+        .into()
 }
 
 /// Whether a page of another website makes a browser send a request that changes something. Then

@@ -26,6 +26,7 @@ pub use self::admission::{Admission, out_of_scope};
 pub use self::denial::Denial;
 pub(crate) use self::denial::hashes_refused;
 pub use self::guard::{Guard, UnlistedRights};
+pub(crate) use self::proof::SeparatePort;
 pub use self::tokens::{Entry, Tokens, is_name};
 pub use self::users::Users;
 pub(crate) use self::users::{LOGIN_PREFIX, rights_of};

@@ -5,12 +5,25 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::http::Extensions;
 
 use super::{Hash, LOGIN_PREFIX, Users, hash};
 use crate::http::tls::{Certificate, Secured};
 
 /// Begins the token of a password that no header can carry. The password follows in base64.
 const ENCODED: &str = "paxosd-base64.";
+
+/// Marks a request that has come through a port with rules of its own (`callers.separate`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SeparatePort {
+    /// Only nodes may call here.
+    Peers,
+    /// Nobody is a node here. The port has checked the encryption, and the CA of a certificate.
+    Callers {
+        /// Whether the certificate names its caller.
+        common_names: bool,
+    },
+}
 
 /// What a caller shows.
 #[derive(Debug, Clone, Default)]
@@ -24,11 +37,15 @@ pub(super) struct Proof {
     /// The user of that login. It is kept, so a stream outlasts the login.
     pub(super) generation: Option<u64>,
     pub(super) certificate: Option<Arc<Certificate>>,
+    pub(super) port: Option<SeparatePort>,
 }
 
 impl Proof {
     /// Reads `Authorization: Bearer TOKEN`, or `Basic` with the token as the password.
-    pub(super) fn read(headers: &HeaderMap, secured: Option<&Secured>) -> Self {
+    pub(super) fn read(headers: &HeaderMap, extensions: &Extensions) -> Self {
+        let port = extensions.get().copied();
+        let is_nameless = port == Some(SeparatePort::Callers { common_names: false });
+        let secured = extensions.get::<Secured>().filter(|_| !is_nameless);
         let certificate = secured.and_then(|secured| secured.certificate.clone());
         let text = headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok());
         let (scheme, rest) = text.and_then(|text| text.split_once(' ')).unwrap_or_default();
@@ -38,7 +55,11 @@ impl Proof {
         let secret = decoded.as_deref().filter(|_| is_password || is_bearer);
         let secret = secret.or(is_bearer.then_some(rest.as_bytes()));
         let is_login = secret.is_some_and(|it| it.starts_with(LOGIN_PREFIX.as_bytes()));
-        Self { token: secret.map(hash), is_password, is_login, generation: None, certificate }
+        Self { token: secret.map(hash), is_password, is_login, generation: None, certificate, port }
+    }
+
+    pub(super) const fn is_at_callers_port(&self) -> bool {
+        matches!(self.port, Some(SeparatePort::Callers { .. }))
     }
 
     /// Adds the user of its login, if `users` know it.

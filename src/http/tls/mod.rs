@@ -23,8 +23,8 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::{AlertDescription, CertificateError, ClientConfig, ServerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -122,6 +122,8 @@ pub struct Certificates {
     /// Keeps apart the connections that were opened in another mode, or while other authorities
     /// were trusted.
     scheme: Scheme,
+    /// Whether they are those of a separate port for callers.
+    are_for_callers: bool,
 }
 
 /// What a node has, and other callers need not.
@@ -157,6 +159,16 @@ impl Certificates {
     /// # Errors
     /// When one is damaged, or the key belongs to another certificate.
     pub fn read(pem: Pem) -> Result<Self, TlsError> {
+        Self::read_for(pem, false)
+    }
+
+    /// The same for a separate port for callers. It asks for their certificates only if `pem` has
+    /// authorities for them.
+    pub(crate) fn read_for_callers(pem: Pem) -> Result<Self, TlsError> {
+        Self::read_for(pem, true)
+    }
+
+    fn read_for(pem: Pem, are_for_callers: bool) -> Result<Self, TlsError> {
         let unusable = |error: &dyn fmt::Display| TlsError::Unusable(error.to_string());
         let provider = Arc::new(default_provider());
         let roots = Arc::new(roots(&[&pem.authorities])?);
@@ -170,7 +182,14 @@ impl Certificates {
         let scheme = Scheme::try_from(&*scheme).map_err(|error| unusable(&error))?;
         let Some((certificate, key)) = &pem.own else {
             let client = Arc::new(client.with_no_client_auth());
-            return Ok(Self { warned: Mutex::default(), pem, client, node: None, scheme });
+            return Ok(Self {
+                warned: Mutex::default(),
+                pem,
+                client,
+                node: None,
+                scheme,
+                are_for_callers,
+            });
         };
         let nodes = Issuers::read(&[&pem.authorities])?;
         let (callers, clients) = match &pem.client_authorities {
@@ -187,11 +206,20 @@ impl Certificates {
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(|error| unusable(&error))?;
         client.resumption = Resumption::disabled();
-        let server = server(provider, clients.verifier.clone(), chain, key);
+        let asks_nothing = are_for_callers && pem.client_authorities.is_none();
+        let verifier = if asks_nothing { Arc::new(NoClientAuth) } else { clients.verifier.clone() };
+        let server = server(provider, verifier, chain, key);
         let server = Arc::new(server.map_err(|error| unusable(&error))?);
         let renewals = Renewal::all(certificate, &pem.authorities);
         let node = Some(Node { server, own, renewals, servers, nodes, callers, clients });
-        Ok(Self { warned: Mutex::default(), pem, client: Arc::new(client), node, scheme })
+        Ok(Self {
+            warned: Mutex::default(),
+            pem,
+            client: Arc::new(client),
+            node,
+            scheme,
+            are_for_callers,
+        })
     }
 
     /// Checks the own certificate as the other nodes will, who call this one by these `names`. One
@@ -312,6 +340,11 @@ impl Certificates {
             Err(refused) => refused,
         };
         if let Some(why) = why_refused(&error) {
+            let why = if self.are_for_callers {
+                why.replace("(tls.ca_file)", "(callers.ca_file)")
+            } else {
+                why
+            };
             let why = why + self.cure_for_callers(&error);
             self.warn(&format!("refused a TLS connection from {from}: {why}"));
         } else {
@@ -338,6 +371,7 @@ impl Certificates {
             "; that of a caller needs only `clientAuth`"
         } else if matches!(wrong, UnknownIssuer | BadSignature)
             && self.pem().client_authorities.is_some()
+            && !self.are_for_callers
         {
             "; a caller needs one from tls.client_ca_file, with its intermediate certificates, and \
              RSA keys need 2048 bits"

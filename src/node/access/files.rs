@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::sync::Arc;
 
-use super::Credentials;
+use super::{Credentials, callers};
 use crate::config::{self, Config, Encoding, NodeConfig};
 use crate::http::access::{NodeKeys, SecretsError, Tokens, UnlistedRights, Users};
 use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
@@ -129,7 +129,7 @@ impl TlsFiles {
     }
 
     /// The texts of the files. Only a node has a certificate and a key, and checks callers.
-    fn pem(&self, config: &Config, is_node: bool) -> Result<Pem, String> {
+    pub(super) fn pem(&self, config: &Config, is_node: bool) -> Result<Pem, String> {
         let own = if is_node { Some((self.chain.text()?, self.key.text()?)) } else { None };
         let mode = match config.tls.mode {
             config::TlsMode::Optional => TlsMode::Optional,
@@ -141,7 +141,7 @@ impl TlsFiles {
     }
 
     /// Says in the user's words why the texts `pem` of these files were refused with `error`.
-    fn explain(&self, pem: &Pem, error: &TlsError) -> String {
+    pub(super) fn explain(&self, pem: &Pem, error: &TlsError) -> String {
         if let Some(fault) = self.authorities.content_fault(&pem.authorities) {
             return fault;
         }
@@ -172,15 +172,17 @@ impl TlsFiles {
 /// # Errors
 /// When one cannot be read, or has a mistake. The text names the setting and the file.
 pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Credentials, String> {
-    read_again(config, node, None)
+    read_again(config, node, [None, None])
 }
 
 /// As [`read`]. Certificates that are `known` need not be checked again.
 pub(super) fn read_again(
     config: &Config,
     node: Option<&NodeConfig>,
-    known: Option<Arc<Certificates>>,
+    [known, known_to_callers]: [Option<Arc<Certificates>>; 2],
 ) -> Result<Credentials, String> {
+    let callers =
+        node.map_or(Ok(None), |it| callers::certificates(config, it, known_to_callers))?;
     let certificates = certificates_of(config, node, known)?;
     let must_encrypt = |it: &Arc<Certificates>| it.mode() == TlsMode::Required && node.is_some();
     let machines = config.machines.iter().filter(|_| config.knows_machines_by_host());
@@ -199,7 +201,7 @@ pub(super) fn read_again(
             UnlistedRights::Nothing
         },
     };
-    Ok(Credentials { guard, certificates })
+    Ok(Credentials { guard, certificates, callers })
 }
 
 /// What a program that only calls nodes needs for TLS, if `config` has TLS.
@@ -288,14 +290,15 @@ pub(super) fn certificates_of(
 /// The certificates of `node`. Its own must be valid for its name and its host, by which other
 /// nodes call it, and for the name by which it calls itself. If the configuration does not
 /// list the node, its name does not count, but the certificate must not be that of another node.
-/// That of a machine needs only its host, if callers have another CA.
+/// That of a machine needs only its host, if callers have another CA or a separate port.
 fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certificates, TlsError> {
     let certificates = Certificates::read(pem)?;
     if let Some(node) = node {
         // Its host may have changed in the file since it started.
         let listed = config.node(node.id);
         let node = listed.unwrap_or(node);
-        if listed.is_some() && config.knows_machines_by_host() && !is_of_callers(&certificates) {
+        let is_apart = || config.callers.separate || !is_of_callers(&certificates);
+        if listed.is_some() && config.knows_machines_by_host() && is_apart() {
             certificates.check_own(&[&node.host])?;
             if !certificates.own().is_some_and(|own| own.is_of(&node.host)) {
                 return Err(TlsError::Refused(format!(

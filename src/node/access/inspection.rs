@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use super::files::{NamedFile, ReadError, TlsFiles, certificates_of};
-use super::{NOT_VALID_YET, expiry_warning};
+use super::{NOT_VALID_YET, callers, expiry_warning};
 use crate::config::{Config, NodeConfig};
 use crate::http::access::{NodeKeys, SecretsError, Tokens};
 use crate::http::tls::pem::{alternative_names, chain_fault};
@@ -31,7 +31,10 @@ impl Inspection {
         found.secrets(NamedFile::node_keys(config), |text| NodeKeys::parse(text).err());
         for node in me.map_or_else(|| owners(config), |me| vec![me]) {
             if let Some(files) = TlsFiles::of(config, &node.name) {
-                found.tls(config, node, &files);
+                found.tls(&files, || certificates_of(config, Some(node), None).err());
+            }
+            if let Some(files) = callers::files(config, node) {
+                found.tls(&files, || callers::certificates(config, node, None).err());
             }
         }
         found
@@ -45,13 +48,13 @@ impl Inspection {
         }
     }
 
-    fn tls(&mut self, config: &Config, node: &NodeConfig, files: &TlsFiles) {
+    fn tls(&mut self, files: &TlsFiles, refusal: impl FnOnce() -> Option<String>) {
         let [authorities, chain, key] =
             [&files.authorities, &files.chain, &files.key].map(|file| self.text(file));
         let has_callers = files.client_authorities.iter().all(|file| self.text(file).is_some());
         let Some(chain) = chain else { return };
         let fault = if authorities.is_some() && key.is_some() && has_callers {
-            certificates_of(config, Some(node), None).err()
+            refusal()
         } else {
             chain_fault(&chain, key.as_deref()).map(|why| files.chain.fault(&why))
         };

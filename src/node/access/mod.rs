@@ -2,10 +2,11 @@
 //!
 //! The files are read every second, like the configuration (see `reload.rs`).
 //!
-//! - `files` reads them, and says what is wrong with them.
+//! - `files` reads them, and says what is wrong with them. `callers` reads those of a separate port.
 //! - `inspection` does that for all nodes, for `paxosd check`.
 //! - `users` keeps the copy of the users in the log, and `passwords` checks theirs.
 
+mod callers;
 mod files;
 mod inspection;
 mod passwords;
@@ -42,6 +43,8 @@ pub struct Access {
     guard: watch::Sender<Arc<Guard>>,
     bearer: Bearer,
     tls: Tls,
+    /// The certificates of a separate port for callers.
+    pub(crate) callers_tls: Tls,
     refusals: RwLock<RefusedFiles>,
     refused_calls: Mutex<audit::Refusals>,
     /// Whether the node has started with `api.users`.
@@ -65,6 +68,8 @@ pub struct Credentials {
     pub guard: Guard,
     /// Its certificates, if there is TLS.
     pub certificates: Option<Arc<Certificates>>,
+    /// Those of a separate port for callers.
+    pub callers: Option<Arc<Certificates>>,
 }
 
 impl Access {
@@ -108,7 +113,7 @@ impl Access {
 
     /// When the first certificate of this node's chain expires, if there is TLS.
     fn expiry(&self) -> Option<Expiry> {
-        self.tls.now()?.expiry().cloned()
+        self.renewals().into_iter().map(|it| it.expiry).min_by_key(|expiry| expiry.at_s)
     }
 
     /// The same in seconds since 1970; 0 without TLS.
@@ -118,7 +123,11 @@ impl Access {
     }
 
     fn renewals(&self) -> Vec<Renewal> {
-        self.tls.now().map(|it| it.renewals().to_vec()).unwrap_or_default()
+        self.certificates().iter().flatten().flat_map(|it| it.renewals().to_vec()).collect()
+    }
+
+    fn certificates(&self) -> [Option<Arc<Certificates>>; 2] {
+        [self.tls.now(), self.callers_tls.now()]
     }
 
     /// From when a certificate of the chain is due, in seconds since 1970; 0 without TLS.
@@ -174,10 +183,13 @@ impl Access {
 
     /// Uses what was `found` from now on. Returns whether it differs from before.
     fn replace(&self, found: Credentials) -> bool {
-        let Credentials { guard, certificates } = found;
-        let is_certified_anew = self.tls.now() != certificates;
-        if is_certified_anew {
-            self.tls.set(certificates);
+        let Credentials { guard, certificates, callers } = found;
+        let mut is_certified_anew = false;
+        for (tls, found) in [(&self.tls, certificates), (&self.callers_tls, callers)] {
+            if tls.now() != found {
+                tls.set(found);
+                is_certified_anew = true;
+            }
         }
         let before = self.guard();
         let guard = Guard { users: before.users.clone(), ..guard };
@@ -223,7 +235,7 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         };
         shared.access.set_unlisted(unlisted);
         shared.access.tls.set_alias(own_alias(&config, &me));
-        let known = shared.access.tls().now();
+        let known = shared.access.certificates();
         match tokio::task::spawn_blocking(move || read_again(&config, Some(&me), known)).await {
             // Half of a file of tokens or keys is a valid file too.
             Ok(Ok(found))
@@ -262,7 +274,7 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         let is_refused = shared.access.refusal().is_some();
         shared.metrics.gauges().credentials_refused.set(i64::from(is_refused));
         // The text changes once a day.
-        let warning = shared.access.tls().now().and_then(|it| date_warning(&it));
+        let warning = shared.access.certificates().iter().flatten().find_map(|it| date_warning(it));
         if let Some(text) = warning.as_ref().filter(|_| warning != told) {
             warn!("{text}");
         }

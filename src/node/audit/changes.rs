@@ -32,8 +32,10 @@ fn describe(request: &Request, has_all: bool) -> Option<(&'static str, String)> 
     let write = |what: &str| has_all.then(|| ("write", what.to_owned()));
     match request {
         Request::Within(_, request) => describe(request, has_all),
-        Request::Txn(txn) if deletes_range(txn) => Some(("delete_range", writes_of(txn))),
-        Request::Txn(txn) => has_all.then(|| ("write", writes_of(txn))),
+        Request::Txn(txn) | Request::LargeTxn(_, txn) if deletes_range(txn) => {
+            Some(("delete_range", writes_of(txn)))
+        }
+        Request::Txn(txn) | Request::LargeTxn(_, txn) => has_all.then(|| ("write", writes_of(txn))),
         Request::Compact(to) => Some(("compact", format!("before revision {to}"))),
         Request::Raise(above) => Some(("compact", format!("all, to go on above revision {above}"))),
         Request::Users(edit) => Some(("change_rights", edit_of(edit)?)),

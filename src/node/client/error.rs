@@ -137,6 +137,9 @@ pub enum Rejection {
     /// The format version in force cannot check the lease of a caller with prefixes.
     #[error("a caller with prefixes can use leases only from format version 7 on")]
     NoPrefixes,
+    /// Format version 8 is not in force yet.
+    #[error("larger transactions need format version 8; upgrade all nodes")]
+    NoLargeTxns,
     /// The journals are full, because these learners lag.
     #[error("they wait for learners to catch up: {}", .0.join(", "))]
     JournalFull(Vec<String>),

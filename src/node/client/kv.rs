@@ -15,7 +15,9 @@ use super::sizes::{check_change, check_lookup};
 use super::{CallError, Feed, LearnerClient, Rejection, Rights};
 use crate::http::Body;
 use crate::http::access::{Admission, hashes_refused};
-use crate::kv::{Answer, Lookup, LookupContent, LookupResult, Refusal, Request as Change};
+use crate::kv::{
+    Answer, Lookup, LookupContent, LookupResult, Refusal, Request as Change, TxnLimits,
+};
 use crate::node::Shared;
 use crate::node::audit::Line;
 use crate::node::gateway::{Call, GatewayHandle, WriteReply};
@@ -78,19 +80,29 @@ impl KvClient {
     ) -> Result<Changed, CallError> {
         let mut rights = Rights::of(&self.shared, caller);
         rights.check(|scope| scope.check_request(&change)).await?;
-        change.check().map_err(CallError::Refused)?;
+        let limits = self.shared.config().txn_limits();
+        change = within(limits, change).map_err(CallError::Refused)?;
         let line = Line::of_change(&change, self.shared.config().api.audit_writes);
         let attempts = async move {
             loop {
+                let is_large = matches!(change, Change::LargeTxn(..));
                 let confined = rights.scope().with_lease_check(change);
                 let is_confined = matches!(confined, Change::Within(..));
+                let if_unknown = is_large
+                    .then_some(Rejection::NoLargeTxns)
+                    .or(is_confined.then_some(Rejection::NoPrefixes));
                 let request = encoded(confined);
                 let changed =
-                    self.submit(request.clone(), rights.pass(), is_confined, timeout).await;
-                if !rights.retries(changed.as_ref().err()).await? {
+                    self.submit(request.clone(), rights.pass(), if_unknown, timeout).await;
+                // A refused transaction has changed nothing.
+                let grows = !is_large && may_lift(limits, changed.as_ref().err());
+                if !grows && !rights.retries(changed.as_ref().err()).await? {
                     return changed;
                 }
                 change = unconfined(request);
+                if grows && let Change::Txn(txn) = change {
+                    change = Change::LargeTxn(limits, txn);
+                }
                 rights.check(|scope| scope.check_request(&change)).await?;
             }
         };
@@ -107,11 +119,12 @@ impl KvClient {
         changed
     }
 
+    /// `if_unknown` says why the learners may not know this kind of request.
     async fn submit(
         &self,
         request: Bytes,
         pass: Option<Pass>,
-        is_confined: bool,
+        if_unknown: Option<Rejection>,
         timeout: Duration,
     ) -> Result<Changed, CallError> {
         check_change(&self.shared.config(), &request)?;
@@ -120,8 +133,10 @@ impl KvClient {
             .ask(|reply| Call::Keys { request: request.clone(), timeout, reply }.with_pass(pass));
         let WriteReply { id, answer } = asked.await.ok_or(CallError::Stopping)??;
         let result = answer.ok_or(CallError::Stopping)?;
-        if is_confined && result.outcome == Outcome::KeysRefused(Refusal::Malformed) {
-            return Err(CallError::NotApplied { id, why: Rejection::NoPrefixes });
+        if let Some(why) = if_unknown
+            && result.outcome == Outcome::KeysRefused(Refusal::Malformed)
+        {
+            return Err(CallError::NotApplied { id, why });
         }
         let Outcome::Keys { before, after } = result.outcome else {
             return Err(CallError::not_written(&self.shared, id, result.outcome, result.reason));
@@ -165,11 +180,20 @@ impl KvClient {
     ) -> Result<LookupResult, CallError> {
         let has_keys = matches!(lookup, Lookup::Range(_) | Lookup::Txn(_));
         let mut rights = Rights::of(&self.shared, caller);
+        let limits = self.shared.config().txn_limits();
+        let mut asked = lookup.clone();
         let found = loop {
             rights.check(|scope| scope.check_lookup(lookup)).await?;
+            if let Lookup::Txn(txn) = lookup {
+                txn.check_within(limits).map_err(CallError::Refused)?;
+            }
             let read = self.read(is_linearizable || rights.is_renewed(), has_keys, timeout);
-            let found = self.find(&lookup.clone().with_pass(rights.pass()), read).await;
-            if !rights.retries(found.as_ref().err()).await? {
+            let found = self.find(&asked.clone().with_pass(rights.pass()), read).await;
+            if may_lift(limits, found.as_ref().err())
+                && let Lookup::Txn(txn) = asked
+            {
+                asked = Lookup::LargeTxn(limits, txn);
+            } else if !rights.retries(found.as_ref().err()).await? {
                 break found?;
             }
         };
@@ -247,15 +271,17 @@ impl KvClient {
     /// # Errors
     /// When no learner begins the file in time.
     pub async fn saved_keys(&self) -> Result<Response<Body>, CallError> {
-        self.saved_keys_for(&Admission::of_node()).await
+        self.saved_keys_for(&Admission::of_node(), true).await
     }
 
     /// The same for a caller, unless the file has hashes that are not for it.
     pub(crate) async fn saved_keys_for(
         &self,
         caller: &Admission,
+        is_linearizable: bool,
     ) -> Result<Response<Body>, CallError> {
-        let path = if caller.may_have_hashes { "/saved-keys?hashes=true" } else { "/saved-keys" };
+        let stale = if is_linearizable { "" } else { "&consistency=stale" };
+        let path = &format!("/saved-keys?hashes={}{stale}", caller.may_have_hashes);
         let ask = |Attempt { learner, .. }| async move {
             let (to, request) = (address_of(&self.shared, learner)?, post(&Bytes::new()));
             let response = self.shared.http.proxy(&to, path, request, STREAM).await?;
@@ -311,6 +337,19 @@ pub(super) fn lookup_failed(Unanswered { error, last, .. }: Unanswered<String>) 
     error.unwrap_or(CallError::LookupFailed(last))
 }
 
+/// Checks `change`. A transaction carries the `limits` only if it needs them, because learners of
+/// older versions cannot read them.
+fn within(limits: TxnLimits, change: Change) -> Result<Change, Refusal> {
+    let Change::Txn(txn) = change else { return change.check().map(|()| change) };
+    txn.check_within(limits)?;
+    let is_large = limits.may_lift(Refusal::TooManyOperations) && txn.check().is_err();
+    Ok(if is_large { Change::LargeTxn(limits, txn) } else { Change::Txn(txn) })
+}
+
+fn may_lift(limits: TxnLimits, error: Option<&CallError>) -> bool {
+    matches!(error, Some(CallError::Refused(refusal)) if limits.may_lift(*refusal))
+}
+
 /// Encodes a request. The memory of its values is freed now, because the outcome may take long.
 fn encoded(request: Change) -> Bytes {
     let bytes = request.to_bytes();
@@ -345,7 +384,7 @@ fn unless_refused(found: LookupResult) -> Result<LookupResult, CallError> {
 }
 
 /// The reason that a learner gives in an error response.
-pub(super) fn reason(body: &[u8]) -> Option<String> {
+pub(crate) fn reason(body: &[u8]) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     Some(body.get("detail").or_else(|| body.get("error"))?.as_str()?.to_owned())
 }

@@ -18,10 +18,12 @@ mod rights;
 mod scans;
 mod search;
 mod sizes;
+mod summary;
 mod users;
 mod watches;
 
 pub use self::error::{CallError, Rejection};
+pub(crate) use self::kv::reason;
 pub use self::kv::{Changed, KvClient};
 pub use self::learners::{LearnerClient, OverLink, UseHttp};
 #[cfg(test)]

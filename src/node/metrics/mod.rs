@@ -4,7 +4,9 @@
 mod archive;
 mod brief;
 mod capacity;
+mod etcd;
 mod files;
+mod grpc;
 mod process;
 mod watches;
 
@@ -24,7 +26,10 @@ use prometheus_client::registry::Registry;
 
 use self::archive::ArchiveMetrics;
 use self::capacity::CapacityGauges;
+pub(crate) use self::etcd::etcd_text;
 use self::files::FileMetrics;
+pub(crate) use self::grpc::CountedCall;
+use self::grpc::GrpcMetrics;
 pub use self::watches::WatchMetrics;
 use crate::config::NodeConfig;
 use crate::paxos::state_machine::Outcome;
@@ -84,6 +89,7 @@ pub struct Metrics {
     gauges: Gauges,
     capacity: CapacityGauges,
     files: FileMetrics,
+    grpc: GrpcMetrics,
 }
 
 /// The name of a metric for surveys too.
@@ -173,6 +179,7 @@ impl Metrics {
             gauges: Gauges::default(),
             capacity: CapacityGauges::default(),
             files: FileMetrics::default(),
+            grpc: GrpcMetrics::new(),
             registry: Arc::default(),
         };
         let info = Info::new(vec![
@@ -268,6 +275,10 @@ impl Metrics {
     pub fn sync_observer(&self) -> impl Fn(Duration) + Send + 'static {
         let disk_sync = self.disk_sync.clone();
         move |took| disk_sync.observe(took.as_secs_f64())
+    }
+
+    pub(crate) const fn grpc(&self) -> &GrpcMetrics {
+        &self.grpc
     }
 
     pub(crate) const fn archive(&self) -> &ArchiveMetrics {

@@ -153,7 +153,8 @@ fn etcdctl_shows_the_cluster() {
     let members = etcdctl.run(&["member", "list"]);
     for client in ["client1", "client2"] {
         let url = format!("http://{}", address(cluster.node(client).api_port));
-        let line = members.lines().find(|line| line.contains(&format!(", {client}, ")));
+        let name = cluster.config.machine_of(client).map_or(client, |machine| &machine.name);
+        let line = members.lines().find(|line| line.contains(&format!(", {name}, ")));
         assert!(line.is_some_and(|line| line.contains(&url)), "{members}");
     }
     let health = etcdctl.output(&["endpoint", "health", "--cluster"], "");

@@ -1,6 +1,10 @@
 //! A client of gRPC that takes and returns the JSON forms of messages.
 
+use std::io::Read as _;
+
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::read::GzEncoder;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
@@ -25,6 +29,8 @@ pub(crate) struct Channel {
     runtime: Handle,
     port: u16,
     sender: SendRequest<Full<Bytes>>,
+    /// Whether it sends its requests with gzip.
+    pub(crate) compresses: bool,
 }
 
 impl Channel {
@@ -37,7 +43,7 @@ impl Channel {
             tokio::spawn(connection);
             sender
         });
-        Self { runtime, port, sender }
+        Self { runtime, port, sender, compresses: false }
     }
 
     /// The answer to the call that has this path with JSON.
@@ -94,7 +100,8 @@ impl Channel {
         let request = Request::post(format!("http://127.0.0.1:{}/{rpc}", self.port))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
-            .body(Full::new(frame(&message)))
+            .header("grpc-encoding", if self.compresses { "gzip" } else { "identity" })
+            .body(Full::new(if self.compresses { compressed(&message) } else { frame(&message) }))
             .unwrap();
         let response = self.runtime.block_on(self.sender.send_request(request)).unwrap();
         assert_eq!(response.status(), 200);
@@ -116,4 +123,10 @@ impl Channel {
         }
         events
     }
+}
+
+fn compressed(message: &impl Message) -> Bytes {
+    let mut gzip = Vec::new();
+    GzEncoder::new(&*message.encode_to_vec(), Compression::fast()).read_to_end(&mut gzip).unwrap();
+    [&[1], &u32::try_from(gzip.len()).unwrap().to_be_bytes()[..], &gzip].concat().into()
 }

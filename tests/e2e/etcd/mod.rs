@@ -5,6 +5,8 @@
 mod ctl;
 mod grpc;
 mod locks;
+mod sizes;
+mod tools;
 
 use paxosd::kv::Store;
 use serde_json::{Value, json};

@@ -3,6 +3,7 @@
 mod archive;
 mod busy;
 mod certificates;
+mod etcd_flags;
 mod moving;
 mod names;
 mod replacing;

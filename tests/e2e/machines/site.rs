@@ -68,8 +68,26 @@ impl Site {
     pub(super) fn launch(&mut self, program: &Path, name: &str, dir: &Path) {
         let mut command = Command::new(program);
         command.args(["run", "--config", "cluster.yaml", "--name", name]).env_clear();
+        self.spawn(name, command.current_dir(dir));
+    }
+
+    /// Runs `command` as the machine `name`.
+    pub(super) fn spawn(&mut self, name: &str, command: &mut Command) {
         let log = fs::File::create(self.path(&format!("{name}.log"))).unwrap();
-        self.running.insert(name.to_owned(), command.current_dir(dir).stderr(log).spawn().unwrap());
+        self.running.insert(name.to_owned(), command.stderr(log).spawn().unwrap());
+    }
+
+    pub(super) fn log(&self, name: &str) -> String {
+        fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default()
+    }
+
+    /// Waits until `what` is so.
+    pub(super) fn wait(&self, what: &str, is_so: impl Fn() -> bool) {
+        let begin = Instant::now();
+        while !is_so() {
+            assert!(begin.elapsed() < TIMEOUT, "waited until {what}\n{}", self.logs());
+            sleep(Duration::from_millis(50));
+        }
     }
 
     pub(super) fn kill(&mut self, machine: &str) {
@@ -138,7 +156,7 @@ impl Site {
     /// The last lines that each machine has logged.
     fn logs(&self) -> String {
         let tail = |name: &String| {
-            let log = fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default();
+            let log = self.log(name);
             let lines: Vec<&str> = log.lines().collect();
             format!("{name}:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
         };

@@ -8,7 +8,7 @@ mod queries;
 mod removal;
 mod shares;
 mod users;
-mod users_of_etcd;
+pub(crate) mod users_of_etcd;
 
 use std::fs;
 use std::process::{Command, Output};
@@ -76,6 +76,6 @@ fn paxosd(cluster: &Cluster, line: &str, variables: &[(&str, &str)]) -> Output {
     command.output().unwrap()
 }
 
-fn base64(text: &str) -> String {
+pub(crate) fn base64(text: &str) -> String {
     STANDARD.encode(text)
 }

@@ -57,11 +57,19 @@ fn etcd_and_a_cluster_answer_the_same_to_users_with_random_roles() {
     let etcd = Etcd::start();
     let mut cluster = Cluster::start_with(with_only_users);
     cluster.wait_for_format();
-    let (requests, seed) =
-        (env_number("PAXOSD_ETCD_REQUESTS", 600), env_number("PAXOSD_ETCD_SEED", 1));
-    cluster.deadline += Duration::from_millis(requests * 50);
+    cluster.deadline += Duration::from_millis(requests() * 50);
     let ours = ["client1", "client2"].map(|name| Server::at(cluster.node(name).api_port));
-    let anybody = Caller { theirs: Server::at(etcd.port()), ours };
+    compare_users(Server::at(etcd.port()), ours);
+}
+
+fn requests() -> u64 {
+    env_number("PAXOSD_ETCD_REQUESTS", 600)
+}
+
+/// Makes the same calls at a new etcd, and at two client nodes of a new cluster.
+pub(crate) fn compare_users(theirs: Server, ours: [Server; 2]) {
+    let (requests, seed) = (requests(), env_number("PAXOSD_ETCD_SEED", 1));
+    let anybody = Caller { theirs, ours };
     let callers = compare_set_up(&anybody);
     let (mut rng, mut generator) = (ChaCha8Rng::seed_from_u64(seed), Generator::of_seed(seed));
     let (mut store, mut denied, mut errors) = (Store::default(), 0, BTreeSet::new());

@@ -1,7 +1,8 @@
 //! The answers to requests, and the reasons to refuse one.
 
-use super::Entry;
 use super::users::UsersRefusal;
+use super::versions::count;
+use super::{Entry, TxnLimits};
 
 /// The answer to a request that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,5 +149,26 @@ impl Refusal {
     /// The refusal with this number.
     pub(crate) fn of_number(number: u32) -> Option<Self> {
         Self::ALL.get(usize::try_from(number).ok()?.checked_sub(1)?).copied()
+    }
+}
+
+impl Answer {
+    /// Whether only a large transaction can have so long an answer.
+    pub(crate) fn is_large(&self) -> bool {
+        matches!(self, Self::Txn(txn) if count(txn.entry_bytes()) > TxnLimits::USUAL.answer_bytes)
+    }
+}
+
+impl TxnAnswer {
+    fn entry_bytes(&self) -> usize {
+        let of = |answer: &OpAnswer| match answer {
+            OpAnswer::Range(RangeAnswer { entries, .. })
+            | OpAnswer::Delete(DeleteAnswer { previous: entries, .. }) => {
+                entries.iter().map(Entry::bytes).sum()
+            }
+            OpAnswer::Put(previous) => previous.as_ref().map_or(0, Entry::bytes),
+            OpAnswer::Txn(inner) => inner.entry_bytes(),
+        };
+        self.answers.iter().map(of).sum()
     }
 }

@@ -2,11 +2,35 @@
 
 use std::collections::BTreeSet;
 
+use super::versions::count;
 use super::{Delete, KeyRange, Op, Put, RAISE_MAX, Refusal, Request, SKIP_MAX, Txn};
 
-/// The most compares of a transaction, and the most operations of each branch. A transaction inside
-/// another one has so many less as that one has.
-const OPERATIONS_MAX: usize = 128;
+/// How large a transaction may be. One that needs more than [`Self::USUAL`] carries its limits
+/// through the log, so all learners decide the same, whatever their own settings are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TxnLimits {
+    pub(crate) operations: u64,
+    pub(crate) answer_bytes: u64,
+}
+
+impl TxnLimits {
+    /// The limits of [`Request::Txn`].
+    pub const USUAL: Self = Self::new(128, 4 << 20);
+
+    /// `operations` limits the compares, and the operations of each branch. A transaction inside
+    /// another one has so many less as that one has. `answer_bytes` counts keys and values.
+    #[must_use]
+    pub const fn new(operations: u64, answer_bytes: u64) -> Self {
+        Self { operations, answer_bytes }
+    }
+
+    /// Whether these limits may let a transaction through that the usual ones have refused.
+    #[must_use]
+    pub fn may_lift(self, refusal: Refusal) -> bool {
+        refusal == Refusal::TooManyOperations && self.operations > Self::USUAL.operations
+            || refusal == Refusal::AnswerTooLarge && self.answer_bytes > Self::USUAL.answer_bytes
+    }
+}
 
 impl Request {
     /// Checks the request itself. Gateways do so before they send it, and learners before they
@@ -17,10 +41,14 @@ impl Request {
     pub fn check(&self) -> Result<(), Refusal> {
         match self {
             Self::Txn(txn) => txn.check(),
+            Self::LargeTxn(limits, txn) => txn.check_within(*limits),
             Self::Skip(to) if to.get() > SKIP_MAX => Err(Refusal::Malformed),
             Self::Raise(above) if above.get() > RAISE_MAX => Err(Refusal::Malformed),
             Self::Within(_, request) => {
-                let is_known = matches!(**request, Self::Txn(_) | Self::Renew(_) | Self::Revoke(_));
+                let is_known = matches!(
+                    **request,
+                    Self::Txn(_) | Self::LargeTxn(..) | Self::Renew(_) | Self::Revoke(_)
+                );
                 if is_known { request.check() } else { Err(Refusal::Malformed) }
             }
             Self::Compact(_)
@@ -44,6 +72,14 @@ impl Txn {
     /// # Errors
     /// When it has too many operations, an empty key, or two operations that change the same key.
     pub fn check(&self) -> Result<(), Refusal> {
+        self.check_within(TxnLimits::USUAL)
+    }
+
+    /// The same with other limits.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn check_within(&self, limits: TxnLimits) -> Result<(), Refusal> {
         // A write alone is by far the most frequent transaction.
         if let ([], [Op::Put(Put { key, .. })], []) =
             (&self.compares[..], &self.then[..], &self.or_else[..])
@@ -51,15 +87,15 @@ impl Txn {
         {
             return Ok(());
         }
-        self.check_size(OPERATIONS_MAX)?;
+        self.check_size(limits.operations)?;
         Writes::of(&self.then)?;
         Writes::of(&self.or_else)?;
         Ok(())
     }
 
-    fn check_size(&self, most: usize) -> Result<(), Refusal> {
+    fn check_size(&self, most: u64) -> Result<(), Refusal> {
         let size = self.compares.len().max(self.then.len()).max(self.or_else.len());
-        let rest = most.checked_sub(size).ok_or(Refusal::TooManyOperations)?;
+        let rest = most.checked_sub(count(size)).ok_or(Refusal::TooManyOperations)?;
         if self.compares.iter().any(|compare| compare.keys.first().is_empty()) {
             return Err(Refusal::EmptyKey);
         }
@@ -68,7 +104,7 @@ impl Txn {
 }
 
 impl Op {
-    fn check_size(&self, most: usize) -> Result<(), Refusal> {
+    fn check_size(&self, most: u64) -> Result<(), Refusal> {
         let key = match self {
             Self::Range(range) => range.keys.first(),
             Self::Put(put) => &put.key,
@@ -109,12 +145,11 @@ impl<'a> Writes<'a> {
                 }
             })?;
         }
-        Ok(all)
+        if all.deletes_any(&all) { Err(Refusal::DuplicateKey) } else { Ok(all) }
     }
 
     fn add(&mut self, more: Self) -> Result<(), Refusal> {
-        let is_repeated = more.puts.iter().any(|key| self.puts.contains(key));
-        if is_repeated || self.deletes_any(&more) || more.deletes_any(self) {
+        if more.puts.iter().any(|key| self.puts.contains(key)) {
             return Err(Refusal::DuplicateKey);
         }
         self.puts.extend(more.puts);

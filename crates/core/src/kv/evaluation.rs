@@ -10,11 +10,9 @@ use super::versions::{Versions, count, overlaid};
 use super::{
     Attach, Compare, Content, Delete, DeleteAnswer, Entry, Head, Key, KeyRange, LeaseId, Op,
     OpAnswer, Put, Range, RangeAnswer, Refusal, Relation, Sort, SortBy, Target, Txn, TxnAnswer,
+    TxnLimits,
 };
 use crate::types::Revision;
-
-/// The most bytes of keys and values in one answer. It must fit into a message.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// The state at one revision, with the writes of one transaction over it.
 pub(super) struct Evaluation<'a> {
@@ -31,7 +29,7 @@ pub(super) struct Evaluation<'a> {
     /// By how much the writes let the store grow, and how much they free.
     grown: u64,
     freed: u64,
-    answer_bytes: usize,
+    answer_bytes_left: u64,
     /// Whether the answer counts only keys and values, without the memory around them.
     is_read: bool,
 }
@@ -52,7 +50,7 @@ impl<'a> Evaluation<'a> {
             changes,
             grown: 0,
             freed: 0,
-            answer_bytes: 0,
+            answer_bytes_left: TxnLimits::USUAL.answer_bytes,
             is_read: false,
         }
     }
@@ -61,6 +59,10 @@ impl<'a> Evaluation<'a> {
     /// counting the answer, or learners of different versions would differ.
     pub(super) fn only_reading(self) -> Self {
         Self { is_read: true, ..self }
+    }
+
+    pub(super) fn within(self, limits: TxnLimits) -> Self {
+        Self { answer_bytes_left: limits.answer_bytes, ..self }
     }
 
     /// Evaluates a transaction. It must have passed [`Txn::check`].
@@ -184,8 +186,10 @@ impl<'a> Evaluation<'a> {
 
     fn answer(&mut self, entry: &Entry) -> Result<(), Refusal> {
         let content = entry.key().as_bytes().len() + entry.value().len();
-        self.answer_bytes += if self.is_read { content } else { entry.bytes() };
-        if self.answer_bytes > ANSWER_BYTES_MAX { Err(Refusal::AnswerTooLarge) } else { Ok(()) }
+        let bytes = count(if self.is_read { content } else { entry.bytes() });
+        self.answer_bytes_left =
+            self.answer_bytes_left.checked_sub(bytes).ok_or(Refusal::AnswerTooLarge)?;
+        Ok(())
     }
 }
 

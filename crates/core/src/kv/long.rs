@@ -25,7 +25,7 @@ impl Store {
 impl Effort<'_> {
     pub(crate) fn request(&mut self, request: &Request) -> Option<()> {
         match request {
-            Request::Txn(txn) => self.txn(txn),
+            Request::Txn(txn) | Request::LargeTxn(_, txn) => self.txn(txn),
             Request::Within(_, request) => self.request(request),
             Request::Revoke(lease) => self.lease(*lease),
             Request::Tick(_) => self.store.leases.ending_soon().try_for_each(|it| self.lease(it)),

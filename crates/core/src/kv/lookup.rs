@@ -3,7 +3,7 @@
 use super::users::{Fetched, TokenHash};
 use super::{
     Entry, Events, KeyRange, LeaseId, LeaseStatus, Range, RangeAnswer, Refusal, Store, Txn,
-    TxnAnswer, Watch,
+    TxnAnswer, TxnLimits, Watch,
 };
 use crate::types::{Bug, Pass, Revision, planted};
 
@@ -29,6 +29,8 @@ pub enum Lookup {
     Users(Option<u64>, Vec<TokenHash>),
     /// Another question, if this pass is valid. It needs format version 8.
     WithPass(Pass, Box<Lookup>),
+    /// [`Lookup::Txn`] with limits of its own. It needs format version 8.
+    LargeTxn(TxnLimits, Txn),
 }
 
 /// An answer, with the revisions that the keys had then.
@@ -89,7 +91,12 @@ impl Lookup {
                 true
             }
             Self::WithPass(_, lookup) => lookup.is_quick(),
-            Self::Range(_) | Self::Txn(_) | Self::Lease(_) | Self::Leases | Self::Hash(_) => false,
+            Self::Range(_)
+            | Self::Txn(_)
+            | Self::LargeTxn(..)
+            | Self::Lease(_)
+            | Self::Leases
+            | Self::Hash(_) => false,
         }
     }
 }
@@ -111,8 +118,11 @@ impl Store {
                     answer.entries.iter().map(Entry::bytes).sum::<usize>() <= FOUND_BYTES_MAX;
                 fits.then_some(LookupContent::Range(answer)).ok_or(Refusal::AnswerTooLarge)
             }),
-            Lookup::Txn(txn) if !txn.is_read_only() => Err(Refusal::Malformed),
+            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) if !txn.is_read_only() => {
+                Err(Refusal::Malformed)
+            }
             Lookup::Txn(txn) => self.read(txn).map(LookupContent::Txn),
+            Lookup::LargeTxn(limits, txn) => self.read_within(txn, *limits).map(LookupContent::Txn),
             Lookup::Lease(id) => Ok(LookupContent::Lease(self.lease(*id))),
             Lookup::Leases => Ok(LookupContent::Leases(self.leases().collect())),
             Lookup::Hash(at) => self.hash(*at).map(|hash| LookupContent::Hash(hash.into())),

@@ -33,10 +33,11 @@ pub mod users;
 mod versions;
 mod watch;
 
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 pub use self::adoption::{Adoption, AdoptionError};
 pub use self::answer::{Answer, DeleteAnswer, OpAnswer, RangeAnswer, Refusal, TxnAnswer};
+pub use self::check::TxnLimits;
 pub use self::entry::{Entry, Head, Key, LeaseId};
 use self::evaluation::Evaluation;
 use self::leases::Leases;
@@ -54,7 +55,7 @@ pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring}
 use self::users::Users;
 use self::versions::{Versions, count};
 pub use self::watch::{Changes, Event, Events, Watch};
-use crate::types::{Bug, Revision, planted};
+use crate::types::{Bug, Epoch, Revision, planted};
 
 /// The longest time that a lease can last, in seconds.
 const TTL_MAX: u64 = 9_000_000_000;
@@ -126,6 +127,8 @@ pub struct Store {
     limits: Limits,
     quota: Option<Quota>,
     users: Users,
+    /// Whether the store began in format version 8 or later. See [`Store::cluster_id`].
+    has_own_id: bool,
     /// Whether this is a copy [for renewals](Store::for_renewals).
     only_renews: bool,
 }
@@ -184,6 +187,22 @@ impl Store {
         self.limits
     }
 
+    /// The number by which clients of etcd tell clusters apart. A store of an earlier version keeps
+    /// the hash of its cluster's name, which its callers have seen.
+    #[must_use]
+    pub fn cluster_id(&self, epoch: &Epoch) -> u64 {
+        if self.has_own_id { epoch.id().founded.0 } else { xxh3_64(epoch.cluster.as_bytes()) }
+    }
+
+    pub(crate) const fn has_own_id(&self) -> bool {
+        self.has_own_id
+    }
+
+    /// Gives a store that no caller has seen a cluster id of its own. It needs format version 8.
+    pub const fn begin_with_own_id(&mut self) {
+        self.has_own_id = true;
+    }
+
     /// How many ticks have counted. The next one must name this number.
     #[must_use]
     pub const fn ticks(&self) -> u64 {
@@ -217,7 +236,8 @@ impl Store {
         }
         let bytes_before = self.versions.grown_bytes();
         let answer = match request {
-            Request::Txn(txn) => Answer::Txn(self.commit(txn, record)?),
+            Request::Txn(txn) => Answer::Txn(self.commit(txn, TxnLimits::USUAL, record)?),
+            Request::LargeTxn(limits, txn) => Answer::Txn(self.commit(txn, *limits, record)?),
             Request::Compact(to) => self.compact(*to)?,
             Request::Grant(grant) => self.grant(*grant)?,
             Request::Renew(lease) => Answer::Lease(self.renew(*lease)),
@@ -285,13 +305,14 @@ impl Store {
     /// Returns `None` if history does not go back so far.
     #[must_use]
     pub fn recall(&self, request: &Request, before: Revision) -> Option<Answer> {
+        let again = |txn, limits| {
+            let mut evaluation = Evaluation::new(&self.versions, before, &|_| true).within(limits);
+            evaluation.run(txn).ok().map(Answer::Txn)
+        };
         match request {
-            Request::Txn(txn) if before >= self.compacted() => {
-                let is_alive = |_| true;
-                let mut evaluation = Evaluation::new(&self.versions, before, &is_alive);
-                evaluation.run(txn).ok().map(Answer::Txn)
-            }
-            Request::Txn(_) => None,
+            Request::Txn(_) | Request::LargeTxn(..) if before < self.compacted() => None,
+            Request::Txn(txn) => again(txn, TxnLimits::USUAL),
+            Request::LargeTxn(limits, txn) => again(txn, *limits),
             Request::Within(_, request) => self.recall(request, before),
             Request::Grant(Grant { lease, .. }) | Request::Renew(lease) => {
                 Some(Answer::Lease(self.leases.get(*lease).map_or(0, |lease| lease.ttl)))
@@ -344,9 +365,16 @@ impl Store {
     /// # Panics
     /// When it could write. Such a transaction goes through the log.
     pub fn read(&self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
-        txn.check()?;
+        self.read_within(txn, TxnLimits::USUAL)
+    }
+
+    fn read_within(&self, txn: &Txn, limits: TxnLimits) -> Result<TxnAnswer, Refusal> {
+        txn.check_within(limits)?;
         assert!(txn.is_read_only(), "a transaction that writes goes through the log");
-        Evaluation::new(&self.versions, self.revision(), &|_| false).only_reading().run(txn)
+        Evaluation::new(&self.versions, self.revision(), &|_| false)
+            .only_reading()
+            .within(limits)
+            .run(txn)
     }
 
     /// The events of a watch from the revision `from` on, until they have `bytes_max` bytes.
@@ -407,9 +435,15 @@ impl Store {
         chained.digest128()
     }
 
-    fn commit(&mut self, txn: &Txn, record: &mut Vec<Changes>) -> Result<TxnAnswer, Refusal> {
+    fn commit(
+        &mut self,
+        txn: &Txn,
+        limits: TxnLimits,
+        record: &mut Vec<Changes>,
+    ) -> Result<TxnAnswer, Refusal> {
         let is_alive = |lease| self.leases.get(lease).is_some();
-        let mut evaluation = Evaluation::new(&self.versions, self.revision(), &is_alive);
+        let mut evaluation =
+            Evaluation::new(&self.versions, self.revision(), &is_alive).within(limits);
         let answer = evaluation.run(txn)?;
         let before = self.bytes();
         let (changes, after) = evaluation.into_changes(before);
@@ -421,9 +455,12 @@ impl Store {
     }
 
     /// Writes the changes of the next revision, if there are any.
-    fn write(&mut self, changes: Vec<Entry>, record: &mut Vec<Changes>) {
+    fn write(&mut self, mut changes: Vec<Entry>, record: &mut Vec<Changes>) {
         if changes.is_empty() {
             return;
+        }
+        if planted(Bug::ShowHalfRevision) {
+            changes.truncate(changes.len().div_ceil(2));
         }
         let revision = self.revision().next();
         let mut events = Vec::with_capacity(changes.len());

@@ -26,7 +26,9 @@ impl Store {
                 }
             }
             Request::Users(edit) => self.users.apply(edit)?,
-            Request::Txn(txn) if !planted(Bug::RenewShared) => self.attach_all(txn),
+            Request::Txn(txn) | Request::LargeTxn(_, txn) if !planted(Bug::RenewShared) => {
+                self.attach_all(txn);
+            }
             Request::Revoke(lease) if !planted(Bug::RenewRevoked) => self.leases.forget(*lease),
             Request::Tick(tick) if !planted(Bug::RenewExpired) => {
                 for lease in self.leases.tick(*tick) {
@@ -36,6 +38,7 @@ impl Store {
             // Whether a grant finds space depends on the keys.
             Request::Grant(_)
             | Request::Txn(_)
+            | Request::LargeTxn(..)
             | Request::Revoke(_)
             | Request::Tick(_)
             | Request::Compact(_)

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::users::Edit;
-use super::{LeaseId, Limits, Quota, Tick};
+use super::{LeaseId, Limits, Quota, Tick, TxnLimits};
 use crate::types::Revision;
 
 /// A command for the keys. Learners apply it in the order of the log.
@@ -46,6 +46,8 @@ pub enum Request {
     Within(Vec<KeyRange>, Box<Request>),
     /// Changes the users. It takes no revision, and needs format version 8.
     Users(Box<Edit>),
+    /// A transaction with limits of its own. It needs format version 8.
+    LargeTxn(TxnLimits, Txn),
 }
 
 impl Request {
@@ -69,7 +71,7 @@ impl Request {
             })
         }
         match self {
-            Self::Txn(txn) => puts(txn),
+            Self::Txn(txn) | Self::LargeTxn(_, txn) => puts(txn),
             Self::Within(_, request) => request.adds_data(),
             Self::Grant(_) => true,
             Self::Compact(_)

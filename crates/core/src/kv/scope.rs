@@ -124,7 +124,7 @@ impl Scope {
         let Some(prefixes) = &self.0 else { return Ok(()) };
         match lookup {
             Lookup::Range(range) => prefixes.check_read(&range.keys),
-            Lookup::Txn(txn) => prefixes.check_txn(txn),
+            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => prefixes.check_txn(txn),
             Lookup::Lease(_) | Lookup::Size => Ok(()),
             // A lease without keys is protected only by its id.
             Lookup::Leases | Lookup::Hash(_) if has_all(&prefixes.readable) => Ok(()),
@@ -163,7 +163,7 @@ impl Scope {
     pub fn check_request(&self, request: &Request) -> Result<(), OutOfScope> {
         let Some(prefixes) = &self.0 else { return Ok(()) };
         match request {
-            Request::Txn(txn) => prefixes.check_txn(txn),
+            Request::Txn(txn) | Request::LargeTxn(_, txn) => prefixes.check_txn(txn),
             Request::Grant(_) | Request::Renew(_) | Request::Revoke(_) | Request::Users(_) => {
                 Ok(())
             }
@@ -221,7 +221,7 @@ impl Request {
     /// Whether it renews, ends or may attach a key to a lease that `is_wanted`.
     pub(super) fn uses_lease(&self, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
         match self {
-            Self::Txn(txn) => attaches(txn, is_wanted),
+            Self::Txn(txn) | Self::LargeTxn(_, txn) => attaches(txn, is_wanted),
             Self::Renew(lease) | Self::Revoke(lease) => is_wanted(*lease),
             Self::Within(_, request) => request.uses_lease(is_wanted),
             Self::Compact(_)

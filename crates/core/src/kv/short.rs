@@ -19,7 +19,7 @@ impl Store {
         let mut left = Allowance { visits: VISITS_MAX, bytes: bytes_max };
         let fits = match lookup {
             Lookup::Range(range) => left.range(self, range),
-            Lookup::Txn(txn) => left.txn(self, txn),
+            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => left.txn(self, txn),
             Lookup::Lease(id) => {
                 self.leases.keys(*id).try_for_each(|key| left.spend(key.as_bytes().len()))
             }

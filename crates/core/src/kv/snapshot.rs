@@ -1,7 +1,7 @@
 //! Splits the key-value store into pieces for a snapshot, and rebuilds it from them.
 
 use std::sync::Arc;
-use std::{fmt, iter};
+use std::{fmt, iter, mem};
 
 use super::leases::{Due, Lease, Leases};
 use super::users::{Login, Table, Users};
@@ -21,7 +21,8 @@ pub(crate) enum Piece {
     Beginning(Beginning),
     /// From format version 7 on.
     Quota(Quota),
-    /// These two from format version 8 on.
+    /// These three from format version 8 on.
+    OwnId,
     Users(Arc<Table>),
     Logins(Vec<Login>),
     Leases(Vec<LeaseState>),
@@ -69,11 +70,13 @@ impl Store {
         let entries = iter::from_fn(move || next_piece(&mut entries));
         let beginning = iter::once(Piece::Beginning(self.beginning()));
         let head = beginning.chain(self.quota.map(Piece::Quota)).chain(self.users.pieces());
+        let head = head.chain(self.has_own_id.then_some(Piece::OwnId));
         Pieces(Box::new(head.chain(leases).chain(entries)))
     }
 
     pub(crate) fn beginning(&self) -> Beginning {
-        let Self { versions, leases, limits, quota: _, users: _, only_renews: _ } = self;
+        let Self { versions, leases, limits, quota: _, users: _, has_own_id: _, only_renews: _ } =
+            self;
         Beginning {
             revision: versions.revision(),
             compacted: versions.compacted(),
@@ -125,6 +128,7 @@ pub(crate) struct Restoring {
     limits: Limits,
     quota: Option<Quota>,
     users: Users,
+    has_own_id: bool,
     leases: Leases,
     versions: versions::Restoring,
 }
@@ -140,7 +144,14 @@ impl Restoring {
         }
         let versions = versions::Restoring::new(revision, compacted)?;
         let leases = Leases::at(time_us, ticks, last_tick);
-        Some(Self { limits, quota: None, users: Users::default(), leases, versions })
+        Some(Self {
+            limits,
+            quota: None,
+            users: Users::default(),
+            has_own_id: false,
+            leases,
+            versions,
+        })
     }
 
     /// Returns `None` if no store can have this.
@@ -148,6 +159,7 @@ impl Restoring {
         match piece {
             Piece::Beginning(_) => None,
             Piece::Quota(quota) => self.quota.replace(quota).is_none().then_some(()),
+            Piece::OwnId => (!mem::replace(&mut self.has_own_id, true)).then_some(()),
             Piece::Users(table) => self.users.restore_table(&table),
             Piece::Logins(logins) => self.users.restore_logins(logins),
             Piece::Leases(leases) => leases.into_iter().try_for_each(|it| self.add_lease(it)),
@@ -170,11 +182,11 @@ impl Restoring {
 
     /// The store, if all of it was there.
     pub(crate) fn finish(self) -> Option<Store> {
-        let Self { limits, quota, users, mut leases, versions } = self;
+        let Self { limits, quota, users, has_own_id, mut leases, versions } = self;
         let versions = versions.finish()?;
         for entry in versions.newest().filter(|entry| entry.head().lease.is_some()) {
             leases.attach(entry.key(), None, entry.head().lease);
         }
-        Some(Store { versions, leases, limits, quota, users, only_renews: false })
+        Some(Store { versions, leases, limits, quota, users, has_own_id, only_renews: false })
     }
 }

@@ -39,6 +39,12 @@ impl FormatVersion {
     /// The version in which the log has users, and requests carry passes.
     pub const USERS: Self = Self(8);
 
+    /// The version in which a transaction can have limits of its own.
+    pub const LARGE_TXNS: Self = Self(8);
+
+    /// The version in which a new store gets a cluster id of its own.
+    pub const OWN_IDS: Self = Self(8);
+
     /// The highest version that this program reads and writes.
     pub const NEWEST: Self = Self::REPAIRS;
 

@@ -407,6 +407,12 @@ bugs! {
     ForgetHighestRevision,
     /// Each restore from an archive counts the time since 2020 again.
     ForgetJumpedTime,
+    /// Readers see a revision with only half of its changes.
+    ShowHalfRevision,
+    /// A learner applies a large transaction while older learners refuse it.
+    LargeTxnBeforeFormat,
+    /// An upgrade changes the cluster id that callers have seen.
+    ChangeClusterId,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -236,7 +236,7 @@ impl Judge {
     fn apply(&mut self, name: CommandId, request: &Request, ticks: u64) -> Option<Refusal> {
         let before = self.model.revision();
         match request {
-            Request::Txn(txn) => match self.model.apply(txn) {
+            Request::Txn(txn) | Request::LargeTxn(_, txn) => match self.model.apply(txn) {
                 Ok(answer) => {
                     self.answers.insert(name, answer);
                     None

@@ -93,7 +93,7 @@ impl Model {
         let mut named = Vec::new();
         if let Request::Renew(lease) | Request::Revoke(lease) = request {
             named.push(*lease);
-        } else if let Request::Txn(txn) = request {
+        } else if let Request::Txn(txn) | Request::LargeTxn(_, txn) = request {
             for op in txn.then.iter().chain(&txn.or_else) {
                 if let Op::Put(Put { lease: Attach::To(lease), .. }) = op {
                     named.push(*lease);

@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
-use super::{addresses, archive, files, renewals, repairs, stalls, users};
+use super::{addresses, archive, files, renewals, repairs, stalls, upgrades, users};
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
@@ -94,6 +94,11 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },
+    Case {
+        bug: Bug::LargeTxnBeforeFormat,
+        play: upgrades::a_large_transaction_waits_for_its_format,
+    },
+    Case { bug: Bug::ChangeClusterId, play: upgrades::only_a_new_store_gets_an_id_of_its_own },
     Case { bug: Bug::ApplyOldVersion, play: users::no_call_is_judged_by_an_old_table },
     Case { bug: Bug::ReadWithOldTable, play: users::no_call_is_judged_by_an_old_table },
     Case { bug: Bug::RefuseWithOldTable, play: users::no_call_is_judged_by_an_old_table },

@@ -26,6 +26,7 @@ mod proposer;
 mod renewals;
 mod repairs;
 mod stalls;
+mod upgrades;
 mod users;
 
 use std::fmt;

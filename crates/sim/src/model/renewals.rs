@@ -64,7 +64,7 @@ fn users(edit: Edit) -> Operation {
     Operation::Keys { request: Request::Users(Box::new(edit)).to_bytes() }
 }
 
-fn id(number: u64) -> CommandId {
+pub(super) fn id(number: u64) -> CommandId {
     CommandId { session: SessionId(Uuid::from_u128(1 << 100)), sequence: Sequence(number) }
 }
 

@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 /// The path and the body of a request.
 pub fn request(request: &Request) -> (&'static str, Value) {
     match request {
-        Request::Txn(Txn { compares, then, or_else }) => match (&compares[..], &then[..]) {
+        Request::Txn(Txn { compares, then, or_else })
+        | Request::LargeTxn(_, Txn { compares, then, or_else }) => match (&compares[..], &then[..])
+        {
             ([], [Op::Txn(_)]) => ("/v3/kv/txn", txn(compares, then, or_else)),
             ([], [only]) if or_else.is_empty() => {
                 let path = match only {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::ops::Deref;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,12 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::json::without_details;
+use crate::connector::Client;
 use crate::ports::Ports;
 
 /// How long etcd may take to start.
@@ -29,15 +27,24 @@ pub struct Server {
     port: u16,
     token: Option<String>,
     runtime: Runtime,
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: Client,
+    ca_file: Option<PathBuf>,
 }
 
 impl Server {
     /// The server that listens at `port`.
     pub fn at(port: u16) -> Self {
+        Self::trusting(port, None)
+    }
+
+    /// The same with TLS, if there is a `ca_file`.
+    pub fn trusting(port: u16, ca_file: Option<PathBuf>) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let client = Client::builder(TokioExecutor::new()).build_http();
-        Self { port, token: None, runtime, client }
+        let client = Client::new();
+        if let Some(file) = &ca_file {
+            client.encrypt(file);
+        }
+        Self { port, token: None, runtime, client, ca_file }
     }
 
     /// The same server for a user that has logged in.
@@ -48,13 +55,13 @@ impl Server {
         let answer =
             self.ask("/v3/auth/authenticate", &json!({ "name": name, "password": password }));
         let token = answer["token"].as_str().map(str::to_owned).ok_or(answer)?;
-        Ok(Self { token: Some(token), ..Self::at(self.port) })
+        Ok(Self { token: Some(token), ..self.also_at(self.port) })
     }
 
     /// Another server, with the same login.
     #[must_use]
     pub fn also_at(&self, port: u16) -> Self {
-        Self { token: self.token.clone(), ..Self::at(port) }
+        Self { token: self.token.clone(), ..Self::trusting(port, self.ca_file.clone()) }
     }
 
     /// Its port.
@@ -67,6 +74,12 @@ impl Server {
         let answer = self.post(path, body.to_string()).expect("the server answers");
         let answer = self.runtime.block_on(answer.into_body().collect()).unwrap().to_bytes();
         without_details(serde_json::from_slice(&answer).unwrap())
+    }
+
+    /// Whether it answers a linearizable read without a login.
+    pub fn is_serving(&self) -> bool {
+        let answer = self.post("/v3/kv/range", r#"{"key": "AA=="}"#.to_owned());
+        answer.is_some_and(|it| it.status().is_success())
     }
 
     /// The first events of a watch.
@@ -106,7 +119,7 @@ impl Server {
             request = request.header("authorization", token);
         }
         let request = request.body(Full::new(Bytes::from(body))).unwrap();
-        self.runtime.block_on(self.client.request(request)).ok()
+        self.runtime.block_on(self.client.pool().request(request)).ok()
     }
 }
 

@@ -32,7 +32,7 @@ impl Model {
     fn apply(&mut self, request: &Request) -> Result<Answer, Refusal> {
         request.check()?;
         match request {
-            Request::Txn(txn) => {
+            Request::Txn(txn) | Request::LargeTxn(_, txn) => {
                 let before = self.newest().clone();
                 let mut state = before.clone();
                 let answer = self.run(txn, &before, &mut state)?;

@@ -10,7 +10,7 @@ use crate::kv::{
     Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Grant,
     Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, LookupContent,
     LookupResult, Op, OpAnswer, Piece, Put, Quota, Range, RangeAnswer, Refusal, Relation, Request,
-    Restoring, Sort, SortBy, Store, Target, Tick, Txn, TxnAnswer, Watch, Window,
+    Restoring, Sort, SortBy, Store, Target, Tick, Txn, TxnAnswer, TxnLimits, Watch, Window,
 };
 use crate::types::Revision;
 
@@ -219,6 +219,7 @@ structures! {
     Tick { after, clock, reading_us }
     Limits { bytes, history_revisions, history_bytes }
     Quota { max_bytes, history_ms }
+    TxnLimits { operations, answer_bytes }
     RangeAnswer { entries, has_more, count }
     DeleteAnswer { count, previous }
     Head { created, modified, version, lease }
@@ -236,11 +237,12 @@ alternatives! {
     Request {
         1 = Txn(txn), 2 = Compact(to), 3 = Grant(grant), 4 = Renew(lease), 5 = Revoke(lease),
         6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to), 9 = Raise(above),
-        10 = Within(keys, request), 16 = Resize { from, to }, 17 = Expire(to), 18 = Users(edit)
+        10 = Within(keys, request), 16 = Resize { from, to }, 17 = Expire(to), 18 = Users(edit),
+        19 = LargeTxn(limits, txn)
     }
     Piece {
         1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries), 8 = Quota(quota),
-        9 = Users(table), 10 = Logins(logins)
+        9 = Users(table), 10 = Logins(logins), 11 = OwnId
     }
     Op { 1 = Range(range), 2 = Put(put), 3 = Delete(delete), 4 = Txn(txn) }
     Relation { 1 = Equal, 2 = Greater, 3 = Less, 4 = NotEqual }
@@ -253,7 +255,7 @@ alternatives! {
     OpAnswer { 1 = Range(answer), 2 = Put(previous), 3 = Delete(answer), 4 = Txn(answer) }
     Lookup {
         1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size, 6 = Hash(at),
-        7 = Users(known, tokens), 8 = WithPass(pass, lookup)
+        7 = Users(known, tokens), 8 = WithPass(pass, lookup), 9 = LargeTxn(limits, txn)
     }
     LookupContent {
         1 = Range(answer), 2 = Txn(answer), 3 = Lease(status), 4 = Leases(ids), 5 = Events(events),

@@ -318,6 +318,8 @@ pub struct LearnerStatus {
     pub reads_waiting: usize,
     /// The format version in force.
     pub format: FormatVersion,
+    /// [`Store::cluster_id`]. Absent until a format version with keys is in force.
+    pub cluster_id: Option<u64>,
 }
 
 /// Maximum number of notices in one message. Each has about 100 bytes.
@@ -497,7 +499,10 @@ impl Learner {
     /// The current state, for status pages and metrics.
     #[must_use]
     pub fn status(&self) -> LearnerStatus {
+        let with_keys = self.log.as_ref().filter(|log| log.format() >= FormatVersion::KEYS);
+        let epoch = self.membership.as_ref().map(Membership::epoch);
         LearnerStatus {
+            cluster_id: with_keys.zip(epoch).map(|(log, epoch)| log.store().cluster_id(epoch)),
             epoch: self.epoch(),
             delivered_slot: self.delivered_slot(),
             delivered_index: self.delivered_index(),
@@ -814,7 +819,9 @@ impl Learner {
         note_checkpoint(&mut self.checkpoints, every, before, log);
         self.audit.note(log);
         for delivery in &mut delivered.deliveries {
-            let keys = delivery.answer.take().map_or_else(Bytes::new, |it| it.to_bytes());
+            // All learners would copy a large answer. Its gateway fetches it from one of them.
+            let answer = delivery.answer.take().filter(|answer| !answer.is_large());
+            let keys = answer.map_or_else(Bytes::new, |it| it.to_bytes());
             let (id, outcome) = (delivery.id, delivery.outcome);
             let notice = Notice { id, outcome, slot, ballot, keys };
             notices.entry(delivery.origin).or_default().push(notice);

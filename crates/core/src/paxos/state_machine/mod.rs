@@ -158,8 +158,13 @@ impl StateMachine {
     #[must_use]
     pub(crate) fn with_keys(limits: LogLimits, store: Store) -> Self {
         let keys_hash = store.digest();
-        let format =
-            if store.users().is_used() { FormatVersion::USERS } else { FormatVersion::JUMPS };
+        let format = if store.users().is_used() {
+            FormatVersion::USERS
+        } else if store.has_own_id() {
+            FormatVersion::OWN_IDS
+        } else {
+            FormatVersion::JUMPS
+        };
         Self { slot: Slot::FIRST, store, keys_hash, format, ..Self::new(limits) }
     }
 
@@ -424,6 +429,10 @@ impl StateMachine {
             // The cluster was restored from a backup without keys. It may have had some.
             self.change(&self.skip_revisions(), &mut Vec::new()).ok();
         }
+        let is_unseen = begins(FormatVersion::KEYS) || planted(Bug::ChangeClusterId);
+        if is_unseen && begins(FormatVersion::OWN_IDS) {
+            self.store.begin_with_own_id();
+        }
         if begins(FormatVersion::MANY_KEYS) {
             self.change(&Request::Limit(Limits::raised()), &mut Vec::new()).ok();
         }
@@ -511,6 +520,10 @@ impl StateMachine {
     fn is_in_force(&self, request: &Request) -> bool {
         if let Request::Users(_) = request {
             return self.format >= FormatVersion::USERS;
+        }
+        let inner = if let Request::Within(_, inner) = request { inner } else { request };
+        if let Request::LargeTxn(..) = inner {
+            return self.format >= FormatVersion::LARGE_TXNS || planted(Bug::LargeTxnBeforeFormat);
         }
         !matches!(
             request,

@@ -1,0 +1,49 @@
+//! Directed cases for what format version 8 changes in the store of keys.
+
+use paxosd_core::kv::{Op, Put, Request, Txn, TxnLimits};
+use paxosd_core::paxos::learner::{Input, Learner};
+use paxosd_core::paxos::message::{Accepted, ToLearner};
+use paxosd_core::types::{Batch, Command, FormatVersion, Operation, Sequence, Slot};
+
+use super::directed::{ballot, formed_learner};
+use super::ground::{self, NOW};
+use super::renewals::id;
+
+pub(super) fn a_large_transaction_waits_for_its_format() {
+    let puts = (0..200).map(|number| Op::Put(Put::new(number.to_string(), "")));
+    let large = Request::LargeTxn(TxnLimits::new(200, 0), Txn::of(puts.collect()));
+    for request in [large.clone(), Request::Within(Vec::new(), Box::new(large))] {
+        let keys = |format| {
+            let write = Operation::Keys { request: request.to_bytes() };
+            after([raise(format), Operation::Open, write]).log().map(|log| log.store().len())
+        };
+        assert!(keys(7) == Some(0), "a learner applies what an older one refuses");
+        assert_eq!(keys(8), Some(200));
+    }
+}
+
+pub(super) fn only_a_new_store_gets_an_id_of_its_own() {
+    let id = |formats: &[u32]| after(formats.iter().copied().map(raise)).status().cluster_id;
+    assert_eq!(id(&[4]), None);
+    assert!(id(&[7]) == id(&[7, 8]), "an upgrade changes the cluster id");
+    assert_ne!(id(&[7]), id(&[8]));
+}
+
+const fn raise(format: u32) -> Operation {
+    Operation::RaiseFormat { version: FormatVersion::new(format) }
+}
+
+/// A learner that has delivered one slot for each of these operations.
+fn after(operations: impl IntoIterator<Item = Operation>) -> Learner {
+    let mut learner = formed_learner();
+    for (number, operation) in (1..).zip(operations) {
+        let origin = ground::gateway();
+        let command = Command { id: id(number), lowest_open: Sequence(0), origin, operation };
+        let (slot, batch) = (Slot::new(number), Batch::of(&[command]));
+        let message = ToLearner::Chosen(Accepted { slot, ballot: ballot(5), batch });
+        let (from, epoch) = (ground::proposer(0).node(), learner.epoch());
+        learner.step(NOW, Input::Received { from, epoch, message }, &mut Vec::new());
+        learner.flush(NOW, &mut Vec::new());
+    }
+    learner
+}

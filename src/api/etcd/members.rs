@@ -1,0 +1,136 @@
+//! Shows the cluster as etcd's members. Each client node is one, and stands for its machine.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::Etcd;
+use super::admin::NO_LEADER;
+use super::lease::stopped;
+use crate::etcd::messages::{
+    MemberInfo, MemberListResponse, MoveLeaderRequest, MoveLeaderResponse,
+};
+use crate::etcd::{Code, Error};
+use crate::http::{Address, Caller};
+use crate::node::advertised::client_urls;
+use crate::node::client::reason;
+use crate::node::gossip::Call;
+use crate::types::{NodeId, Role};
+
+/// How long a call waits for the cluster id. After that, its answer has none.
+const ID_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often it asks meanwhile, and how often it looks for a new leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Etcd {
+    pub(super) async fn members(&self) -> Result<MemberListResponse, Error> {
+        let header = self.member().header(self.revision().await?);
+        let view = self.service.gossip.ask(Call::View).await.ok_or_else(stopped)?;
+        let shared = &self.service.shared;
+        let config = shared.config();
+        let me = config.node(shared.me.id).unwrap_or(&shared.me);
+        let mut nodes = vec![(me.id, Address::new(&me.host, me.api_port))];
+        let directory = shared.peers.known().clone();
+        nodes.extend(directory.with_role(Role::Client).map(|peer| (peer.id, peer.address.clone())));
+        nodes.sort_unstable();
+        let urls = |address: Address| vec![format!("{}://{address}", config.scheme())];
+        let members = nodes.into_iter().map(|(id, address)| {
+            let mut member = MemberInfo {
+                ID: id.get().into(),
+                name: shared.name_of(id),
+                peerURLs: urls(shared.called_at(&address.host, address.port)),
+                clientURLs: urls(address),
+                isLearner: false,
+            };
+            if let Some(machine) = config.machine_of(&member.name) {
+                member.name.clone_from(machine.member_name.as_ref().unwrap_or(&machine.name));
+                let advertised = client_urls((&config, me), &view, machine);
+                member.clientURLs = advertised.iter().map(ToString::to_string).collect();
+            }
+            member
+        });
+        Ok(MemberListResponse { header, members: members.collect() })
+    }
+
+    /// The member whose machine leads. Without machines it is the proposer, which is no member.
+    pub(super) fn leading_member(&self) -> Option<NodeId> {
+        let leader = self.service.shared.leader_node()?;
+        Some(self.beside(leader, Role::Client).unwrap_or(leader))
+    }
+
+    /// Asks the leader to hand over, and waits until this node has heard of it.
+    pub(super) async fn move_leader(
+        &self,
+        request: &MoveLeaderRequest,
+    ) -> Result<MoveLeaderResponse, Error> {
+        let shared = &self.service.shared;
+        let config = shared.config();
+        if config.machines.is_empty() {
+            return Err(Error::unimplemented(
+                "this call without machines; use `paxosd members lead NAME`",
+            ));
+        }
+        if self.caller.caller == Caller::Anybody && !config.api.admin_calls {
+            let text = "changes of the cluster need a token, or api.admin_calls: true";
+            return Err(Error::new(Code::PermissionDenied, text));
+        }
+        let refused = |text| Error::new(Code::FailedPrecondition, text);
+        let leader = shared.leader_node().and_then(|leader| config.node(leader));
+        let leader = leader.ok_or_else(|| Error::unavailable(NO_LEADER))?;
+        if self.beside(leader.id, Role::Client) != Some(shared.me.id) {
+            return Err(refused("etcdserver: not leader"));
+        }
+        let target = NodeId::new(request.targetID).ok();
+        let target = target.filter(|it| self.beside(*it, Role::Client) == Some(*it));
+        let successor = target.and_then(|it| self.beside(it, Role::Proposer));
+        let successor = successor.ok_or_else(|| refused("etcdserver: bad leader transferee"))?;
+        let body = json!({ "leader": shared.name_of(successor) }).to_string().into();
+        let to = Address::new(&leader.host, leader.api_port);
+        let reply = shared.http.post_json(&to, "/members/leader", body, self.timeout()).await;
+        let reply = reply.map_err(|_| Error::timed_out())?;
+        if !reply.status.is_success() {
+            return Err(reason(&reply.body).map_or_else(Error::timed_out, Error::unavailable));
+        }
+        let heard = async {
+            while shared.leader_node() != Some(successor) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(self.timeout(), heard).await.map_err(|_| Error::timed_out())?;
+        Ok(MoveLeaderResponse::default())
+    }
+
+    /// Asks the learners for the cluster id. Calls that arrive together share the question.
+    pub(super) async fn learn_cluster_id(&self) {
+        let service = &self.service;
+        let learned = service.cluster_id.get_or_try_init(async || {
+            loop {
+                match service.kv.summary().await {
+                    Some(summary) => return Ok(summary.cluster_id),
+                    None if service.shared.is_cut_off() => return Err(()),
+                    None => sleep(POLL_INTERVAL).await,
+                }
+            }
+        });
+        timeout(ID_TIMEOUT, learned).await.ok();
+    }
+
+    /// The node with `role` on the machine of `node`.
+    fn beside(&self, node: NodeId, role: Role) -> Option<NodeId> {
+        let config = self.service.shared.config();
+        let machine = config.machine_of(&config.node(node)?.name)?;
+        Some(config.named(&machine.node_name(role))?.id)
+    }
+}
+
+/// The error for a call that has no route.
+pub(super) fn unimplemented(path: &str) -> Error {
+    Error::unimplemented(if path.to_ascii_lowercase().contains("cluster/member") {
+        "this call: members change through the configuration file. With etcd's flags, \
+         --print-config writes that file. For `kubeadm join`, use paxosd as an external etcd"
+    } else {
+        "this call"
+    })
+}

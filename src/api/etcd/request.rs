@@ -1,0 +1,75 @@
+//! Reads the only message of a call, within the limits of its size.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::header::ORIGIN;
+use tokio::task::spawn_blocking;
+
+use super::error::error_of;
+use super::lease::stopped;
+use super::{Etcd, Format, pace};
+use crate::budget::Permit;
+use crate::etcd::{Error, Packed};
+use crate::http::body::{check_json, read};
+use crate::http::{BodyLimit, grpc};
+
+/// How much longer than a write a message may be, as in etcd.
+const OVERHEAD_BYTES: usize = 512 << 10;
+
+/// How long a request may take to arrive.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Etcd {
+    /// The message of a request, with its turn if it is a large write.
+    ///
+    /// Programs need not declare it, but pages in a browser must declare JSON: then the browser
+    /// asks this node first, and other websites cannot write here.
+    pub(super) async fn message(
+        &self,
+        format: Format,
+        is_write: bool,
+        request: &mut Request<Incoming>,
+    ) -> Result<(Bytes, Option<Permit>), Error> {
+        if request.headers().contains_key(ORIGIN) {
+            check_json(request.headers()).map_err(|problem| error_of(&problem))?;
+        }
+        let limit = BodyLimit {
+            name: "the longest request of etcd's API",
+            bytes_max: self.request_bytes_max(),
+            read_timeout: READ_TIMEOUT,
+        };
+        let body = match format {
+            Format::Json => read(request, &limit).await,
+            Format::Grpc => grpc::read(request.body_mut(), &limit).await,
+        };
+        let mut body = body.map_err(|problem| error_of(&problem))?;
+        if format == Format::Grpc {
+            let packed = Packed::first_in(body, self.message_bytes_max().min(limit.bytes_max))?;
+            if is_write && let Some(turn) = pace::turn(packed.unpacked_bytes.unwrap_or(0)).await? {
+                let unpacked = spawn_blocking(move || Ok((packed.unpack()?, Some(turn))));
+                return unpacked.await.map_err(|_| stopped())?;
+            }
+            body = packed.unpack_short()?;
+        }
+        let turn = if is_write { pace::turn(body.len()).await? } else { None };
+        Ok((body, turn))
+    }
+
+    /// The longest body. A message is longer in JSON, because of base64.
+    pub(super) fn request_bytes_max(&self) -> usize {
+        self.service.shared.config().limits.request_bytes.min(self.message_bytes_max() / 2 * 3)
+    }
+
+    fn message_bytes_max(&self) -> usize {
+        self.service.shared.config().etcd.write_bytes + OVERHEAD_BYTES
+    }
+
+    /// Checks the length of a write in protobuf. Clients of etcd rely on this limit.
+    pub(super) fn check_length(&self, length: usize) -> Result<(), Error> {
+        let fits = length <= self.service.shared.config().etcd.write_bytes;
+        if fits { Ok(()) } else { Err(Error::too_large()) }
+    }
+}

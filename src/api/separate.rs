@@ -1,0 +1,61 @@
+//! Applies the rules that each port of a machine has with `callers.separate` (ADR 0054).
+
+use hyper::Request;
+
+use super::machine::Audience;
+use crate::http::access::{Denial, SeparatePort};
+use crate::http::tls::Secured;
+use crate::http::{Problem, Tls};
+use crate::node::Shared;
+
+/// What a port for monitoring serves. It may be open to all, so it shows no keys and no values.
+const PROBES: [&str; 4] = ["/health", "/livez", "/readyz", "/metrics"];
+
+/// The rules of one listener.
+pub(super) struct Separation {
+    pub(super) tls: Tls,
+    port: SeparatePort,
+    needs_tls: bool,
+    needs_certificate: bool,
+    only_probes: bool,
+}
+
+impl Separation {
+    /// `None` if all ports have the same rules.
+    pub(super) fn of(shared: &Shared, audience: Audience, is_https: bool) -> Option<Self> {
+        let (callers, access) = (&shared.config().callers, &shared.access);
+        let of_callers = SeparatePort::Callers { common_names: callers.common_names };
+        let (port, tls, needs_tls) = match (audience, is_https) {
+            // The guard checks the TLS of nodes.
+            (Audience::Machines, _) => (SeparatePort::Peers, access.tls(), false),
+            (_, true) => (of_callers, access.callers_tls.clone(), true),
+            (_, false) => (of_callers, Tls::default(), false),
+        };
+        let needs_certificate = needs_tls && !callers.ca_file.is_empty();
+        let only_probes = audience == Audience::Monitoring;
+        callers.separate.then_some(Self { tls, port, needs_tls, needs_certificate, only_probes })
+    }
+
+    /// Lets `request` on to the guard. `picked` is its path after the prefix of a role, if any.
+    pub(super) fn admit<B>(
+        &self,
+        request: &mut Request<B>,
+        picked: Option<&str>,
+    ) -> Result<(), Problem> {
+        let secured = request.extensions().get::<Secured>();
+        if self.needs_tls && secured.is_none() {
+            return Err(Denial::NoTls.into());
+        }
+        if self.needs_certificate && secured.is_none_or(|it| it.certificate.is_none()) {
+            return Err(Problem::forbidden("Certificate required")
+                .detail("this port needs a certificate from the CA of the callers")
+                .hint("set PAXOSD_CERT_FILE and PAXOSD_KEY_FILE, or give your client both files"));
+        }
+        if self.only_probes && !PROBES.contains(&picked.unwrap_or(request.uri().path())) {
+            return Err(Problem::forbidden("Not allowed")
+                .detail(format!("this port serves only {}", PROBES.join(", "))));
+        }
+        request.extensions_mut().insert(self.port);
+        Ok(())
+    }
+}

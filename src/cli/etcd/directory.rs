@@ -1,0 +1,150 @@
+//! The files that `paxosd etcd` keeps in the data directory, beside the directories of the nodes.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf, absolute};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_yaml::Value;
+
+use super::{Flags, Members};
+use crate::cli::backup::Replacement;
+use crate::cli::exit::{Exit, Failure};
+use crate::config::Config;
+use crate::http::access::hash;
+
+/// etcd's default of `--initial-cluster-token`.
+pub(super) const TOKEN: &str = "etcd-cluster";
+
+const MEMBERS: &str = "members.yaml";
+
+const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
+    etcdctl snapshot save etcd.db
+  Stop etcd, and move the directory away, on all members. Then, on one of them:
+    paxosd etcd FLAGS --print-config > cluster.yaml
+    paxosd restore etcd.db --config cluster.yaml --name NAME
+  The second line of cluster.yaml has the NAME. Start all members as a new cluster.";
+
+pub(super) struct DataDir(PathBuf);
+
+impl DataDir {
+    /// The directory of the flags, unless it has the data of an etcd.
+    pub(super) fn of(flags: &Flags) -> Result<Self, Failure> {
+        let usual = || absolute(format!("{}.etcd", flags.text("name").unwrap_or("default")));
+        // The configuration is a text, and has this directory in its paths.
+        if std::env::current_dir().is_ok_and(|dir| dir.to_str().is_none()) {
+            return Err(super::wrong("the name of the working directory is not UTF-8"));
+        }
+        let path = flags.path("data-dir").map_or_else(usual, Ok);
+        let path = path.map_err(|error| Failure::io("find the working directory", &error))?;
+        let has_log = |dir: &PathBuf| {
+            let mut files = fs::read_dir(dir).into_iter().flatten().flatten();
+            files.any(|file| file.path().extension().is_some_and(|it| it == "wal"))
+        };
+        let is_used = ["member/snap", "member/wal"].iter().any(|it| path.join(it).exists());
+        match is_used.then(|| path.clone()).or_else(|| flags.path("wal-dir").filter(has_log)) {
+            Some(dir) => {
+                let message = format!("{} has the data of an etcd", dir.display());
+                Err(Failure::new(Exit::Refused, message).hint(HOW_TO_MOVE))
+            }
+            None => Ok(Self(path)),
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Each start writes it again.
+    pub(super) fn config_file(&self) -> PathBuf {
+        self.0.join("from-flags.yaml")
+    }
+
+    pub(super) fn key_file(&self) -> PathBuf {
+        self.0.join("node.key")
+    }
+
+    pub(super) fn is_new(&self) -> bool {
+        !self.0.join(MEMBERS).exists()
+    }
+
+    /// Whether `paxosd restore` has prepared it for a single member.
+    pub(super) fn is_restored(&self) -> bool {
+        self.0.join("learner1").exists()
+    }
+
+    /// The `limits.frame_bytes_max` of the last start, if that has raised it.
+    pub(super) fn frame_bytes(&self) -> Option<u64> {
+        let last: Value = serde_yaml::from_slice(&fs::read(self.config_file()).ok()?).ok()?;
+        last.get("limits")?.get("frame_bytes_max")?.as_u64()
+    }
+
+    /// The members of the first start, if there was one.
+    pub(super) fn members(&self) -> Result<Option<Members>, Failure> {
+        let file = self.0.join(MEMBERS);
+        let bytes = match fs::read(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|it| Failure::io(format_args!("read {}", file.display()), &it))?,
+        };
+        serde_yaml::from_slice(&bytes).ok().filter(Members::is_sound).map(Some).ok_or_else(|| {
+            Failure::new(Exit::Error, format!("{} is damaged", file.display())).hint(
+                "delete it, and start with the --name and --initial-* flags of the first start",
+            )
+        })
+    }
+
+    /// Writes what the nodes need. The directory belongs to this process while it has the result.
+    pub(super) fn store(
+        &self,
+        members: &Members,
+        flags: &mut Flags,
+        config: &str,
+    ) -> Result<File, Failure> {
+        let failed = |error| Failure::io(format_args!("write in {}", self.0.display()), &error);
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(failed)?;
+        let lock = File::open(&self.0).map_err(failed)?;
+        // Some file systems lock no directories. The nodes still lock their own files.
+        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            let message = format!("another process uses {}", self.0.display());
+            return Err(Failure::new(Exit::Refused, message).hint("stop it, or change --data-dir"));
+        }
+        self.store_key(members, flags).map_err(failed)?;
+        if flags.joins()? {
+            let marker = Config::join_marker_name(&members.own_machine());
+            write(&self.0.join(marker), "").map_err(failed)?;
+        }
+        write(&self.config_file(), config).map_err(failed)?;
+        // The list comes last, so an interrupted first start is repeated.
+        let list = serde_yaml::to_string(members).map_err(io::Error::other);
+        list.and_then(|list| write(&self.0.join(MEMBERS), &list)).map_err(failed)?;
+        Ok(lock)
+    }
+
+    fn store_key(&self, members: &Members, flags: &mut Flags) -> io::Result<()> {
+        let (file, token) = (self.key_file(), flags.text("initial-cluster-token"));
+        // Only members that must find each other need a key that follows from their flags.
+        let random = members.is_alone().then(|| uuid::Uuid::new_v4().to_string());
+        let secret = random.as_deref().or(token).unwrap_or(TOKEN);
+        let key = URL_SAFE_NO_PAD.encode(hash(secret.as_bytes()));
+        if self.is_new() || !file.exists() {
+            return write(&file, &key);
+        }
+        if token.is_some() && random.is_none() && fs::read(&file)? != key.as_bytes() {
+            let file = file.display();
+            flags.warn(format!("the token of the first start counts, until you delete {file}"));
+        }
+        Ok(())
+    }
+}
+
+/// Leaves a file alone that has this text, so that a machine with a full disk starts.
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
+        return Ok(());
+    }
+    let mut new = Replacement::of(path)?;
+    new.file.write_all(text.as_bytes())?;
+    new.finish()
+}

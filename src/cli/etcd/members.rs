@@ -1,0 +1,118 @@
+//! The members of the first start, and the machines that they become.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{DataDir, Flags, wrong};
+use crate::cli::exit::Failure;
+use crate::config::{MachineConfig, Url, not_a_label};
+use crate::types::Role;
+
+/// Where etcd listens for its peers, unless a flag says otherwise.
+pub(super) const PEER_URL: &str = "http://localhost:2380";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Members {
+    /// The name of this member.
+    pub(super) name: String,
+    /// By the names of the members, whose order gives the machines their numbers.
+    peer_urls: BTreeMap<String, String>,
+}
+
+/// One member as a machine.
+pub(super) struct Machine<'a> {
+    pub(super) name: String,
+    pub(super) member: &'a str,
+    pub(super) number: u64,
+    pub(super) url: Url,
+}
+
+impl Members {
+    /// The members that `dir` has stored, or else those of the flags.
+    pub(super) fn of(flags: &mut Flags, dir: &DataDir) -> Result<Self, Failure> {
+        let (given, joins) = (Self::given(flags), flags.joins()?);
+        let Some(stored) = dir.members()? else {
+            if joins && given.as_ref().is_ok_and(Self::is_alone) && !dir.is_restored() {
+                return Err(wrong(
+                    "the state is `existing`, but there is no data and no other member",
+                )
+                .hint("check --data-dir; for a new cluster, write --initial-cluster-state new"));
+            }
+            return given;
+        };
+        if joins && stored.is_alone() && given.as_ref().is_ok_and(|it| !it.is_alone()) {
+            return Err(wrong("this member has formed a cluster alone, so it cannot join others")
+                .hint("to join, give it an empty --data-dir; to grow, see --print-config"));
+        }
+        if flags.text("initial-cluster").is_some() && !given.is_ok_and(|it| it == stored) {
+            flags.warn("--name and --initial-cluster are ignored: those of the first start count");
+        }
+        Ok(stored)
+    }
+
+    fn given(flags: &Flags) -> Result<Self, Failure> {
+        let name = flags.text("name").unwrap_or("default").to_owned();
+        let advertised = flags.urls("initial-advertise-peer-urls")?;
+        let mut listed = Vec::new();
+        for entry in flags.list("initial-cluster") {
+            let pair =
+                entry.split_once('=').and_then(|(name, url)| Some((name, url.parse().ok()?)));
+            listed.push(
+                pair.ok_or_else(|| flags.invalid("initial-cluster", "NAME=http://HOST:PORT,…"))?,
+            );
+        }
+        if listed.is_empty() {
+            let usual = PEER_URL.parse().map_err(wrong)?;
+            listed.push((&name, advertised.first().cloned().unwrap_or(usual)));
+        }
+        let is_mine = |(its, url): &(&str, Url)| {
+            *its == name
+                && (advertised.is_empty() || advertised.iter().any(|it| it.port == url.port))
+        };
+        if !listed.iter().any(is_mine) {
+            return Err(wrong(format!("--initial-cluster does not list this member, `{name}`"))
+                .hint("it must have --name with the URL of --initial-advertise-peer-urls"));
+        }
+        // Of several URLs of a member, all members pick the same.
+        listed.sort_by_key(|(_, url)| (!url.is_loopback(), url.clone()));
+        let peer_urls = listed.iter().map(|(name, url)| ((*name).to_owned(), url.to_string()));
+        let members = Self { peer_urls: peer_urls.collect(), name: name.clone() };
+        if members.machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
+            return Err(wrong("--initial-cluster has too many members; five are enough"));
+        }
+        Ok(members)
+    }
+
+    /// Whether a stored list can be used.
+    pub(super) fn is_sound(&self) -> bool {
+        self.peer_urls.contains_key(&self.name) && self.machines().count() == self.peer_urls.len()
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.peer_urls.len() == 1
+    }
+
+    pub(super) fn machines(&self) -> impl Iterator<Item = Machine<'_>> {
+        let is_a_node =
+            |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();
+        let keeps_names =
+            self.peer_urls.keys().all(|it| not_a_label(it).is_none() && !is_a_node(it));
+        (1..).zip(&self.peer_urls).filter_map(move |(number, (member, url))| {
+            let name = if keeps_names { member.clone() } else { format!("machine{number}") };
+            Some(Machine { name, member, number, url: url.parse().ok()? })
+        })
+    }
+
+    pub(super) fn own_machine(&self) -> String {
+        self.machines().find(|it| it.member == self.name).map(|it| it.name).unwrap_or_default()
+    }
+
+    /// With other names in its list, a member would give the machines other numbers. Then it counts
+    /// as a node of another cluster, and cannot take the place of one in this.
+    pub(super) fn cluster_name(&self) -> String {
+        let names: Vec<&str> = self.peer_urls.keys().map(String::as_str).collect();
+        format!("etcd-{:08x}", xxh3_64(names.join(",").as_bytes()) >> 32)
+    }
+}

@@ -1,0 +1,74 @@
+//! `paxosd etcd`: turns the flags of etcd into a configuration, and runs one machine with it.
+//!
+//! - `table` says what happens to each flag, and `flags` reads them.
+//! - `members` has the list of the first start, and `directory` keeps it.
+//! - `ports` and `settings` translate the other flags.
+
+mod directory;
+mod flags;
+mod members;
+mod ports;
+mod settings;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use self::directory::DataDir;
+use self::flags::Flags;
+use self::members::Members;
+use super::args::{EtcdArgs, RunArgs};
+use super::exit::{Exit, Failure};
+use super::{daemon, output};
+use crate::config::{Client, Config, Env};
+
+/// The first lines of the file.
+const HEAD: &str = "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
+
+pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
+    let mut flags = Flags::read(&args.flags, env)?;
+    if flags.is_on("version") {
+        let (api, own) = (Client::default().etcd_version, env!("CARGO_PKG_VERSION"));
+        return output::line(&format!("etcd Version: {api}\npaxosd Version: {own}"));
+    }
+    // Variables such as PORT and NODE_ID were not meant for paxosd.
+    let mut env = env.clone();
+    env.retain(|name, _| name.starts_with("PAXOSD__"));
+    let dir = DataDir::of(&flags)?;
+    let members = Members::of(&mut flags, &dir)?;
+    let text = translate(&mut flags, &members, &dir)?;
+    let config = Config::parse("(made from the flags)".to_owned(), text.clone(), &env)?;
+    if flags.is_on("print-config") {
+        for warning in &flags.warnings {
+            output::complain(&format!("warning: {warning}"));
+        }
+        return output::bytes(text.as_bytes());
+    }
+    if dir.is_new() {
+        ports::check_free(&config)?;
+    }
+    let _lock = dir.store(&members, &mut flags, &text)?;
+    let (config, name) = (Some(dir.config_file()), vec![members.own_machine()]);
+    daemon::run(&RunArgs { config, name, host: None, parent: None }, &env, &flags.warnings)
+}
+
+/// The text of the configuration.
+fn translate(flags: &mut Flags, members: &Members, dir: &DataDir) -> Result<String, Failure> {
+    let mut document = settings::Document::default();
+    document.top("data_dir", dir.path());
+    ports::translate(flags, members, dir, &mut document)?;
+    settings::translate(flags, dir, &mut document)?;
+    document.set("cluster", "name", members.cluster_name());
+    if flags.joins()? && flags.is_on("print-config") {
+        let marker = Config::join_marker_name(&members.own_machine());
+        flags.warn(format!("for the state `existing`, create {marker} beside this file"));
+    } else if flags.joins()? {
+        // Whoever says so knows that the directory is empty on purpose.
+        document.set("acceptor", "replace_on_root_disk", true);
+    }
+    let run = format!("# paxosd run --config FILE --name {}", members.own_machine());
+    Ok(format!("{HEAD}\n{run}\n{}", document.text()))
+}
+
+fn wrong(message: impl Into<String>) -> Failure {
+    Failure::new(Exit::Usage, message)
+}

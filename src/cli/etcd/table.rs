@@ -1,0 +1,116 @@
+//! What happens to each flag of etcd 3.4 to 3.6.
+
+use self::Fate::{Ignored, Refused, Restricts, Translated};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    Translated,
+    /// Translated too. It restricts access, so it must never go unused.
+    Restricts,
+    /// With the reason.
+    Ignored(&'static str),
+    /// With what to do instead.
+    Refused(&'static str),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Flag {
+    /// Without dashes and `experimental-` before it.
+    pub(super) name: &'static str,
+    /// Whether it is true or false, and needs no value.
+    pub(super) is_switch: bool,
+    /// The value that asks for what paxosd does anyway.
+    pub(super) neutral: &'static str,
+    pub(super) fate: Fate,
+}
+
+/// A name is followed by `?` if it is a switch, and by `=` and its neutral value if it has one.
+const TABLE: &[(Fate, &str)] = &[
+    (
+        Translated,
+        "name data-dir config-file version? print-config? initial-cluster initial-cluster-state \
+         initial-cluster-token initial-advertise-peer-urls advertise-client-urls \
+         heartbeat-interval election-timeout quota-backend-bytes max-txn-ops max-request-bytes \
+         auto-compaction-mode auto-compaction-retention log-level log-format debug? cors",
+    ),
+    (
+        Restricts,
+        "listen-client-urls listen-client-http-urls listen-peer-urls listen-metrics-urls \
+         cert-file key-file trusted-ca-file client-cert-auth? peer-cert-file peer-key-file \
+         peer-trusted-ca-file peer-client-cert-auth? cipher-suites auth-token auth-token-ttl",
+    ),
+    (
+        Ignored("paxosd manages its own files"),
+        "wal-dir snapshot-count max-snapshots max-wals backend-batch-interval \
+         backend-batch-limit backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes \
+         compaction-batch-limit compaction-sleep-interval snapshot-catchup-entries \
+         snapshot-catch-up-entries memory-mlock? unsafe-no-fsync? stop-grpc-service-on-defrag? \
+         txn-mode-write-with-shared-buffer?",
+    ),
+    (
+        Ignored("paxosd always does this, at its own pace"),
+        "initial-corrupt-check? corrupt-check-time compact-hash-check-enabled? \
+         compact-hash-check-time enable-lease-checkpoint? enable-lease-checkpoint-persist? \
+         pre-vote? strict-reconfig-check? watch-progress-notify-interval socket-reuse-address?",
+    ),
+    (
+        Ignored("paxosd logs to standard error, and has no traces"),
+        "logger log-outputs log-output log-package-levels enable-log-rotation? \
+         log-rotation-config-json warning-apply-duration warning-unary-request-duration \
+         enable-pprof? enable-distributed-tracing? distributed-tracing-address \
+         distributed-tracing-service-name distributed-tracing-instance-id \
+         distributed-tracing-sampling-rate",
+    ),
+    (
+        Ignored("paxosd has no such setting"),
+        "feature-gates metrics initial-election-tick-advance? max-learners downgrade-check-time \
+         max-concurrent-streams grpc-keepalive-min-time grpc-keepalive-interval \
+         grpc-keepalive-timeout raft-read-timeout raft-write-timeout socket-reuse-port? \
+         bcrypt-cost client-cert-file client-key-file self-signed-cert-validity \
+         peer-skip-client-san-verification? discovery-fallback",
+    ),
+    (
+        Ignored("paxosd serves only the API of version 3"),
+        "enable-v2? enable-v2v3 v2-deprecation proxy-failure-wait proxy-refresh-interval \
+         proxy-dial-timeout proxy-write-timeout proxy-read-timeout",
+    ),
+    (
+        Refused("paxosd cannot enforce this; limit access with a CA, users or a firewall"),
+        "client-crl-file peer-crl-file client-cert-allowed-hostname peer-cert-allowed-cn \
+         peer-cert-allowed-hostname host-whitelist=* tls-min-version=TLS1.2 \
+         tls-max-version=TLS1.3 enable-grpc-gateway?=true",
+    ),
+    (
+        Refused("give each port one certificate, with --cert-file and --peer-cert-file"),
+        "auto-tls?=false peer-auto-tls?=false peer-client-cert-file peer-client-key-file",
+    ),
+    (
+        Refused("list the members in --initial-cluster"),
+        "proxy=off discovery discovery-srv discovery-srv-name discovery-proxy discovery-token \
+         discovery-endpoints discovery-dial-timeout discovery-request-timeout \
+         discovery-keepalive-time discovery-keepalive-timeout discovery-insecure-transport? \
+         discovery-insecure-skip-tls-verify? discovery-cert discovery-key discovery-cacert \
+         discovery-user discovery-password",
+    ),
+    (
+        Refused("save a snapshot and restore it, or see `paxosd recover --help`"),
+        "force-new-cluster?=false",
+    ),
+];
+
+impl Flag {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        TABLE.iter().flat_map(|&(fate, names)| {
+            names.split(' ').map(move |entry| {
+                let (name, neutral) = entry.split_once('=').unwrap_or((entry, ""));
+                let is_switch = name.ends_with('?');
+                Self { name: name.trim_end_matches('?'), is_switch, neutral, fate }
+            })
+        })
+    }
+
+    pub(super) fn named(name: &str) -> Option<Self> {
+        let name = name.strip_prefix("experimental-").unwrap_or(name);
+        Self::all().find(|flag| flag.name == name)
+    }
+}

@@ -1,0 +1,132 @@
+//! Tests of the translation, which start nothing.
+
+use std::fs;
+
+use testkit::documents::{assert_same, codes, read, rows};
+
+use super::table::{Fate, Flag};
+use super::*;
+
+const THREE: &str = "--initial-cluster c=http://h:3,a=http://h:1,b=http://h:2";
+
+#[test]
+fn without_flags_it_is_one_machine_on_the_ports_of_etcd() {
+    let (config, warnings) = translated("").unwrap();
+    assert_eq!(config.machines[0].listen_urls, ["http://127.0.0.1:2379"]);
+    assert_eq!((config.machines.len(), config.machines[0].peer_port), (1, Some(2380)));
+    assert_eq!((config.keys.history_minutes, &*warnings), (Some(5_256_000), ""));
+    let (moved, _) = translated("--listen-peer-urls http://0.0.0.0:9").unwrap();
+    assert_eq!((&*moved.machines[0].host, moved.machines[0].peer_port), ("127.0.0.1", Some(9)));
+}
+
+#[test]
+fn all_members_get_the_same_nodes_and_another_list_is_another_cluster() {
+    let [a, b, other] = [
+        format!("--name a {THREE}"),
+        "-name=b ETCD_INITIAL_CLUSTER=a=http://h:1,b=http://h:2,c=http://h:3".to_owned(),
+        format!("--name A.1 {THREE},A.1=http://h:4"),
+    ]
+    .map(|line| translated(&line).unwrap().0);
+    assert_eq!((&a.nodes, &a.cluster, a.digest()), (&b.nodes, &b.cluster, b.digest()));
+    assert_ne!(a.cluster, other.cluster);
+    assert_eq!(other.machine("machine1").unwrap().member_name.as_deref(), Some("A.1"));
+}
+
+#[test]
+fn sizes_and_times_become_settings_that_fit_together() {
+    let (config, warnings) = translated(
+        "--max-request-bytes 99000000 --max-txn-ops 500 --quota-backend-bytes 8589934592 \
+         --auto-compaction-retention 2 --auth-token jwt,ttl=10m --experimental-memory-mlock",
+    )
+    .unwrap();
+    assert_eq!((config.etcd.write_bytes, config.txn.operations), (32 << 20, 500));
+    assert_eq!((config.keys.max_bytes, config.keys.history_minutes), (Some(8 << 30), Some(120)));
+    assert_eq!(config.etcd.login_s, 600);
+    assert!(warnings.contains("counts as 33554432") && warnings.contains("mlock is ignored"));
+}
+
+#[test]
+fn a_flag_that_restricts_access_is_never_ignored() {
+    for (line, why) in [
+        ("--client-crl-file a", "cannot enforce"),
+        ("ETCD_PEER_CERT_ALLOWED_CN=a", "cannot enforce"),
+        ("--tls-min-version TLS1.3", "cannot enforce"),
+        ("--cipher-suites A --listen-client-urls https://h:1", "forbids suites"),
+        ("--client-cert-auth", "would protect nothing"),
+        ("--peer-trusted-ca-file a", "would protect nothing"),
+        ("--client-cert-auth=false ETCD_CLIENT_CERT_AUTH=1", "contradicts"),
+        ("--client-cert-auth --config-file /dev/null", "no effect beside"),
+        ("--name --client-cert-auth", "needs a value"),
+        ("--client-cert-aut", "not a flag"),
+    ] {
+        let error = translated(line).unwrap_err().to_string();
+        assert!(error.contains(why), "{line}: {error}");
+    }
+}
+
+#[test]
+fn a_file_replaces_the_flags_and_has_sections_for_tls() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let line = format!("--name other --config-file {}", file.path().display());
+    let text = "name: n\nproxy: 'off'\nwal-dir:\nlisten-client-urls: https://[::1]:1
+client-transport-security: {cert-file: /c, key-file: /k, trusted-ca-file: /a, auto-tls: false}";
+    fs::write(&file, text).unwrap();
+    let (config, warnings) = translated(&line).unwrap();
+    assert_eq!((&*config.machines[0].name, &*config.callers.ca_file), ("n", "/a"));
+    assert_eq!(warnings, "--name is ignored: only --config-file counts");
+    fs::write(&file, "peer-transport-security: {allowed-cn: [a]}").unwrap();
+    assert!(translated(&line).unwrap_err().message.contains("allowed-cn"));
+}
+
+#[test]
+fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
+    let root = tempfile::tempdir().unwrap();
+    let start = |dir, more: &str| {
+        translated(&format!("--name a --data-dir {}/{dir} {more}", root.path().display()))
+    };
+    let existing = format!("{THREE} --initial-cluster-state existing --initial-cluster-token t");
+    let (first, _) = start("three", &format!("{THREE} --max-request-bytes 30000000")).unwrap();
+    let (later, warnings) = start("three", &existing).unwrap();
+    assert_eq!(later.limits.frame_bytes_max, first.limits.frame_bytes_max);
+    assert!(root.path().join("three/a.joins").exists() && warnings.contains("node.key"));
+    let (printed, warnings) = start("three", &format!("{existing} --print-config")).unwrap();
+    assert!(!printed.acceptor.replace_on_root_disk && warnings.contains("create a.joins"));
+
+    start("one", "").unwrap();
+    assert!(start("one", &existing).unwrap_err().message.contains("formed a cluster alone"));
+}
+
+#[test]
+fn the_manual_says_what_happens_to_each_flag() {
+    const PAGE: &str = "docs/operate/etcd-flags.md";
+    let word = |fate| match fate {
+        Fate::Translated | Fate::Restricts => "translated",
+        Fate::Ignored(_) => "ignored",
+        Fate::Refused(_) => "refused",
+    };
+    let in_code: Vec<_> = Flag::all().map(|it| format!("{} {}", it.name, word(it.fate))).collect();
+    let mut in_table = Vec::new();
+    for row in rows(&read(PAGE), &["flags"]) {
+        in_table.extend(codes(row[0]).into_iter().map(|name| format!("{name} {}", row[1])));
+    }
+    let [in_code, in_table] =
+        [&in_code, &in_table].map(|it| it.iter().map(String::as_str).collect());
+    assert_same(PAGE, &in_code, &in_table);
+}
+
+/// The configuration and the warnings for a `line` of flags and variables. A directory that it
+/// names is written as at a start.
+fn translated(line: &str) -> Result<(Config, String), Failure> {
+    let (variables, words): (Vec<_>, Vec<_>) =
+        line.split_whitespace().map(str::to_owned).partition(|word| word.starts_with("ETCD_"));
+    let pairs = variables.iter().filter_map(|it| it.split_once('='));
+    let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let mut flags = Flags::read(&words, &env)?;
+    let dir = DataDir::of(&flags)?;
+    let members = Members::of(&mut flags, &dir)?;
+    let text = translate(&mut flags, &members, &dir)?;
+    if flags.text("data-dir").is_some() {
+        dir.store(&members, &mut flags, &text)?;
+    }
+    Ok((Config::parse(String::new(), text, &Env::new())?, flags.warnings.join("\n")))
+}

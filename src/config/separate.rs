@@ -1,0 +1,102 @@
+//! The rules for `callers.separate`, with which each port of a machine has its own addresses,
+//! certificate and CA (ADR 0054).
+
+use serde_json::json;
+
+use super::locate::KeyPath;
+use super::machines::MachineConfig;
+use super::schema::{Callers, Config, TlsMode};
+use super::url::Url;
+
+impl Config {
+    /// Whether callers use TLS at a port whose URLs the file does not list.
+    pub(crate) const fn callers_encrypt(&self) -> bool {
+        let Callers { separate, certificate_file, .. } = &self.callers;
+        !if *separate { certificate_file } else { &self.tls.ca_file }.is_empty()
+    }
+
+    /// The settings that must not differ between the machines, as a text.
+    pub(super) fn shared_settings(&self) -> String {
+        let place = |it: &MachineConfig| (it.number(), it.host.clone(), it.open_peer_port());
+        let mut machines: Vec<_> = self.machines.iter().map(place).collect();
+        machines.sort_unstable();
+        json!([machines, self.election, self.keys, self.limits.frame_bytes_max]).to_string()
+    }
+
+    /// What is wrong with the section `callers`, and with the URLs at which machines listen.
+    pub(super) fn separation_faults(&self) -> Vec<(KeyPath, String)> {
+        let of_section = self.callers_fault().map(|it| (KeyPath::top("callers"), it.to_owned()));
+        let mut faults = Vec::from_iter(of_section);
+        for (at, machine) in self.machines.iter().enumerate() {
+            for (key, urls) in machine.listen_lists() {
+                let fault = Url::all_in(urls).find_map(|url| self.listen_fault(key, &url));
+                faults.extend(fault.map(|it| (self.list_path().item(at).key(key), it)));
+            }
+        }
+        faults
+    }
+
+    fn callers_fault(&self) -> Option<&'static str> {
+        let Callers { separate, certificate_file, key_file, ca_file, common_names } = &self.callers;
+        let peers_encrypt = !self.tls.ca_file.is_empty() && self.tls.mode == TlsMode::Required;
+        Some(if self.callers == Callers::default() {
+            return None;
+        } else if !separate {
+            "these settings need `separate: true`"
+        } else if self.machines.is_empty()
+            || self.machines.iter().any(MachineConfig::has_node_ports)
+        {
+            "`separate` needs `machines:`, without `api_ports` and `monitor_ports`"
+        } else if certificate_file.is_empty() != key_file.is_empty() {
+            "write both certificate_file and key_file"
+        } else if certificate_file.is_empty() && !ca_file.is_empty() {
+            "callers show certificates only with TLS; write certificate_file and key_file too"
+        } else if *common_names && ca_file.is_empty() {
+            "common_names needs ca_file"
+        } else if !self.tls.client_ca_file.is_empty() {
+            "`tls` covers only the peer port; write callers.ca_file in place of tls.client_ca_file"
+        } else if !peers_encrypt && self.api.node_key_file.is_empty() {
+            "the nodes would refuse each other; write `tls:` or api.node_key_file too"
+        } else {
+            return None;
+        })
+    }
+
+    fn listen_fault(&self, key: &str, url: &Url) -> Option<String> {
+        if !self.callers.separate {
+            Some("this needs callers.separate; without it, write listen_address".to_owned())
+        } else if key == "peer_listen_urls" {
+            let scheme = self.scheme();
+            (url.scheme() != scheme).then(|| format!("{url} contradicts `tls:`; write {scheme}"))
+        } else {
+            let lacks_certificate = url.is_https && !self.callers_encrypt();
+            lacks_certificate.then(|| format!("{url} needs callers.certificate_file"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Config, Env};
+
+    #[test]
+    fn a_setting_that_would_have_no_effect_is_refused() {
+        for (machine, callers, why) in [
+            ("", "ca_file: a", "need `separate: true`"),
+            ("", "separate: true, ca_file: a", "only with TLS"),
+            ("", "separate: true, common_names: true", "needs ca_file"),
+            ("api_ports: [1, 2, 3, 4]", "separate: true", "without `api_ports`"),
+            ("listen_urls: ['http://h:1']", "", "needs callers.separate"),
+            ("listen_urls: ['https://h:1']", "separate: true", "needs callers.certificate_file"),
+            ("peer_listen_urls: ['https://h:1']", "separate: true", "contradicts `tls:`"),
+            ("client_urls: [h]", "", "write http://HOST:PORT"),
+        ] {
+            let text = format!(
+                "machines: [{{name: m, host: h, number: 1, {machine}}}]\n\
+                 api: {{node_key_file: k}}\ncallers: {{{callers}}}"
+            );
+            let error = Config::parse(String::new(), text, &Env::new()).unwrap_err().to_string();
+            assert!(error.contains(why), "{error}");
+        }
+    }
+}

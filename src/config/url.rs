@@ -1,0 +1,77 @@
+//! The URL of a port: whether it has TLS, a host and a number.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use super::rules::{not_a_host, socket};
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Url {
+    pub(crate) is_https: bool,
+    /// An IPv6 address has no brackets here.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+impl Url {
+    pub(crate) const fn scheme(&self) -> &'static str {
+        if self.is_https { "https" } else { "http" }
+    }
+
+    /// Whether its host stands for all addresses of a machine.
+    pub(crate) fn is_everywhere(&self) -> bool {
+        self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
+    }
+
+    /// Whether only this machine reaches it.
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+    }
+
+    /// The URLs among `texts`. The rules of the configuration refuse all other texts.
+    pub(crate) fn all_in(texts: &[String]) -> impl Iterator<Item = Self> {
+        texts.iter().filter_map(|text| text.parse().ok())
+    }
+}
+
+impl FromStr for Url {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let read = || {
+            let (scheme, rest) = text.trim().split_once("://")?;
+            let (host, port) = rest.rsplit_once(':')?;
+            let in_brackets = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+            let host = in_brackets.or((!host.contains(':')).then_some(host))?;
+            let port = port.parse().ok().filter(|port| *port > 0)?;
+            let url = Self { is_https: scheme == "https", host: host.to_owned(), port };
+            (scheme == url.scheme() && not_a_host(host).is_none()).then_some(url)
+        };
+        read().ok_or_else(|| {
+            format!("`{text}` is not valid; write http://HOST:PORT or https://HOST:PORT")
+        })
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", self.scheme(), socket(&self.host, self.port))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_has_a_scheme_a_host_and_a_port_and_nothing_else() {
+        for text in ["http://a.example:1", "https://[::1]:2379"] {
+            assert_eq!(text.parse::<Url>().unwrap().to_string(), text);
+        }
+        for text in ["a:1", "unix://a:1", "http://a", "http://a:0", "http://a:1/b", "http://::1:2"]
+        {
+            assert!(text.parse::<Url>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Reads the certificate and the CA of a separate port for callers.
+
+use std::sync::Arc;
+
+use super::files::{NamedFile, TlsFiles};
+use crate::config::{Config, NodeConfig};
+use crate::http::tls::Pem;
+use crate::http::tls::pem::Content;
+use crate::http::{Certificates, TlsMode};
+use crate::types::Role;
+
+/// The files for the callers of `node`, if it serves such a port with TLS.
+pub(super) fn files(config: &Config, node: &NodeConfig) -> Option<TlsFiles> {
+    let callers = &config.callers;
+    if node.role != Role::Client || callers.certificate_file.is_empty() {
+        return None;
+    }
+    let machine = config.machine_of(&node.name)?;
+    let file = |setting, path: &str, content| {
+        NamedFile::new(setting, &path.replace("{machine}", &machine.name), Some(content))
+    };
+    let chain = file("callers.certificate_file", &callers.certificate_file, Content::Certificates);
+    let client_authorities = (!callers.ca_file.is_empty())
+        .then(|| file("callers.ca_file", &callers.ca_file, Content::Certificates));
+    // The port calls nobody. Without a CA, its own chain fills the place, and vouches for nothing.
+    let authorities = client_authorities.as_ref().unwrap_or(&chain).clone();
+    let key = file("callers.key_file", &callers.key_file, Content::Key);
+    Some(TlsFiles { authorities, client_authorities, chain, key })
+}
+
+/// The certificates in these files. They are `known` if the files have not changed.
+pub(super) fn certificates(
+    config: &Config,
+    node: &NodeConfig,
+    known: Option<Arc<Certificates>>,
+) -> Result<Option<Arc<Certificates>>, String> {
+    let Some(files) = files(config, node) else { return Ok(None) };
+    let pem = Pem { mode: TlsMode::Required, ..files.pem(config, true)? };
+    if let Some(known) = known.filter(|known| *known.pem() == pem) {
+        return Ok(Some(known));
+    }
+    let read = Certificates::read_for_callers(pem.clone());
+    Ok(Some(Arc::new(read.map_err(|error| files.explain(&pem, &error))?)))
+}

@@ -1,0 +1,56 @@
+//! What a learner tells client nodes for etcd's `Status`, and for the headers of its answers.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::search::Unanswered;
+use super::{KvClient, LocalLearner};
+use crate::node::learner::Call;
+
+/// How long the learners may take.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct StoreSummary {
+    pub(crate) cluster_id: u64,
+    pub(crate) seen_slot: u64,
+    pub(crate) delivered_slot: u64,
+    pub(crate) quota_bytes: u64,
+}
+
+impl LocalLearner {
+    /// `None` until the learner has a store of keys.
+    pub(crate) async fn summary(&self) -> Option<StoreSummary> {
+        let status = self.handle.ask(Call::Status).await?;
+        Some(StoreSummary {
+            cluster_id: status.cluster_id?,
+            seen_slot: status.highest_seen.get(),
+            delivered_slot: status.delivered_slot.get(),
+            quota_bytes: status.keys_usage?.total_bytes_max,
+        })
+    }
+}
+
+impl KvClient {
+    /// The summary of the nearest learner that has one soon.
+    pub(crate) async fn summary(&self) -> Option<StoreSummary> {
+        if let Some((_, learner)) = self.learners.local()
+            && let Ok(Some(summary)) = timeout(TIMEOUT / 2, learner.summary()).await
+        {
+            return Some(summary);
+        }
+        match timeout(TIMEOUT, self.learners.get("/peer/store", TIMEOUT)).await.ok()? {
+            Ok(reply) => serde_json::from_slice(&reply.body).ok(),
+            // A learner without the route cannot read format version 8, so the store is older.
+            Err(Unanswered { last: Some(reply), .. }) if reply.status == StatusCode::NOT_FOUND => {
+                let cluster_id = xxh3_64(self.shared.config().cluster.name.as_bytes());
+                Some(StoreSummary { cluster_id, ..StoreSummary::default() })
+            }
+            Err(_) => None,
+        }
+    }
+}

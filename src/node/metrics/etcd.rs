@@ -1,0 +1,64 @@
+//! The figures of a process under the names that etcd's alerts and dashboard use. A name whose
+//! meaning paxosd does not measure is left out.
+
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+
+use super::ResultLabels;
+use crate::node::{Roles, Shared};
+use crate::paxos::state_machine::Outcome;
+
+/// The outcomes of writes that the cluster has not decided for their callers.
+const FAILED: [Outcome; 3] = [Outcome::NotApplied, Outcome::Pending, Outcome::Unknown];
+
+/// The metrics in `OpenMetrics`, without its last line.
+pub(crate) async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
+    let (metrics, mut registry) = (&shared.metrics, Registry::default());
+    for (name, help, value) in gauges(shared, roles).await {
+        registry.register(name, help, ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)));
+    }
+    let count =
+        |it: &Outcome| Some(metrics.results.get(&ResultLabels { result: it.label() })?.get());
+    let failed = ConstCounter::new(FAILED.iter().filter_map(count).sum::<u64>());
+    registry.register("etcd_server_proposals_failed", "Writes that failed or timed out", failed);
+    let changes = metrics.leader_changes.clone();
+    registry.register("etcd_server_leader_changes_seen", "New leaders", changes);
+    if let Some((_, of_acceptor)) = shared.neighbours.acceptor.get() {
+        let syncs = of_acceptor.disk_sync.clone();
+        registry.register("etcd_disk_wal_fsync_duration_seconds", "Syncs of the journal", syncs);
+    }
+    metrics.grpc.register(&mut registry);
+    let mut text = String::new();
+    if encode_registry(&mut text, &registry).is_ok() { text } else { String::new() }
+}
+
+/// Each with its name and its help.
+async fn gauges(shared: &Shared, roles: &Roles) -> Vec<(&'static str, &'static str, u64)> {
+    let leader = shared.leader_node().filter(|_| !shared.is_cut_off());
+    let leads = leader.is_some_and(|leader| shared.neighbours.has(leader));
+    let mut gauges = vec![
+        ("etcd_server_has_leader", "Whether a leader is known", leader.is_some().into()),
+        ("etcd_server_is_leader", "Whether this process leads", leads.into()),
+    ];
+    if let Some(status) = roles.gateway_status().await {
+        let pending = u64::try_from(status.gateway.in_flight).unwrap_or(u64::MAX);
+        gauges.push(("etcd_server_proposals_pending", "Writes without an outcome", pending));
+    }
+    let learner = shared.neighbours.learner().map(|(_, handle)| handle.clone());
+    if let Some(status) = (Roles { learner, ..Roles::default() }).learner_status().await
+        && let Some(usage) = status.keys_usage
+    {
+        // A learner applies a slot as soon as it knows it to be chosen, and memory has no gaps.
+        let (slot, bytes) = (status.delivered_slot.get(), usage.bytes + usage.history_bytes);
+        gauges.extend([
+            ("etcd_server_proposals_committed_total", "Chosen slots", slot),
+            ("etcd_server_proposals_applied_total", "Delivered slots", slot),
+            ("etcd_mvcc_db_total_size_in_bytes", "Keys and history", bytes),
+            ("etcd_mvcc_db_total_size_in_use_in_bytes", "Keys and history", bytes),
+            ("etcd_server_quota_backend_bytes", "Their limit", usage.total_bytes_max),
+        ]);
+    }
+    gauges
+}

@@ -1,0 +1,85 @@
+//! Counts the calls of gRPC, with the names and labels that etcd's dashboard reads.
+
+use std::time::Instant;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+
+use crate::etcd::{Error, Rpc};
+
+type Labels<const COUNT: usize> = [(&'static str, &'static str); COUNT];
+
+/// The names of gRPC's status codes, by their numbers.
+#[rustfmt::skip]
+const CODES: [&str; 17] = [
+    "OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists",
+    "PermissionDenied", "ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange",
+    "Unimplemented", "Internal", "Unavailable", "DataLoss", "Unauthenticated",
+];
+
+#[derive(Debug, Clone)]
+pub(crate) struct GrpcMetrics {
+    started: Family<Labels<3>, Counter>,
+    handled: Family<Labels<4>, Counter>,
+    seconds: Family<Labels<3>, Histogram>,
+}
+
+/// A call under way. If it is dropped, it counts as cancelled. The default counts nothing.
+#[derive(Debug, Default)]
+pub(crate) struct CountedCall(Option<(GrpcMetrics, Rpc, Instant)>);
+
+impl GrpcMetrics {
+    pub(super) fn new() -> Self {
+        let seconds: fn() -> Histogram = || Histogram::new(exponential_buckets(0.001, 2.0, 14));
+        let seconds = Family::new_with_constructor(seconds);
+        Self { started: Family::default(), handled: Family::default(), seconds }
+    }
+
+    pub(crate) fn begin(&self, rpc: Rpc) -> CountedCall {
+        CountedCall((rpc != Rpc::Unknown).then(|| {
+            self.started.get_or_create(&labels(rpc)).inc();
+            (self.clone(), rpc, Instant::now())
+        }))
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register("grpc_server_started", "Calls that were let in", self.started.clone());
+        registry.register("grpc_server_handled", "Calls by their end", self.handled.clone());
+        registry.register("grpc_server_handling_seconds", "Time of a call", self.seconds.clone());
+    }
+}
+
+impl CountedCall {
+    pub(crate) fn end(mut self, error: Option<&Error>) {
+        let number = error.map_or(0, |error| error.code.number());
+        self.count(CODES.get(usize::from(number)).unwrap_or(&"Unknown"));
+    }
+
+    fn count(&mut self, code: &'static str) {
+        let Some((metrics, rpc, begun)) = self.0.take() else { return };
+        let labels @ [method, service, kind] = labels(rpc);
+        metrics.handled.get_or_create(&[("grpc_code", code), method, service, kind]).inc();
+        metrics.seconds.get_or_create(&labels).observe(begun.elapsed().as_secs_f64());
+    }
+}
+
+impl Drop for CountedCall {
+    fn drop(&mut self) {
+        self.count("Canceled");
+    }
+}
+
+fn labels(rpc: Rpc) -> Labels<3> {
+    let path = rpc.grpc_path().trim_start_matches('/');
+    let (service, method) = path.split_once('/').unwrap_or_default();
+    let kind = if matches!(rpc, Rpc::Watch | Rpc::LeaseKeepAlive) {
+        "bidi_stream"
+    } else if matches!(rpc, Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch | Rpc::RangeStream) {
+        "server_stream"
+    } else {
+        "unary"
+    };
+    [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)]
+}

@@ -1,0 +1,84 @@
+//! Finds out whether a client node can serve keys, and tells those who wait for it as for etcd.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::acceptor::AcceptorState;
+use super::client::{Feed, KvClient, NOT_CAUGHT_UP};
+use super::{Roles, Shared};
+use crate::types::Role;
+
+/// How long the read of a probe may take.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause between two probes at the start.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct QuorumProbe {
+    shared: Arc<Shared>,
+    kv: KvClient,
+}
+
+impl QuorumProbe {
+    /// `None` unless this is a client node with `etcd.quorum_health`.
+    pub(crate) fn of(shared: &Arc<Shared>, roles: &Roles) -> Option<Self> {
+        let is_wanted = shared.config().etcd.quorum_health && shared.me.role == Role::Client;
+        let gateway = roles.gateway.clone().filter(|_| is_wanted)?;
+        let kv = KvClient::new(shared.clone(), gateway, Feed::default());
+        Some(Self { shared: shared.clone(), kv })
+    }
+
+    /// Why the machine is no part of a working quorum. Whoever waits for its health may stop the
+    /// next machine then, so it is not enough that the others serve its reads.
+    pub(crate) async fn fault(&self) -> Option<&'static str> {
+        let (shared, neighbours) = (&self.shared, &self.shared.neighbours);
+        let can_read = shared.leader().is_some()
+            && !shared.is_cut_off()
+            && matches!(timeout(TIMEOUT, self.kv.revision(true, TIMEOUT)).await, Ok(Ok(_)));
+        let state = neighbours.acceptor.get().map(|(acceptor, _)| acceptor.status().state);
+        if !can_read {
+            Some("this node reaches no leader with a quorum")
+        } else if shared.config().machines.is_empty() || neighbours.count() == 1 {
+            None
+        } else if !matches!(state, Some(AcceptorState::Voting(_))) {
+            Some("this machine does not vote; `paxosd why` says what to do")
+        } else if neighbours.learner().is_none_or(|(_, learner)| !learner.has_caught_up()) {
+            Some(NOT_CAUGHT_UP)
+        } else {
+            None
+        }
+    }
+}
+
+/// When the probe first passes, logs the line that scripts wait for, and tells systemd.
+pub(crate) fn announce(shared: &Arc<Shared>, roles: &Roles) {
+    let Some(probe) = QuorumProbe::of(shared, roles) else { return };
+    let announced = shared.closing.clone().run_until_cancelled_owned(async move {
+        while probe.fault().await.is_some() {
+            sleep(POLL_INTERVAL).await;
+        }
+        info!("ready to serve client requests");
+        if let Some(Err(error)) = std::env::var_os("NOTIFY_SOCKET").map(|it| notify(&it)) {
+            warn!(%error, "cannot tell systemd that this node is ready");
+        }
+    });
+    shared.tracker.spawn(async { announced.await.unwrap_or(()) });
+}
+
+/// Sends what a unit with `Type=notify` waits for.
+fn notify(socket: &OsStr) -> io::Result<()> {
+    let address = match socket.as_encoded_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket)?,
+    };
+    let from = UnixDatagram::unbound()?;
+    from.set_nonblocking(true)?;
+    from.send_to_addr(b"READY=1", &address).map(drop)
+}

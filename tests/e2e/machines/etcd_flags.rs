@@ -1,0 +1,227 @@
+//! Machines on one host that start with the command lines of etcd.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use testkit::etcd::server::Server;
+use testkit::http::Http;
+
+use super::site::{Site, text};
+use crate::backup::done;
+use crate::rights::users_of_etcd::compare_users;
+
+/// One CA and one certificate for the callers' ports, and others for the peer ports.
+const CERTIFY: &str = "for port in client peer; do
+    new='openssl req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256'
+    $new -subj /CN=$port-ca -keyout $port-ca.key -out $port-ca.crt
+    $new -subj /CN=$port -keyout $port.key -out $port.crt -CA $port-ca.crt -CAkey $port-ca.key \
+        -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1
+done";
+
+const TLS_FLAGS: &str = "--cert-file client.crt --key-file client.key --peer-cert-file peer.crt \
+    --peer-key-file peer.key --peer-trusted-ca-file peer-ca.crt --peer-client-cert-auth";
+
+/// A member of a cluster, with its command line.
+struct Member {
+    name: String,
+    port: u16,
+    peer_port: u16,
+    flags: String,
+}
+
+impl Member {
+    /// The members of one cluster. Their names begin with `prefix`.
+    fn all<const N: usize>(site: &mut Site, prefix: &str, scheme: &str) -> [Self; N] {
+        let url = |port| format!("{scheme}://127.0.0.1:{port}");
+        let places: [_; N] = std::array::from_fn(|at| {
+            (format!("{prefix}{}", at + 1), site.reserved.take(), site.reserved.take())
+        });
+        let cluster =
+            places.clone().map(|(name, _, peer)| format!("{name}={}", url(peer))).join(",");
+        let tls = if scheme == "https" { TLS_FLAGS } else { "" };
+        places.map(|(name, port, peer_port)| {
+            let (client, peer) = (url(port), url(peer_port));
+            let flags = format!(
+                "--name {name} --listen-client-urls {client} --advertise-client-urls {client} \
+                 --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
+                 --initial-cluster {cluster} --initial-cluster-token secret {tls}"
+            );
+            Self { name, port, peer_port, flags }
+        })
+    }
+
+    /// Starts paxosd under the name `etcd`.
+    fn start(&self, site: &mut Site, more: &str) {
+        let link = site.path("etcd");
+        if !link.exists() {
+            symlink(env!("CARGO_BIN_EXE_paxosd"), &link).unwrap();
+        }
+        self.start_program(site, &link, more);
+    }
+
+    fn start_program(&self, site: &mut Site, program: &Path, more: &str) {
+        let mut command = Command::new(program);
+        command.args(self.flags.split_whitespace()).args(more.split_whitespace());
+        command.env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH).current_dir(site.path(""));
+        site.spawn(&self.name, command.env("NOTIFY_SOCKET", site.path("systemd")));
+    }
+
+    /// Its server, once that answers without a login.
+    fn serving(&self, site: &Site) -> Server {
+        let ca_file = self.flags.contains("https").then(|| site.path("client-ca.crt"));
+        let server = Server::trusting(self.port, ca_file);
+        site.wait(&format!("{} serves", self.name), || server.is_serving());
+        server
+    }
+
+    fn status_of(&self, path: &str) -> Option<u16> {
+        Http::default().to(self.port).get(path).ok().map(|answer| answer.status)
+    }
+
+    fn put(&self, site: &Site) {
+        let put = self.serving(site).ask("/v3/kv/put", &json!({ "key": "YQ==", "value": "Yg==" }));
+        assert!(put["error"].is_null(), "{put}");
+    }
+
+    fn assert_has_key(&self, site: &Site) {
+        let found = self.serving(site).ask("/v3/kv/range", &json!({ "key": "YQ==" }));
+        assert_eq!(found["kvs"][0]["value"], "Yg==", "{found}");
+    }
+}
+
+fn shell(site: &Site, script: &str) -> String {
+    done(&Command::new("sh").args(["-ec", script]).current_dir(site.path("")).output().unwrap())
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn the_same_flags_start_three_of_each_that_answer_the_same() {
+    for scheme in ["http", "https"] {
+        let mut site = Site::new();
+        shell(&site, CERTIFY);
+        let [theirs, ours] = ["e", "p"].map(|prefix| Member::all::<3>(&mut site, prefix, scheme));
+        for (theirs, ours) in theirs.iter().zip(&ours) {
+            theirs.start_program(&mut site, Path::new("etcd"), "");
+            ours.start(&mut site, "");
+        }
+        compare_users(theirs[0].serving(&site), [ours[0].serving(&site), ours[2].serving(&site)]);
+    }
+}
+
+#[test]
+fn members_keep_their_first_list_and_a_wiped_one_joins_again() {
+    let mut site = Site::new();
+    let systemd = UnixDatagram::bind(site.path("systemd")).unwrap();
+    let members @ [a, b, c] = &Member::all(&mut site, "m", "http");
+    for member in members {
+        member.start(&mut site, "");
+    }
+    a.put(&site);
+    systemd.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    assert_eq!(systemd.recv(&mut [0; 20]).unwrap(), "READY=1".len());
+    let (server, url) = (a.serving(&site), |port| json!([format!("http://127.0.0.1:{port}")]));
+    site.wait("the list has the URLs of the last member", || {
+        let last: &Value = &server.ask("/v3/cluster/member/list", &json!({}))["members"][2];
+        last["clientURLs"] == url(c.port) && last["peerURLs"] == url(c.peer_port)
+    });
+    let refused = server.ask("/v3/cluster/member/add", &json!({})).to_string();
+    assert!(refused.contains("--print-config"), "{refused}");
+
+    site.kill("m3");
+    fs::remove_dir_all(site.path("m3.etcd")).unwrap();
+    c.start(&mut site, "--initial-cluster-state existing");
+    site.wait("it is healthy", || c.status_of("/health") == Some(200));
+    assert_eq!(c.status_of("/acceptor/health"), Some(200), "it does not vote yet");
+    c.assert_has_key(&site);
+    site.wait_for("why --config m1.etcd/from-flags.yaml", "All is well.");
+    site.wait_for(&format!("why --url http://127.0.0.1:{}", a.port), "All is well.");
+
+    site.kill("m1");
+    site.kill("m2");
+    assert_eq!([c.status_of("/health"), c.status_of("/readyz")], [Some(503); 2]);
+    assert_eq!([c.status_of("/livez"), c.status_of("/health?serializable=true")], [Some(200); 2]);
+    b.start(&mut site, &format!("--initial-cluster m2=http://127.0.0.1:{}", b.peer_port));
+    b.assert_has_key(&site);
+    assert!(site.log("m2").contains("those of the first start count"));
+    site.wait("it is healthy again", || c.status_of("/health") == Some(200));
+}
+
+#[test]
+fn the_state_existing_forms_no_cluster() {
+    let mut site = Site::new();
+    let members: [_; 3] = Member::all(&mut site, "m", "http");
+    for member in &members {
+        member.start(&mut site, "--initial-cluster-state existing");
+    }
+    site.wait("all run", || members.iter().all(|it| it.status_of("/livez") == Some(200)));
+    // A new cluster forms within a second or two.
+    sleep(Duration::from_secs(4));
+    assert_eq!(members.map(|it| it.status_of("/health")), [Some(503); 3]);
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn the_data_of_an_etcd_stops_the_start_and_moves_as_the_error_says() {
+    let mut site = Site::new();
+    let [member] = Member::all(&mut site, "m", "http");
+    member.start_program(&mut site, Path::new("etcd"), "");
+    member.put(&site);
+    shell(&site, &format!("etcdctl --endpoints 127.0.0.1:{} snapshot save etcd.db", member.port));
+    let beside = text(&site.run(&format!("etcd {} --data-dir new", member.flags)));
+    assert!(beside.contains("listen at") && !site.path("new").exists(), "{beside}");
+    site.kill("m1");
+    let refused = site.run(&format!("etcd {}", member.flags));
+    assert!(!refused.status.success() && text(&refused).contains("has the data of an etcd"));
+    assert_eq!(fs::read_dir(site.path("m1.etcd")).unwrap().count(), 1);
+
+    fs::rename(site.path("m1.etcd"), site.path("old")).unwrap();
+    let [first, second] = ["new", "existing"].map(|state| {
+        for line in text(&refused).lines().filter_map(|it| it.trim().strip_prefix("paxosd ")) {
+            site.ok(&line.replace("FLAGS", &member.flags).replace("NAME", "m1"));
+        }
+        member.start(&mut site, &format!("--initial-cluster-state {state}"));
+        member.assert_has_key(&site);
+        let status = Http::default().to(member.port).post("/v3/maintenance/status", &json!({}));
+        site.kill("m1");
+        fs::remove_dir_all(site.path("m1.etcd")).unwrap();
+        status.unwrap().json["header"]["cluster_id"].take()
+    });
+    assert_ne!(first, second);
+}
+
+#[test]
+#[ignore = "needs openssl and curl"]
+fn each_port_takes_only_its_own_certificates_and_nobody_is_a_node_among_callers() {
+    let mut site = Site::new();
+    shell(&site, CERTIFY);
+    let [member] = Member::all(&mut site, "m", "https");
+    let (port, peer_port, monitor) = (member.port, member.peer_port, site.monitor_port);
+    // kubeadm has one CA for both ports.
+    let more = "--client-cert-auth --trusted-ca-file peer-ca.crt --listen-metrics-urls";
+    member.start(&mut site, &format!("{more} http://127.0.0.1:{monitor}"));
+    site.wait("it is ready", || site.log("m1").contains("ready to serve client requests"));
+    for (url, certificate, status) in [
+        (format!("https://127.0.0.1:{port}/keys"), Some("peer"), "200"),
+        (format!("https://127.0.0.1:{port}/keys"), Some("client"), "000"),
+        (format!("https://127.0.0.1:{port}/keys"), None, "403"),
+        (format!("http://127.0.0.1:{port}/keys"), None, "403"),
+        (format!("https://127.0.0.1:{port}/learner/peer/store"), Some("peer"), "403"),
+        (format!("https://127.0.0.1:{peer_port}/learner/peer/store"), Some("peer"), "200"),
+        (format!("https://127.0.0.1:{peer_port}/keys"), None, "403"),
+        (format!("https://127.0.0.1:{peer_port}/v3/auth/authenticate -d {{}}"), None, "403"),
+        (format!("http://127.0.0.1:{monitor}/metrics"), None, "200"),
+        (format!("http://127.0.0.1:{monitor}/learner/view-logs"), None, "403"),
+    ] {
+        let shown =
+            certificate.map(|it| format!("--cert {it}.crt --key {it}.key")).unwrap_or_default();
+        let curl =
+            format!("curl -sk --noproxy '*' -o answer -w '%{{http_code}}' {shown} {url} || :");
+        assert_eq!(shell(&site, &curl), status, "{url} {shown}");
+    }
+}
