@@ -1,92 +1,34 @@
-//! Runs an acceptor: a thread saves its votes to disk, and a task answers heartbeats. The thread
-//! takes all requests that wait, handles them, syncs the journal once, and only then replies.
+//! Starts an acceptor, and tells its state. Requests wait in the `inbox` for the `worker`, a thread
+//! that saves the votes. The `witness` answers heartbeats.
 
 mod idle;
+mod inbox;
 mod upkeep;
+mod witness;
+mod worker;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{Span, error, info, warn};
 
 use self::idle::Idle;
+pub use self::inbox::{AcceptorInbox, Caller, Overloaded, Turn};
 use self::upkeep::Upkeep;
-use super::inbox::{Input, Received};
+use self::witness::WitnessTask;
+use self::worker::Worker;
+use super::inbox::Input;
 use super::{Shared, disk};
-use crate::budget::{Budgets, MemoryBudget, OwnedPermit};
 pub use crate::former::handlers::*;
 use crate::paxos::acceptor::{IdleAcceptor, Reply, Request, Standing};
 use crate::paxos::durable::Durable;
-use crate::paxos::event::Event;
 use crate::paxos::journal::JournalError;
-use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToProposer, ToWitness};
-use crate::paxos::witness::{Voter, Witness};
+use crate::paxos::message::{Accepted, ToWitness};
+use crate::paxos::witness::Voter;
 use crate::storage::{Directory, Segments};
-use crate::types::{
-    AcceptorId, Ballot, Epoch, EpochId, FormatVersion, LearnerId, Membership, NodeId, Slot,
-};
-
-/// Who waits for a reply.
-#[derive(Debug)]
-pub enum Caller {
-    /// The node that asked, over its link.
-    Peer,
-    /// An HTTP handler.
-    Http(oneshot::Sender<Reply>),
-}
-
-/// Requests that arrived together.
-pub type Turn = Vec<(Caller, Request)>;
-
-/// Turns that may wait for the disk.
-const TURNS_WAITING_MAX: usize = 1024;
-
-/// Bytes that a segment needs besides one batch: its summary, and the heads of the records.
-const AROUND_BATCH_BYTES: u64 = 4 << 10;
-
-/// The queue of requests for an acceptor.
-#[derive(Debug, Clone)]
-pub struct AcceptorInbox {
-    turns: mpsc::Sender<(Turn, OwnedPermit)>,
-    /// Each request holds a permit until the status covers it, so an unused budget means that the
-    /// acceptor is idle.
-    budget: Arc<MemoryBudget>,
-    idle: Option<Idle>,
-}
-
-/// The queue is full, or the disk has failed. The offered requests are dropped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Overloaded;
-
-impl AcceptorInbox {
-    fn new() -> (Self, mpsc::Receiver<(Turn, OwnedPermit)>) {
-        let (turns, receiver) = mpsc::channel(TURNS_WAITING_MAX);
-        let budget = Budgets::of_process().acceptor_queue.create();
-        (Self { turns, budget, idle: None }, receiver)
-    }
-
-    /// Queues requests that arrived together.
-    ///
-    /// # Errors
-    /// When the queue is full, or the disk has failed.
-    pub fn offer(&self, turn: Turn) -> Result<(), Overloaded> {
-        let idle = self.idle.as_ref().filter(|_| self.is_idle());
-        if idle.is_some_and(|idle| idle.answers(&turn)) {
-            return Ok(());
-        }
-        let permit = self.budget.try_take_owned(turn_bytes(&turn)).ok_or(Overloaded)?;
-        self.turns.try_send((turn, permit)).map_err(|_| Overloaded)
-    }
-
-    /// Whether the status covers all requests so far. A thread that fails drops its permits too,
-    /// but only after it has closed the queue.
-    fn is_idle(&self) -> bool {
-        self.budget.used_bytes() == 0 && !self.turns.is_closed()
-    }
-}
+use crate::types::{AcceptorId, Ballot, EpochId, FormatVersion, LearnerId, Slot};
 
 /// The state of an acceptor after its last turn.
 #[derive(Debug, Clone)]
@@ -310,240 +252,12 @@ fn status_of(
     }
 }
 
-struct Worker {
-    shared: Arc<Shared>,
-    me: AcceptorId,
-    turns: mpsc::Receiver<(Turn, OwnedPermit)>,
-    /// The permits of the requests that `status` does not cover yet. This field must come after
-    /// `turns`, so that it is dropped later: see [`AcceptorInbox::is_idle`].
-    permits: Vec<OwnedPermit>,
-    status: watch::Sender<AcceptorStatus>,
-    upkeep: Upkeep,
-}
-
-impl Worker {
-    fn run(mut self, mut durable: Durable<Segments>) -> Result<(), JournalError> {
-        let mut warned = None;
-        while let Some((mut turn, permit)) = self.turns.blocking_recv() {
-            let config = self.shared.config();
-            let settings = &config.acceptor;
-            durable.set_limits(settings.promise_page_bytes, settings.accept_window_slots);
-            let bytes_max = settings.turn_bytes_max;
-            let mut bytes = permit.bytes();
-            self.permits.push(permit);
-            while bytes < bytes_max
-                && let Ok((more, permit)) = self.turns.try_recv()
-            {
-                bytes += permit.bytes();
-                self.permits.push(permit);
-                turn.extend(more);
-            }
-            if let Some((slot, bytes)) = drop_too_large(&mut turn, config.journal.segment_bytes)
-                && warned.replace(slot) != Some(slot)
-            {
-                warn!(%slot, bytes, "{TOO_LARGE}");
-            }
-            durable = self.upkeep.look(&self.shared, durable, config.journal.max_bytes)?;
-            if turn.is_empty() {
-                self.permits.clear();
-                continue;
-            }
-            for (_, request) in &turn {
-                self.shared.ring.expect(&request.message);
-            }
-            let was = durable.acceptor().standing();
-            let started = std::time::Instant::now();
-            let answers;
-            (durable, answers) = durable.turn(
-                turn.into_iter().map(|(caller, request)| ((caller, request.from), request)),
-            )?;
-            self.shared.metrics.journal_turn(started.elapsed(), answers.len());
-            let is = durable.acceptor().standing();
-            if was != is {
-                self.report_standing(is, durable.acceptor().formed());
-            }
-            // The witness must know of a promise before anybody can act on it.
-            self.status.send_replace(status_of(
-                &durable,
-                config.journal.max_bytes,
-                self.upkeep.damage.as_ref(),
-            ));
-            self.permits.clear();
-            let mut out = Vec::new();
-            let mut epoch = durable.acceptor().epoch();
-            // Sent from this thread, which has just come from the disk. Waking the links' tasks
-            // would take about as long as sending.
-            for ((caller, from), answer) in answers {
-                if answer.epoch != epoch {
-                    self.shared.send_now(epoch, std::mem::take(&mut out));
-                    epoch = answer.epoch;
-                }
-                self.release(caller, from, answer.reply, &mut out);
-            }
-            self.shared.send_now(epoch, out);
-        }
-        Ok(())
-    }
-
-    fn report_standing(&self, standing: Standing, formed: Option<&Epoch>) {
-        match standing {
-            Standing::Unformed => {}
-            Standing::Member(epoch) => {
-                self.shared.ring.event(Event::EpochKnown { epoch });
-                if let Some(formed) = formed {
-                    self.shared.compare_with_file(formed);
-                }
-            }
-            Standing::Stranger(_) if self.upkeep.damage.is_some() => {}
-            Standing::Stranger(_) | Standing::Outdated(_) => {
-                let state = state_of(standing);
-                let why = state.fault().unwrap_or_default();
-                error!("{why}");
-                self.shared.ring.note("not-member", None, why);
-            }
-        }
-    }
-
-    fn release(&self, caller: Caller, from: NodeId, reply: Reply, out: &mut Vec<Outbound>) {
-        self.note(from, &reply);
-        reply.tell_learners(|| self.shared.peers.known().learners(), out);
-        match caller {
-            Caller::Http(caller) => {
-                if caller.send(reply).is_err() {
-                    tracing::debug!("the caller has disconnected");
-                }
-            }
-            Caller::Peer => {
-                let role = self.shared.peers.known().0.get(&from).map(|it| it.role);
-                out.extend(role.and_then(|role| reply.to_sender(self.me, from, role)));
-            }
-        }
-    }
-
-    fn note(&self, from: NodeId, reply: &Reply) {
-        let event = match reply {
-            Reply::Promise { ballot, .. } => {
-                Event::Promises { ballot: *ballot, proposer: ballot.proposer }
-            }
-            Reply::Vote { vote, .. } => Event::Accepts { ballot: vote.ballot, slot: vote.slot },
-            Reply::Nack { ballot, slot, .. } => {
-                Event::Refused { ballot: *ballot, slot: *slot, peer: from }
-            }
-            Reply::Noted { trimmed: Some(slot) } => Event::Trims { slot: *slot },
-            Reply::Identity(_)
-            | Reply::HighestVote { .. }
-            | Reply::Votes { .. }
-            | Reply::Noted { trimmed: None }
-            | Reply::Begun(_)
-            | Reply::AskEpoch
-            | Reply::OtherEpoch => return,
-        };
-        self.shared.ring.event(event);
-    }
-}
-
-const TOO_LARGE: &str = "no vote for a batch that does not fit into journal.segment_bytes; give \
-                         all nodes the same limits and version, and restart the leader";
-
-/// Drops the proposals that would not fit into a segment, because the journal would fail. Only a
-/// leader with other limits or an older version sends one. Returns the slot and size of the last.
-fn drop_too_large(turn: &mut Turn, segment_bytes: u64) -> Option<(Slot, usize)> {
-    let most = segment_bytes.saturating_sub(AROUND_BATCH_BYTES);
-    let most = usize::try_from(most).unwrap_or(usize::MAX);
-    let mut dropped = None;
-    turn.retain(|(_, request)| {
-        let ToAcceptor::Accept { slot, batch, .. } = &request.message else { return true };
-        if batch.len() > most {
-            dropped = Some((*slot, batch.len()));
-        }
-        batch.len() <= most
-    });
-    dropped
-}
-
-fn turn_bytes(turn: &Turn) -> usize {
-    turn.iter()
-        .map(|(_, request)| match &request.message {
-            ToAcceptor::Accept { batch, .. } => batch.len() + 64,
-            ToAcceptor::Identify { .. }
-            | ToAcceptor::Form { .. }
-            | ToAcceptor::Begun { .. }
-            | ToAcceptor::Prepare { .. }
-            | ToAcceptor::HighestVote { .. }
-            | ToAcceptor::Fetch { .. }
-            | ToAcceptor::Remembered { .. }
-            | ToAcceptor::Durable { .. } => 64,
-        })
-        .sum()
-}
-
-/// Answers heartbeats and questions about the leader at once, even while the disk is slow.
-struct WitnessTask {
-    shared: Arc<Shared>,
-    me: AcceptorId,
-    status: watch::Receiver<AcceptorStatus>,
-    witness: Witness,
-}
-
-impl WitnessTask {
-    fn new(shared: Arc<Shared>, me: AcceptorId, status: watch::Receiver<AcceptorStatus>) -> Self {
-        let timeout = Duration::from_millis(shared.config().election.timeout_ms);
-        let witness = Witness::new(shared.clock.now(), timeout);
-        Self { shared, me, status, witness }
-    }
-
-    async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToWitness, ()>>) {
-        let _guard = self.shared.failed.on_panic("witness");
-        let shutdown = self.shared.stop.clone();
-        let mut config = self.shared.config_changes();
-        loop {
-            let input = tokio::select! {
-                biased;
-                () = shutdown.cancelled() => return,
-                Ok(()) = config.changed() => {
-                    let timeout = config.borrow_and_update().election.timeout_ms;
-                    let timeout = Duration::from_millis(timeout);
-                    self.witness.set_timeout(self.shared.clock.now(), timeout);
-                    continue;
-                }
-                Some(input) = inbox.recv() => input,
-                else => return,
-            };
-            match input {
-                Input::Messages(messages) => {
-                    for message in messages {
-                        self.answer(&message);
-                    }
-                }
-                Input::LinkDown(node) => self.witness.on_link_down(node),
-                Input::LinkUp(_) | Input::Call(()) => {}
-            }
-        }
-    }
-
-    fn answer(&mut self, received: &Received<ToWitness>) {
-        let now = self.shared.clock.now();
-        let status = self.status.borrow();
-        let epoch = status.voter.membership.as_ref().map(Membership::id);
-        let answer = self.witness.answer(
-            now,
-            (self.me, &status.voter),
-            (received.from, received.epoch),
-            &received.message,
-        );
-        drop(status);
-        if let Some(answer) = answer {
-            if let Outbound::Proposer(_, ToProposer::HeartbeatAck { ballot, .. }) = &answer {
-                self.shared.see_leader(*ballot);
-            }
-            self.shared.send(epoch, answer);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use super::inbox::turn_bytes;
+    use super::worker::drop_too_large;
     use super::*;
+    use crate::paxos::message::ToAcceptor;
     use crate::types::{Batch, NodeId};
     use bytes::Bytes;
 

@@ -1,0 +1,80 @@
+//! Answers heartbeats and questions about the leader at once, even while the disk is slow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+
+use super::AcceptorStatus;
+use crate::node::Shared;
+use crate::node::inbox::{Input, Received};
+use crate::paxos::message::{Outbound, ToProposer, ToWitness};
+use crate::paxos::witness::Witness;
+use crate::types::{AcceptorId, Membership};
+
+pub(super) struct WitnessTask {
+    shared: Arc<Shared>,
+    me: AcceptorId,
+    status: watch::Receiver<AcceptorStatus>,
+    witness: Witness,
+}
+
+impl WitnessTask {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        me: AcceptorId,
+        status: watch::Receiver<AcceptorStatus>,
+    ) -> Self {
+        let timeout = Duration::from_millis(shared.config().election.timeout_ms);
+        let witness = Witness::new(shared.clock.now(), timeout);
+        Self { shared, me, status, witness }
+    }
+
+    pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToWitness, ()>>) {
+        let _guard = self.shared.failed.on_panic("witness");
+        let shutdown = self.shared.stop.clone();
+        let mut config = self.shared.config_changes();
+        loop {
+            let input = tokio::select! {
+                biased;
+                () = shutdown.cancelled() => return,
+                Ok(()) = config.changed() => {
+                    let timeout = config.borrow_and_update().election.timeout_ms;
+                    let timeout = Duration::from_millis(timeout);
+                    self.witness.set_timeout(self.shared.clock.now(), timeout);
+                    continue;
+                }
+                Some(input) = inbox.recv() => input,
+                else => return,
+            };
+            match input {
+                Input::Messages(messages) => {
+                    for message in messages {
+                        self.answer(&message);
+                    }
+                }
+                Input::LinkDown(node) => self.witness.on_link_down(node),
+                Input::LinkUp(_) | Input::Call(()) => {}
+            }
+        }
+    }
+
+    fn answer(&mut self, received: &Received<ToWitness>) {
+        let now = self.shared.clock.now();
+        let status = self.status.borrow();
+        let epoch = status.voter.membership.as_ref().map(Membership::id);
+        let answer = self.witness.answer(
+            now,
+            (self.me, &status.voter),
+            (received.from, received.epoch),
+            &received.message,
+        );
+        drop(status);
+        if let Some(answer) = answer {
+            if let Outbound::Proposer(_, ToProposer::HeartbeatAck { ballot, .. }) = &answer {
+                self.shared.see_leader(*ballot);
+            }
+            self.shared.send(epoch, answer);
+        }
+    }
+}

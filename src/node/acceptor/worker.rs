@@ -1,0 +1,173 @@
+//! The thread of an acceptor. It takes all requests that wait, handles them, syncs the journal
+//! once, and only then replies.
+
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, watch};
+use tracing::{error, warn};
+
+use super::upkeep::Upkeep;
+use super::{AcceptorStatus, Caller, Turn, state_of, status_of};
+use crate::budget::OwnedPermit;
+use crate::node::Shared;
+use crate::paxos::acceptor::{Reply, Standing};
+use crate::paxos::durable::Durable;
+use crate::paxos::event::Event;
+use crate::paxos::journal::JournalError;
+use crate::paxos::message::{Outbound, ToAcceptor};
+use crate::storage::Segments;
+use crate::types::{AcceptorId, Epoch, NodeId, Slot};
+
+/// Bytes that a segment needs besides one batch: its summary, and the heads of the records.
+const AROUND_BATCH_BYTES: u64 = 4 << 10;
+
+pub(super) struct Worker {
+    pub(super) shared: Arc<Shared>,
+    pub(super) me: AcceptorId,
+    pub(super) turns: mpsc::Receiver<(Turn, OwnedPermit)>,
+    /// The permits of the requests that `status` does not cover yet. This field must come after
+    /// `turns`, so that it is dropped later: see [`super::AcceptorInbox::is_idle`].
+    pub(super) permits: Vec<OwnedPermit>,
+    pub(super) status: watch::Sender<AcceptorStatus>,
+    pub(super) upkeep: Upkeep,
+}
+
+impl Worker {
+    pub(super) fn run(mut self, mut durable: Durable<Segments>) -> Result<(), JournalError> {
+        let mut warned = None;
+        while let Some((mut turn, permit)) = self.turns.blocking_recv() {
+            let config = self.shared.config();
+            let settings = &config.acceptor;
+            durable.set_limits(settings.promise_page_bytes, settings.accept_window_slots);
+            let bytes_max = settings.turn_bytes_max;
+            let mut bytes = permit.bytes();
+            self.permits.push(permit);
+            while bytes < bytes_max
+                && let Ok((more, permit)) = self.turns.try_recv()
+            {
+                bytes += permit.bytes();
+                self.permits.push(permit);
+                turn.extend(more);
+            }
+            if let Some((slot, bytes)) = drop_too_large(&mut turn, config.journal.segment_bytes)
+                && warned.replace(slot) != Some(slot)
+            {
+                warn!(%slot, bytes, "{TOO_LARGE}");
+            }
+            durable = self.upkeep.look(&self.shared, durable, config.journal.max_bytes)?;
+            if turn.is_empty() {
+                self.permits.clear();
+                continue;
+            }
+            for (_, request) in &turn {
+                self.shared.ring.expect(&request.message);
+            }
+            let was = durable.acceptor().standing();
+            let started = std::time::Instant::now();
+            let answers;
+            (durable, answers) = durable.turn(
+                turn.into_iter().map(|(caller, request)| ((caller, request.from), request)),
+            )?;
+            self.shared.metrics.journal_turn(started.elapsed(), answers.len());
+            let is = durable.acceptor().standing();
+            if was != is {
+                self.report_standing(is, durable.acceptor().formed());
+            }
+            // The witness must know of a promise before anybody can act on it.
+            self.status.send_replace(status_of(
+                &durable,
+                config.journal.max_bytes,
+                self.upkeep.damage.as_ref(),
+            ));
+            self.permits.clear();
+            let mut out = Vec::new();
+            let mut epoch = durable.acceptor().epoch();
+            // Sent from this thread, which has just come from the disk. Waking the links' tasks
+            // would take about as long as sending.
+            for ((caller, from), answer) in answers {
+                if answer.epoch != epoch {
+                    self.shared.send_now(epoch, std::mem::take(&mut out));
+                    epoch = answer.epoch;
+                }
+                self.release(caller, from, answer.reply, &mut out);
+            }
+            self.shared.send_now(epoch, out);
+        }
+        Ok(())
+    }
+
+    fn report_standing(&self, standing: Standing, formed: Option<&Epoch>) {
+        match standing {
+            Standing::Unformed => {}
+            Standing::Member(epoch) => {
+                self.shared.ring.event(Event::EpochKnown { epoch });
+                if let Some(formed) = formed {
+                    self.shared.compare_with_file(formed);
+                }
+            }
+            Standing::Stranger(_) if self.upkeep.damage.is_some() => {}
+            Standing::Stranger(_) | Standing::Outdated(_) => {
+                let state = state_of(standing);
+                let why = state.fault().unwrap_or_default();
+                error!("{why}");
+                self.shared.ring.note("not-member", None, why);
+            }
+        }
+    }
+
+    fn release(&self, caller: Caller, from: NodeId, reply: Reply, out: &mut Vec<Outbound>) {
+        self.note(from, &reply);
+        reply.tell_learners(|| self.shared.peers.known().learners(), out);
+        match caller {
+            Caller::Http(caller) => {
+                if caller.send(reply).is_err() {
+                    tracing::debug!("the caller has disconnected");
+                }
+            }
+            Caller::Peer => {
+                let role = self.shared.peers.known().0.get(&from).map(|it| it.role);
+                out.extend(role.and_then(|role| reply.to_sender(self.me, from, role)));
+            }
+        }
+    }
+
+    fn note(&self, from: NodeId, reply: &Reply) {
+        let event = match reply {
+            Reply::Promise { ballot, .. } => {
+                Event::Promises { ballot: *ballot, proposer: ballot.proposer }
+            }
+            Reply::Vote { vote, .. } => Event::Accepts { ballot: vote.ballot, slot: vote.slot },
+            Reply::Nack { ballot, slot, .. } => {
+                Event::Refused { ballot: *ballot, slot: *slot, peer: from }
+            }
+            Reply::Noted { trimmed: Some(slot) } => Event::Trims { slot: *slot },
+            Reply::Identity(_)
+            | Reply::HighestVote { .. }
+            | Reply::Votes { .. }
+            | Reply::Noted { trimmed: None }
+            | Reply::Begun(_)
+            | Reply::AskEpoch
+            | Reply::OtherEpoch => return,
+        };
+        self.shared.ring.event(event);
+    }
+}
+
+const TOO_LARGE: &str = "no vote for a batch that does not fit into journal.segment_bytes; give \
+                         all nodes the same limits and version, and restart the leader";
+
+/// Drops the proposals that would not fit into a segment, because the journal would fail. Only a
+/// leader with other limits or an older version sends one. Returns the slot and size of the last.
+pub(super) fn drop_too_large(turn: &mut Turn, segment_bytes: u64) -> Option<(Slot, usize)> {
+    let most = segment_bytes.saturating_sub(AROUND_BATCH_BYTES);
+    let most = usize::try_from(most).unwrap_or(usize::MAX);
+    let mut dropped = None;
+    turn.retain(|(_, request)| {
+        let ToAcceptor::Accept { slot, batch, .. } = &request.message else { return true };
+        if batch.len() > most {
+            dropped = Some((*slot, batch.len()));
+        }
+        batch.len() <= most
+    });
+    dropped
+}
