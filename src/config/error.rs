@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use strsim::levenshtein as distance;
+
 /// Where a value comes from, which is also where to correct it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
@@ -122,23 +124,6 @@ pub(super) fn did_you_mean<'a>(
         let list: Vec<&str> = known.into_iter().collect();
         format!("; choose one of: {}", list.join(", "))
     }
-}
-
-/// The number of letters to insert, delete or replace to change `left` into `right` (Levenshtein).
-fn distance(left: &str, right: &str) -> usize {
-    let mut row: Vec<usize> = (0..=right.chars().count()).collect();
-    for (at, wanted) in left.chars().enumerate() {
-        let mut diagonal = at;
-        let mut before = at + 1;
-        let mut next = vec![before];
-        for (found, above) in right.chars().zip(row.iter().skip(1)) {
-            before = (above + 1).min(before + 1).min(diagonal + usize::from(wanted != found));
-            diagonal = *above;
-            next.push(before);
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or(0)
 }
 
 #[cfg(test)]

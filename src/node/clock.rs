@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use chrono::{DateTime, SecondsFormat, SubsecRound as _, Utc};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 use crate::types::Instant;
@@ -97,45 +98,18 @@ impl Jumps {
 /// Milliseconds since 1970 as RFC 3339, in UTC.
 #[must_use]
 pub fn rfc3339(unix_ms: u64) -> String {
-    let Civil { year, month, day, hour, minute, second } = civil(unix_ms / 1000);
-    let millis = unix_ms % 1000;
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
+    utc(unix_ms).to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 /// Milliseconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC, as fields like `learned_at` have it.
 #[must_use]
 pub fn date_time(unix_ms: u64) -> String {
-    let Civil { year, month, day, hour, minute, second } = civil(unix_ms / 1000);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
+    utc(unix_ms).naive_utc().trunc_subsecs(0).to_string()
 }
 
-struct Civil {
-    year: u64,
-    month: u64,
-    day: u64,
-    hour: u64,
-    minute: u64,
-    second: u64,
-}
-
-/// The Gregorian date of a time. Years are counted from March, so that the leap day is the last day
-/// of its year, in eras of 400 years.
-fn civil(unix_s: u64) -> Civil {
-    let days = unix_s / 86_400 + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let month = if march_month < 10 { march_month + 3 } else { march_month - 9 };
-    Civil {
-        year: era * 400 + year_of_era + u64::from(month <= 2),
-        month,
-        day: day_of_year - (153 * march_month + 2) / 5 + 1,
-        hour: unix_s / 3600 % 24,
-        minute: unix_s / 60 % 60,
-        second: unix_s % 60,
-    }
+fn utc(unix_ms: u64) -> DateTime<Utc> {
+    let time = i64::try_from(unix_ms).ok().and_then(DateTime::from_timestamp_millis);
+    time.unwrap_or(DateTime::<Utc>::MAX_UTC)
 }
 
 #[cfg(test)]
