@@ -205,7 +205,7 @@ fn read_options(
     caller: &Caller,
     request: &mut Request<Incoming>,
 ) -> Result<(), Problem> {
-    // A client node has checked the rights of its caller. A released one did that by its own
+    // A client node has checked the rights of its caller. An older one did that by its own
     // reading of the query, so the learner must read the same.
     let is_forwarded = || matches!(caller, Caller::Node) && shared.me.role == Role::Learner;
     if request.uri().query().is_some() && !is_forwarded() && !shared.config().api.literal_plus {

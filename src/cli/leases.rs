@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::args::{Format, LeaseArgs, LeasesArgs, LeasesOrder, OverviewArgs};
+use super::args::{Format, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
 use super::ask::Effect;
 use super::exit::{Exit, Failure};
 use super::keys::change::{Change, Changed};
@@ -44,20 +44,20 @@ struct LeasesPage {
 /// Does what `args` say.
 pub(super) async fn leases(args: LeasesArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
-        LeasesOrder::Grant { ttl, gateways } => {
+        LeasesCommand::Grant { ttl, gateways } => {
             let body = json!({ "ttl": ttl }).to_string();
             let doubt = ("a lease was created", "try again; an unused lease expires by itself");
             let change = Change::new(Method::POST, "/leases".to_owned(), body);
             change.apply(doubt, |lease: Lease| lease.id.to_string(), &gateways, env).await
         }
-        LeasesOrder::Revoke(args) => {
+        LeasesCommand::Revoke(args) => {
             let doubt = ("the lease has ended", "it is safe to try again");
             let change = Change::new(Method::DELETE, path(&args), Bytes::new());
             change.apply(doubt, Changed::text, &args.gateways, env).await
         }
-        LeasesOrder::Renew { lease, keep } => renew(&lease, keep, env).await,
-        LeasesOrder::Show(args) => show(&args, env).await,
-        LeasesOrder::List(args) => list(&args, env).await,
+        LeasesCommand::Renew { lease, keep } => renew(&lease, keep, env).await,
+        LeasesCommand::Show(args) => show(&args, env).await,
+        LeasesCommand::List(args) => list(&args, env).await,
     }
 }
 

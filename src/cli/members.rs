@@ -10,7 +10,7 @@ use hyper::{Method, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::args::{Format, MembersArgs, MembersOrder};
+use super::args::{Format, MembersArgs, MembersCommand};
 use super::ask::{Effect, ask};
 use super::endpoint::{Endpoint, Nodes};
 use super::exit::{Exit, Failure};
@@ -30,7 +30,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// The fields of an answer that are used.
 #[derive(Debug, Default, Deserialize)]
-struct Seen {
+struct MembersAnswer {
     epoch: u64,
     acceptors: Vec<String>,
     learners: Vec<String>,
@@ -84,14 +84,14 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
         reply = better;
     }
     if let Some(order) = &args.order {
-        let (path, body) = if let MembersOrder::Apply = order {
+        let (path, body) = if let MembersCommand::Apply = order {
             ("/members/apply", json!({}))
-        } else if let MembersOrder::Lead { name } = order {
+        } else if let MembersCommand::Lead { name } = order {
             ("/members/leader", json!({ "leader": name }))
         } else {
             let orders = by_node(order, &machines)?;
             let change = change(&orders, &seen, &nodes, env).await?;
-            if let MembersOrder::Replace { new: Some(new), .. } = order
+            if let MembersCommand::Replace { new: Some(new), .. } = order
                 && change.acceptors.len() < seen.acceptors.len()
             {
                 output::complain(&format!(
@@ -112,7 +112,7 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     }
     match args.output {
         Format::Json => output::raw(Ok(reply)),
-        Format::Text if matches!(args.order, Some(MembersOrder::Lead { .. })) => {
+        Format::Text if matches!(args.order, Some(MembersCommand::Lead { .. })) => {
             let leader = read(&reply)?.leader.unwrap_or_default();
             let machine = machines.iter().find(|machine| machine.nodes.contains(&leader));
             output::line(&format!("leader: {}", machine.map_or(&leader, |it| &it.name)))
@@ -127,8 +127,8 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
 /// The members after `orders`. `paxosd why` may use a name that only other nodes remember, so a
 /// survey looks for a name that is unknown.
 async fn change(
-    orders: &[MembersOrder],
-    seen: &Seen,
+    orders: &[MembersCommand],
+    seen: &MembersAnswer,
     nodes: &Nodes,
     env: &Env,
 ) -> Result<Change, Failure> {
@@ -144,7 +144,7 @@ async fn change(
 }
 
 /// The same as `order`, with the acceptor and the learner in place of each machine.
-fn by_node(order: &MembersOrder, machines: &[Machine]) -> Result<Vec<MembersOrder>, Failure> {
+fn by_node(order: &MembersCommand, machines: &[Machine]) -> Result<Vec<MembersCommand>, Failure> {
     let members = |name: &String| members_of(name, machines);
     let all = |names: &[String]| {
         names
@@ -152,12 +152,12 @@ fn by_node(order: &MembersOrder, machines: &[Machine]) -> Result<Vec<MembersOrde
             .flat_map(|it| members(it).map_or_else(|| vec![it.clone()], Vec::from))
             .collect()
     };
-    let replace = |old, new| MembersOrder::Replace { old, new };
+    let replace = |old, new| MembersCommand::Replace { old, new };
     Ok(match order {
-        MembersOrder::Apply | MembersOrder::Lead { .. } => Vec::new(),
-        MembersOrder::Add { names } => vec![MembersOrder::Add { names: all(names) }],
-        MembersOrder::Remove { names } => vec![MembersOrder::Remove { names: all(names) }],
-        MembersOrder::Replace { old, new } => match (members(old), new.as_ref().map(members)) {
+        MembersCommand::Apply | MembersCommand::Lead { .. } => Vec::new(),
+        MembersCommand::Add { names } => vec![MembersCommand::Add { names: all(names) }],
+        MembersCommand::Remove { names } => vec![MembersCommand::Remove { names: all(names) }],
+        MembersCommand::Replace { old, new } => match (members(old), new.as_ref().map(members)) {
             (None, None | Some(None)) => vec![replace(old.clone(), new.clone())],
             // A learner with a new directory catches up by itself.
             (Some([acceptor, _]), None) => vec![replace(acceptor, None)],
@@ -184,13 +184,13 @@ fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
     (!machines.is_empty() && !is_taken).then_some(usual)
 }
 
-fn read(reply: &Reply) -> Result<Seen, Failure> {
+fn read(reply: &Reply) -> Result<MembersAnswer, Failure> {
     serde_json::from_slice(&reply.body).map_err(|error| {
         Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
     })
 }
 
-impl Seen {
+impl MembersAnswer {
     /// A line with the machines whose acceptor votes and whose learner counts, if there are any.
     fn machines(&self, machines: &[Machine]) -> String {
         let is_member = |Machine { nodes: [_, acceptor, learner, _], .. }: &&Machine| {
@@ -243,7 +243,11 @@ fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
 
 impl Change {
     /// The members after all `orders`, which are carried out in one step.
-    fn of(orders: &[MembersOrder], seen: &Seen, known: &Known<'_>) -> Result<Self, Failure> {
+    fn of(
+        orders: &[MembersCommand],
+        seen: &MembersAnswer,
+        known: &Known<'_>,
+    ) -> Result<Self, Failure> {
         // For these, `seen` itself tells which are learners.
         let unlisted = seen.unlisted.iter().map(|(name, id)| (&**name, *id, Role::Acceptor));
         let known = &known.iter().copied().chain(unlisted).collect::<Vec<_>>();
@@ -264,13 +268,13 @@ impl Change {
 
     fn apply(
         &mut self,
-        order: &MembersOrder,
-        seen: &Seen,
+        order: &MembersCommand,
+        seen: &MembersAnswer,
         known: &Known<'_>,
     ) -> Result<(), Failure> {
         match order {
-            MembersOrder::Apply | MembersOrder::Lead { .. } => {}
-            MembersOrder::Replace { old, new: None } => {
+            MembersCommand::Apply | MembersCommand::Lead { .. } => {}
+            MembersCommand::Replace { old, new: None } => {
                 if role_of_member(old, seen, known)? == Role::Learner {
                     return Err(Failure::new(Exit::Usage, format!("{old} is a learner"))
                         .hint("start it with an empty directory; it catches up by itself"));
@@ -278,19 +282,19 @@ impl Change {
                 self.renewed
                     .extend(self.acceptors.iter().find(|it| is_same(it, old, known)).cloned());
             }
-            MembersOrder::Replace { old, new: Some(new) } => {
+            MembersCommand::Replace { old, new: Some(new) } => {
                 let names = self.with_role(role_of_member(old, seen, known)?);
                 names.retain(|it| !is_same(it, old, known) && !is_same(it, new, known));
                 names.push(new.clone());
             }
-            MembersOrder::Add { names } => {
+            MembersCommand::Add { names } => {
                 for name in names {
                     let names = self.with_role(role_of_new(name, seen, known));
                     names.retain(|it| !is_same(it, name, known));
                     names.push(name.clone());
                 }
             }
-            MembersOrder::Remove { names } => {
+            MembersCommand::Remove { names } => {
                 for name in names {
                     let names = self.with_role(role_of_member(name, seen, known)?);
                     names.retain(|it| !is_same(it, name, known));
@@ -305,7 +309,7 @@ impl Change {
     }
 }
 
-fn role_of_member(name: &str, seen: &Seen, known: &Known<'_>) -> Result<Role, Failure> {
+fn role_of_member(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Result<Role, Failure> {
     let is_among = |names: &[String]| names.iter().any(|it| is_same(it, name, known));
     if is_among(&seen.acceptors) {
         return Ok(Role::Acceptor);
@@ -318,7 +322,7 @@ fn role_of_member(name: &str, seen: &Seen, known: &Known<'_>) -> Result<Role, Fa
 }
 
 /// A node that is not known as a learner is taken for an acceptor. The proposer checks that.
-fn role_of_new(name: &str, seen: &Seen, known: &Known<'_>) -> Role {
+fn role_of_new(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Role {
     let listed = known.iter().filter(|(.., role)| *role == Role::Learner).map(|(name, ..)| *name);
     let told = seen.learners.iter().chain(&seen.other_learners).map(String::as_str);
     let is_learner = listed.chain(told).any(|it| is_same(it, name, known));
@@ -334,12 +338,12 @@ mod tests {
     }
 
     /// The acceptors, learners and renewed acceptors after `order`, or why it is refused.
-    fn applied(order: &MembersOrder) -> String {
-        let seen = Seen {
+    fn applied(order: &MembersCommand) -> String {
+        let seen = MembersAnswer {
             acceptors: names("a1,a2,acceptor 11"),
             learners: names("l1,node 12"),
             other_learners: names("learner 13"),
-            ..Seen::default()
+            ..MembersAnswer::default()
         };
         let known =
             [("a1", 4, Role::Acceptor), ("l2", 12, Role::Learner), ("l4", 14, Role::Learner)];
@@ -359,12 +363,12 @@ mod tests {
 
     #[test]
     fn an_order_names_the_next_members() {
-        let replace = |old: &str, new: &str| MembersOrder::Replace {
+        let replace = |old: &str, new: &str| MembersCommand::Replace {
             old: old.to_owned(),
             new: names(new).pop(),
         };
-        let add = |list| MembersOrder::Add { names: names(list) };
-        let remove = |list| MembersOrder::Remove { names: names(list) };
+        let add = |list| MembersCommand::Add { names: names(list) };
+        let remove = |list| MembersCommand::Remove { names: names(list) };
         let members = "the members are a1, a2, acceptor 11, l1, node 12";
         for (order, expected) in [
             (replace("a1", "a4"), "a2,11,a4 l1,12 "),
@@ -396,8 +400,11 @@ mod tests {
     #[test]
     fn an_acceptor_that_the_file_adds_is_not_to_be_deleted_whatever_an_older_leader_says() {
         let file = PendingEdit { adds: names("a4"), ..PendingEdit::default() };
-        let seen =
-            Seen { unused_acceptors: Some(names("a3,a4")), file: Some(file), ..Seen::default() };
+        let seen = MembersAnswer {
+            unused_acceptors: Some(names("a3,a4")),
+            file: Some(file),
+            ..MembersAnswer::default()
+        };
         assert!(seen.text().contains("that you can delete: a3\n"), "{}", seen.text());
     }
 }

@@ -6,7 +6,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersOrder};
+use super::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersCommand};
 use super::ask::Effect;
 use super::exit::{Exit, Failure};
 use super::keys::change::Change;
@@ -39,9 +39,9 @@ struct User {
 /// Does what `args` say.
 pub(super) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
-        UsersOrder::Add(user) => add(&user, env).await,
-        UsersOrder::List(gateways) => list(&gateways, env).await,
-        UsersOrder::Revoke { name, gateways } => {
+        UsersCommand::Add(user) => add(&user, env).await,
+        UsersCommand::List(gateways) => list(&gateways, env).await,
+        UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
             let doubt = ("the user is revoked", "it is safe to try again");
             let text = |answer: Answer| {

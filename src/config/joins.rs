@@ -1,6 +1,6 @@
 //! The file that marks a machine as one that joins a cluster, and forms no empty one.
 //!
-//! It lies beside the configuration file. That is the same on all machines, and released programs
+//! It lies beside the configuration file. That is the same on all machines, and older programs
 //! would refuse a new key in it.
 
 use std::path::{Path, PathBuf};

@@ -165,20 +165,20 @@ impl Config {
     /// the words of the file.
     pub(super) fn expand_machines(&mut self) -> Vec<ConfigError> {
         self.nodes.extend(self.machines.iter().flat_map(|it| it.nodes(&self.machines)));
-        let mut seen = Seen::of(&self.source);
+        let mut checked = Checked::of(&self.source);
         for (at, machine) in self.machines.iter().enumerate() {
             let path = KeyPath::top("machines").item(at);
-            seen.check_name(&path, machine, self.named(&machine.name).is_some());
-            seen.check_nodes(&path, machine);
-            seen.check_ports(&path, machine, self);
-            seen.check_urls(&path, machine);
+            checked.check_name(&path, machine, self.named(&machine.name).is_some());
+            checked.check_nodes(&path, machine);
+            checked.check_ports(&path, machine, self);
+            checked.check_urls(&path, machine);
         }
-        seen.errors
+        checked.errors
     }
 }
 
 /// What the earlier machines of a file have taken.
-struct Seen<'a> {
+struct Checked<'a> {
     source: &'a Source,
     names: BTreeSet<&'a str>,
     /// Each with the name of its machine.
@@ -189,7 +189,7 @@ struct Seen<'a> {
     errors: Vec<ConfigError>,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> Checked<'a> {
     fn of(source: &'a Source) -> Self {
         let (numbers, ids, ports) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self { source, names: BTreeSet::new(), numbers, ids, ports, errors: Vec::new() }

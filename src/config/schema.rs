@@ -292,7 +292,7 @@ section! {
 /// The version of etcd whose API this is.
 const ETCD_VERSION: &str = "3.6.4";
 
-/// Released programs refuse a file that names this setting.
+/// Older programs refuse a file that names this setting.
 fn is_usual_etcd_version(version: &str) -> bool {
     version == ETCD_VERSION
 }
@@ -472,7 +472,7 @@ section! {
     }
 }
 
-/// Released programs refuse a file that has a newer section.
+/// Older programs refuse a file that has a newer section.
 fn is_default<T: Default + PartialEq>(section: &T) -> bool {
     *section == T::default()
 }

@@ -21,7 +21,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// The query of a request: `name=value` pairs, and names without a value.
 ///
-/// It reads a query as all released nodes do: names as they are, and `+` as itself. So a port first
+/// It reads a query as all older nodes do: names as they are, and `+` as itself. So a port first
 /// makes the query of a caller canonical. Then the check of rights, the handler and the learner
 /// that it is forwarded to all see the same bytes, whatever their versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -56,7 +56,7 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Addresses of other clusters' nodes that are remembered: as many as a cluster can have.
 const STRANGERS_MAX: usize = 99;
 
-/// How many restarts of one node are logged in [`RESTARTS_WINDOW`]. If a released node passes on
+/// How many restarts of one node are logged in [`RESTARTS_WINDOW`]. If an older node passes on
 /// the gossip of two processes with one id, they seem to restart in each round.
 const RESTARTS_LOGGED_MAX: u32 = 5;
 
@@ -378,7 +378,7 @@ impl Task {
     fn exchange(&self, to: Address, request: GossipMessage) {
         let twins = self.shared.links.twins();
         if twins.is_twin_itself() {
-            // A released node would believe it. Gossip treats this as an exchange that timed out.
+            // An older node would believe it. Gossip treats this as an exchange that timed out.
             return;
         }
         let request = GossipMessage { process: Some(twins.incarnation().0), ..request };

@@ -79,7 +79,7 @@ pub struct Shared {
     pub(super) names: KnownNames,
     /// Delivers messages from this node to itself.
     pub(super) local: OnceLock<Local>,
-    pub(super) leader: watch::Sender<Option<Seen>>,
+    pub(super) leader: watch::Sender<Option<SeenLeader>>,
     /// Whether the gateway is cut off.
     pub(super) cut_off: watch::Sender<bool>,
     /// The newest epoch that this node has been in. Surveys read its members.
@@ -90,7 +90,7 @@ pub struct Shared {
 
 /// A ballot that was seen leading, and when.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seen {
+pub(crate) struct SeenLeader {
     pub(super) ballot: Ballot,
     at: Instant,
 }
@@ -199,7 +199,7 @@ impl Shared {
         let is_news = self.leader.send_if_modified(|leader| {
             let known = leader.map(|seen| seen.ballot);
             if Some(ballot) >= known {
-                *leader = Some(Seen { ballot, at });
+                *leader = Some(SeenLeader { ballot, at });
             }
             Some(ballot) > known
         });
@@ -218,7 +218,7 @@ impl Shared {
     /// be reached.
     #[must_use]
     pub fn leader(&self) -> Option<Ballot> {
-        let Seen { ballot, at } = (*self.leader.borrow())?;
+        let SeenLeader { ballot, at } = (*self.leader.borrow())?;
         let timeout = Duration::from_millis(self.config().election.timeout_ms) * LEADER_TIMEOUTS;
         let leader = ballot.proposer.node();
         let can_be_reached = leader == self.me.id
@@ -235,7 +235,7 @@ impl Shared {
 
     /// Signals when a higher ballot than the last one is seen leading.
     #[must_use]
-    pub(crate) fn leader_changes(&self) -> watch::Receiver<Option<Seen>> {
+    pub(crate) fn leader_changes(&self) -> watch::Receiver<Option<SeenLeader>> {
         self.leader.subscribe()
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A journal that has lost its last file, or its last batches, looks complete without them. The
 //! name is never ahead of the journal. It may be behind: it follows the offset only once a second,
-//! it is not synced, and released programs ignore it.
+//! it is not synced, and older programs ignore it.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

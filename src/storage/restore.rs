@@ -142,7 +142,7 @@ fn begin(path: &Path) -> Result<(), DiskError> {
     remove_folder(&beside(path))
 }
 
-/// Where released programs restore.
+/// Where older programs restore.
 fn beside(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.with_file_name(format!("{name}.{RESTORING}"))

@@ -33,7 +33,7 @@ pub(super) const ADDRESS: &str = "address";
 
 /// A node and its answer.
 #[derive(Debug, Clone)]
-pub(super) struct Seen {
+pub(super) struct AskedNode {
     pub(super) target: Target,
     pub(super) answer: Result<Report, Silence>,
 }
@@ -202,7 +202,7 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 }
 
 /// Asks `target` for its state, its health and its metrics.
-pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> Seen {
+pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> AskedNode {
     let path = target.path("/view-logs?limit=0&brief=true");
     let answer = match client.get(&target.ask_at, &path, timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
@@ -216,7 +216,7 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
             if state.node_id.is_some_and(|id| id != target.id.get()) {
                 let failed = Check::failed(ADDRESS, &format!("{} answers there", state.name));
                 let answer = Ok(Report::new(vec![failed], None, State::default(), ""));
-                return Seen { target, answer };
+                return AskedNode { target, answer };
             }
             if !state.voters.is_empty() && state.counted_learners.is_none() {
                 state.learner_names = ask_learners(client, &target.api).await;
@@ -237,7 +237,7 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
         }
         Err(error) => Err(Silence::of(error)),
     };
-    Seen { target, answer }
+    AskedNode { target, answer }
 }
 
 /// Whether the node's machine has answered in its place, because the node does not serve yet.
@@ -334,7 +334,7 @@ impl Learned {
     }
 }
 
-impl Seen {
+impl AskedNode {
     pub(super) fn report(&self) -> Option<&Report> {
         self.answer.as_ref().ok()
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Plan;
-use super::ask::{Check, Report, Seen, Silence, State};
+use super::ask::{AskedNode, Check, Report, Silence, State};
 use super::measured::Measured;
 use crate::config::{Config, Env};
 use crate::http::{ClientLimits, HttpClient};
@@ -18,13 +18,13 @@ pub(super) fn plan() -> Plan {
 }
 
 /// The nodes of [`plan`], each with the state that it shows; those not named are down.
-pub(super) fn seen(states: &[(&str, &str)]) -> Vec<Seen> {
+pub(super) fn seen(states: &[(&str, &str)]) -> Vec<AskedNode> {
     let answer = |name: &str| {
         let (_, state) = states.iter().find(|(named, _)| *named == name).ok_or(Silence::Down)?;
         Ok(report(state))
     };
     let nodes = plan().nodes.into_iter();
-    nodes.map(|target| Seen { answer: answer(&target.name), target }).collect()
+    nodes.map(|target| AskedNode { answer: answer(&target.name), target }).collect()
 }
 
 pub(super) fn report(state: &str) -> Report {
@@ -34,7 +34,7 @@ pub(super) fn report(state: &str) -> Report {
 }
 
 /// All nodes as they are in a healthy cluster.
-pub(super) fn healthy() -> Vec<Seen> {
+pub(super) fn healthy() -> Vec<AskedNode> {
     let acceptor = r#"{"current_leader":1,"voting":true,"highest_promised_number":501,
         "durable_slot":12,"trimmed_slot":3,"journal_bytes":16777216}"#;
     let learner = r#"{"current_leader":1,"chosen_slot":12,"delivered_index":17}"#;
@@ -54,13 +54,17 @@ pub(super) fn healthy() -> Vec<Seen> {
 }
 
 /// Makes the node `name` answer something else.
-pub(super) fn with(mut nodes: Vec<Seen>, name: &str, change: impl FnOnce(&mut Seen)) -> Vec<Seen> {
+pub(super) fn with(
+    mut nodes: Vec<AskedNode>,
+    name: &str,
+    change: impl FnOnce(&mut AskedNode),
+) -> Vec<AskedNode> {
     change(nodes.iter_mut().find(|seen| seen.target.name == name).unwrap());
     nodes
 }
 
 /// Lets the node `name` fail a check of its health.
-pub(super) fn ill(nodes: Vec<Seen>, name: &str, check: &str, detail: &str) -> Vec<Seen> {
+pub(super) fn ill(nodes: Vec<AskedNode>, name: &str, check: &str, detail: &str) -> Vec<AskedNode> {
     with(nodes, name, |seen| {
         seen.answer.as_mut().unwrap().failed.push(Check::failed(check, detail));
     })

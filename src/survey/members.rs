@@ -2,15 +2,16 @@
 //! not the configuration, which may list more nodes or fewer.
 
 use super::Target;
-use super::ask::{Seen, Silence, State};
+use super::ask::{AskedNode, Silence, State};
 use super::cluster::Votes;
 use crate::http::Address;
 use crate::types::{NodeId, Role};
 
 /// Marks the members of the newest epoch that a node knows. Adds those that the plan does not have,
 /// as nodes that are down. If no node knows the members, those of the configuration count.
-pub(super) fn mark_members(nodes: &mut Vec<Seen>) {
-    let knowing = nodes.iter().filter_map(Seen::state).filter(|state| !state.voters.is_empty());
+pub(super) fn mark_members(nodes: &mut Vec<AskedNode>) {
+    let knowing =
+        nodes.iter().filter_map(AskedNode::state).filter(|state| !state.voters.is_empty());
     let newest = knowing.max_by_key(|state| (state.epoch_number, state.counted_learners.is_some()));
     let Some(newest) = newest else { return };
     let (acceptors, learners) = (newest.voters.clone(), learners(newest, nodes));
@@ -22,7 +23,7 @@ pub(super) fn mark_members(nodes: &mut Vec<Seen>) {
 }
 
 /// The ids of the learners that count. Older proposers tell only their names.
-fn learners(state: &State, nodes: &[Seen]) -> Option<Vec<u64>> {
+fn learners(state: &State, nodes: &[AskedNode]) -> Option<Vec<u64>> {
     let id = |name: &String| {
         let named = nodes.iter().find(|seen| seen.target.name == *name);
         named.map(|seen| seen.target.id.get().into()).or_else(|| id_in(name))
@@ -33,7 +34,7 @@ fn learners(state: &State, nodes: &[Seen]) -> Option<Vec<u64>> {
         .or_else(|| state.learner_names.as_ref()?.iter().map(id).collect())
 }
 
-fn mark(nodes: &mut Vec<Seen>, role: Role, members: &[u64]) {
+fn mark(nodes: &mut Vec<AskedNode>, role: Role, members: &[u64]) {
     for seen in nodes.iter_mut().filter(|seen| seen.target.role == role) {
         seen.target.votes = members.contains(&seen.target.id.get().into());
     }
@@ -45,11 +46,11 @@ fn mark(nodes: &mut Vec<Seen>, role: Role, members: &[u64]) {
 }
 
 /// A member that neither the configuration nor gossip knows. One of the `nodes` may know its name.
-fn unlisted(id: NodeId, role: Role, nodes: &[Seen]) -> Seen {
+fn unlisted(id: NodeId, role: Role, nodes: &[AskedNode]) -> AskedNode {
     let is_free = |name: &String| nodes.iter().all(|seen| seen.target.name != *name);
     let mut told = nodes
         .iter()
-        .filter_map(Seen::state)
+        .filter_map(AskedNode::state)
         .flat_map(|it| it.unlisted.iter().chain(&it.member_names));
     let known = told
         .find(|(name, its)| **its == u64::from(id.get()) && id_in(name).is_none() && is_free(name));
@@ -66,7 +67,7 @@ fn unlisted(id: NodeId, role: Role, nodes: &[Seen]) -> Seen {
         votes: true,
         is_paused: false,
     };
-    Seen { target, answer: Err(Silence::Down) }
+    AskedNode { target, answer: Err(Silence::Down) }
 }
 
 /// The id in the name of a node that no configuration lists, such as `acceptor 11` or `node 11`.
@@ -76,9 +77,10 @@ pub fn id_in(name: &str) -> Option<u64> {
 }
 
 /// How many members of `role` are healthy, and how many make a majority.
-pub(super) fn count(nodes: &[Seen], role: Role) -> Votes {
+pub(super) fn count(nodes: &[AskedNode], role: Role) -> Votes {
     let members = nodes.iter().filter(|seen| seen.target.role == role && seen.target.votes);
-    let (healthy, missing): (Vec<&Seen>, Vec<&Seen>) = members.partition(|seen| seen.is_healthy());
+    let (healthy, missing): (Vec<&AskedNode>, Vec<&AskedNode>) =
+        members.partition(|seen| seen.is_healthy());
     let all = healthy.len() + missing.len();
     Votes {
         need: all / 2 + 1,
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
     use crate::survey::fixture::{healthy, report, with};
 
-    fn marked(states: &[(&str, &str)]) -> Vec<Seen> {
+    fn marked(states: &[(&str, &str)]) -> Vec<AskedNode> {
         let tell = |nodes, (name, state): &(&str, &str)| {
             with(nodes, name, |seen| seen.answer = Ok(report(state)))
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::ask::{Report, Seen};
+use super::ask::{AskedNode, Report};
 use super::cluster::Rates;
 use super::measured::{Histogram, precise};
 use crate::types::{NodeId, Role};
@@ -47,7 +47,7 @@ impl Progress {
 }
 
 /// Throughput and latency of the whole cluster.
-pub(super) fn rates(nodes: &[Seen], progress: &BTreeMap<NodeId, Progress>) -> Rates {
+pub(super) fn rates(nodes: &[AskedNode], progress: &BTreeMap<NodeId, Progress>) -> Rates {
     let of = |is_meant: fn(Role) -> bool, what: fn(&Progress) -> &Histogram| {
         let mut all = Histogram::default();
         let mut per_s = None;

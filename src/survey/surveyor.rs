@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Plan;
-use super::ask::{Report, Seen, Silence, State, ask};
+use super::ask::{AskedNode, Report, Silence, State, ask};
 use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
 use super::findings::{Findings, Kind, Picture};
 use super::members::{count, mark_members};
@@ -54,18 +54,18 @@ impl Surveyor {
         self.judge(plan, seen).0
     }
 
-    async fn ask_all(&self, plan: &Plan) -> Vec<Seen> {
+    async fn ask_all(&self, plan: &Plan) -> Vec<AskedNode> {
         let nodes = self.ask_within(plan, super::TIMEOUT).await;
         // This computer or its network is more likely slow than that all nodes hang. And the
         // advice would be to restart them.
-        let is_mute = |seen: &Seen| matches!(seen.answer, Err(Silence::Mute));
-        if nodes.iter().all(Seen::is_silent) && nodes.iter().any(is_mute) {
+        let is_mute = |seen: &AskedNode| matches!(seen.answer, Err(Silence::Mute));
+        if nodes.iter().all(AskedNode::is_silent) && nodes.iter().any(is_mute) {
             return self.ask_within(plan, LONG_TIMEOUT).await;
         }
         nodes
     }
 
-    async fn ask_within(&self, plan: &Plan, timeout: Duration) -> Vec<Seen> {
+    async fn ask_within(&self, plan: &Plan, timeout: Duration) -> Vec<AskedNode> {
         let mut asking = JoinSet::new();
         for target in plan.nodes.clone() {
             let client = self.client.clone();
@@ -78,7 +78,7 @@ impl Surveyor {
     }
 
     /// Makes the document. Also returns whether findings have to be confirmed by another survey.
-    fn judge(&mut self, plan: &Plan, mut nodes: Vec<Seen>) -> (Cluster, bool) {
+    fn judge(&mut self, plan: &Plan, mut nodes: Vec<AskedNode>) -> (Cluster, bool) {
         mark_members(&mut nodes);
         let mut progress = BTreeMap::new();
         for seen in &nodes {
@@ -133,9 +133,9 @@ fn is_alike(one: &Finding, other: &Finding) -> bool {
 
 /// Separates clusters of the same name. The epoch that most acceptors have is the right one, or
 /// else that of most nodes. The other nodes belong to another cluster.
-fn part_epochs(nodes: &mut [Seen], cluster: &str) {
+fn part_epochs(nodes: &mut [AskedNode], cluster: &str) {
     let mut counts = BTreeMap::<String, (usize, usize)>::new();
-    let epoch_of = |seen: &Seen| seen.report()?.epoch.clone();
+    let epoch_of = |seen: &AskedNode| seen.report()?.epoch.clone();
     for seen in nodes.iter() {
         let Some(epoch) = epoch_of(seen) else { continue };
         let (acceptors, all) = counts.entry(epoch).or_default();
@@ -153,10 +153,10 @@ fn part_epochs(nodes: &mut [Seen], cluster: &str) {
 
 /// Finds the leader. An old leader may not know yet that it was replaced. If two proposers claim to
 /// lead, the one with more followers counts.
-pub(super) fn leader(nodes: &[Seen]) -> Option<NodeId> {
+pub(super) fn leader(nodes: &[AskedNode]) -> Option<NodeId> {
     let followers = |leader: NodeId| {
         let id = Some(u64::from(leader.get()));
-        let states = nodes.iter().filter_map(Seen::state);
+        let states = nodes.iter().filter_map(AskedNode::state);
         states.filter(|state| state.current_leader == id).count()
     };
     let proposers = nodes.iter().filter(|seen| seen.target.role == Role::Proposer);
@@ -167,7 +167,7 @@ pub(super) fn leader(nodes: &[Seen]) -> Option<NodeId> {
 }
 
 /// The leader `id` with its ballot, which the acceptors know.
-fn shown_leader(nodes: &[Seen], id: NodeId) -> Option<Leader> {
+fn shown_leader(nodes: &[AskedNode], id: NodeId) -> Option<Leader> {
     let seen = nodes.iter().find(|seen| seen.target.id == id)?;
     let promised = nodes.iter().filter_map(|seen| seen.state()?.highest_promised_number);
     let its = promised.filter(|number| number % 100 == u64::from(id.get()));
@@ -175,18 +175,18 @@ fn shown_leader(nodes: &[Seen], id: NodeId) -> Option<Leader> {
 }
 
 /// How many acceptors vote, and how many are needed.
-pub(super) fn votes(nodes: &[Seen]) -> Votes {
+pub(super) fn votes(nodes: &[AskedNode]) -> Votes {
     count(nodes, Role::Acceptor)
 }
 
 /// The newest values of the learner that has the most.
-fn newest_values(nodes: &[Seen]) -> Vec<Value> {
+fn newest_values(nodes: &[AskedNode]) -> Vec<Value> {
     let learners = nodes.iter().filter(|seen| seen.target.role == Role::Learner);
-    let ahead = learners.filter_map(Seen::state).max_by_key(|state| state.delivered_index);
+    let ahead = learners.filter_map(AskedNode::state).max_by_key(|state| state.delivered_index);
     ahead.map(State::values).unwrap_or_default()
 }
 
-fn shown(seen: &Seen, progress: &BTreeMap<NodeId, Progress>) -> Node {
+fn shown(seen: &AskedNode, progress: &BTreeMap<NodeId, Progress>) -> Node {
     let progress = progress.get(&seen.target.id).filter(|_| seen.target.role == Role::Acceptor);
     let sync_ms = progress.and_then(|progress| progress.syncs.quantile_ms(0.5));
     Node { sync_ms, ..seen.node() }

@@ -16,7 +16,7 @@ const STALLED: Duration = Duration::from_millis(50);
 impl World {
     /// Gives a node that starts its detours, unless its program is too old to know them.
     pub(crate) fn start_detours(&mut self, id: NodeId) {
-        let is_new = self.programs.get(&id).is_some_and(|&it| it >= FormatVersion::JUMPS);
+        let is_new = self.programs.get(&id).is_some_and(|&it| it >= FormatVersion::DETOURS);
         let detours = Detours::new(id, role_of(id), self.now, self.options.timeout);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.detours = is_new.then_some(detours);

@@ -74,7 +74,7 @@ impl World {
         if let Some(split) = &self.split {
             return matches!(split.stage, Stage::Over);
         }
-        let is_old = self.programs.values().any(|&program| program < FormatVersion::JUMPS);
+        let is_old = self.programs.values().any(|&program| program < FormatVersion::DETOURS);
         if self.plan.seed % 5 != 2 || is_old || self.workload.has_given_up() {
             return true;
         }

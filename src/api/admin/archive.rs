@@ -41,7 +41,7 @@ impl ArchiveService {
         let learner = self.up_to_date().await?;
         let permit = backup::permit(&self.shared, learner)?;
         let (head, contents, state) = backup::head(learner, true).await?;
-        if contents.format < FormatVersion::JUMPS {
+        if contents.format < FormatVersion::VOLUMES {
             return Err(not_now("an archive needs format version 7"));
         }
         let head = on_disk(learner, contents.slot, |log| head.anchored(log)).await?;

@@ -10,7 +10,7 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The response with `metrics`, which are in `OpenMetrics`. They stay so unless the caller prefers
-/// text, because released nodes send nothing else.
+/// text, because older nodes send nothing else.
 pub(super) fn respond(request: &HeaderMap, metrics: String) -> Response<Body> {
     let prefers_text =
         quality(request, "text/plain") > quality(request, "application/openmetrics-text");

@@ -107,7 +107,7 @@ impl AdminService {
     }
 
     /// With `?connected`, a node that is cut off is not ready either. That is for load balancers.
-    /// A released node ignores the option, so the same check works during an upgrade.
+    /// An older node ignores the option, so the same check works during an upgrade.
     pub(in crate::api) async fn readyz(&self, request: &Request<Incoming>) -> HttpResult {
         let mut checks = self.checks().await;
         checks.extend(self.quorum_check(Query::of(request.uri())).await);

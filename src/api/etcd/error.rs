@@ -39,7 +39,7 @@ impl From<CallError> for Error {
             | CallError::ReadTimedOut(_)
             | CallError::NotDelivered { .. }
             | CallError::LogUnreadable(_) => {
-                // The released versions begin the text with this number too.
+                // Older versions begin the text with this number too.
                 Self::unavailable(format!("503 {error}"))
             }
             // Only the list has these.
@@ -55,7 +55,7 @@ impl From<UsersError> for Error {
     fn from(error: UsersError) -> Self {
         match error {
             UsersError::Call(error) => error.into(),
-            // The released versions answer with this code.
+            // Older versions answer with this code.
             UsersError::Off => Self::new(Code::Unimplemented, error.to_string()),
             UsersError::OldFormat | UsersError::Ignored(_) => {
                 Self::new(Code::FailedPrecondition, error.to_string())

@@ -226,7 +226,7 @@ async fn stream_parts(
     Ok(())
 }
 
-/// Sends the keys of a released learner's long answer in several messages. Returns the last one.
+/// Sends the keys of an older learner's long answer in several messages. Returns the last one.
 async fn stream_whole(mut answer: RangeAnswer, answers: &mut Answers) -> RangeResponse {
     let bytes = answer.entries.iter().map(Entry::bytes).sum();
     if bytes > MESSAGE_BYTES {

@@ -42,7 +42,7 @@ impl KvService {
         self.forward(use_http, request.uri()).await
     }
 
-    /// It is not forwarded, because a released learner would ignore the option.
+    /// It is not forwarded, because an older learner would ignore the option.
     async fn read_raw(
         &self,
         caller: &Admission,

@@ -140,7 +140,7 @@ pub(in crate::api) fn render_values(batch: &Batch) -> Option<Box<RawValue>> {
 /// The error for a write with `count` values, which is more than `limits` allow.
 fn too_many_values(limits: &Limits, count: usize) -> Problem {
     let most = limits.request_values;
-    // Released programs read the two numbers from `limit_bytes` and `size_bytes`, so these stay.
+    // Older programs read the two numbers from `limit_bytes` and `size_bytes`, so these stay.
     too_large("limits.request_values", most, Some(count))
         .detail(format!("the request has {count} values; limits.request_values allows {most}"))
         .member("limit_values", most)

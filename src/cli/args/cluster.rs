@@ -44,12 +44,12 @@ pub struct MembersArgs {
     pub output: Format,
     /// What to change. Without it, nothing changes.
     #[command(subcommand)]
-    pub order: Option<MembersOrder>,
+    pub order: Option<MembersCommand>,
 }
 
 /// A change of the acceptors that vote, and of the learners that count.
 #[derive(Debug, Subcommand)]
-pub enum MembersOrder {
+pub enum MembersCommand {
     /// Replace an acceptor or a learner, or take the new directory of an acceptor.
     Replace {
         /// The member, by name or id, or its machine.

@@ -12,11 +12,11 @@ use crate::http::Right;
 #[derive(Debug, Args)]
 pub struct UsersArgs {
     #[command(subcommand)]
-    pub(in crate::cli) order: UsersOrder,
+    pub(in crate::cli) order: UsersCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum UsersOrder {
+pub(in crate::cli) enum UsersCommand {
     /// Add a user, and print its token. It works at once on all nodes.
     #[command(after_help = example!(
         "paxosd users add orders --may read,write > orders.token"

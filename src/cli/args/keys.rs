@@ -11,12 +11,12 @@ use crate::config::Unit;
 pub struct KeysArgs {
     /// What to do.
     #[command(subcommand)]
-    pub order: KeysOrder,
+    pub order: KeysCommand,
 }
 
 /// What to do with keys.
 #[derive(Debug, Subcommand)]
-pub enum KeysOrder {
+pub enum KeysCommand {
     /// Write a key.
     ///
     /// If a condition does not hold, nothing is written, and the exit code is 4.
@@ -171,12 +171,12 @@ pub enum KeysOrder {
 pub struct LeasesArgs {
     /// What to do.
     #[command(subcommand)]
-    pub order: LeasesOrder,
+    pub order: LeasesCommand,
 }
 
 /// What to do with leases.
 #[derive(Debug, Subcommand)]
-pub enum LeasesOrder {
+pub enum LeasesCommand {
     /// Create a lease, and print its id.
     #[command(after_help = example!("paxosd leases grant 30"))]
     Grant {

@@ -30,7 +30,12 @@ pub(super) use self::units::InUnit;
 pub use super::archive::{ArchiveArgs, MomentArgs};
 pub use super::bench::args::{Api, BenchArgs, Work};
 pub use super::init::InitArgs;
-pub use super::lock::{LockArgs, UnderArgs};
+pub use super::lock::{LockArgs, LockChildArgs};
+// The names of earlier versions.
+pub use self::{
+    KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
+    MembersCommand as MembersOrder,
+};
 use super::manual::{CompletionsArgs, ManArgs};
 use crate::config::Unit;
 
@@ -343,7 +348,7 @@ pub enum Verb {
     Man(ManArgs),
     /// Run a command that is killed when the process PID ends. `paxosd lock` uses it.
     #[command(hide = true, after_help = example!("paxosd under 4711 -- ./report.sh"))]
-    Under(UnderArgs),
+    Under(LockChildArgs),
     /// Wait, and do nothing else. Kubernetes runs it before it stops a pod.
     #[command(hide = true, after_help = example!("paxosd sleep 3"))]
     Sleep {

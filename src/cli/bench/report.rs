@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::disk::{Synced, is_too_fast};
-use super::tally::{Kind, Seen};
+use super::tally::{Kind, Results};
 use crate::cli::args::{BenchArgs, Work};
 use crate::cli::output::{Cell, Table, wrapped};
 
@@ -58,7 +58,7 @@ impl Report {
     /// The report on the load `args`, which was measured for the time `counted`.
     pub(super) fn new(
         args: &BenchArgs,
-        mut seen: BTreeMap<Kind, Seen>,
+        mut seen: BTreeMap<Kind, Results>,
         counted: Duration,
         acceptors: Vec<Synced>,
     ) -> Self {
@@ -161,7 +161,7 @@ impl Report {
 }
 
 impl Side {
-    fn new(seen: &Seen, seconds: f64, values: Option<u32>) -> Self {
+    fn new(seen: &Results, seconds: f64, values: Option<u32>) -> Self {
         let granted = seen.latencies.len();
         let granted_per_second = as_f64(granted) / seconds;
         let at = |quantile| seen.latencies.value_at_quantile(quantile);

@@ -25,7 +25,7 @@ pub(super) type Outcome = Result<(), String>;
 
 /// The results of one kind of request.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct Results {
     /// The latencies of the successful requests, in microseconds.
     pub(super) latencies: Histogram<u64>,
     /// The number of failed requests, by reason.
@@ -42,13 +42,13 @@ pub(super) struct Seen {
 pub(super) struct Tally {
     /// Answers count from this moment on.
     from: Instant,
-    seen: BTreeMap<Kind, Seen>,
+    seen: BTreeMap<Kind, Results>,
 }
 
 impl Tally {
     /// Counts requests of these `kinds` that are answered at `from` or later.
     pub(super) fn new(from: Instant, kinds: &[Kind]) -> Self {
-        let seen = kinds.iter().map(|kind| (*kind, Seen::new(from))).collect();
+        let seen = kinds.iter().map(|kind| (*kind, Results::new(from))).collect();
         Self { from, seen }
     }
 
@@ -74,7 +74,7 @@ impl Tally {
     }
 
     /// The results at the moment `now`, and how long was measured.
-    pub(super) fn close(mut self, now: Instant) -> (BTreeMap<Kind, Seen>, Duration) {
+    pub(super) fn close(mut self, now: Instant) -> (BTreeMap<Kind, Results>, Duration) {
         for seen in self.seen.values_mut() {
             seen.close_gap(self.from, now);
         }
@@ -82,7 +82,7 @@ impl Tally {
     }
 }
 
-impl Seen {
+impl Results {
     fn new(from: Instant) -> Self {
         let latencies = Histogram::new_with_bounds(1, LATENCY_MAX_US, DIGITS);
         Self {

@@ -158,7 +158,7 @@ impl Flags {
             let flag = Flag::named(&format!("{}{key}", prefix.unwrap_or_default()));
             match (&*key, flag, text_of(&value)) {
                 ("client-transport-security" | "discovery-config", ..) => {
-                    self.read_section(Some(""), value)?
+                    self.read_section(Some(""), value)?;
                 }
                 ("peer-transport-security", ..) => self.read_section(Some("peer-"), value)?,
                 (.., Some(text)) if text.is_empty() => {}

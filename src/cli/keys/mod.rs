@@ -18,7 +18,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_
 use serde::Deserialize;
 
 use self::change::Change;
-use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysOrder, OverviewArgs};
+use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysCommand, OverviewArgs};
 use crate::cli::ask::{Failover, hints};
 use crate::cli::endpoint::Call;
 use crate::cli::exit::{Exit, Failure};
@@ -76,23 +76,23 @@ struct Listing {
 /// Does what `args` say.
 pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
-        KeysOrder::Put { key, value, if_absent, if_revision, lease, gateways } => {
+        KeysCommand::Put { key, value, if_absent, if_revision, lease, gateways } => {
             let value = if value == "-" { standard_input()? } else { value.into_bytes().into() };
             let path = with_option(path(&key), "lease", lease);
             let change = Change::new(Method::PUT, path, value).only_if(if_absent, if_revision);
             change.apply_to_key(&gateways, env).await
         }
-        KeysOrder::Delete { key, prefix: true, gateways, .. } => {
+        KeysCommand::Delete { key, prefix: true, gateways, .. } => {
             change::delete_prefix(&key, &gateways, env).await
         }
-        KeysOrder::Delete { key, prefix: false, if_revision, gateways } => {
+        KeysCommand::Delete { key, prefix: false, if_revision, gateways } => {
             let change = Change::new(Method::DELETE, path(&key), Bytes::new());
             change.only_if(false, if_revision).apply_to_key(&gateways, env).await
         }
-        KeysOrder::Compact { revision, gateways } => {
+        KeysCommand::Compact { revision, gateways } => {
             change::compact(revision, &gateways, env).await
         }
-        KeysOrder::Get { key, revision, stale, gateways } => {
+        KeysCommand::Get { key, revision, stale, gateways } => {
             let path = with_option(path(&key), "revision", revision);
             let reply = look_up(&mut nodes(&gateways, env).await?, &path, stale).await;
             if gateways.output == Format::Json {
@@ -105,7 +105,7 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             }
             output::data(&value)
         }
-        KeysOrder::List { prefix, limit, values, revision, stale, gateways } => {
+        KeysCommand::List { prefix, limit, values, revision, stale, gateways } => {
             let mut nodes = nodes(&gateways, env).await?;
             let listing = Listing { prefix, with_values: values, revision };
             if gateways.output == Format::Json {
@@ -113,15 +113,15 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             }
             list(&mut nodes, &listing, limit, stale).await
         }
-        KeysOrder::Watch { prefix, from, gateways } => {
+        KeysCommand::Watch { prefix, from, gateways } => {
             watch::watch(&prefix, from, &gateways, env).await
         }
-        KeysOrder::Export { prefix, revision, stale, gateways } => {
+        KeysCommand::Export { prefix, revision, stale, gateways } => {
             let listing = Listing { prefix, with_values: true, revision };
             export::export(&mut nodes(&gateways, env).await?, listing, stale).await
         }
-        KeysOrder::Usage(args) => usage::usage(&args, env).await,
-        KeysOrder::Import(args) => import::import(&args, env).await,
+        KeysCommand::Usage(args) => usage::usage(&args, env).await,
+        KeysCommand::Import(args) => import::import(&args, env).await,
     }
 }
 

@@ -42,7 +42,7 @@ pub struct LockArgs {
 
 /// What to run, and with whom it ends.
 #[derive(Debug, Args)]
-pub struct UnderArgs {
+pub struct LockChildArgs {
     /// The process that starts this one.
     #[arg(value_name = "PID")]
     pub parent: u32,

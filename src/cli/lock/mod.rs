@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
 
-pub use self::args::{LockArgs, UnderArgs};
+pub use self::args::{LockArgs, LockChildArgs};
 use self::command::Command;
 pub(super) use self::guard::under;
 use self::lease::{Lease, Loss};

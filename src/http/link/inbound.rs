@@ -297,7 +297,7 @@ impl<D: Deliver> InboundLinks<D> {
                 () = claim.replaced.cancelled() => End::Replaced,
                 () = self.config.listed.until_out(node) => End::Out,
                 () = self.twins.displaces(node, peer.incarnation) => End::Displaced,
-                // A released program keeps a link that is up, even if the address has changed.
+                // An older program keeps a link that is up, even if the address has changed.
                 () = self.twins.until_twin_itself(), if peer.format < KNOWS_TWINS => End::Twin,
                 outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
             }

@@ -58,7 +58,7 @@ const INCARNATION: HeaderName = HeaderName::from_static("paxos-incarnation");
 const VERSION: HeaderName = HeaderName::from_static("paxos-version");
 const FORMAT: HeaderName = HeaderName::from_static("paxos-format");
 
-/// The node that the dialler wants. Released programs do not send it.
+/// The node that the dialler wants. Older programs do not send it.
 const CALLED: HeaderName = HeaderName::from_static("paxos-called");
 
 /// How long a peer may be silent. The connection ends if the peer does not acknowledge data for

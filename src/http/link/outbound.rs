@@ -538,7 +538,7 @@ pub(super) async fn dial(
 }
 
 /// Asks which process of `node` is at `address`. It is the request for a link in HTTP/1.0, which
-/// has no upgrades. So a released program answers too, and keeps the link that it has.
+/// has no upgrades. So an older program answers too, and keeps the link that it has.
 async fn who_is_at(
     node: NodeId,
     address: &Address,

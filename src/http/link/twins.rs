@@ -31,7 +31,7 @@ use crate::http::problem::Problem;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{FormatVersion, Incarnation, NodeId};
 
-/// The address of the caller in its own configuration. Released programs do not send it.
+/// The address of the caller in its own configuration. Older programs do not send it.
 const ADDRESS: HeaderName = HeaderName::from_static("paxos-address");
 
 /// The member of a refusal that marks the caller as a twin. It says whether the real node runs.
@@ -167,7 +167,7 @@ impl Twins {
         verdict
     }
 
-    /// Decides about gossip of a released program, which names no incarnation. While two processes
+    /// Decides about gossip of an older program, which names no incarnation. While two processes
     /// use its id, it may be from either. Refusing both does no harm, because this node still asks
     /// the real one. `address` is the one that the message claims.
     #[must_use]
@@ -194,7 +194,7 @@ impl Twins {
         table.nodes.iter().flat_map(|(node, processes)| processes.twins(*node, now)).collect()
     }
 
-    /// Whether another node says that this process is a twin. Then it leaves released nodes alone,
+    /// Whether another node says that this process is a twin. Then it leaves older nodes alone,
     /// which cannot tell it from the real node.
     #[must_use]
     pub fn is_twin_itself(&self) -> bool {

@@ -193,9 +193,9 @@ impl LearnerClient {
         (lookup, encoded): (&Lookup, &Bytes),
         linearizable: bool,
     ) -> Result<Bytes, Miss<R>> {
-        // A released learner would answer a long lookup too, and stop delivering meanwhile.
+        // An older learner would answer a long lookup too, and stop delivering meanwhile.
         let needs =
-            || if lookup.is_quick() { FormatVersion::MANY_KEYS } else { FormatVersion::JUMPS };
+            || if lookup.is_quick() { FormatVersion::MANY_KEYS } else { FormatVersion::HUBS };
         if self.shared.peers.is_too_old(attempt.learner.node(), needs) {
             return Err(Miss::Declined(None));
         }

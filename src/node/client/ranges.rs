@@ -36,7 +36,7 @@ const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 /// The answer to a range.
 #[derive(Debug)]
 pub enum RangeRead {
-    /// All of it, with the newest revision. It is short, or comes from a released learner.
+    /// All of it, with the newest revision. It is short, or comes from an older learner.
     Whole(Revision, RangeAnswer),
     /// Its keys follow.
     Parts(Box<Parts>),

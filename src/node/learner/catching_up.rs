@@ -10,7 +10,7 @@ use tracing::warn;
 
 use crate::paxos::learner::Learner;
 
-/// The name of the file. It is empty, and released programs ignore it.
+/// The name of the file. It is empty, and older programs ignore it.
 const NAME: &str = "catching-up";
 
 /// The file, while it exists.

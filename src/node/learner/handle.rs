@@ -19,7 +19,7 @@ use crate::storage::{Contents, Reader, Snapshots};
 use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 use crate::watch::{ChannelId, ToHub};
 
-/// The most watches of released client nodes at one learner. Each takes a connection, and reads
+/// The most watches of older client nodes at one learner. Each takes a connection, and reads
 /// need some too.
 pub(crate) const WATCHES_MAX: usize = 2000;
 
@@ -106,7 +106,7 @@ pub struct LearnerHandle {
     pub oldest: watch::Receiver<Index>,
     /// The last slot that is deleted; 0 if the log is whole. Slots without values are deleted too.
     pub deleted: watch::Receiver<Slot>,
-    /// The keys, for the watches of released client nodes. Absent while there are none.
+    /// The keys, for the watches of older client nodes. Absent while there are none.
     pub keys: watch::Sender<Option<Store>>,
     /// Reads what is on disk.
     pub reader: Reader,
@@ -128,7 +128,7 @@ pub struct LearnerHandle {
     pub(super) searching: Arc<Semaphore>,
     /// Limits how many answers read the log at the same time, because each needs megabytes.
     pub(crate) reading: Arc<Semaphore>,
-    /// Limits the watches of released client nodes.
+    /// Limits the watches of older client nodes.
     pub(crate) watches: Arc<Semaphore>,
     /// How many keys follow the pages that were read last. Locked only to get or add one.
     pub(crate) page_counts: Arc<Mutex<PageCounts>>,

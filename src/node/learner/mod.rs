@@ -302,7 +302,7 @@ impl Task {
             .learner
             .log()
             .filter(|log| log.has_requests() || !has_slots(&self.shared.disk.report()))?;
-        let contents = self.contents().filter(|it| it.format >= FormatVersion::JUMPS)?;
+        let contents = self.contents().filter(|it| it.format >= FormatVersion::VOLUMES)?;
         Some((contents, log.snapshot()))
     }
 
@@ -320,7 +320,7 @@ impl Task {
         }
     }
 
-    /// Shows the keys to the watches of released client nodes.
+    /// Shows the keys to the watches of older client nodes.
     fn show_keys(&self) {
         if self.keys.receiver_count() == 0 {
             // A copy would keep old values in memory.

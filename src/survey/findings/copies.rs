@@ -3,13 +3,13 @@
 
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 use crate::survey::cluster::Severity;
 use crate::types::Role;
 
 impl Picture<'_> {
     pub(super) fn copies(&self, found: &mut Findings) {
-        let (counted, others): (Vec<&Seen>, Vec<&Seen>) =
+        let (counted, others): (Vec<&AskedNode>, Vec<&AskedNode>) =
             self.with_role(Role::Learner).partition(|seen| seen.target.votes);
         let add = format!(
             "`paxosd members add {}`",
@@ -32,7 +32,7 @@ impl Picture<'_> {
                 verb(&others, "this learner has", "these learners have"),
             );
             // A machine that votes without a copy counts for writes, but does not protect them.
-            let votes = |name: &String| self.named(name).is_some_and(Seen::is_member);
+            let votes = |name: &String| self.named(name).is_some_and(AskedNode::is_member);
             let mut machines = others.iter().filter_map(|seen| self.machine_of(seen));
             let is_half = machines.any(|machine| machine.nodes.iter().any(votes));
             let unless =

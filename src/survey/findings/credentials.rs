@@ -7,10 +7,10 @@ use serde::Deserialize;
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::http::tls::{Expiry, Position, Renewal};
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 use crate::survey::cluster::Finding;
 
-/// What a node reports about these files. Released nodes report nothing.
+/// What a node reports about these files. Older nodes report nothing.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(in crate::survey) struct Credentials {
@@ -39,7 +39,8 @@ impl Picture<'_> {
     fn users_ignored(&self) -> Option<Finding> {
         let reports = self.nodes.iter().filter_map(|it| Some((it, &it.state()?.credentials)));
         let has_users = reports.clone().any(|(_, it)| it.users_enabled || it.users > Some(0));
-        let nodes: Vec<&Seen> = reports.filter(|(_, it)| !it.obeys_users).map(|it| it.0).collect();
+        let nodes: Vec<&AskedNode> =
+            reports.filter(|(_, it)| !it.obeys_users).map(|it| it.0).collect();
         if !has_users || nodes.is_empty() {
             return None;
         }
@@ -67,7 +68,7 @@ impl Picture<'_> {
             .nodes
             .iter()
             .filter_map(|seen| Some((seen, seen.state()?.credentials.refused.as_ref()?)));
-        let (nodes, reasons): (Vec<&Seen>, Vec<&String>) = reasons.unzip();
+        let (nodes, reasons): (Vec<&AskedNode>, Vec<&String>) = reasons.unzip();
         let (first, reason) = nodes.first().zip(reasons.first())?;
         let text = format!(
             "{} {} a file of tokens, keys or certificates. Until it is corrected, a removed token \
@@ -84,7 +85,7 @@ impl Picture<'_> {
 
     /// One finding for the certificates of the nodes, and one for each CA; the earliest first.
     fn certificates_expire(&self) -> Vec<Finding> {
-        let mut groups = BTreeMap::<Position, (Expiry, Vec<&Seen>)>::new();
+        let mut groups = BTreeMap::<Position, (Expiry, Vec<&AskedNode>)>::new();
         for seen in self.nodes {
             let Some(expiry) = due(seen) else { continue };
             let group = groups.entry(expiry.position.clone());
@@ -98,9 +99,9 @@ impl Picture<'_> {
     }
 }
 
-/// The certificate of a node that should be replaced. Released nodes tell only the first expiry,
+/// The certificate of a node that should be replaced. Older nodes tell only the first expiry,
 /// or only that of their own certificate in a metric.
-fn due(seen: &Seen) -> Option<Expiry> {
+fn due(seen: &AskedNode) -> Option<Expiry> {
     let report = seen.report()?;
     let Credentials { expiry, renewals, .. } = &report.state.credentials;
     if !renewals.is_empty() {
@@ -111,7 +112,7 @@ fn due(seen: &Seen) -> Option<Expiry> {
     expiry.clone().or(own).filter(|it| it.days_if_soon().is_some())
 }
 
-fn expires(expiry: &Expiry, nodes: &[&Seen]) -> Finding {
+fn expires(expiry: &Expiry, nodes: &[&AskedNode]) -> Finding {
     let (position, names, when) = (&expiry.position, all_of(nodes), expiry.when());
     let text = if *position == Position::Own && nodes.len() > 1 {
         format!("The certificates of {names} must be renewed. The first one {when}.")

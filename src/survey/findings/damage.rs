@@ -2,7 +2,7 @@
 
 use super::words::{argument, list};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 use crate::survey::cluster::Finding;
 use crate::survey::files::FileReport;
 use crate::types::Role;
@@ -43,7 +43,7 @@ impl Picture<'_> {
         }
     }
 
-    fn damaged(&self, seen: &Seen, files: &FileReport) -> Finding {
+    fn damaged(&self, seen: &AskedNode, files: &FileReport) -> Finding {
         let (name, is_acceptor) = (&seen.target.name, seen.target.role == Role::Acceptor);
         let text = if !files.damaged.is_empty() {
             format!("{name} has found damage in {}.", list(&files.damaged, "and"))
@@ -79,7 +79,7 @@ impl Picture<'_> {
 
     /// The finding for values that each learner that answers has lost or deleted.
     fn values_lost(&self) -> Option<Finding> {
-        let (silent, answering): (Vec<&Seen>, Vec<&Seen>) =
+        let (silent, answering): (Vec<&AskedNode>, Vec<&AskedNode>) =
             self.with_role(Role::Learner).partition(|seen| seen.state().is_none());
         let states = || answering.iter().filter_map(|seen| seen.state());
         let mut gone: Vec<[u64; 2]> = states().flat_map(|it| it.files.missing.clone()).collect();

@@ -3,7 +3,7 @@
 use super::words::{all_of, argument, verb};
 use super::{Kind, Picture, finding};
 use crate::http::OtherCluster;
-use crate::survey::ask::{EPOCH, Seen, Silence};
+use crate::survey::ask::{AskedNode, EPOCH, Silence};
 use crate::survey::cluster::{Finding, Severity};
 use crate::types::Role;
 
@@ -15,8 +15,8 @@ impl Picture<'_> {
 
     /// The finding for a cluster in which too few acceptors still have their data.
     pub(super) fn acceptors_lost(&self) -> Option<Finding> {
-        let has_lost = |seen: &&Seen| seen.state().is_some_and(|it| it.voting == Some(false));
-        let lost: Vec<&Seen> = self.members().filter(has_lost).collect();
+        let has_lost = |seen: &&AskedNode| seen.state().is_some_and(|it| it.voting == Some(false));
+        let lost: Vec<&AskedNode> = self.members().filter(has_lost).collect();
         let (all, need) = (self.members().count(), self.quorum.need);
         if lost.is_empty() || all - lost.len() >= need || !self.was_formed() {
             return None;
@@ -48,8 +48,9 @@ impl Picture<'_> {
 
     /// A learner was restored and acceptors were emptied, but some nodes have kept their old data.
     fn forgotten_in_a_restore(&self) -> Option<Finding> {
-        let restored: Vec<&Seen> = self.nodes.iter().filter(|seen| is_restored(seen)).collect();
-        let old: Vec<&Seen> =
+        let restored: Vec<&AskedNode> =
+            self.nodes.iter().filter(|seen| is_restored(seen)).collect();
+        let old: Vec<&AskedNode> =
             self.nodes.iter().filter(|seen| has_directory(seen) && has_worked(seen)).collect();
         if restored.is_empty() || old.is_empty() || self.quorum.have >= self.quorum.need {
             return None;
@@ -75,11 +76,11 @@ impl Picture<'_> {
 
     /// Some nodes have the data of another cluster than the others.
     fn foreign_directories(&self) -> Option<Finding> {
-        let is_foreign = |seen: &&Seen| {
+        let is_foreign = |seen: &&AskedNode| {
             let is_refused = seen.state().is_some_and(|it| it.not_serving_because.is_some());
             has_directory(seen) && is_of_a_namesake(seen) || is_restored(seen) && is_refused
         };
-        let foreign: Vec<&Seen> = self.nodes.iter().filter(is_foreign).collect();
+        let foreign: Vec<&AskedNode> = self.nodes.iter().filter(is_foreign).collect();
         if foreign.is_empty() {
             return None;
         }
@@ -113,16 +114,16 @@ impl Picture<'_> {
 }
 
 /// Whether a node belongs to another cluster with the same name.
-pub(super) const fn is_of_a_namesake(seen: &Seen) -> bool {
+pub(super) const fn is_of_a_namesake(seen: &AskedNode) -> bool {
     matches!(seen.answer, Err(Silence::Stranger(OtherCluster::Epoch { .. })))
 }
 
-const fn has_directory(seen: &Seen) -> bool {
+const fn has_directory(seen: &AskedNode) -> bool {
     matches!(seen.target.role, Role::Acceptor | Role::Learner)
 }
 
 /// Whether a node has been part of a working cluster.
-fn has_worked(seen: &Seen) -> bool {
+fn has_worked(seen: &AskedNode) -> bool {
     let Some(report) = seen.report() else { return false };
     let state = &report.state;
     match seen.target.role {
@@ -138,7 +139,7 @@ fn has_worked(seen: &Seen) -> bool {
 }
 
 /// Whether a learner has data but no epoch, as after `paxosd restore` and `paxosd recover`.
-fn is_restored(seen: &Seen) -> bool {
+fn is_restored(seen: &AskedNode) -> bool {
     let has_data = seen.state().is_some_and(|state| {
         state.delivered_slot.or(state.delivered_index).is_some_and(|it| it > 0)
     });

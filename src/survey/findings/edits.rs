@@ -3,7 +3,7 @@
 use super::words::{all_of, list};
 use super::{Findings, Kind, Picture, finding};
 use crate::survey::PendingEdit;
-use crate::survey::ask::{ADDRESS, Seen};
+use crate::survey::ask::{ADDRESS, AskedNode};
 use crate::survey::cluster::Finding;
 use crate::types::Role;
 
@@ -31,8 +31,10 @@ impl Picture<'_> {
     /// Replaces the findings about a machine that runs, and is out because only some files list it.
     pub(super) fn unknown_machines(&self, found: &mut Findings) {
         for machine in &self.plan.machines {
-            let nodes: Vec<&Seen> = machine.nodes.iter().filter_map(|it| self.named(it)).collect();
-            let is_stored = |it: &&&Seen| matches!(it.target.role, Role::Acceptor | Role::Learner);
+            let nodes: Vec<&AskedNode> =
+                machine.nodes.iter().filter_map(|it| self.named(it)).collect();
+            let is_stored =
+                |it: &&&AskedNode| matches!(it.target.role, Role::Acceptor | Role::Learner);
             let is_out = nodes
                 .iter()
                 .all(|it| self.leader_lacks(it) && !it.is_silent() && !it.fails(ADDRESS))
@@ -55,15 +57,15 @@ impl Picture<'_> {
     }
 
     /// Whether the leader has told that its file does not list this node.
-    fn leader_lacks(&self, seen: &Seen) -> bool {
+    fn leader_lacks(&self, seen: &AskedNode) -> bool {
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
         let listed = leader.and_then(|it| it.state()?.listed.as_ref());
         listed.is_some_and(|ids| !ids.contains(&seen.target.id.get()))
     }
 
     /// What must precede the advice to add `nodes`: an edit may just have removed them.
-    pub(super) fn unless_removed(&self, nodes: &[&Seen]) -> String {
-        let unlisted: Vec<&Seen> =
+    pub(super) fn unless_removed(&self, nodes: &[&AskedNode]) -> String {
+        let unlisted: Vec<&AskedNode> =
             nodes.iter().copied().filter(|it| self.leader_lacks(it)).collect();
         if unlisted.is_empty() {
             return String::new();
@@ -72,7 +74,7 @@ impl Picture<'_> {
     }
 
     /// Why the edit of the proposer `seen` waits, as the end of a sentence, and what to do.
-    fn obstacle(&self, seen: &Seen, edit: &PendingEdit) -> (String, String) {
+    fn obstacle(&self, seen: &AskedNode, edit: &PendingEdit) -> (String, String) {
         let name = &seen.target.name;
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
         let leader = &leader.unwrap_or(seen).target.name;

@@ -2,7 +2,7 @@
 
 use super::words::{all_of, verb};
 use super::{Kind, Picture, finding};
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 use crate::survey::cluster::Finding;
 use crate::types::Role;
 
@@ -15,7 +15,7 @@ impl Picture<'_> {
         }
         let waiting =
             states().filter_map(|(seen, state)| Some((seen, state.join_marker.as_ref()?)));
-        let (nodes, markers): (Vec<&Seen>, Vec<&String>) = waiting.unzip();
+        let (nodes, markers): (Vec<&AskedNode>, Vec<&String>) = waiting.unzip();
         let marker = markers.first()?;
         let text = format!(
             "{} {} made to join a cluster, but no node that answers knows it.",

@@ -1,7 +1,7 @@
 //! Callers that nearly use up the connections or the watches of a node.
 
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 use crate::survey::cluster::Finding;
 use crate::survey::limits::{Limited, Used};
 
@@ -17,7 +17,7 @@ impl Picture<'_> {
         }
     }
 
-    fn limit_near(&self, seen: &Seen, used: &Used) -> Option<Finding> {
+    fn limit_near(&self, seen: &AskedNode, used: &Used) -> Option<Finding> {
         let name = self.machine_of(seen).map_or(&seen.target.name, |machine| &machine.name);
         let (percent, max) = (used.percent(), used.max);
         let (mut text, advice) = match used.what {

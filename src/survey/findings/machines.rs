@@ -4,26 +4,26 @@ use std::collections::BTreeSet;
 
 use super::words::{argument, list, start};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 use crate::survey::cluster::{Finding, Machine};
 
 impl Picture<'_> {
     /// The machine of a node, if the configuration has one.
-    pub(super) fn machine_of(&self, seen: &Seen) -> Option<&Machine> {
+    pub(super) fn machine_of(&self, seen: &AskedNode) -> Option<&Machine> {
         self.plan.machines.iter().find(|machine| machine.nodes.contains(&seen.target.name))
     }
 
     /// What `paxosd members` takes to add or remove `nodes`: their machines, if they have any. With
     /// half a machine, the cluster would survive fewer failures than it seems to.
-    pub(super) fn whole(&self, nodes: &[&Seen]) -> String {
+    pub(super) fn whole(&self, nodes: &[&AskedNode]) -> String {
         let name =
             |seen| self.machine_of(seen).map_or_else(|| argument(seen), |it| it.name.clone());
         distinct(nodes.iter().copied().map(name)).join(" ")
     }
 
     /// Says how to get `enough` of these silent nodes back. A machine starts as a whole.
-    pub(super) fn start(&self, nodes: &[&Seen], enough: usize) -> String {
-        let name = |seen: &&Seen| {
+    pub(super) fn start(&self, nodes: &[&AskedNode], enough: usize) -> String {
+        let name = |seen: &&AskedNode| {
             let machine = self.machine_of(seen).filter(|machine| self.is_down(machine));
             machine.map_or(&seen.target.name, |machine| &machine.name).clone()
         };
@@ -31,7 +31,7 @@ impl Picture<'_> {
     }
 
     /// Says how to get all of these silent nodes back. They may run behind a firewall.
-    pub(super) fn bring_back(&self, nodes: &[&Seen]) -> String {
+    pub(super) fn bring_back(&self, nodes: &[&AskedNode]) -> String {
         let start = self.start(nodes, usize::MAX);
         if nodes.iter().all(|seen| seen.target.is_paused) {
             return start;
@@ -40,7 +40,7 @@ impl Picture<'_> {
     }
 
     fn is_down(&self, machine: &Machine) -> bool {
-        machine.nodes.iter().all(|name| self.named(name).is_some_and(Seen::is_silent))
+        machine.nodes.iter().all(|name| self.named(name).is_some_and(AskedNode::is_silent))
     }
 
     /// Replaces the warnings about the nodes of machines that are down with one finding. Errors
@@ -71,7 +71,8 @@ impl Picture<'_> {
                 first.name
             );
         }
-        let nodes: Vec<&Seen> = self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();
+        let nodes: Vec<&AskedNode> =
+            self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();
         found.certain.insert(0, finding(Kind::MachineDown, &nodes, text, advice));
     }
 }

@@ -34,7 +34,7 @@ mod writes;
 use std::collections::BTreeMap;
 
 pub(super) use self::credentials::Credentials;
-use super::ask::Seen;
+use super::ask::AskedNode;
 use super::cluster::{Finding, Severity, Votes};
 use super::progress::Progress;
 use super::{Plan, id_in};
@@ -189,7 +189,7 @@ pub(super) struct Findings {
 #[derive(Debug)]
 pub(super) struct Picture<'s> {
     pub(super) plan: &'s Plan,
-    pub(super) nodes: &'s [Seen],
+    pub(super) nodes: &'s [AskedNode],
     pub(super) leader: Option<NodeId>,
     pub(super) quorum: &'s Votes,
     /// What the nodes did since the last survey.
@@ -219,26 +219,26 @@ impl Picture<'_> {
         found
     }
 
-    fn with_role(&self, role: Role) -> impl Iterator<Item = &Seen> {
+    fn with_role(&self, role: Role) -> impl Iterator<Item = &AskedNode> {
         self.nodes.iter().filter(move |seen| seen.target.role == role)
     }
 
     /// The acceptors whose votes count.
-    fn members(&self) -> impl Iterator<Item = &Seen> {
+    fn members(&self) -> impl Iterator<Item = &AskedNode> {
         self.nodes.iter().filter(|seen| seen.is_member())
     }
 
-    fn named(&self, name: &str) -> Option<&Seen> {
+    fn named(&self, name: &str) -> Option<&AskedNode> {
         // Nodes have different names for a node that their configuration does not list.
-        let mut states = self.nodes.iter().filter_map(Seen::state);
+        let mut states = self.nodes.iter().filter_map(AskedNode::state);
         let id = id_in(name).or_else(|| states.find_map(|it| it.unlisted.get(name).copied()));
-        let has_id = |seen: &Seen| id == Some(seen.target.id.get().into());
+        let has_id = |seen: &AskedNode| id == Some(seen.target.id.get().into());
         self.nodes.iter().find(|seen| seen.target.name == name || has_id(seen))
     }
 }
 
 /// A finding about `nodes`.
-fn finding(kind: Kind, nodes: &[&Seen], text: String, advice: impl Into<String>) -> Finding {
+fn finding(kind: Kind, nodes: &[&AskedNode], text: String, advice: impl Into<String>) -> Finding {
     Finding {
         kind: kind.word().to_owned(),
         severity: kind.severity(),

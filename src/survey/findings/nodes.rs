@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::directories::is_of_a_namesake;
 use super::words::{all_of, argument, because, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{ACCESS, ADDRESS, CAUGHT_UP, EPOCH, Seen, Silence};
+use crate::survey::ask::{ACCESS, ADDRESS, AskedNode, CAUGHT_UP, EPOCH, Silence};
 use crate::survey::cluster::Finding;
 use crate::survey::measured::precise;
 use crate::survey::progress::Progress;
@@ -26,7 +26,7 @@ const SYNCS_MIN: u64 = 5;
 impl Picture<'_> {
     /// Whether a node is unhealthy only because the acceptors are missing. They have their own
     /// finding.
-    pub(super) fn is_waiting(&self, seen: &Seen) -> bool {
+    pub(super) fn is_waiting(&self, seen: &AskedNode) -> bool {
         let failed = seen.report().map(|report| &report.failed[..]).unwrap_or_default();
         let is_new = seen.state().is_some_and(|state| state.delivered_slot == Some(0));
         let needs_others = |name: &str| name == EPOCH || is_new && name == CAUGHT_UP;
@@ -64,7 +64,7 @@ impl Picture<'_> {
     }
 
     /// The problem of a node that answers.
-    fn illness(&self, seen: &Seen) -> Option<Finding> {
+    fn illness(&self, seen: &AskedNode) -> Option<Finding> {
         let (name, state) = (&seen.target.name, seen.state()?);
         let reason = seen.reason().filter(|_| !self.is_waiting(seen));
         if state.not_serving_because.is_some() {
@@ -132,13 +132,14 @@ impl Picture<'_> {
     /// The nodes of a role that do not answer. There are other findings for a role without any
     /// healthy node, and for acceptors if every vote is needed.
     fn down(&self, role: Role) -> Option<Finding> {
-        let is_needed = |seen: &&Seen| role != Role::Acceptor || seen.is_member();
-        let is_down = |seen: &&Seen| seen.is_silent() && seen.target.has_address();
-        let silent: Vec<&Seen> = self.with_role(role).filter(is_needed).filter(is_down).collect();
+        let is_needed = |seen: &&AskedNode| role != Role::Acceptor || seen.is_member();
+        let is_down = |seen: &&AskedNode| seen.is_silent() && seen.target.has_address();
+        let silent: Vec<&AskedNode> =
+            self.with_role(role).filter(is_needed).filter(is_down).collect();
         let is_known = match role {
             Role::Acceptor => self.quorum.have <= self.quorum.need,
             Role::Proposer => !self.with_role(role).any(|seen| seen.report().is_some()),
-            Role::Learner | Role::Client => !self.with_role(role).any(Seen::is_healthy),
+            Role::Learner | Role::Client => !self.with_role(role).any(AskedNode::is_healthy),
         };
         if silent.is_empty() || is_known {
             return None;
@@ -148,8 +149,8 @@ impl Picture<'_> {
     }
 
     /// What follows if learners that count are among the `silent` nodes: a sentence, or nothing.
-    fn risk_for_journals(&self, silent: &[&Seen]) -> &'static str {
-        let counts = |seen: &&Seen| seen.target.role == Role::Learner && seen.target.votes;
+    fn risk_for_journals(&self, silent: &[&AskedNode]) -> &'static str {
+        let counts = |seen: &&AskedNode| seen.target.role == Role::Learner && seen.target.votes;
         let all = self.nodes.iter().filter(counts).count();
         let away = self.nodes.iter().filter(counts).filter(|seen| seen.is_silent()).count();
         match (all - away).cmp(&(all / 2 + 1)) {
@@ -167,7 +168,8 @@ impl Picture<'_> {
 
     /// The members that no node knows an address of.
     fn unlisted_members(&self) -> Option<Finding> {
-        let nodes: Vec<&Seen> = self.nodes.iter().filter(|it| !it.target.has_address()).collect();
+        let nodes: Vec<&AskedNode> =
+            self.nodes.iter().filter(|it| !it.target.has_address()).collect();
         if nodes.is_empty() {
             return None;
         }
@@ -196,8 +198,8 @@ impl Picture<'_> {
 
     /// The acceptors of the configuration that neither vote nor answer.
     fn former_acceptors(&self) -> Option<Finding> {
-        let is_meant = |seen: &&Seen| !seen.is_member() && seen.is_silent();
-        let nodes: Vec<&Seen> = self.with_role(Role::Acceptor).filter(is_meant).collect();
+        let is_meant = |seen: &&AskedNode| !seen.is_member() && seen.is_silent();
+        let nodes: Vec<&AskedNode> = self.with_role(Role::Acceptor).filter(is_meant).collect();
         if nodes.is_empty() {
             return None;
         }
@@ -239,8 +241,8 @@ impl Picture<'_> {
     /// Client nodes that have no leader, although the cluster has one.
     fn clients_cut_off(&self) -> Option<Finding> {
         let leader = self.nodes.iter().find(|seen| Some(seen.target.id) == self.leader)?;
-        let is_cut_off = |seen: &&Seen| seen.state().is_some_and(|state| state.is_cut_off);
-        let nodes: Vec<&Seen> = self.with_role(Role::Client).filter(is_cut_off).collect();
+        let is_cut_off = |seen: &&AskedNode| seen.state().is_some_and(|state| state.is_cut_off);
+        let nodes: Vec<&AskedNode> = self.with_role(Role::Client).filter(is_cut_off).collect();
         if nodes.is_empty() || !self.has_quorum() {
             return None;
         }
@@ -261,19 +263,19 @@ impl Picture<'_> {
 
     /// The running nodes that `seen` reaches only through another node. Both ends must say so,
     /// because a leader keeps a detour for a while after the link works again.
-    fn detour(&self, seen: &Seen) -> Option<Finding> {
-        let has_detour = |from: &Seen, to: &Seen| {
+    fn detour(&self, seen: &AskedNode) -> Option<Finding> {
+        let has_detour = |from: &AskedNode, to: &AskedNode| {
             from.state().is_some_and(|state| state.detours.contains(&to.target.id.get().into()))
         };
-        let is_far = |it: &&Seen| has_detour(seen, it) && has_detour(it, seen);
-        let far: Vec<&Seen> = self.nodes.iter().filter(is_far).collect();
+        let is_far = |it: &&AskedNode| has_detour(seen, it) && has_detour(it, seen);
+        let far: Vec<&AskedNode> = self.nodes.iter().filter(is_far).collect();
         if far.is_empty() {
             return None;
         }
         let text =
             format!("{} reaches {} only through another node.", seen.target.name, all_of(&far));
         let advice = "Check the network and the firewalls between them.";
-        let nodes: Vec<&Seen> = [seen].into_iter().chain(far).collect();
+        let nodes: Vec<&AskedNode> = [seen].into_iter().chain(far).collect();
         Some(finding(Kind::Detour, &nodes, text, advice))
     }
 
@@ -281,8 +283,9 @@ impl Picture<'_> {
     fn cut_off(&self) -> Option<Finding> {
         let leader = self.nodes.iter().find(|seen| Some(seen.target.id) == self.leader)?;
         let missing = &leader.state()?.missing_acceptors;
-        let is_cut_off = |seen: &&Seen| seen.is_healthy() && missing.contains(&seen.target.name);
-        let cut_off: Vec<&Seen> = self.members().filter(is_cut_off).collect();
+        let is_cut_off =
+            |seen: &&AskedNode| seen.is_healthy() && missing.contains(&seen.target.name);
+        let cut_off: Vec<&AskedNode> = self.members().filter(is_cut_off).collect();
         if cut_off.is_empty() {
             return None;
         }
@@ -293,18 +296,19 @@ impl Picture<'_> {
             verb(&cut_off, "is", "are")
         );
         let advice = "Check the network and the firewalls between them.";
-        let nodes: Vec<&Seen> = [leader].into_iter().chain(cut_off).collect();
+        let nodes: Vec<&AskedNode> = [leader].into_iter().chain(cut_off).collect();
         Some(finding(Kind::CutOff, &nodes, text, advice))
     }
 
     /// How many values fewer a learner has than the best one.
-    fn values_behind(&self, seen: &Seen) -> u64 {
-        let index = |seen: &Seen| seen.state().and_then(|state| state.delivered_index).unwrap_or(0);
+    fn values_behind(&self, seen: &AskedNode) -> u64 {
+        let index =
+            |seen: &AskedNode| seen.state().and_then(|state| state.delivered_index).unwrap_or(0);
         let most = self.with_role(Role::Learner).map(index).max().unwrap_or(0);
         most - index(seen)
     }
 
-    fn behind(&self, seen: &Seen) -> Finding {
+    fn behind(&self, seen: &AskedNode) -> Finding {
         let (name, behind) = (&seen.target.name, self.values_behind(seen));
         let text = match behind {
             // It lacks only keys, or all learners are behind. Its own health check knows more.

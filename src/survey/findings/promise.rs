@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::words::{all_of, argument, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 use crate::survey::cluster::{Finding, Severity};
 use crate::types::Role;
 
@@ -44,16 +44,16 @@ impl Picture<'_> {
 
     /// The links that the present leader does not need are needed when it fails.
     fn link_down(&self) -> Option<Finding> {
-        let lacks = |from: &Seen, to: &Seen| {
+        let lacks = |from: &AskedNode, to: &AskedNode| {
             let linked = from.state().and_then(|state| state.linked.as_ref());
             let is_missing = linked.is_some_and(|ids| !ids.contains(&to.target.id.get().into()));
             is_missing && from.target.id != to.target.id && talk(from.target.role, to.target.role)
         };
         let is_unreached =
-            |to: &&Seen| !to.is_silent() && self.nodes.iter().any(|from| lacks(from, to));
-        let unreached: Vec<&Seen> = self.nodes.iter().filter(is_unreached).collect();
-        let is_caller = |from: &&Seen| unreached.iter().any(|to| lacks(from, to));
-        let callers: Vec<&Seen> = self.nodes.iter().filter(is_caller).collect();
+            |to: &&AskedNode| !to.is_silent() && self.nodes.iter().any(|from| lacks(from, to));
+        let unreached: Vec<&AskedNode> = self.nodes.iter().filter(is_unreached).collect();
+        let is_caller = |from: &&AskedNode| unreached.iter().any(|to| lacks(from, to));
+        let callers: Vec<&AskedNode> = self.nodes.iter().filter(is_caller).collect();
         let first = callers.first()?;
         let text = format!(
             "{} {} no link to {}. The cluster may need it when a machine fails.",
@@ -71,8 +71,9 @@ impl Picture<'_> {
 
     /// The members that call themselves healthy, but do not show that they take part.
     fn out_of_step(&self) -> Option<Finding> {
-        let newest = self.nodes.iter().filter_map(Seen::state).map(|it| it.epoch_number).max()?;
-        let is_out = |seen: &&Seen| {
+        let newest =
+            self.nodes.iter().filter_map(AskedNode::state).map(|it| it.epoch_number).max()?;
+        let is_out = |seen: &&AskedNode| {
             let Some(state) = seen.state() else { return false };
             let works = match seen.target.role {
                 Role::Acceptor => state.voting == Some(true),
@@ -83,7 +84,7 @@ impl Picture<'_> {
             let must_know = seen.target.votes && state.linked.is_some();
             must_know && (!works || state.epoch_number < newest)
         };
-        let nodes: Vec<&Seen> = self.nodes.iter().filter(is_out).collect();
+        let nodes: Vec<&AskedNode> = self.nodes.iter().filter(is_out).collect();
         let first = nodes.first()?;
         let text = format!(
             "{} {} not joined the newest members yet.",
@@ -112,8 +113,8 @@ impl Picture<'_> {
 
     /// The finding if too few nodes of `role` are left without `host`.
     fn loss_of(&self, host: &str, role: Role) -> Option<Finding> {
-        let counts = |seen: &&Seen| role == Role::Proposer || seen.target.votes;
-        let (lost, left): (Vec<&Seen>, Vec<&Seen>) =
+        let counts = |seen: &&AskedNode| role == Role::Proposer || seen.target.votes;
+        let (lost, left): (Vec<&AskedNode>, Vec<&AskedNode>) =
             self.with_role(role).filter(counts).partition(|seen| seen.target.api.host == host);
         let majority = usize::midpoint(lost.len(), left.len()) + 1;
         let (need, consequence) = match role {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{Report, Seen};
+use crate::survey::ask::{AskedNode, Report};
 use crate::survey::cluster::Finding;
 
 /// Fewer restarts within ten minutes are normal, for example during an upgrade.
@@ -40,13 +40,14 @@ impl Picture<'_> {
         found.certain.extend(self.versions_differ());
     }
 
-    fn reports(&self) -> impl Iterator<Item = (&Seen, &Report)> {
+    fn reports(&self) -> impl Iterator<Item = (&AskedNode, &Report)> {
         self.nodes.iter().filter_map(|seen| Some((seen, seen.report()?)))
     }
 
     fn config_refused(&self) -> Option<Finding> {
-        let is_refused = |(_, report): &(&Seen, &Report)| report.measured.config_refused;
-        let nodes: Vec<&Seen> = self.reports().filter(is_refused).map(|(seen, _)| seen).collect();
+        let is_refused = |(_, report): &(&AskedNode, &Report)| report.measured.config_refused;
+        let nodes: Vec<&AskedNode> =
+            self.reports().filter(is_refused).map(|(seen, _)| seen).collect();
         let first = nodes.first()?;
         let text = format!(
             "{} {} refused the changed configuration file, and {} as before.",
@@ -62,8 +63,8 @@ impl Picture<'_> {
     }
 
     fn config_waits(&self) -> Option<Finding> {
-        let waits = |(_, report): &(&Seen, &Report)| report.measured.config_waits > 0;
-        let nodes: Vec<&Seen> = self.reports().filter(waits).map(|(seen, _)| seen).collect();
+        let waits = |(_, report): &(&AskedNode, &Report)| report.measured.config_waits > 0;
+        let nodes: Vec<&AskedNode> = self.reports().filter(waits).map(|(seen, _)| seen).collect();
         let most = self.reports().map(|(_, report)| report.measured.config_waits).max()?;
         if nodes.is_empty() {
             return None;
@@ -91,8 +92,9 @@ impl Picture<'_> {
 
     fn versions_differ(&self) -> Option<Finding> {
         let newest = self.reports().filter_map(|(_, report)| age(report)).max()?;
-        let is_old = |(_, report): &(&Seen, &Report)| age(report).is_some_and(|age| age < newest);
-        let nodes: Vec<&Seen> = self.reports().filter(is_old).map(|(seen, _)| seen).collect();
+        let is_old =
+            |(_, report): &(&AskedNode, &Report)| age(report).is_some_and(|age| age < newest);
+        let nodes: Vec<&AskedNode> = self.reports().filter(is_old).map(|(seen, _)| seen).collect();
         if nodes.is_empty() {
             return None;
         }
@@ -106,7 +108,10 @@ impl Picture<'_> {
     }
 
     /// Compares a property of all nodes. Returns those that differ from most.
-    pub(super) fn unlike(&self, of: impl Fn(&Report) -> Option<&String>) -> Option<Vec<&Seen>> {
+    pub(super) fn unlike(
+        &self,
+        of: impl Fn(&Report) -> Option<&String>,
+    ) -> Option<Vec<&AskedNode>> {
         let mut counts = BTreeMap::<&String, usize>::new();
         for what in self.reports().filter_map(|(_, report)| of(report)) {
             *counts.entry(what).or_default() += 1;
@@ -114,7 +119,7 @@ impl Picture<'_> {
         let (most, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
         let differs = |report: &Report| of(report).is_some_and(|what| what != most);
         let nodes = self.reports().filter(|(_, report)| differs(report));
-        let nodes: Vec<&Seen> = nodes.map(|(seen, _)| seen).collect();
+        let nodes: Vec<&AskedNode> = nodes.map(|(seen, _)| seen).collect();
         (!nodes.is_empty()).then_some(nodes)
     }
 }

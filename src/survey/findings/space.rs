@@ -2,7 +2,7 @@
 
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 use crate::survey::capacity::{KeyStore, Shortage};
 use crate::survey::cluster::{Finding, Severity};
 use crate::types::Role;
@@ -10,7 +10,7 @@ use crate::types::Role;
 impl Picture<'_> {
     pub(super) fn space(&self, found: &mut Findings) {
         found.certain.extend(self.disks_full());
-        let mut add = |nodes: &[&Seen], Shortage { kind, text, advice, value }| {
+        let mut add = |nodes: &[&AskedNode], Shortage { kind, text, advice, value }| {
             found.certain.push(finding(kind, nodes, text, advice).with_value(value));
         };
         if let Some(shortage) = self.key_store().and_then(|keys| keys.shortage()) {
@@ -36,7 +36,7 @@ impl Picture<'_> {
     }
 
     fn disks_full(&self) -> Option<Finding> {
-        let full: Vec<&Seen> = self.nodes.iter().filter(|seen| is_full(seen)).collect();
+        let full: Vec<&AskedNode> = self.nodes.iter().filter(|seen| is_full(seen)).collect();
         let (severity, consequence) = if self.are_disks_full() {
             (Severity::Error, "Writes that add data are refused. Reads and backups work.")
         } else {
@@ -57,12 +57,12 @@ impl Picture<'_> {
 
     /// The store of the learner that is furthest ahead.
     pub(in crate::survey) fn key_store(&self) -> Option<KeyStore> {
-        let states = self.nodes.iter().filter_map(Seen::state);
+        let states = self.nodes.iter().filter_map(AskedNode::state);
         let stores = states.filter_map(|it| Some((it.delivered_slot, it.capacity.keys?)));
         stores.max_by_key(|(slot, _)| *slot).map(|(_, keys)| keys)
     }
 }
 
-fn is_full(seen: &Seen) -> bool {
+fn is_full(seen: &AskedNode) -> bool {
     seen.state().is_some_and(|state| state.files.is_full)
 }

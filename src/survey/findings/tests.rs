@@ -14,25 +14,29 @@ use crate::survey::measured::Measured;
 use crate::survey::surveyor::{leader, votes};
 
 /// What is found in `nodes`, the doubtful behind the certain.
-fn found_with(plan: &Plan, nodes: &[Seen], progress: &BTreeMap<NodeId, Progress>) -> Vec<Finding> {
+fn found_with(
+    plan: &Plan,
+    nodes: &[AskedNode],
+    progress: &BTreeMap<NodeId, Progress>,
+) -> Vec<Finding> {
     let (leader, quorum) = (leader(nodes), votes(nodes));
     let picture = Picture { plan, nodes, leader, quorum: &quorum, progress };
     let Findings { certain, doubtful } = picture.findings();
     certain.into_iter().chain(doubtful).collect()
 }
 
-fn found(nodes: &[Seen]) -> Vec<Finding> {
+fn found(nodes: &[AskedNode]) -> Vec<Finding> {
     found_with(&plan(), nodes, &BTreeMap::new())
 }
 
-fn can_write(nodes: &[Seen]) -> bool {
+fn can_write(nodes: &[AskedNode]) -> bool {
     let (leader, quorum, progress) = (leader(nodes), votes(nodes), BTreeMap::new());
     Picture { plan: &plan(), nodes, leader, quorum: &quorum, progress: &progress }.can_write()
 }
 
 /// The only thing that is found in `nodes`.
 #[track_caller]
-fn only(nodes: &[Seen]) -> Finding {
+fn only(nodes: &[AskedNode]) -> Finding {
     let mut found = found(nodes);
     assert_eq!(found.len(), 1, "{found:#?}");
     found.remove(0)
@@ -46,7 +50,7 @@ fn assert_says(finding: &Finding, kind: Kind, text: &str, advice: &str) {
 }
 
 /// Takes the nodes `names` down.
-fn without(names: &[&str]) -> Vec<Seen> {
+fn without(names: &[&str]) -> Vec<AskedNode> {
     let down = |nodes, name: &&str| with(nodes, name, |seen| seen.answer = Err(Silence::Down));
     let mut nodes = names.iter().fold(healthy(), down);
     if names.contains(&"proposer1") || names.len() > 1 && names[0].starts_with("acceptor") {
@@ -92,7 +96,8 @@ fn without_a_quorum_the_missing_acceptors_are_named() {
 
 #[test]
 fn a_process_that_hangs_is_restarted_and_a_paused_one_resumed() {
-    let mute = |nodes, name| with(nodes, name, |seen: &mut Seen| seen.answer = Err(Silence::Mute));
+    let mute =
+        |nodes, name| with(nodes, name, |seen: &mut AskedNode| seen.answer = Err(Silence::Mute));
     let nodes = mute(mute(without(&["acceptor1", "acceptor2"]), "acceptor1"), "acceptor2");
     assert_eq!(only(&nodes).advice, "Restart acceptor1 or acceptor2.");
     let nodes = with(nodes, "acceptor1", |seen| seen.target.is_paused = true);
@@ -126,7 +131,7 @@ fn a_new_cluster_waits_for_all_acceptors() {
 }
 
 /// A healthy cluster without a leader, in which `names` have come back with empty directories.
-fn wiped(names: &[&str]) -> Vec<Seen> {
+fn wiped(names: &[&str]) -> Vec<AskedNode> {
     let wipe = |nodes, name: &&str| {
         let state = if name.starts_with("acceptor") { r#"{"voting":false}"# } else { "{}" };
         let nodes = with(nodes, name, |seen| seen.answer = Ok(report(state)));
@@ -370,7 +375,7 @@ fn configuration_files_and_versions_are_compared() {
     }
     assert_eq!(found(&nodes), []);
     let change = |name, change: fn(&mut Measured)| {
-        let change = |seen: &mut Seen| change(&mut seen.answer.as_mut().unwrap().measured);
+        let change = |seen: &mut AskedNode| change(&mut seen.answer.as_mut().unwrap().measured);
         only(&with(nodes.clone(), name, change))
     };
     let finding = change("learner1", |its| its.config_refused = true);
@@ -388,12 +393,12 @@ fn configuration_files_and_versions_are_compared() {
     let finding = change("learner1", |its| its.version = Some("0.1.0".to_owned()));
     let text = "learner1 still runs an older version of paxosd than the other nodes.";
     assert_says(&finding, Kind::VersionsDiffer, text, "This is normal during an upgrade");
-    let newest = |seen: &mut Seen| {
+    let newest = |seen: &mut AskedNode| {
         seen.answer.as_mut().unwrap().measured.version = Some("0.10.0".to_owned());
     };
     assert_eq!(only(&with(nodes.clone(), "learner1", newest)).nodes.len(), 9);
     // Programs between two releases have the same version.
-    let knows_more = |seen: &mut Seen| {
+    let knows_more = |seen: &mut AskedNode| {
         seen.answer.as_mut().unwrap().state.format_version_max = Some(2);
     };
     assert_eq!(only(&with(nodes, "learner1", knows_more)).nodes.len(), 9);

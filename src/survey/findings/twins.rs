@@ -6,13 +6,13 @@ use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::http::Address;
 use crate::http::link::Twin;
-use crate::survey::ask::Seen;
+use crate::survey::ask::AskedNode;
 
 impl Picture<'_> {
     /// One finding for each place where twins run. Call it last: it removes what twins cause.
     pub(super) fn twins(&self, found: &mut Findings) {
-        let reported = || self.nodes.iter().filter_map(Seen::state).flat_map(|it| &it.twins);
-        let mut places = BTreeMap::<(String, String), Vec<&Seen>>::new();
+        let reported = || self.nodes.iter().filter_map(AskedNode::state).flat_map(|it| &it.twins);
+        let mut places = BTreeMap::<(String, String), Vec<&AskedNode>>::new();
         for seen in self.nodes {
             let its = reported().filter(|twin| twin.id == seen.target.id.get());
             let best = its.max_by_key(|twin| (twin.address.is_some(), twin.from.is_some()));
@@ -21,7 +21,7 @@ impl Picture<'_> {
             }
         }
         for ((second, real), nodes) in places {
-            // Released nodes cannot tell the two apart, and pass on the gossip of both.
+            // Older nodes cannot tell the two apart, and pass on the gossip of both.
             found.certain.retain(|it| {
                 let is_about_twin = nodes.iter().any(|seen| it.nodes.contains(&seen.target.name));
                 !(it.kind == Kind::Restarts.word() && is_about_twin)

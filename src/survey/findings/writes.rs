@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::words::{all_of, because, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{ACCESS, Seen, Silence};
+use crate::survey::ask::{ACCESS, AskedNode, Silence};
 use crate::survey::cluster::Finding;
 use crate::types::Role;
 
@@ -20,7 +20,7 @@ const FILLING_PERCENT: u64 = 50;
 impl Picture<'_> {
     /// Whether a write would succeed.
     pub(in crate::survey) fn can_write(&self) -> bool {
-        let is_learned = self.with_role(Role::Learner).any(Seen::is_healthy);
+        let is_learned = self.with_role(Role::Learner).any(AskedNode::is_healthy);
         self.leader.is_some()
             && self.has_quorum()
             && !self.are_journals_full()
@@ -41,7 +41,7 @@ impl Picture<'_> {
         } else {
             found.certain.extend(mixed.into_iter().chain(formed));
         }
-        let proposers: Vec<&Seen> = self.with_role(Role::Proposer).collect();
+        let proposers: Vec<&AskedNode> = self.with_role(Role::Proposer).collect();
         if proposers.iter().all(|seen| seen.report().is_none()) && !proposers.is_empty() {
             let text = format!("There is no leader, because {}.", because(&proposers, NO_SERVICE));
             found.certain.push(finding(
@@ -62,13 +62,13 @@ impl Picture<'_> {
         found.certain.extend(self.nobody_serves(Role::Client, Kind::NoClient, consequence));
     }
 
-    fn missing(&self) -> Vec<&Seen> {
+    fn missing(&self) -> Vec<&AskedNode> {
         self.members().filter(|seen| !seen.is_healthy()).collect()
     }
 
     /// The finding for a new cluster that waits until all acceptors run.
     fn not_formed(&self) -> Option<Finding> {
-        let is_new = |seen: &Seen| {
+        let is_new = |seen: &AskedNode| {
             let state = seen.state();
             state.is_some_and(|it| it.voting == Some(false) && it.not_voting_because.is_none())
         };
@@ -80,7 +80,8 @@ impl Picture<'_> {
         if let Some(finding) = self.cluster_not_found() {
             return Some(finding);
         }
-        let mut missing: Vec<&Seen> = self.missing().into_iter().filter(|it| !is_new(it)).collect();
+        let mut missing: Vec<&AskedNode> =
+            self.missing().into_iter().filter(|it| !is_new(it)).collect();
         if missing.is_empty() {
             missing.extend(self.with_role(Role::Learner).filter(|seen| seen.report().is_none()));
         }
@@ -103,7 +104,8 @@ impl Picture<'_> {
         let what =
             if self.leader.is_some() { "Nothing can be written" } else { "There is no leader" };
         let text = format!("{what}, because {}.", because(&missing, NO_VOTE));
-        let silent: Vec<&Seen> = missing.iter().copied().filter(|seen| seen.is_silent()).collect();
+        let silent: Vec<&AskedNode> =
+            missing.iter().copied().filter(|seen| seen.is_silent()).collect();
         let lacking = self.quorum.need - self.quorum.have;
         let mut advice = match silent.len() {
             0 => "Mend these acceptors; their own findings say how.".to_owned(),
@@ -124,15 +126,15 @@ impl Picture<'_> {
 
     /// The finding for a cluster with a quorum but without a leader. Either the proposers are
     /// electing one, or they cannot reach the acceptors.
-    fn no_leader(&self, proposers: &[&Seen]) -> Finding {
+    fn no_leader(&self, proposers: &[&AskedNode]) -> Finding {
         let members = self.members().count();
-        let reaches_quorum = |seen: &&&Seen| {
+        let reaches_quorum = |seen: &&&AskedNode| {
             let missing = seen.state().map_or(0, |state| state.missing_acceptors.len());
             members.saturating_sub(missing) >= self.quorum.need
         };
-        let answering: Vec<&Seen> =
+        let answering: Vec<&AskedNode> =
             proposers.iter().copied().filter(|seen| seen.report().is_some()).collect();
-        let refusing: Vec<&Seen> =
+        let refusing: Vec<&AskedNode> =
             proposers.iter().copied().filter(|it| it.fails(ACCESS)).collect();
         if !refusing.is_empty() {
             let text =
@@ -155,7 +157,7 @@ impl Picture<'_> {
         finding(Kind::NoLeader, &answering, text, advice)
     }
 
-    fn is_full(&self, acceptor: &Seen) -> bool {
+    fn is_full(&self, acceptor: &AskedNode) -> bool {
         let bytes = acceptor.state().map_or(0, |state| state.journal_bytes);
         self.plan.journal_bytes_max > 0 && bytes >= self.plan.journal_bytes_max
     }
@@ -168,8 +170,8 @@ impl Picture<'_> {
     }
 
     /// The learners that keep the acceptors from trimming their journals.
-    fn lagging(&self) -> Vec<&Seen> {
-        let states = self.members().filter_map(Seen::state);
+    fn lagging(&self) -> Vec<&AskedNode> {
+        let states = self.members().filter_map(AskedNode::state);
         let names: BTreeSet<&String> = states.flat_map(|state| &state.lagging_learners).collect();
         names.into_iter().filter_map(|name| self.named(name)).collect()
     }
@@ -184,8 +186,9 @@ impl Picture<'_> {
     }
 
     /// Says how to make the journals shrink again.
-    fn help_learners(&self, lagging: &[&Seen]) -> String {
-        let silent: Vec<&Seen> = lagging.iter().copied().filter(|seen| seen.is_silent()).collect();
+    fn help_learners(&self, lagging: &[&AskedNode]) -> String {
+        let silent: Vec<&AskedNode> =
+            lagging.iter().copied().filter(|seen| seen.is_silent()).collect();
         if silent.is_empty() {
             return "Wait until the learners have caught up. If they do not, look at their disks."
                 .to_owned();
@@ -201,13 +204,14 @@ impl Picture<'_> {
 
     /// The finding for a role without any healthy node.
     fn nobody_serves(&self, role: Role, kind: Kind, consequence: &str) -> Option<Finding> {
-        let nodes: Vec<&Seen> = self.with_role(role).collect();
+        let nodes: Vec<&AskedNode> = self.with_role(role).collect();
         if nodes.is_empty() || nodes.iter().any(|seen| seen.is_healthy() || self.is_waiting(seen)) {
             return None;
         }
         let text =
             format!("No {role} serves, because {}. {consequence}", because(&nodes, NO_SERVICE));
-        let silent: Vec<&Seen> = nodes.iter().copied().filter(|seen| seen.is_silent()).collect();
+        let silent: Vec<&AskedNode> =
+            nodes.iter().copied().filter(|seen| seen.is_silent()).collect();
         let advice = match silent[..] {
             [] => "Mend one of them; their own findings say how.".to_owned(),
             [..] => self.start(&silent, 1),
@@ -226,7 +230,7 @@ impl Picture<'_> {
                 "If one more acceptor fails, nothing can be written: {}.",
                 because(&missing, NO_VOTE)
             );
-            let silent: Vec<&Seen> =
+            let silent: Vec<&AskedNode> =
                 missing.iter().copied().filter(|seen| seen.is_silent()).collect();
             let advice = match silent[..] {
                 [] => "Mend it if you can; its own finding says how.".to_owned(),
@@ -236,7 +240,7 @@ impl Picture<'_> {
         }
         if let Some(max) = self.plan.journal_bytes_max.checked_div(100).filter(|max| *max > 0) {
             let bytes =
-                self.members().filter_map(Seen::state).map(|state| state.journal_bytes).max();
+                self.members().filter_map(AskedNode::state).map(|state| state.journal_bytes).max();
             let percent = bytes.unwrap_or(0) / max;
             let lagging = self.lagging();
             if percent >= FILLING_PERCENT && !lagging.is_empty() && !self.are_journals_full() {

@@ -674,9 +674,9 @@ impl Message {
                 FormatVersion::KEYS
             }
             Self::Relay(ToRelay::Carry { envelope, .. }) => {
-                envelope.format().max(FormatVersion::JUMPS)
+                envelope.format().max(FormatVersion::DETOURS)
             }
-            Self::Relay(_) => FormatVersion::JUMPS,
+            Self::Relay(_) => FormatVersion::DETOURS,
             Self::Acceptor(_)
             | Self::Witness(_)
             | Self::Proposer(_)

@@ -27,8 +27,20 @@ impl FormatVersion {
     /// The version in which the keys may take 512 MiB, and gateways look them up over links.
     pub const MANY_KEYS: Self = Self(6);
 
-    /// The version in which the revision of the keys can jump, and messages can take detours.
+    /// The version in which the revision of the keys can jump.
     pub const JUMPS: Self = Self(7);
+
+    /// The version in which messages can take detours.
+    pub const DETOURS: Self = Self(7);
+
+    /// The version in which the log sets the size of the store.
+    pub const QUOTAS: Self = Self(7);
+
+    /// The version in which learners serve watches from a hub, and decline long lookups on links.
+    pub const HUBS: Self = Self(7);
+
+    /// The version in which old values of the list move into volumes.
+    pub const VOLUMES: Self = Self(7);
 
     /// The version in which journals have a salt, and learners repair each other.
     pub const REPAIRS: Self = Self(8);

@@ -144,7 +144,7 @@ impl Judge {
 
     fn on_format(&mut self, version: FormatVersion) {
         self.model.skip_to(self.log.store().revision());
-        if version >= FormatVersion::JUMPS {
+        if version >= FormatVersion::QUOTAS {
             let is_new = self.model.revision() == Revision::FIRST;
             self.model.quota.get_or_insert(if is_new { Quota::NEW } else { Quota::UPGRADED });
         }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::{KvClient, has_hub, released};
+use super::{KvClient, has_hub, without_hub};
 use crate::http::duplex::Duplex;
 use crate::node::learner::{Call, HubChannel, LearnerHandle, TURNS_WAITING_MAX};
 use crate::types::LearnerId;
@@ -90,7 +90,7 @@ async fn carry(
     if has_hub(shared, learner) {
         over_connection(shared.http.duplex(&address).await?, requests, to_task).await
     } else {
-        Box::pin(released::carry(kv, &address, requests, to_task)).await
+        Box::pin(without_hub::carry(kv, &address, requests, to_task)).await
     }
 }
 

@@ -1,11 +1,11 @@
 //! The watches of a client node. One task drives the pure [`Client`], which decides everything.
 //!
 //! `stream` is what the API holds for each caller. `channel` carries the task's messages to a hub,
-//! and `released` stands in for the hub of a learner that has none.
+//! and `without_hub` stands in for the hub of a learner that has none.
 
 mod channel;
-mod released;
 mod stream;
+mod without_hub;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -232,7 +232,7 @@ fn best_first(shared: &Shared) -> Vec<LearnerId> {
 }
 
 fn has_hub(shared: &Shared, learner: LearnerId) -> bool {
-    !shared.peers.is_too_old(learner.node(), || FormatVersion::JUMPS)
+    !shared.peers.is_too_old(learner.node(), || FormatVersion::HUBS)
 }
 
 /// The label in the metrics, if the notice ends something against its caller's will.

@@ -24,7 +24,7 @@ enum Step {
 
 /// What team A gets.
 #[derive(Debug, PartialEq)]
-enum Seen {
+enum Visible {
     Nothing,
     Answer(Result<Answer, Refusal>),
     Found(LookupResult),
@@ -140,21 +140,21 @@ fn team_a() -> Scope {
 
 /// Takes a step in one world, as a gateway and a learner do.
 #[expect(clippy::unwrap_in_result, reason = "only a refusal of the scope is a result")]
-fn take(store: &mut Store, world: usize, step: &Step) -> Result<Seen, OutOfScope> {
+fn take(store: &mut Store, world: usize, step: &Step) -> Result<Visible, OutOfScope> {
     Ok(match step {
         Step::Change(request) => {
             let sent = team_a().confine(request.clone())?.to_bytes();
-            Seen::Answer(store.apply(&Request::decode(sent).unwrap()))
+            Visible::Answer(store.apply(&Request::decode(sent).unwrap()))
         }
         Step::LookUp(lookup) => {
             team_a().check_lookup(lookup)?;
             let found = store.look_up(lookup);
             team_a().check_found(&found.content)?;
-            Seen::Found(found)
+            Visible::Found(found)
         }
         Step::Watch(watch, from) => {
             team_a().check_read(&watch.keys)?;
-            Seen::Found(store.events_from(watch, *from, usize::MAX))
+            Visible::Found(store.events_from(watch, *from, usize::MAX))
         }
         Step::Other(number, lease) => {
             let put = match KEYS_OF_B[world].get(*number) {
@@ -162,12 +162,12 @@ fn take(store: &mut Store, world: usize, step: &Step) -> Result<Seen, OutOfScope
                 None => Put::new(SHARED, "1"),
             };
             store.apply(&Request::Txn(Txn::of(vec![Op::Put(Put { lease: *lease, ..put })]))).ok();
-            Seen::Nothing
+            Visible::Nothing
         }
         Step::Tick => {
             let tick = Tick { after: store.ticks(), clock: 1, reading_us: store.ticks() << 20 };
             store.apply(&Request::Tick(tick)).unwrap();
-            Seen::Nothing
+            Visible::Nothing
         }
     })
 }

@@ -29,7 +29,7 @@ pub(super) struct Advance {
 impl<S: Storage> LogFile<S> {
     /// Whether the log loses its old slots by [`Advance`]. Older programs do not know volumes.
     pub(super) fn advances(&self) -> bool {
-        self.format >= FormatVersion::JUMPS
+        self.format >= FormatVersion::VOLUMES
     }
 
     /// Whether it is worth deleting the slots before `cut`: they have writes of keys, or no values.

@@ -145,7 +145,7 @@ impl Decoder {
         }
     }
 
-    /// The same for bytes that are known to be complete and correct. Released versions write no
+    /// The same for bytes that are known to be complete and correct. Older versions write no
     /// digest into their checkpoints, but the file has a checksum.
     #[must_use]
     pub fn finish_checked(mut self) -> Option<Checkpoint> {

@@ -245,7 +245,7 @@ impl Found {
             let is_own = |it: &Checkpoint| {
                 it.storage == storage
                     || files.segments.is_empty()
-                    || it.log.format() < FormatVersion::JUMPS
+                    || it.log.format() < FormatVersion::VOLUMES
             };
             checkpoint = directory.load(file)?.filter(is_own);
             if checkpoint.is_some() {

@@ -436,7 +436,7 @@ impl StateMachine {
         if begins(FormatVersion::MANY_KEYS) {
             self.change(&Request::Limit(Limits::raised()), &mut Vec::new()).ok();
         }
-        if begins(FormatVersion::JUMPS) || planted(Bug::QuotaBeforeFormat) {
+        if begins(FormatVersion::QUOTAS) || planted(Bug::QuotaBeforeFormat) {
             self.store.begin_quota();
         }
     }

@@ -1,4 +1,4 @@
-//! Stands in for the hub of a released learner, during an upgrade.
+//! Stands in for the hub of an older learner, during an upgrade.
 //!
 //! Such a learner streams the events of one watch over HTTP. So the client node watches all keys
 //! there, keeps the newest changes in a [`Mirror`], and runs a hub on it. For a watch that begins

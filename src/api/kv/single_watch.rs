@@ -1,4 +1,4 @@
-//! `POST /watch` on a learner: the stream of one watch, for a released client node during an
+//! `POST /watch` on a learner: the stream of one watch, for an older client node during an
 //! upgrade. Such a node knows no hub, so this looks for its events in the history.
 
 use std::time::Duration;
