@@ -5,7 +5,7 @@ set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.."
 directory=${CARGO_TARGET_DIR:-target}/kubernetes
-packages=(kubernetes-{client,node,server}"=1.34" cni-plugins coredns minikube "traefik=3.7")
+packages=(kubernetes-{client,node,server}"=1.34" "kubernetes-helm=4" cni-plugins coredns minikube "traefik=3.7")
 
 command -v micromamba >/dev/null || {
     printf 'tests/kubernetes/tools.sh: micromamba is missing\n' >&2

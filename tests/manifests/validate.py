@@ -11,7 +11,7 @@ from kubernetes_validate import utils
 CUSTOM = {"PrometheusRule", "ServiceMonitor"}
 REQUIRED = "1.29"
 # What is written for newer ones alone, by the name of the file, and the first of them.
-SINCE = {"production.yaml": "1.29"}
+SINCE = {"production.yaml": "1.29", "chart.yaml": "1.29"}
 
 # The library reads a megabyte of definitions anew for every object.
 utils.schema_contents = functools.lru_cache(maxsize=None)(utils.schema_contents)

@@ -1,0 +1,37 @@
+{{- /* The configuration. Running pods reread it, so new machines need no restart of the others. */}}
+{{- $own := default dict .Values.config }}
+{{- $api := dict }}
+{{- $config := dict "data_dir" "/var/lib/paxosd" "cluster" (dict "name" .Release.Name) "api" $api }}
+{{- if .Values.tlsSecret }}
+  {{- $_ := set $config "tls" (dict
+    "mode" "required"
+    "ca_file" "/etc/paxosd/ca.crt"
+    "certificate_file" "/etc/paxosd/{machine}.crt"
+    "key_file" "/etc/paxosd/{machine}.key") }}
+{{- end }}
+{{- if .Values.tokensSecret }}
+  {{- $_ := set $api "tokens_file" "/etc/paxosd/tokens.yaml" }}
+  {{- $_ := set $api "users" true }}
+  {{- if not (and .Values.tlsSecret (eq (dig "tls" "mode" "required" $own) "required")) }}
+    {{- $_ := set $api "node_key_file" "/etc/paxosd/node.key" }}
+  {{- end }}
+{{- else }}
+  {{- /* The Job of shrink.yaml must be allowed to remove members. */}}
+  {{- $_ := set $api "admin_calls" true }}
+{{- end }}
+{{- if .Values.archiver.enabled }}
+  {{- $_ := set $config "backup" (dict "max_age_s" 120) }}
+{{- end -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}
+  {{- include "paxosd.metadata" . | nindent 2 }}
+data:
+  cluster.yaml: |
+    {{- mergeOverwrite $config $own | toYaml | nindent 4 }}
+    machines:
+      {{- range until (int .Values.machines) }}
+      {{- $pod := printf "%s-%d" $.Release.Name (add1 .) }}
+      - {name: {{ $pod }}, host: {{ $pod }}.{{ $.Release.Namespace }}.svc, number: {{ add1 . }}}
+      {{- end }}

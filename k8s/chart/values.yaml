@@ -1,0 +1,81 @@
+# The values of the chart, with their defaults. docs/operate/helm.md shows how to use them.
+
+# The number of pods, from 1 to 9. Three survive the loss of one, and five the loss of two.
+machines: 3
+
+image:
+  repository: paxos-node
+  tag: latest
+  pullPolicy: IfNotPresent
+  # The names of Secrets for a private registry.
+  pullSecrets: []
+
+# Any settings of config/cluster.yaml, except `machines`, `nodes`, `name` and `data_dir`.
+config:
+  keys:
+    # This fits the volume and the memory limit below; see docs/operate/sizing.md.
+    max_bytes: 576MiB
+
+# The volume of each machine. Kubernetes refuses to change these values after the installation.
+volume:
+  size: 6Gi
+  # Empty means the default class.
+  storageClass: ""
+  # ReadWriteOncePod is safer, and needs a CSI driver.
+  accessMode: ReadWriteOnce
+
+# The limit covers the sum of all memory budgets in docs/reference/memory.md.
+resources:
+  requests: {cpu: 200m, memory: 256Mi}
+  limits: {memory: 4608Mi}
+
+# With `required`, a machine waits for a host of its own. With `preferred`, machines may share one.
+spread: preferred
+
+# For all pods of the chart.
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+
+# The Service that your programs call, at port 6001.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Only the pods of this release may reach port 7001, at which the machines call each other.
+networkPolicy: true
+
+# A Secret with ca.crt, and with POD.crt and POD.key for each machine. Empty means no TLS.
+tlsSecret: ""
+
+# A Secret with tokens.yaml. Without required TLS, it also needs node.key. Empty means no tokens.
+tokensSecret: ""
+
+# For the Prometheus Operator.
+monitoring:
+  enabled: false
+  # The labels by which your Prometheus selects monitors and rules.
+  labels: {}
+  interval: 15s
+  # With tokens: a Secret whose key `token` has the right `monitor`.
+  tokenSecret: ""
+  # --set-file monitoring.alerts=k8s/monitoring/alerts.yaml
+  alerts: ""
+  # --set-file monitoring.dashboard=k8s/monitoring/dashboard.json
+  dashboard: ""
+
+# Continuous backup to S3; see docs/operate/archive.md.
+archiver:
+  enabled: false
+  # A Secret with the variables of archive.env.
+  envSecret: ""
+  # A Secret with archive.key. With tokens, it also needs archive.token.
+  filesSecret: ""
+  # More options of `paxosd archive run`, such as [--keep-days=30].
+  options: []
+  # An existing account, for the option --cloud-credentials.
+  serviceAccountName: ""
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 256Mi}

@@ -1,0 +1,71 @@
+#!/usr/bin/env bash
+# Lints and renders the Helm chart. Checks its objects against the schemas of Kubernetes, and its
+# configuration with paxosd. tests/kubernetes/helm.sh tests what needs a cluster.
+#
+#   tests/manifests/chart.sh     PAXOSD_BIN: the paxosd to test; default the release build
+#                                HELM: another Helm than that of tests/kubernetes/tools.sh
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+paxosd=${PAXOSD_BIN:-target/release/paxosd}
+helm=${HELM:-$(tests/kubernetes/tools.sh)/bin/helm}
+python=$(tests/manifests/tools.sh)/venv/bin/python
+rendered=$(mktemp -d)
+trap 'rm -rf -- "$rendered"' EXIT
+
+die() {
+    printf 'tests/manifests/chart.sh: %s\n' "$1" >&2
+    exit 1
+}
+
+render() { "$helm" template "${release:-paxos}" k8s/chart --kube-version 1.29.0 "$@"; }
+
+# accepts SETTING OPTION...: these options give a valid configuration with this setting.
+accepts() {
+    local output
+    "$helm" lint --strict --quiet k8s/chart --kube-version 1.29.0 "${@:2}"
+    # validate.py tells objects apart by their names.
+    cases=$((cases + 1))
+    release=case$cases render "${@:2}" >>"$rendered/chart.yaml"
+    render "${@:2}" -s templates/config.yaml | sed '1,/cluster.yaml/d' >"$rendered/cluster.yaml"
+    output=$("$paxosd" check "$rendered/cluster.yaml" 2>&1) || die "$output"
+    grep -qF -- "$1" "$rendered/cluster.yaml" || die "${*:2} does not set $1"
+}
+
+# refuses VALUES WORDS: the error has these words.
+refuses() {
+    local output
+    ! output=$(render --set "$1" 2>&1) || die "$1 is accepted"
+    [[ $output == *"$2"* ]] || die "$1 is refused for another reason: $output"
+}
+
+pod_template() { render "$@" -s templates/machines.yaml | sed -n '/^  template:/,/^  volumeClaim/p'; }
+
+version=$("$paxosd" --version)
+grep -qxF "appVersion: ${version#paxosd }" k8s/chart/Chart.yaml || die "Chart.yaml is not for $version"
+
+cases=0
+accepts 'admin_calls: true'
+accepts 'admin_calls: false' --set machines=1,config.api.admin_calls=false,monitoring.enabled=true
+accepts node_key_file --set machines=1,tokensSecret=tokens,config=null
+accepts node_key_file --set machines=1,tokensSecret=both,tlsSecret=both,config.tls.mode=optional
+accepts 'max_bytes: 2147483648' --values tests/manifests/chart-values.yaml \
+    --set-file monitoring.alerts=k8s/monitoring/alerts.yaml,monitoring.dashboard=k8s/monitoring/dashboard.json
+! grep admin_calls "$rendered/cluster.yaml" || die 'a cluster with tokens needs no admin_calls'
+"$python" tests/manifests/validate.py "$rendered/chart.yaml"
+
+[[ $(pod_template) == "$(pod_template --set machines=5)" ]] || die 'growing would restart the pods'
+
+refuses machines=0 machines
+refuses machines=10 machines
+refuses machines=three integer
+refuses replicas=5 replicas
+refuses spread=always preferred
+refuses volume.size=6GB size
+refuses config.data_dir=/data 'remove config.data_dir'
+refuses archiver.enabled=true 'set archiver.envSecret'
+refuses monitoring.enabled=true,tokensSecret=tokens 'set monitoring.tokenSecret'
+refuses monitoring.alerts=alerts.yaml --set-file
+refuses monitoring.dashboard=dashboard.json --set-file
+release=my.store refuses machines=3 'the release name'
+printf 'the chart is valid, and refuses wrong values\n'
