@@ -9,7 +9,7 @@ use std::path::Path;
 use testkit::documents::{commands, path, read};
 
 /// Who may name whom, from the ground up. A module may always name its own folder.
-const FLOORS: &[(&str, &[&str])] = &[
+const FLOORS: Floors = &[
     ("types", &[]),
     ("kv", &["types"]),
     ("watch", &["types", "kv"]),
@@ -31,12 +31,31 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("former", ALL_BELOW),
 ];
 
-/// Stands for every floor that comes earlier in [`FLOORS`].
+/// The floors of the crate `compare`.
+const COMPARE_FLOORS: Floors = &[
+    ("units", &[]),
+    ("plan", &["units"]),
+    ("options", &["plan"]),
+    ("host", &["units"]),
+    ("wire", &["plan"]),
+    ("results", &["units", "plan", "host"]),
+    ("systems", &["plan", "options", "host", "wire"]),
+    ("loads", &["units", "plan", "host", "wire", "results", "systems"]),
+    ("reports", &["units", "plan", "options", "host", "results"]),
+    ("runs", ALL_BELOW),
+];
+
+type Floors = &'static [(&'static str, &'static [&'static str])];
+
+/// Stands for every floor that comes earlier in its list.
 const ALL_BELOW: &[&str] = &["all below"];
 
 /// The sources of the program: those of the core, and those of the daemon.
 const CORE: &str = "crates/core/src/";
 const DAEMON: &str = "src/";
+
+/// The sources of `cargo compare`.
+const COMPARE: &str = "crates/compare/src/";
 
 /// The roots of the code without a clock, tokio, files, sockets or hash maps, and the lint that
 /// says so.
@@ -58,12 +77,13 @@ fn no_arrow_points_upward() {
     let mut wrong = Vec::new();
     for file in rust().iter().filter(|file| file.floor().is_some()) {
         let floor = file.floor().unwrap_or_default();
-        let Some(below) = floors_below(floor) else {
+        let floors = if file.name.starts_with(COMPARE) { COMPARE_FLOORS } else { FLOORS };
+        let Some(below) = floors_below(floors, floor) else {
             wrong.push(format!("{}: `{floor}` is on no floor of tests/tidy.rs", file.name));
             continue;
         };
         for (line, module) in named_modules(&file.text) {
-            let is_floor = module == "*" || FLOORS.iter().any(|(name, _)| *name == module);
+            let is_floor = module == "*" || floors.iter().any(|(name, _)| *name == module);
             let text = file.text.lines().nth(line - 1).unwrap_or_default();
             let is_export = text.starts_with("pub use crate::former::");
             if is_floor && module != floor && !below.contains(&module.as_str()) && !is_export {
@@ -75,6 +95,18 @@ fn no_arrow_points_upward() {
         }
     }
     none(&wrong);
+}
+
+#[test]
+fn the_floors_have_no_cycle() {
+    for floors in [FLOORS, COMPARE_FLOORS] {
+        let mut lower = Vec::new();
+        for &(floor, named) in floors {
+            let is_downward = named == ALL_BELOW || named.iter().all(|it| lower.contains(it));
+            assert!(is_downward, "{floor} may name a floor that is not below it");
+            lower.push(floor);
+        }
+    }
 }
 
 #[test]
@@ -260,9 +292,14 @@ impl File {
         self.name.strip_prefix(CORE).or_else(|| self.name.strip_prefix(DAEMON))
     }
 
+    /// Its path below `src/`, if its crate has floors.
+    fn module_path(&self) -> Option<&str> {
+        self.source().or_else(|| self.name.strip_prefix(COMPARE))
+    }
+
     /// The floor it stands on; none for what is above all floors, or no part of the house.
     fn floor(&self) -> Option<&str> {
-        let inside = self.source()?;
+        let inside = self.module_path()?;
         let floor = inside.split_once('/').map_or(inside, |(floor, _)| floor);
         match floor {
             "lib.rs" | "main.rs" => None,
@@ -281,7 +318,7 @@ impl File {
 
     /// The lines, counted from 1, where `super::` leads to the root of the crate, past every floor.
     fn climbs_out(&self) -> Vec<usize> {
-        let inside = self.source().unwrap_or_default().trim_end_matches(".rs");
+        let inside = self.module_path().unwrap_or_default().trim_end_matches(".rs");
         let depth = inside.trim_end_matches("/mod").split('/').count();
         let tests = self.test_lines();
         let mut found = Vec::new();
@@ -297,9 +334,9 @@ impl File {
 }
 
 /// The floors that `floor` may name.
-fn floors_below(floor: &str) -> Option<Vec<&'static str>> {
-    let height = FLOORS.iter().position(|(name, _)| *name == floor)?;
-    let (lower, higher) = FLOORS.split_at(height);
+fn floors_below(floors: Floors, floor: &str) -> Option<Vec<&'static str>> {
+    let height = floors.iter().position(|(name, _)| *name == floor)?;
+    let (lower, higher) = floors.split_at(height);
     let (_, named) = higher.first()?;
     Some(if *named == ALL_BELOW {
         lower.iter().map(|(name, _)| *name).collect()

@@ -1,45 +1,22 @@
 //! `cargo compare`: the same load on paxosd, etcd and ZooKeeper, in turn, on this machine.
 //!
-//! - `options`: the command line. `programs`: what is measured, and where it is.
-//! - `setup`: what a measurement begins with. `rounds`: loads in turn. `failover`: leaders that go.
-//!   `members`: voting members that change. `growth`: a long log. `kv`: the API of etcd.
-//!   `three`: one process for each machine. `targets`: the loads of programs made for etcd.
-//!   `store`: a large store of keys. `kubernetes`: the loads of its API server.
-//! - `cell`, `value`, `series`: what is asked for. `systems`: who is asked.
-//!   `wire`: how they are talked to.
-//! - `server`: their processes. `procfs`, `machine`: what the kernel says of them and of itself.
-//!   `disk`: their files.
-//! - `load`, `tally`: the load, and what it saw. `watch`: the same for watchers.
-//! - `results`: all figures. `report`, `chart`, `document`: how they are shown.
+//! A module imports only modules that come before it in this list; `tests/tidy.rs` checks that.
+//!
+//! - `units`: numbers as text. `plan`: what is measured. `options`: the command line.
+//! - `host`: this machine and its processes. `wire`: the clients. `results`: the figures.
+//! - `systems`: starts and stops clusters. `loads`: their callers. `reports`: shows results.
+//! - `runs`: the measurements, which combine systems, loads and reports.
 #![expect(clippy::print_stdout, reason = "a command line tells on standard output")]
 
-mod cell;
-mod chart;
-mod disk;
-mod document;
-mod failover;
-mod growth;
-mod kubernetes;
-mod kv;
-mod load;
-mod machine;
-mod members;
+mod host;
+mod loads;
 mod options;
-mod procfs;
-mod programs;
-mod report;
+mod plan;
+mod reports;
 mod results;
-mod rounds;
-mod series;
-mod server;
-mod setup;
-mod store;
+mod runs;
 mod systems;
-mod tally;
-mod targets;
-mod three;
-mod value;
-mod watch;
+mod units;
 mod wire;
 
 use std::fs;
@@ -50,9 +27,14 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use serde::Serialize;
 
-use options::Options;
-use programs::root;
-use results::{Results, Sample, write_json};
+use crate::options::Options;
+use crate::plan::tables::{
+    KEYS_CELLS, KEYS_SYSTEMS, PAIR, TARGET_CELLS, THREE_CELLS, THREE_SYSTEMS,
+};
+use crate::reports::{chart, document, list};
+use crate::results::{Results, Sample, write_json};
+use crate::runs::{failover, growth, kubernetes, members, rounds, store};
+use crate::systems::programs::root;
 
 /// The document that the figures go into.
 const DOCUMENT: &str = "docs/reference/benchmarks.md";
@@ -79,7 +61,7 @@ fn run(options: &Options) -> Result<()> {
     if let Some(runs) = options.members {
         let target = Target::of(options, "members", "members.json")?;
         let changes = members::measure(options, runs)?;
-        return target.show(&members::markdown(&changes), &changes);
+        return target.show(&reports::members::markdown(&changes), &changes);
     }
     if options.keys {
         return keys(options);
@@ -87,26 +69,27 @@ fn run(options: &Options) -> Result<()> {
     if let Some(program) = &options.kubernetes {
         let target = Target::of(options, "kubernetes", "kubernetes.json")?;
         let measured = kubernetes::measure(options, program)?;
-        target.show(&kubernetes::report::markdown(&measured), &measured)?;
+        target.show(&reports::kubernetes::markdown(&measured), &measured)?;
         return none_failed(measured.failures());
     }
     if let Some(keys) = options.store {
         let target = Target::of(options, "store", "store.json")?;
         let measured = store::steps::measure(options, keys)?;
-        target.show(&store::report::of_steps(&measured, options), &measured)?;
+        target.show(&reports::store::of_steps(&measured, options), &measured)?;
         return none_failed(measured.failures());
     }
     if let Some(keys) = options.overwritten {
         let target = Target::of(options, "overwritten", "overwritten.json")?;
         let measured = store::steady::measure(options, keys)?;
-        target.show(&store::report::of_steady(&measured, options), &measured)?;
+        target.show(&reports::store::of_steady(&measured, options), &measured)?;
         return none_failed(measured.failures());
     }
     match (options.failover, options.grown) {
         (None, None) if options.three => {
             let target = Target::of(options, "three", "three.json")?;
-            let results = three::measure(options)?;
-            target.show(&three::markdown(&results), &results)
+            let cells = rounds::chosen(&options.cells, &THREE_CELLS)?;
+            let results = rounds::measure_these(options, &THREE_SYSTEMS, cells)?;
+            target.show(&reports::three::markdown(&results), &results)
         }
         (Some(runs), _) => {
             let target = if options.three {
@@ -115,12 +98,12 @@ fn run(options: &Options) -> Result<()> {
                 Target::of(options, "failover", "failover.json")?
             };
             let failovers = failover::measure(options, runs)?;
-            target.show(&failover::markdown(&failovers), &failovers)
+            target.show(&reports::failover::markdown(&failovers), &failovers)
         }
         (None, Some(values)) => {
             let target = Target::of(options, "growth", "growth.json")?;
             let growth = growth::measure(options, values)?;
-            target.show(&growth::markdown(&growth), &growth)
+            target.show(&reports::growth::markdown(&growth), &growth)
         }
         (None, None) => {
             let target = Target::of(options, "compare", "performance.json")?;
@@ -128,8 +111,8 @@ fn run(options: &Options) -> Result<()> {
                 Some(file) => Results::read(file)?,
                 None => rounds::measure(options)?,
             };
-            let words = report::in_words(&results);
-            target.show(&report::markdown(&results, CHART_LINK, &words), &results)?;
+            let words = list::in_words(&results);
+            target.show(&list::markdown(&results, CHART_LINK, &words), &results)?;
             target.draw(&chart::svg(&results))
         }
     }
@@ -137,17 +120,19 @@ fn run(options: &Options) -> Result<()> {
 
 /// Each of the two tables of `--keys` is measured if `--cells` names one of its loads.
 fn keys(options: &Options) -> Result<()> {
-    let (with_targets, others) = kv::chosen(options)?;
+    let cells = rounds::chosen(&options.cells, &[&TARGET_CELLS[..], &KEYS_CELLS].concat())?;
+    let (with_targets, others): (Vec<_>, Vec<_>) =
+        cells.into_iter().partition(|cell| TARGET_CELLS.contains(cell));
     let first = Target::of(options, "targets", "targets.json")?;
     let second = Target::of(options, "keys", "keys.json")?;
     if !with_targets.is_empty() {
-        let results = rounds::measure_these(options, &targets::SYSTEMS, with_targets)?;
-        first.show(&targets::markdown(&results), &results)?;
+        let results = rounds::measure_these(options, &PAIR, with_targets)?;
+        first.show(&reports::targets::markdown(&results), &results)?;
         none_failed(results.samples.iter().map(Sample::failures).sum())?;
     }
     if !others.is_empty() {
-        let results = kv::measure(options, others)?;
-        second.show(&kv::markdown(&results), &results)?;
+        let results = rounds::measure_these(options, KEYS_SYSTEMS.as_flattened(), others)?;
+        second.show(&reports::keys::markdown(&results), &results)?;
     }
     Ok(())
 }

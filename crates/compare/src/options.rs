@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Parser, ValueEnum};
+use clap::{ArgGroup, Parser};
+
+use crate::plan::system::Product;
 
 /// Loads paxosd, etcd and ZooKeeper in turn on this machine, and sets their figures side by side.
 #[derive(Debug, Parser)]
@@ -158,12 +160,4 @@ pub(crate) struct Options {
     /// Puts the results into docs/reference/benchmarks.md, and as JSON into benches/results.
     #[arg(long)]
     pub(crate) write: bool,
-}
-
-/// What can be chosen: a program, not a way to talk to it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Product {
-    Paxosd,
-    Etcd,
-    Zookeeper,
 }

@@ -11,16 +11,16 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 
+use super::programs::Programs;
 use super::{Cluster, Elector, RETRY, START_TIMEOUT, granted, spread};
-use crate::cell::{BULK_VALUES, Cell, Work};
-use crate::programs::Programs;
-use crate::server::{Server, free_ports, local};
-use crate::value::{base64, key, value};
-use crate::wire::grpc::{Channel, framed};
+use crate::host::server::{Server, free_ports, local};
+use crate::plan::cell::{BULK_VALUES, Cell, Work};
+use crate::plan::value::{base64, key, value};
+use crate::wire::grpc::{self, Channel, framed};
 use crate::wire::messages::{
     Headed, PutRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use crate::wire::{Caller, grpc, http};
+use crate::wire::{Caller, http};
 
 const NODES: usize = 3;
 

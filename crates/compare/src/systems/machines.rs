@@ -13,9 +13,9 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
-use crate::disk::bytes_in;
-use crate::options::Product;
-use crate::programs::Programs;
+use super::programs::Programs;
+use crate::host::disk::bytes_in;
+use crate::plan::system::Product;
 use crate::wire::etcd::Client;
 use crate::wire::http;
 use crate::wire::messages::RangeRequest;

@@ -1,8 +1,10 @@
 //! The systems: how each is found, started with its nodes on this machine, asked, and stopped.
 
 mod etcd;
+pub(crate) mod kubernetes;
 mod machines;
 mod paxosd;
+pub(crate) mod programs;
 mod zookeeper;
 
 use std::cell::Cell as Counter;
@@ -14,17 +16,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::cell::{Cell, Work};
-use crate::load::{self, Borne};
-use crate::options::Product;
-use crate::procfs;
-use crate::programs::Programs;
-use crate::server::Server;
-use crate::targets;
-use crate::watch;
+use self::programs::Programs;
+use crate::host::procfs;
+use crate::host::server::Server;
+use crate::plan::cell::{Cell, Work};
+use crate::plan::system::{Product, System};
 use crate::wire::{self, Caller, Doors};
 
 pub(crate) use paxosd::Node;
@@ -34,87 +32,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Between two tries of a write meanwhile.
 const RETRY: Duration = Duration::from_millis(100);
-
-/// A way to talk to a program, each measured on nodes of its own.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum System {
-    Paxosd,
-    EtcdHttp,
-    EtcdGrpc,
-    Zookeeper,
-    /// The keys of paxosd, over the API of etcd.
-    KeysHttp,
-    KeysGrpc,
-    /// paxosd with one process for each of three machines.
-    Three,
-    /// Its keys, over the API of etcd.
-    ThreeHttp,
-    ThreeGrpc,
-}
-
-/// The systems that `--ten` compares, in the order in which they take turns.
-pub(crate) const SYSTEMS: [System; 4] =
-    [System::Paxosd, System::EtcdHttp, System::EtcdGrpc, System::Zookeeper];
-
-impl System {
-    /// How files are named after it.
-    pub(crate) const fn id(self) -> &'static str {
-        match self {
-            Self::Paxosd => "paxosd",
-            Self::EtcdHttp => "etcd-http",
-            Self::EtcdGrpc => "etcd-grpc",
-            Self::Zookeeper => "zookeeper",
-            Self::KeysHttp => "keys-http",
-            Self::KeysGrpc => "keys-grpc",
-            Self::Three => "three",
-            Self::ThreeHttp => "three-http",
-            Self::ThreeGrpc => "three-grpc",
-        }
-    }
-
-    /// How the tables name it.
-    pub(crate) const fn title(self) -> &'static str {
-        match self {
-            Self::Paxosd => "paxosd",
-            Self::EtcdHttp => "etcd HTTP/JSON",
-            Self::EtcdGrpc => "etcd gRPC",
-            Self::Zookeeper => "ZooKeeper",
-            Self::KeysHttp | Self::ThreeHttp => "paxosd HTTP/JSON",
-            Self::KeysGrpc | Self::ThreeGrpc => "paxosd gRPC",
-            Self::Three => "paxosd, three processes",
-        }
-    }
-
-    pub(crate) const fn product(self) -> Product {
-        match self {
-            Self::Paxosd
-            | Self::Three
-            | Self::KeysHttp
-            | Self::KeysGrpc
-            | Self::ThreeHttp
-            | Self::ThreeGrpc => Product::Paxosd,
-            Self::EtcdHttp | Self::EtcdGrpc => Product::Etcd,
-            Self::Zookeeper => Product::Zookeeper,
-        }
-    }
-
-    /// Whether it is paxosd in three processes.
-    pub(crate) const fn is_three(self) -> bool {
-        matches!(self, Self::Three | Self::ThreeHttp | Self::ThreeGrpc)
-    }
-
-    /// Whether there is such work to ask it for.
-    pub(crate) fn does(self, work: Work) -> bool {
-        match work {
-            Work::Learner => self == Self::Paxosd,
-            Work::Leader => matches!(self, Self::Three | Self::EtcdHttp | Self::EtcdGrpc),
-            Work::Watch => matches!(self, Self::KeysGrpc | Self::ThreeGrpc | Self::EtcdGrpc),
-            Work::Keys(_) => targets::SYSTEMS.contains(&self),
-            Work::Write | Work::Read | Work::Stale | Work::Bulk => true,
-        }
-    }
-}
 
 /// A node that can lead, as it was started, and where to ask whether it does.
 #[derive(Debug, Clone, Copy)]
@@ -126,7 +43,7 @@ struct Elector {
 /// A system that runs.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    system: System,
+    pub(crate) system: System,
     dir: PathBuf,
     pub(crate) servers: Vec<Server>,
     /// Whether paxosd has more acceptors than vote.
@@ -144,7 +61,7 @@ pub(crate) struct Cluster {
     /// Who takes reads of stale values without a door between.
     learners: Vec<SocketAddr>,
     /// The number of the next request: no two requests write the same.
-    next: Rc<Counter<u64>>,
+    pub(crate) next: Rc<Counter<u64>>,
     /// The number of a value that is there to be read.
     known: u64,
 }
@@ -231,7 +148,7 @@ impl Cluster {
     }
 
     /// The clients of `cell`, spread over `doors`.
-    fn callers(&self, cell: Cell, doors: &[SocketAddr]) -> Vec<Caller> {
+    pub(crate) fn callers(&self, cell: Cell, doors: &[SocketAddr]) -> Vec<Caller> {
         match self.system {
             System::Paxosd | System::Three => paxosd::callers(cell, doors),
             System::EtcdHttp | System::KeysHttp | System::ThreeHttp => {
@@ -274,39 +191,8 @@ impl Cluster {
         }
     }
 
-    /// Puts the load of `cell` on it for `counted`.
-    pub(crate) async fn bear(&self, cell: Cell, counted: Duration) -> Result<Borne> {
-        let pids = self.pids();
-        self.load(cell, counted, || procfs::cpu(&pids)).await
-    }
-
-    /// Likewise, while nodes may end; then their processor time is not known.
-    pub(crate) async fn bear_losses(&self, cell: Cell, counted: Duration) -> Result<Borne> {
-        self.load(cell, counted, || Ok(Duration::ZERO)).await
-    }
-
-    async fn load(
-        &self,
-        cell: Cell,
-        counted: Duration,
-        cpu: impl Fn() -> Result<Duration>,
-    ) -> Result<Borne> {
-        let doors = &self.doors_for(cell.work).await?;
-        let borne = if let Work::Keys(load) = cell.work {
-            targets::run((load, cell.clients), doors, &self.next, counted, cpu).await
-        } else if cell.work == Work::Watch {
-            let writer = self.callers(Cell { clients: 1, ..cell }, doors).pop();
-            let writer = writer.context("one client is one caller")?;
-            watch::run((cell.clients, doors), writer, &self.next, counted, cpu).await
-        } else {
-            load::run(self.callers(cell, doors), &self.next, counted, cpu).await
-        };
-        borne
-            .with_context(|| format!("measure {}; its logs:\n{}", self.system.title(), self.logs()))
-    }
-
     /// Where clients ask for `work`.
-    async fn doors_for(&self, work: Work) -> Result<Vec<SocketAddr>> {
+    pub(crate) async fn doors_for(&self, work: Work) -> Result<Vec<SocketAddr>> {
         if work == Work::Leader {
             // Each process has one node that can lead and one door, in the same order.
             let leader = self.leader().await?;

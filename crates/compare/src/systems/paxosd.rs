@@ -15,11 +15,11 @@ use serde_yaml::Value;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
+use super::programs::{Programs, root};
 use super::{Cluster, Elector, granted, spread};
-use crate::cell::{BULK_VALUES, Cell, Work};
-use crate::programs::{Programs, root};
-use crate::server::{Server, free_ports, local};
-use crate::value::value;
+use crate::host::server::{Server, free_ports, local};
+use crate::plan::cell::{BULK_VALUES, Cell, Work};
+use crate::plan::value::value;
 use crate::wire::{Caller, http};
 
 /// The configuration file, in the directory of the cluster.

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 
+use super::programs::Programs;
 use super::{Cluster, Elector, spread};
-use crate::cell::{Cell, Work};
-use crate::programs::Programs;
-use crate::server::{Server, free_ports, local};
-use crate::value::key;
+use crate::host::server::{Server, free_ports, local};
+use crate::plan::cell::{Cell, Work};
+use crate::plan::value::key;
 use crate::wire::{Caller, zookeeper};
 
 const NODES: usize = 3;

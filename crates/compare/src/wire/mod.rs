@@ -3,11 +3,13 @@
 //! - `http`: HTTP/1.1, a connection a caller. `grpc`: gRPC, many callers on an HTTP/2 connection.
 //! - `etcd`: a client of etcd's API. `messages`: what it sends and gets.
 //! - `zookeeper`: ZooKeeper's own protocol, a session a caller. `jute`: its frames.
+//! - `kubernetes`: a client of the API server.
 
 pub(crate) mod etcd;
 pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod jute;
+pub(crate) mod kubernetes;
 pub(crate) mod messages;
 pub(crate) mod zookeeper;
 

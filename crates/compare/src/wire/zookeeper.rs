@@ -9,8 +9,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Doors, Setback, jute};
-use crate::cell::BULK_VALUES;
-use crate::value;
+use crate::plan::cell::BULK_VALUES;
+use crate::plan::value;
 
 const BROKEN: Setback = Setback::Lost("connection broken");
 

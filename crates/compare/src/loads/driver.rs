@@ -1,0 +1,248 @@
+//! The load: callers that ask, wait for the answer, and ask again, all on one thread, so that it
+//! takes little from the machine that it measures.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::tally::{Summary, Tally, Window};
+use crate::host::procfs::own_cpu;
+use crate::plan::cell;
+use crate::plan::system::System;
+use crate::results::Sample;
+use crate::units::{as_f64, micros};
+use crate::wire::{Caller, Setback};
+
+/// How long callers ask before it counts.
+pub(crate) const WARM_UP: Duration = Duration::from_secs(1);
+
+/// How long a caller waits for an answer.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// This program gets its turn sooner whatever the load is. If it does not, then the machine did not
+/// run, as a virtual one does not while its host copies it, and nothing on it was measured.
+const STILL: Duration = Duration::from_millis(500);
+
+/// How often the load looks whether it gets its turns.
+const LOOK: Duration = Duration::from_millis(10);
+
+/// How long a caller rests whose request failed, so that a system that is down is not hammered.
+const REST: Duration = Duration::from_millis(10);
+
+/// What a load came to.
+#[derive(Debug)]
+pub(crate) struct LoadResult {
+    pub(crate) seen: Summary,
+    /// Processor time of the system.
+    pub(crate) cpu: Duration,
+    /// Processor time of the load itself.
+    pub(crate) load_cpu: Duration,
+    /// The longest time in which the load itself got no turn, though it wanted one.
+    pub(crate) stood_still: Duration,
+}
+
+impl LoadResult {
+    /// Whether the machine ran all the time.
+    pub(crate) fn is_sound(&self) -> bool {
+        self.stood_still < STILL
+    }
+
+    /// The figures of a load that was counted for `seconds`.
+    pub(crate) fn into_sample(
+        self,
+        (round, system, cell): (u32, System, cell::Cell),
+
+        seconds: u64,
+        peak_bytes: u64,
+    ) -> Sample {
+        let Self { seen, cpu, load_cpu, stood_still: _ } = self;
+        let operations = seen.granted * cell.work.values();
+        let each = |time| as_f64(micros(time)) / as_f64(operations.max(1));
+        Sample {
+            round,
+            system,
+            cell,
+            operations,
+            operations_per_second: as_f64(operations) / as_f64(seconds.max(1)),
+            p50_us: seen.p50_us,
+            p99_us: seen.p99_us,
+            max_us: seen.max_us,
+            gap_us: seen.gap_us,
+            cpu_us: each(cpu),
+            load_cpu_us: each(load_cpu),
+            peak_bytes,
+            failed: seen.failed,
+        }
+    }
+
+    /// How many requests were not granted.
+    pub(crate) fn failures(&self) -> u64 {
+        self.seen.failed.values().sum()
+    }
+}
+
+/// How often one load is tried on a machine that stands still meanwhile.
+pub(crate) const TRIES_MAX: u32 = 5;
+
+/// What to say where it stands still too often.
+pub(crate) const UNSOUND: &str = "the machine stands still too often to measure anything on it; \
+                                  try again on one that others do not use, or later";
+
+/// One caller of a load.
+pub(crate) trait Asks: 'static {
+    /// What comes before request `number`, and does not count for its latency.
+    async fn prepare(&mut self, _number: u64) -> Result<(), Setback> {
+        Ok(())
+    }
+
+    /// Makes request `number`, and checks the answer.
+    async fn ask(&mut self, number: u64) -> Result<(), Setback>;
+
+    /// Gives up a connection that is lost.
+    fn hang_up(&mut self) {}
+
+    /// Ends what the system keeps for this caller.
+    async fn leave(&mut self) {}
+}
+
+impl Asks for Caller {
+    async fn ask(&mut self, number: u64) -> Result<(), Setback> {
+        Self::ask(self, number).await
+    }
+
+    fn hang_up(&mut self) {
+        Self::hang_up(self);
+    }
+
+    async fn leave(&mut self) {
+        Self::leave(self).await;
+    }
+}
+
+/// What all callers share.
+struct Load {
+    /// The number of the next request.
+    next: Rc<Cell<u64>>,
+    tally: RefCell<Tally>,
+}
+
+/// Lets `callers` ask for `counted` after the warm-up; `next` is the number of the first request,
+/// and afterwards of the first that was not made. `system_cpu` tells the system's processor time.
+/// To be called within a [`tokio::task::LocalSet`].
+pub(crate) async fn run(
+    callers: Vec<impl Asks>,
+    next: &Rc<Cell<u64>>,
+    counted: Duration,
+    system_cpu: impl Fn() -> Result<Duration>,
+) -> Result<LoadResult> {
+    let from = Instant::now() + WARM_UP;
+    let window = Window { from, end: from + counted };
+    let tally = RefCell::new(Tally::new(window));
+    let load = Rc::new(Load { next: Rc::clone(next), tally });
+    let stood_still = Rc::new(Cell::new(Duration::ZERO));
+    // Dropped at the end, and the watch with it.
+    let mut watches = JoinSet::new();
+    watches.spawn_local(watch(Rc::clone(&stood_still)));
+    let mut tasks = JoinSet::new();
+    for caller in callers {
+        tasks.spawn_local(call(Rc::clone(&load), caller));
+    }
+    sleep_until(window.from).await;
+    let before = (system_cpu()?, own_cpu()?);
+    sleep_until(window.end).await;
+    let after = (system_cpu()?, own_cpu()?);
+    while tasks.join_next().await.is_some() {}
+    let load = Rc::into_inner(load).expect("every caller has ended");
+    Ok(LoadResult {
+        seen: load.tally.into_inner().close(),
+        cpu: after.0.saturating_sub(before.0),
+        load_cpu: after.1.saturating_sub(before.1),
+        stood_still: stood_still.get(),
+    })
+}
+
+/// Lets `callers` ask until `work` is done, and counts all of it.
+pub(crate) async fn during<T>(
+    callers: Vec<impl Asks>,
+    next: &Rc<Cell<u64>>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<(T, Summary)> {
+    const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+    let from = Instant::now();
+    let tally = RefCell::new(Tally::new(Window { from, end: from + YEAR }));
+    let load = Rc::new(Load { next: Rc::clone(next), tally });
+    let mut tasks = JoinSet::new();
+    for caller in callers {
+        tasks.spawn_local(call(Rc::clone(&load), caller));
+    }
+    let done = work.await?;
+    load.tally.borrow_mut().end_at(Instant::now());
+    while tasks.join_next().await.is_some() {}
+    let load = Rc::into_inner(load).expect("every caller has ended");
+    Ok((done, load.tally.into_inner().close()))
+}
+
+/// Notes the longest time by which a timer was late: so long this process did not run. A system
+/// under load cannot do that for long; a virtual machine that is paused can.
+async fn watch(longest: Rc<Cell<Duration>>) {
+    loop {
+        let due = Instant::now() + LOOK;
+        sleep_until(due).await;
+        longest.set(longest.get().max(due.elapsed()));
+    }
+}
+
+async fn call(load: Rc<Load>, mut caller: impl Asks) {
+    loop {
+        if load.tally.borrow().has_ended(Instant::now()) {
+            // All that counted is counted.
+            drop(timeout(TIMEOUT, caller.leave()).await);
+            return;
+        }
+        let number = load.next.replace(load.next.get() + 1);
+        let asked = async {
+            caller.prepare(number).await?;
+            let since = Instant::now();
+            caller.ask(number).await.map(|()| since)
+        };
+        match timeout(TIMEOUT, asked).await.unwrap_or(Err(Setback::LATE)) {
+            Ok(since) => load.tally.borrow_mut().grant(since, Instant::now()),
+            Err(setback) => {
+                if matches!(setback, Setback::Lost(_)) {
+                    caller.hang_up();
+                }
+                load.tally.borrow_mut().fail(setback.why());
+                sleep(REST).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::task::LocalSet;
+
+    #[tokio::test]
+    async fn a_process_that_stood_still_is_noticed() {
+        let pause = Duration::from_millis(80);
+        let run = async {
+            let counted = Duration::from_millis(100);
+            let next = Rc::new(Cell::new(0));
+            let standing_still = async {
+                sleep_until(Instant::now() + WARM_UP).await;
+                std::thread::sleep(pause);
+            };
+            let load = run(Vec::<Caller>::new(), &next, counted, || Ok(Duration::ZERO));
+            let (result, ()) = tokio::join!(load, standing_still);
+            result.unwrap()
+        };
+        let result = LocalSet::new().run_until(run).await;
+        assert!(result.stood_still + LOOK >= pause, "{:?}", result.stood_still);
+        assert_eq!(result.seen.granted, 0);
+    }
+}

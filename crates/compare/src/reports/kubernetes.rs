@@ -1,0 +1,141 @@
+//! The loads on the API server and their targets, as a table.
+
+use super::text::{Markdown, bewares, in_short, verdict, with_range};
+use crate::plan::kubernetes::{CALLERS, LOADS, Load, OBJECTS, TEXT_BYTES};
+use crate::plan::tables::PAIR;
+use crate::results::Spread;
+use crate::results::kubernetes::{Measured, Sample};
+use crate::units::{as_f64, ms, rounded, times, us};
+
+/// The most processor time for an update, as a part of etcd's.
+const UPDATE_CPU_RATIO_MAX: f64 = 0.4;
+
+/// All of it, as Markdown.
+pub(crate) fn markdown(measured: &Measured) -> String {
+    let versions: Vec<&str> = measured.versions.values().map(String::as_str).collect();
+    let heads = ["load", "paxosd", "etcd", "ratio", "store's CPU: paxosd, etcd", "ratio", "target"];
+    let mut table = Markdown::new(heads.map(str::to_owned));
+    for load in LOADS {
+        table.row(row(&measured.samples, load, measured.seconds));
+    }
+    format!(
+        "Measured on {} by `cargo compare --kubernetes PATH --seconds {} --rounds {}` ({}; {}). \
+         The API server runs on three processes of paxosd and on three members of etcd in turn, \
+         and reaches them without TLS. It begins with {OBJECTS} config maps of {TEXT_BYTES} bytes. \
+         A time is the median latency. The CPU is the processor time of the store for one \
+         operation; that of a list includes a pause and a write. Figures are medians of the \
+         rounds. A ratio divides the time that paxosd takes by etcd's in the same round, so lower \
+         is better.{}\n\n{}\n\n{} requests failed.",
+        measured.date,
+        measured.seconds,
+        measured.rounds,
+        in_short(&measured.machine),
+        versions.join("; "),
+        bewares(&measured.machine),
+        table.text,
+        measured.failures(),
+    )
+}
+
+/// One line for a load that has just ended.
+pub(crate) fn progress(sample: &Sample) -> String {
+    let Sample { round, system, load, operations, p50_us, cpu_us, failed } = sample;
+    let failed = failed.iter().map(|(why, count)| format!("; {count} failed: {why}"));
+    format!(
+        "{round:>5}  {:<10}  {}: {operations} times, {}, {} CPU{}",
+        system.id(),
+        title(*load),
+        ms(as_f64(*p50_us)),
+        us(*cpu_us),
+        failed.collect::<Vec<_>>().concat()
+    )
+}
+
+fn title(load: Load) -> String {
+    match load {
+        Load::Restart => "from a restart of the API server until it is ready".to_owned(),
+        Load::Event => "from an update until its event has arrived".to_owned(),
+        Load::List => "consistent list after a write of another resource".to_owned(),
+        Load::Get => format!("get, {CALLERS} callers"),
+        Load::Update => format!("update, {CALLERS} callers"),
+        Load::Create => format!("create, {CALLERS} callers"),
+    }
+}
+
+fn row(samples: &[Sample], load: Load, seconds: u64) -> [String; 7] {
+    let [ours, theirs] = PAIR.map(|system| -> Vec<&Sample> {
+        samples.iter().filter(|it| it.system == system && it.load == load).collect()
+    });
+    let is_latency = matches!(load, Load::Restart | Load::Event | Load::List);
+    let time_us = |it: &Sample| {
+        if is_latency { as_f64(it.p50_us) } else { as_f64(seconds) * 1e6 / as_f64(it.operations) }
+    };
+    let cpu_us = |it: &Sample| it.cpu_us;
+    let shown = |us: f64| if is_latency { ms(us) } else { format!("{}/s", rounded(1e6 / us)) };
+    let medians = |figure: &dyn Fn(&Sample) -> f64, shown: &dyn Fn(f64) -> String| {
+        [&ours, &theirs].map(|samples| {
+            let spread = Spread::of(samples.iter().map(|it| figure(it)).collect());
+            spread.map_or("–".to_owned(), |it| shown(it.median))
+        })
+    };
+    // A load that failed may have been cheap.
+    let counts = ours.iter().chain(&theirs).all(|it| it.operations > 0 && it.failed.is_empty());
+    let ratio = |figure: &dyn Fn(&Sample) -> f64| {
+        let rounds = ours.iter().zip(&theirs).map(|(ours, theirs)| figure(ours) / figure(theirs));
+        Spread::of(rounds.collect()).filter(|_| counts)
+    };
+    let (time, cpu) = (ratio(&time_us), ratio(&cpu_us));
+    let (cpu_max, target) = if load == Load::Update {
+        (UPDATE_CPU_RATIO_MAX, format!("as fast, with {UPDATE_CPU_RATIO_MAX} of the CPU"))
+    } else {
+        (1.0, "at most etcd's".to_owned())
+    };
+    let is_met = time.zip(cpu).map(|(time, cpu)| time.median <= 1.0 && cpu.median <= cpu_max);
+    let [time, cpu] =
+        [time, cpu].map(|ratio| ratio.map_or("–".to_owned(), |it| with_range(it, times, "**")));
+    let [first, second] = medians(&time_us, &shown);
+    let cpus = medians(&cpu_us, &us).join(", ");
+    [title(load), first, second, time, cpus, cpu, verdict(&target, is_met)]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    /// paxosd makes 2,000 operations of 1 ms, and etcd 1,000 of 4 ms with 100 us of CPU.
+    fn samples(load: Load, cpu_us: f64) -> [Sample; 2] {
+        let [system, etcd] = PAIR;
+        let failed = BTreeMap::new();
+        let ours =
+            Sample { round: 1, system, load, operations: 2000, p50_us: 1000, cpu_us, failed };
+        let theirs =
+            Sample { system: etcd, operations: 1000, p50_us: 4000, cpu_us: 100.0, ..ours.clone() };
+        [ours, theirs]
+    }
+
+    fn cells(samples: &[Sample]) -> String {
+        row(samples, samples[0].load, 2)[1..].join(" | ")
+    }
+
+    #[test]
+    fn a_row_has_its_own_figure_and_target() {
+        assert_eq!(
+            cells(&samples(Load::Event, 45.0)),
+            "1.00 ms | 4.00 ms | **0.25x** | 45 us, 100 us | **0.45x** | at most etcd's: met"
+        );
+        assert_eq!(
+            cells(&samples(Load::Update, 45.0)),
+            "1,000/s | 500/s | **0.50x** | 45 us, 100 us | **0.45x** | \
+             as fast, with 0.4 of the CPU: missed"
+        );
+    }
+
+    #[test]
+    fn a_load_with_a_failure_has_no_ratio() {
+        let mut samples = samples(Load::Get, 45.0);
+        samples[0].failed.insert("status 500".to_owned(), 1);
+        assert_eq!(cells(&samples), "1,000/s | 500/s | – | 45 us, 100 us | – | at most etcd's");
+    }
+}

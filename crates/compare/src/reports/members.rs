@@ -1,0 +1,73 @@
+//! Changes of the voting members, as a table.
+
+use super::text::{Markdown, bewares, in_short};
+use crate::plan::members::{CHANGES, LOAD, SYSTEMS};
+use crate::results::Spread;
+use crate::results::members::{Changes, Sample};
+use crate::units::{as_f64, grouped, ms};
+
+/// All of it, as Markdown.
+pub(crate) fn markdown(changes: &Changes) -> String {
+    let versions: Vec<&str> = changes.versions.values().map(String::as_str).collect();
+    let heads = ["change", "system", "runs", "median gap", "longest gap", "failed requests"];
+    let mut table = Markdown::new(heads.map(str::to_owned));
+    for change in CHANGES {
+        for system in SYSTEMS {
+            let of = |it: &&Sample| it.change == change && it.system == system;
+            let samples: Vec<&Sample> = changes.samples.iter().filter(of).collect();
+            let gaps = samples.iter().map(|it| as_f64(it.gap_us)).collect();
+            let Some(gap) = Spread::of(gaps) else { continue };
+            table.row([
+                change.title().to_owned(),
+                system.title().to_owned(),
+                samples.len().to_string(),
+                ms(gap.median),
+                ms(gap.max),
+                grouped(samples.iter().map(|it| it.failed).sum()),
+            ]);
+        }
+    }
+    format!(
+        "Measured on {} by `cargo compare --members` ({}; {}), with new nodes and default settings \
+         in every run. The gap is the longest time in which no write succeeds, while {} clients \
+         write without pause. etcd adds a member, waits until it runs, and removes another one \
+         that does not lead. Its clients that talk to the removed member lose a request.{}\n\n{}",
+        changes.date,
+        in_short(&changes.machine),
+        versions.join("; "),
+        LOAD.clients,
+        bewares(&changes.machine),
+        table.text,
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::members::Change;
+    use crate::plan::system::System;
+    use crate::results::tests::results;
+
+    #[test]
+    fn what_was_measured_stands_in_a_table() {
+        let results = results(Vec::new());
+        let (machine, versions) = (results.machine, results.versions);
+        let sample =
+            |run, system, change, gap_us| Sample { run, system, change, gap_us, failed: 1 };
+        let samples = vec![
+            sample(1, System::Paxosd, Change::OneOfThree, 9_000),
+            sample(2, System::Paxosd, Change::OneOfThree, 11_000),
+            sample(1, System::EtcdHttp, Change::OneOfThree, 100_000),
+        ];
+        let text = markdown(&Changes { date: results.date, machine, versions, samples });
+        let rows: Vec<&str> = text.lines().filter(|line| line.starts_with("| one")).collect();
+        assert_eq!(
+            rows,
+            [
+                "| one of three replaced | paxosd | 2 | 10.00 ms | 11.00 ms | 2 |",
+                "| one of three replaced | etcd HTTP/JSON | 1 | 100 ms | 100 ms | 1 |",
+            ]
+        );
+        assert!(text.contains("64 clients") && !text.contains("five"), "{text}");
+    }
+}

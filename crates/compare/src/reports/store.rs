@@ -1,0 +1,279 @@
+//! What a large store costs, as text.
+
+use super::text::{Markdown, bewares, in_short, verdict};
+use crate::options::Options;
+use crate::plan::store::{
+    BATCH_KEYS, FILLERS, STEADY_BATCH_KEYS, STEADY_WRITERS, STEP_WRITERS, STEPS, Step,
+};
+use crate::results::Failed;
+use crate::results::store::{Measured, Period, Steady, Taken};
+use crate::units::{as_f64, grouped, mebibytes, ms, times};
+
+const NAMES: [&str; 2] = ["paxosd", "etcd"];
+
+/// What paxosd may write to a disk for each byte of values.
+const WRITTEN_MAX: f64 = 3.3;
+
+pub(crate) const fn title(step: Step) -> &'static str {
+    match step {
+        Step::Fill => "fill",
+        Step::Read => "read in pages",
+        Step::BeginCheckpoint => "overwrite until a checkpoint begins",
+        Step::RestartBeforeCheckpoint => "restart before that checkpoint (worst case)",
+        Step::EndCheckpoint => "overwrite until a checkpoint is written",
+        Step::RestartAfterCheckpoint => "restart after a checkpoint",
+        Step::CatchUp => "a wiped machine catches up",
+        Step::Backup => "backup",
+        Step::Delete => "delete half of the keys",
+    }
+}
+
+/// The highest ratio to etcd's time that meets the target, and its name.
+const fn target(step: Step) -> Option<(f64, &'static str)> {
+    match step {
+        Step::Fill => Some((2.0 / 3.0, "two thirds")),
+        Step::Read => Some((0.25, "a quarter")),
+        Step::RestartAfterCheckpoint => Some((1.5, "1.5 times")),
+        Step::BeginCheckpoint
+        | Step::RestartBeforeCheckpoint
+        | Step::EndCheckpoint
+        | Step::CatchUp
+        | Step::Backup
+        | Step::Delete => None,
+    }
+}
+
+/// The memory that paxosd may take for so many bytes of keys and history.
+const fn peak_bytes_max(store_bytes: u64) -> u64 {
+    store_bytes * 14 / 10 + (200 << 20)
+}
+
+/// One step in a line.
+pub(crate) fn progress(taken: &Taken) -> String {
+    let (title, took) = (title(taken.step), seconds(taken.took_us));
+    let (peak, store) = (size(taken.peak_bytes), size(taken.store_bytes));
+    let failed: u64 = taken.failed.values().sum();
+    format!("  {title:<44} {took:>9}  memory {peak:>9}  store {store:>9}  {failed} failed")
+}
+
+/// All steps, as Markdown.
+pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> String {
+    let heads = ["step", "paxosd", "etcd", "ratio", "target", "longest gap: paxosd, etcd"];
+    let mut durations = Markdown::new(heads.map(str::to_owned));
+    let heads = ["peak memory", "paxosd", "its keys and history", "target", "etcd"];
+    let mut memory = Markdown::new(heads.map(str::to_owned));
+    let mut failed = Vec::new();
+    for step in STEPS {
+        let both = measured.both().map(|all| all?.iter().find(|taken| taken.step == step));
+        let [ours, theirs] = both;
+        if ours.or(theirs).is_none() {
+            continue;
+        }
+        let ratio = ours.zip(theirs).map(|(a, b)| as_f64(a.took_us) / as_f64(b.took_us));
+        let met = |(max, name)| verdict(name, ratio.map(|ratio| ratio <= max));
+        let gaps = both.map(|taken| taken?.gap_us);
+        let has_gaps = gaps.iter().any(Option::is_some);
+        let gaps = gaps.map(|gap| shown(gap, |gap| ms(as_f64(gap))));
+        durations.row([
+            title(step).to_owned(),
+            shown(ours, |it| seconds(it.took_us)),
+            shown(theirs, |it| seconds(it.took_us)),
+            shown(ratio, times),
+            target(step).map(met).unwrap_or_default(),
+            if has_gaps { gaps.join(", ") } else { String::new() },
+        ]);
+        memory.row([
+            title(step).to_owned(),
+            shown(ours, |it| size(it.peak_bytes)),
+            shown(ours, |it| size(it.store_bytes)),
+            shown(ours, |it| {
+                let max = peak_bytes_max(it.store_bytes);
+                verdict(&size(max), Some(it.peak_bytes < max))
+            }),
+            shown(theirs, |it| size(it.peak_bytes)),
+        ]);
+        let named = NAMES.into_iter().zip(both);
+        failed.extend(
+            named.filter_map(|(name, it)| Some((format!("{name}, {}", title(step)), &it?.failed))),
+        );
+    }
+    format!(
+        "{} {FILLERS} callers fill the store, with {BATCH_KEYS} keys in a transaction. One caller \
+         reads it in pages of {}. A restart follows `kill -9` of a follower, and lasts until that \
+         machine answers a linearizable read. etcd has no checkpoints, so it just restarts twice. \
+         While a machine catches up, and during the deletion, {} callers put small values; the gap \
+         is the longest time in which no put succeeds.{}\n\n{}\n\n\
+         Memory is that of the largest process. For etcd it includes the mapped pages of its file. \
+         The target is 1.4 times the keys and history, plus 200 MiB.\n\n{}\n\n{}",
+        conditions(measured, "--store"),
+        grouped(options.page_keys),
+        STEP_WRITERS,
+        bewares(&measured.machine),
+        durations.text,
+        memory.text,
+        failures(&failed),
+    )
+}
+
+/// The steady overwriting, as Markdown.
+pub(crate) fn of_steady(measured: &Measured<Steady>, options: &Options) -> String {
+    let both = measured.both();
+    let [ours, theirs] = both;
+    let written = |it: &Steady| as_f64(it.written_bytes) / as_f64(it.value_bytes);
+    let mut table = Markdown::new(["", "paxosd", "etcd", "target"].map(str::to_owned));
+    let mut row = |title: &str, figure: &dyn Fn(&Steady) -> String, target: String| {
+        table.row([title.to_owned(), shown(ours, figure), shown(theirs, figure), target]);
+    };
+    row(
+        "values written",
+        &|it| format!("{:.1} MB/s", as_f64(it.value_bytes) / as_f64(it.seconds) / 1e6),
+        format!("{} MB/s", options.megabytes_per_second),
+    );
+    row(
+        "bytes that a machine writes to disk for each byte",
+        &|it| format!("{:.2}", written(it)),
+        verdict(&format!("at most {WRITTEN_MAX}"), ours.map(|it| written(it) <= WRITTEN_MAX)),
+    );
+    row(
+        "longest gap between writes",
+        &|it| ms(as_f64(it.gap_us)),
+        verdict("below etcd's", ours.zip(theirs).map(|(a, b)| a.gap_us < b.gap_us)),
+    );
+    let each = |it: &Steady, bytes: fn(&Period) -> u64| {
+        let all: Vec<String> = it.periods.iter().map(|it| (bytes(it) >> 20).to_string()).collect();
+        all.join(", ")
+    };
+    row("peak memory in each period, MiB", &|it| each(it, |it| it.peak_bytes), "flat".to_owned());
+    row("peak disk in each period, MiB", &|it| each(it, |it| it.disk_bytes), "flat".to_owned());
+    let named = NAMES.into_iter().zip(both);
+    let failed: Vec<_> =
+        named.filter_map(|(name, it)| Some((name.to_owned(), &it?.failed))).collect();
+    format!(
+        "{} {} callers overwrite the keys in their order, {} in a transaction, for {} periods of \
+         {} s. Between two periods, a compaction drops all history. Each figure is that of the \
+         machine that has most.{}\n\n{}\n\n{}",
+        conditions(measured, "--overwritten"),
+        STEADY_WRITERS,
+        STEADY_BATCH_KEYS,
+        options.periods,
+        options.period_seconds,
+        bewares(&measured.machine),
+        table.text,
+        failures(&failed),
+    )
+}
+
+fn conditions<T>(measured: &Measured<T>, option: &str) -> String {
+    let versions: Vec<&str> = measured.versions.values().map(String::as_str).collect();
+    let limit = measured.max_bytes.map(|max| format!(" `keys.max_bytes` is {}.", size(max)));
+    format!(
+        "Measured on {} by `cargo compare {option} {}` ({}; {}), with three processes of each \
+         system and values of {} bytes.{}",
+        measured.date,
+        measured.keys,
+        in_short(&measured.machine),
+        versions.join("; "),
+        measured.value_bytes,
+        limit.unwrap_or_default(),
+    )
+}
+
+fn failures(all: &[(String, &Failed)]) -> String {
+    let lines = all.iter().flat_map(|(place, failed)| {
+        failed
+            .iter()
+            .map(move |(why, count)| format!("- {place}: {} failed: {why}", grouped(*count)))
+    });
+    let lines: Vec<String> = lines.collect();
+    if lines.is_empty() {
+        return "No request failed.".to_owned();
+    }
+    format!("Requests that failed:\n\n{}", lines.join("\n"))
+}
+
+/// A dash for what was not measured.
+fn shown<T>(figure: Option<T>, show: impl Fn(T) -> String) -> String {
+    figure.map_or_else(|| "–".to_owned(), show)
+}
+
+fn seconds(micros: u64) -> String {
+    format!("{:.2} s", as_f64(micros) / 1e6)
+}
+
+fn size(bytes: u64) -> String {
+    mebibytes(as_f64(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::plan::tables::PAIR;
+    use crate::results::tests::results;
+
+    #[test]
+    fn each_step_is_judged_by_its_time_and_its_memory() {
+        let taken = |step, took_us, peak: u64| Taken {
+            step,
+            took_us,
+            peak_bytes: peak << 20,
+            store_bytes: 1000 << 20,
+            gap_us: None,
+            failed: Failed::new(),
+        };
+        let failed = Failed::from([("no answer in time".to_owned(), 2)]);
+        let ours = vec![taken(Step::Fill, 6_000_000, 1599), taken(Step::Read, 3_000_000, 1600)];
+        let theirs = vec![
+            Taken { failed, ..taken(Step::Fill, 10_000_000, 9) },
+            taken(Step::Read, 10_000_000, 9),
+        ];
+        let measured = measured([ours, theirs]);
+        assert_eq!(measured.failures(), 0, "those of etcd are only told");
+        let text = of_steps(&measured, &Options::parse_from(["compare"]));
+        for told in [
+            "| fill | 6.00 s | 10.00 s | 0.60x | two thirds: met | |",
+            "| read in pages | 3.00 s | 10.00 s | 0.30x | a quarter: missed | |",
+            "| fill | 1599 MiB | 1000 MiB | 1600 MiB: met | 9 MiB |",
+            "| read in pages | 1600 MiB | 1000 MiB | 1600 MiB: missed | 9 MiB |",
+            "- etcd, fill: 2 failed: no answer in time",
+        ] {
+            assert!(text.contains(told), "{told}\n{text}");
+        }
+    }
+
+    #[test]
+    fn overwriting_is_judged_by_the_disk_and_the_gap() {
+        let steady = |written_bytes, gap_us| Steady {
+            value_bytes: 40_000_000,
+            seconds: 2,
+            written_bytes,
+            gap_us,
+            periods: vec![Period { peak_bytes: 5 << 20, disk_bytes: 7 << 20 }; 2],
+            failed: Failed::new(),
+        };
+        let measured = measured([steady(140_000_000, 9_000), steady(100_000_000, 50_000)]);
+        let text = of_steady(&measured, &Options::parse_from(["compare"]));
+        for told in [
+            "| 20.0 MB/s | 20.0 MB/s | 20 MB/s |",
+            "| 3.50 | 2.50 | at most 3.3: missed |",
+            "| 9.00 ms | 50.00 ms | below etcd's: met |",
+            "| peak disk in each period, MiB | 7, 7 | 7, 7 | flat |",
+        ] {
+            assert!(text.contains(told), "{told}\n{text}");
+        }
+    }
+
+    fn measured<T>(both: [T; 2]) -> Measured<T> {
+        let results = results(Vec::new());
+        Measured {
+            date: results.date,
+            machine: results.machine,
+            versions: results.versions,
+            keys: 1000,
+            value_bytes: 4096,
+            max_bytes: None,
+            systems: PAIR.into_iter().zip(both).collect(),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! paxosd in three processes, beside its ten processes and the three of etcd and ZooKeeper.
+
+use super::text::{Markdown, bewares, failures, in_short, with_range};
+use crate::plan::cell::Cell;
+use crate::plan::system::System;
+use crate::plan::tables::{THREE_CELLS, THREE_SYSTEMS};
+use crate::results::{Results, Sample};
+use crate::units::{as_f64, ms, rounded, times, us};
+
+/// All of it, as Markdown.
+pub(crate) fn markdown(results: &Results) -> String {
+    let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
+    let heads =
+        ["load", "system", "operations/s", "p50", "p99", "CPU per operation", "lead of the three"];
+    let mut table = Markdown::new(heads.map(str::to_owned));
+    for cell in THREE_CELLS {
+        for row in THREE_SYSTEMS.into_iter().filter_map(|system| row(results, system, cell)) {
+            table.row(row);
+        }
+    }
+    format!(
+        "Measured on {} by `cargo compare --three --seconds {}` in {} rounds ({}; {}). Figures are \
+         medians. The last column says how many times as fast the three processes of paxosd were \
+         in the same round. Clients are spread over all machines, except in the rows \"at the \
+         leader\".{}\n\n{}\n\n{}",
+        results.date,
+        results.seconds,
+        results.rounds,
+        in_short(&results.machine),
+        versions.join("; "),
+        bewares(&results.machine),
+        table.text,
+        failures(results),
+    )
+}
+
+/// `None` if this was not measured.
+fn row(results: &Results, system: System, cell: Cell) -> Option<[String; 7]> {
+    let median = |figure: fn(&Sample) -> f64| Some(results.spread(system, cell, figure)?.median);
+    let lead = results.ratio_of((System::Three, system), cell, |it| it.operations_per_second);
+    let lead = lead.filter(|_| system != System::Three);
+    let name = if system == System::Paxosd { "paxosd, ten processes" } else { system.title() };
+    Some([
+        cell.title(),
+        name.to_owned(),
+        rounded(median(|it| it.operations_per_second)?),
+        ms(median(|it| as_f64(it.p50_us))?),
+        ms(median(|it| as_f64(it.p99_us))?),
+        us(median(|it| it.cpu_us)?),
+        lead.map(|lead| with_range(lead, times, "**")).unwrap_or_default(),
+    ])
+}

@@ -1,0 +1,35 @@
+//! The results of `--failover`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::host::machine::Machine;
+use crate::plan::failover::Event;
+use crate::plan::system::System;
+
+/// All that was measured.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Failovers {
+    /// YYYY-MM-DD.
+    pub(crate) date: String,
+    pub(crate) machine: Machine,
+    pub(crate) versions: BTreeMap<String, String>,
+    /// Runs that do not count, for the machine stood still meanwhile.
+    pub(crate) set_aside: u32,
+    pub(crate) samples: Vec<Failover>,
+}
+
+/// One leader that went.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Failover {
+    pub(crate) run: u32,
+    pub(crate) system: System,
+    pub(crate) event: Event,
+    /// The longest time in which no request was granted.
+    pub(crate) gap_us: u64,
+    /// It lasted to the end, and maybe longer.
+    pub(crate) is_open: bool,
+    /// Requests that were not granted.
+    pub(crate) failed: u64,
+}

@@ -1,0 +1,31 @@
+//! The results of `--members`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::host::machine::Machine;
+use crate::plan::members::Change;
+use crate::plan::system::System;
+
+/// All that was measured.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    /// YYYY-MM-DD.
+    pub(crate) date: String,
+    pub(crate) machine: Machine,
+    pub(crate) versions: BTreeMap<String, String>,
+    pub(crate) samples: Vec<Sample>,
+}
+
+/// One change under load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sample {
+    pub(crate) run: u32,
+    pub(crate) system: System,
+    pub(crate) change: Change,
+    /// The longest time in which no request was granted.
+    pub(crate) gap_us: u64,
+    /// Requests that were not granted.
+    pub(crate) failed: u64,
+}

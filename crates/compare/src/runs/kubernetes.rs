@@ -1,0 +1,105 @@
+//! Kubernetes' API server on three processes of paxosd, and on three members of etcd.
+
+use std::cell::Cell as Counter;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use tokio::time::Instant;
+
+use super::setup::{Setup, carry_out};
+use crate::host::procfs;
+use crate::loads::driver::LoadResult;
+use crate::loads::kubernetes;
+use crate::options::Options;
+use crate::plan::kubernetes::{LOADS, Load};
+use crate::plan::system::System;
+use crate::plan::tables::PAIR;
+use crate::reports::kubernetes::progress;
+use crate::results::kubernetes::{Measured, Sample};
+use crate::results::write_json;
+use crate::systems::Cluster;
+use crate::systems::kubernetes::ApiServer;
+use crate::systems::programs::first_line;
+use crate::units::{as_f64, micros};
+
+/// The API server restarts so often in a round. Its own work takes a very different time each time.
+const RESTARTS: u64 = 7;
+
+/// Measures through the API server `program`.
+pub(crate) fn measure(options: &Options, program: &Path) -> Result<Measured> {
+    let program = fs::canonicalize(program)
+        .with_context(|| format!("find {}, which --kubernetes names", program.display()))?;
+    let setup = Setup::new(options, &PAIR)?;
+    let mut measured = Measured {
+        date: setup.date.clone(),
+        machine: setup.machine.clone(),
+        versions: setup.versions.clone(),
+        rounds: options.rounds,
+        seconds: options.seconds,
+        samples: Vec::new(),
+    };
+    measured.versions.insert("kubernetes".to_owned(), first_line(&program, "--version")?);
+    carry_out(async {
+        for round in 1..=options.rounds {
+            for system in setup.systems.iter().copied() {
+                let dir = setup.dir.join(format!("round-{round}")).join(system.id());
+                let cluster = Cluster::start(system, &setup.programs, &dir).await?;
+                let server = ApiServer::start(&program, &dir, cluster.doors()).await?;
+                let pids = cluster.pids();
+                measure_one((round, system), server, &pids, &mut measured).await.with_context(
+                    || format!("measure {}; the logs are in {}", system.title(), dir.display()),
+                )?;
+                write_json(&measured, &setup.dir.join("results.json"))?;
+                cluster.stop().await?;
+            }
+        }
+        Ok(())
+    })?;
+    Ok(measured)
+}
+
+/// Runs all loads. `pids` are the processes of the store.
+async fn measure_one(
+    (round, system): (u32, System),
+    mut server: ApiServer,
+    pids: &[u32],
+    measured: &mut Measured,
+) -> Result<()> {
+    let cpu = || procfs::cpu(pids);
+    let (next, counted) = (Rc::new(Counter::new(1)), Duration::from_secs(measured.seconds));
+    kubernetes::fill(&server.client().await?).await?;
+    for load in LOADS {
+        let (operations, p50_us, cpu, failed) = if load == Load::Restart {
+            let before = cpu()?;
+            let p50_us = restart(&mut server).await?;
+            (RESTARTS, p50_us, cpu()?.saturating_sub(before), BTreeMap::new())
+        } else {
+            let client = server.client().await?;
+            let LoadResult { seen, cpu, .. } =
+                kubernetes::run(load, &client, &next, counted, cpu).await?;
+            (seen.granted, seen.p50_us, cpu, seen.failed)
+        };
+        let cpu_us = as_f64(micros(cpu)) / as_f64(operations.max(1));
+        let sample = Sample { round, system, load, operations, p50_us, cpu_us, failed };
+        println!("{}", progress(&sample));
+        measured.samples.push(sample);
+    }
+    server.kill().await
+}
+
+/// The median time from a start of the API server until it is ready, in microseconds.
+async fn restart(server: &mut ApiServer) -> Result<u64> {
+    let mut times = Vec::new();
+    for _ in 0..RESTARTS {
+        server.kill().await?;
+        let since = Instant::now();
+        server.start_again().await?;
+        times.push(micros(since.elapsed()));
+    }
+    times.sort_unstable();
+    times.get(times.len() / 2).copied().context("there is a restart")
+}
