@@ -32,7 +32,7 @@ use crate::plan::tables::{
     KEYS_CELLS, KEYS_SYSTEMS, PAIR, TARGET_CELLS, THREE_CELLS, THREE_SYSTEMS,
 };
 use crate::reports::{chart, document, list};
-use crate::results::{Results, Sample, write_json};
+use crate::results::{Results, write_json};
 use crate::runs::{failover, growth, kubernetes, members, rounds, store};
 use crate::systems::programs::root;
 
@@ -59,7 +59,7 @@ fn main() -> ExitCode {
 
 fn run(options: &Options) -> Result<()> {
     if let Some(runs) = options.members {
-        let target = Target::of(options, "members", "members.json")?;
+        let target = Target::of(options, "members")?;
         let changes = members::measure(options, runs)?;
         return target.show(&reports::members::markdown(&changes), &changes);
     }
@@ -67,46 +67,42 @@ fn run(options: &Options) -> Result<()> {
         return keys(options);
     }
     if let Some(program) = &options.kubernetes {
-        let target = Target::of(options, "kubernetes", "kubernetes.json")?;
+        let target = Target::of(options, "kubernetes")?;
         let measured = kubernetes::measure(options, program)?;
         target.show(&reports::kubernetes::markdown(&measured), &measured)?;
         return none_failed(measured.failures());
     }
     if let Some(keys) = options.store {
-        let target = Target::of(options, "store", "store.json")?;
+        let target = Target::of(options, "store")?;
         let measured = store::steps::measure(options, keys)?;
         target.show(&reports::store::of_steps(&measured, options), &measured)?;
         return none_failed(measured.failures());
     }
     if let Some(keys) = options.overwritten {
-        let target = Target::of(options, "overwritten", "overwritten.json")?;
+        let target = Target::of(options, "overwritten")?;
         let measured = store::steady::measure(options, keys)?;
         target.show(&reports::store::of_steady(&measured, options), &measured)?;
         return none_failed(measured.failures());
     }
     match (options.failover, options.grown) {
         (None, None) if options.three => {
-            let target = Target::of(options, "three", "three.json")?;
+            let target = Target::of(options, "three")?;
             let cells = rounds::chosen(&options.cells, &THREE_CELLS)?;
             let results = rounds::measure_these(options, &THREE_SYSTEMS, cells)?;
             target.show(&reports::three::markdown(&results), &results)
         }
         (Some(runs), _) => {
-            let target = if options.three {
-                Target::of(options, "machine", "machine.json")?
-            } else {
-                Target::of(options, "failover", "failover.json")?
-            };
+            let target = Target::of(options, if options.three { "machine" } else { "failover" })?;
             let failovers = failover::measure(options, runs)?;
             target.show(&reports::failover::markdown(&failovers), &failovers)
         }
         (None, Some(values)) => {
-            let target = Target::of(options, "growth", "growth.json")?;
+            let target = Target::of(options, "growth")?;
             let growth = growth::measure(options, values)?;
             target.show(&reports::growth::markdown(&growth), &growth)
         }
         (None, None) => {
-            let target = Target::of(options, "compare", "performance.json")?;
+            let target = Target::of(options, "compare")?;
             let results = match &options.from {
                 Some(file) => Results::read(file)?,
                 None => rounds::measure(options)?,
@@ -123,12 +119,12 @@ fn keys(options: &Options) -> Result<()> {
     let cells = rounds::chosen(&options.cells, &[&TARGET_CELLS[..], &KEYS_CELLS].concat())?;
     let (with_targets, others): (Vec<_>, Vec<_>) =
         cells.into_iter().partition(|cell| TARGET_CELLS.contains(cell));
-    let first = Target::of(options, "targets", "targets.json")?;
-    let second = Target::of(options, "keys", "keys.json")?;
+    let first = Target::of(options, "targets")?;
+    let second = Target::of(options, "keys")?;
     if !with_targets.is_empty() {
         let results = rounds::measure_these(options, &PAIR, with_targets)?;
         first.show(&reports::targets::markdown(&results), &results)?;
-        none_failed(results.samples.iter().map(Sample::failures).sum())?;
+        none_failed(results.failures())?;
     }
     if !others.is_empty() {
         let results = rounds::measure_these(options, KEYS_SYSTEMS.as_flattened(), others)?;
@@ -149,17 +145,18 @@ struct Target {
     /// The part of the document.
     part: &'static str,
     /// The file with all figures.
-    figures: &'static str,
+    figures: String,
 }
 
 impl Target {
     /// # Errors
     /// When the document is to be changed, and has no such part.
-    fn of(options: &Options, part: &'static str, figures: &'static str) -> Result<Self> {
+    fn of(options: &Options, part: &'static str) -> Result<Self> {
         let root = options.write.then(root);
         if let Some(root) = &root {
             document::check(&root.join(DOCUMENT), part)?;
         }
+        let figures = format!("{}.json", if part == "compare" { "performance" } else { part });
         Ok(Self { root, part, figures })
     }
 
@@ -168,7 +165,7 @@ impl Target {
         println!("\n{text}");
         let Some(root) = &self.root else { return Ok(()) };
         document::put(&root.join(DOCUMENT), self.part, text)?;
-        write_json(results, &root.join(RESULTS).join(self.figures))?;
+        write_json(results, &root.join(RESULTS).join(&self.figures))?;
         println!("\nwritten: {DOCUMENT}, {RESULTS}/{}", self.figures);
         Ok(())
     }

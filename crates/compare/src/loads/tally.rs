@@ -6,6 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
+use crate::results::Failed;
 use crate::units::micros;
 
 /// The longest latency that is told apart from longer ones; no caller waits longer.
@@ -26,7 +27,7 @@ pub(crate) struct Window {
 pub(crate) struct Tally {
     window: Window,
     latencies: Histogram<u64>,
-    failed: BTreeMap<String, u64>,
+    failed: Failed,
     gap: Duration,
     granted_at: Instant,
 }
@@ -43,8 +44,7 @@ pub(crate) struct Summary {
     pub(crate) gap_us: u64,
     /// It had not ended at the end.
     pub(crate) is_gap_open: bool,
-    /// Requests that were not granted, by what they came to.
-    pub(crate) failed: BTreeMap<String, u64>,
+    pub(crate) failed: Failed,
 }
 
 impl Tally {

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use super::cell::{Cell, Work};
-use super::system::System;
+use super::system::{Product, System};
 
 /// Who writes meanwhile.
 pub(crate) const LOAD: Cell = Cell { work: Work::Write, clients: 16 };
@@ -56,21 +56,13 @@ impl Event {
 
     /// How long `system` is watched afterwards, longer than it mostly needs.
     pub(crate) const fn watched(self, system: System) -> Duration {
-        let seconds = match (self, system) {
+        let seconds = match (self, system.product()) {
             // Its nodes bear with a silent one for syncLimit, 10 s, and then elect another.
-            (Self::Stop, System::Zookeeper) => 30,
+            (Self::Stop, Product::Zookeeper) => 30,
             // Requests that were passed on to a silent leader wait for some seconds.
-            (Self::Stop, System::EtcdHttp | System::EtcdGrpc) => 15,
-            (
-                Self::Stop,
-                System::Paxosd
-                | System::Three
-                | System::KeysHttp
-                | System::KeysGrpc
-                | System::ThreeHttp
-                | System::ThreeGrpc,
-            ) => 5,
-            (Self::Kill, System::EtcdHttp | System::EtcdGrpc) => 6,
+            (Self::Stop, Product::Etcd) => 15,
+            (Self::Stop, Product::Paxosd) => 5,
+            (Self::Kill, Product::Etcd) => 6,
             (Self::Kill | Self::Terminate, _) => 3,
         };
         Duration::from_secs(seconds)

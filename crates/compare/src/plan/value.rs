@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
-use super::cell::VALUE_BYTES;
+use super::cell::{BULK_VALUES, VALUE_BYTES};
 
 /// Each value begins with its number and a space.
 const NUMBER_BYTES: usize = 17;
@@ -56,6 +56,15 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
         }
     }
     text
+}
+
+pub(crate) fn bulk_numbers(number: u64) -> std::ops::Range<u64> {
+    let first = number * BULK_VALUES;
+    first..first + BULK_VALUES
+}
+
+pub(crate) fn bulk_key(number: u64) -> String {
+    format!("{}-bulk", key(number))
 }
 
 #[cfg(test)]

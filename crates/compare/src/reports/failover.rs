@@ -1,6 +1,6 @@
 //! Leaders that went, as text.
 
-use super::text::{Markdown, bewares, in_short};
+use super::text::{Markdown, bewares, environment};
 use crate::plan::failover::{EVENTS, LOAD, SYSTEMS};
 use crate::plan::system::System;
 use crate::results::Spread;
@@ -29,11 +29,14 @@ fn row([run, system, leader, gap, failed]: [&str; 5]) -> String {
 
 /// All of it, as Markdown.
 pub(crate) fn markdown(failovers: &Failovers) -> String {
-    let versions: Vec<&str> = failovers.versions.values().map(String::as_str).collect();
-    let mut table = Markdown::new(
-        ["signal to the leader", "system", "runs", "median gap", "longest gap", "failed requests"]
-            .map(str::to_owned),
-    );
+    let mut table = Markdown::new([
+        "signal to the leader",
+        "system",
+        "runs",
+        "median gap",
+        "longest gap",
+        "failed requests",
+    ]);
     for event in EVENTS {
         for system in SYSTEMS.into_iter().chain([System::Three]) {
             let of = |it: &&Failover| it.event == event && it.system == system;
@@ -69,15 +72,14 @@ pub(crate) fn markdown(failovers: &Failovers) -> String {
         )
     };
     format!(
-        "Measured on {} by `cargo compare{flag} --failover` ({}; {}), with new nodes and default \
+        "Measured on {} by `cargo compare{flag} --failover` ({}), with new nodes and default \
          settings in every run. The gap is the longest time in which no write succeeds, while {} \
          clients write without pause. A client that loses its node, or gets no answer for 10 s, \
          goes on with the next node. {losses}{}\n\n{}{}",
-        failovers.date,
-        in_short(&failovers.machine),
-        versions.join("; "),
+        failovers.conditions.date,
+        environment(&failovers.conditions),
         LOAD.clients,
-        bewares(&failovers.machine),
+        bewares(&failovers.conditions.machine),
         table.text,
         set_aside(failovers),
     )
@@ -96,13 +98,11 @@ mod tests {
     use super::*;
     use crate::plan::failover::Event;
     use crate::plan::system::System;
-    use crate::results::tests::results;
+    use crate::results::tests::conditions;
     use crate::results::write_json;
 
     fn failovers(samples: Vec<Failover>) -> Failovers {
-        let results = results(Vec::new());
-        let (machine, versions) = (results.machine, results.versions);
-        Failovers { date: results.date, machine, versions, set_aside: 0, samples }
+        Failovers { conditions: conditions(), set_aside: 0, samples }
     }
 
     fn killed(run: u32, system: System, gap_us: u64) -> Failover {

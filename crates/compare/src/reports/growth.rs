@@ -88,7 +88,7 @@ impl Latency {
 fn nodes(nodes: &[Grown]) -> String {
     let mut roles: Vec<&str> = nodes.iter().map(|node| node.role.as_str()).collect();
     roles.dedup();
-    let mut table = Markdown::new(["role", "peak memory", "disk", "restart"].map(str::to_owned));
+    let mut table = Markdown::new(["role", "peak memory", "disk", "restart"]);
     for role in roles {
         let most = |figure: fn(&Grown) -> u64| {
             as_f64(nodes.iter().filter(|it| it.role == role).map(figure).max().unwrap_or(0))
@@ -130,11 +130,11 @@ mod tests {
     use super::*;
     use crate::plan::system::System;
     use crate::results::growth::Writers;
-    use crate::results::tests::{WRITES, results, sample};
+    use crate::results::tests::{WRITES, conditions, sample};
     use crate::results::write_json;
 
     fn growth() -> Growth {
-        let results = results(Vec::new());
+        let conditions = conditions();
         let early = sample(1, System::Paxosd, WRITES, 40_000.0);
         let late = Sample { p50_us: 1_320, p99_us: 6_000, ..early.clone() };
         let grown = |node: &str, restart_us| Grown {
@@ -149,8 +149,8 @@ mod tests {
             CatchUp { values: 10_000_000, took_us: 5_000_000, peak_bytes: 37 << 20, writers: None };
         let under_load = CatchUp { writers: Some(writers), ..idle.clone() };
         Growth {
-            date: results.date,
-            machine: results.machine,
+            date: conditions.date,
+            machine: conditions.machine,
             version: "paxosd 0.1.0".to_owned(),
             values: 10_000_000,
             fill_per_second: 480_000.0,

@@ -1,13 +1,12 @@
 //! The keys of paxosd beside those of etcd, through the same API and with the same client.
 
-use super::text::{Markdown, bewares, in_short};
+use super::text::{Markdown, bewares, environment};
 use crate::plan::tables::{KEYS_CELLS, KEYS_SYSTEMS};
 use crate::results::{Results, Sample};
 use crate::units::{as_f64, grouped, ms, rounded};
 
 /// All of it, as Markdown.
 pub(crate) fn markdown(results: &Results) -> String {
-    let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
     let heads = [
         "load",
         "API",
@@ -18,7 +17,7 @@ pub(crate) fn markdown(results: &Results) -> String {
         "p50, p99 of paxosd",
         "of etcd",
     ];
-    let mut table = Markdown::new(heads.map(str::to_owned));
+    let mut table = Markdown::new(heads);
     let pairs = KEYS_SYSTEMS.map(|[ten, etcd, three]| [(ten, etcd), (three, etcd)]).concat();
     for cell in KEYS_CELLS {
         for &(ours, theirs) in &pairs {
@@ -47,19 +46,18 @@ pub(crate) fn markdown(results: &Results) -> String {
             ]);
         }
     }
-    let failed: u64 = results.samples.iter().map(Sample::failures).sum();
+
     format!(
-        "Measured on {} by `cargo compare --keys --seconds {}` in {} rounds ({}; {}). The same \
+        "Measured on {} by `cargo compare --keys --seconds {}` in {} rounds ({}). The same \
          client sends the same requests to both, with values of 128 bytes. Speeds are per second. \
          All watchers see each of ten writes a second, and the latency of an event is the time \
          since its write was sent. {} requests failed.{}\n\n{}",
-        results.date,
+        results.conditions.date,
         results.seconds,
         results.rounds,
-        in_short(&results.machine),
-        versions.join("; "),
-        grouped(failed),
-        bewares(&results.machine),
+        environment(&results.conditions),
+        grouped(results.failures()),
+        bewares(&results.conditions.machine),
         table.text,
     )
 }

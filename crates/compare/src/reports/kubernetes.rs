@@ -1,37 +1,35 @@
 //! The loads on the API server and their targets, as a table.
 
-use super::text::{Markdown, bewares, in_short, verdict, with_range};
+use super::text::{Markdown, bewares, environment, or_dash, ratio_cell, verdict};
 use crate::plan::kubernetes::{CALLERS, LOADS, Load, OBJECTS, TEXT_BYTES};
 use crate::plan::tables::PAIR;
 use crate::results::Spread;
 use crate::results::kubernetes::{Measured, Sample};
-use crate::units::{as_f64, ms, rounded, times, us};
+use crate::units::{as_f64, ms, rounded, us};
 
 /// The most processor time for an update, as a part of etcd's.
 const UPDATE_CPU_RATIO_MAX: f64 = 0.4;
 
 /// All of it, as Markdown.
 pub(crate) fn markdown(measured: &Measured) -> String {
-    let versions: Vec<&str> = measured.versions.values().map(String::as_str).collect();
     let heads = ["load", "paxosd", "etcd", "ratio", "store's CPU: paxosd, etcd", "ratio", "target"];
-    let mut table = Markdown::new(heads.map(str::to_owned));
+    let mut table = Markdown::new(heads);
     for load in LOADS {
         table.row(row(&measured.samples, load, measured.seconds));
     }
     format!(
-        "Measured on {} by `cargo compare --kubernetes PATH --seconds {} --rounds {}` ({}; {}). \
+        "Measured on {} by `cargo compare --kubernetes PATH --seconds {} --rounds {}` ({}). \
          The API server runs on three processes of paxosd and on three members of etcd in turn, \
          and reaches them without TLS. It begins with {OBJECTS} config maps of {TEXT_BYTES} bytes. \
          A time is the median latency. The CPU is the processor time of the store for one \
          operation; that of a list includes a pause and a write. Figures are medians of the \
          rounds. A ratio divides the time that paxosd takes by etcd's in the same round, so lower \
          is better.{}\n\n{}\n\n{} requests failed.",
-        measured.date,
+        measured.conditions.date,
         measured.seconds,
         measured.rounds,
-        in_short(&measured.machine),
-        versions.join("; "),
-        bewares(&measured.machine),
+        environment(&measured.conditions),
+        bewares(&measured.conditions.machine),
         table.text,
         measured.failures(),
     )
@@ -75,7 +73,7 @@ fn row(samples: &[Sample], load: Load, seconds: u64) -> [String; 7] {
     let medians = |figure: &dyn Fn(&Sample) -> f64, shown: &dyn Fn(f64) -> String| {
         [&ours, &theirs].map(|samples| {
             let spread = Spread::of(samples.iter().map(|it| figure(it)).collect());
-            spread.map_or("–".to_owned(), |it| shown(it.median))
+            or_dash(spread, |it| shown(it.median))
         })
     };
     // A load that failed may have been cheap.
@@ -91,8 +89,7 @@ fn row(samples: &[Sample], load: Load, seconds: u64) -> [String; 7] {
         (1.0, "at most etcd's".to_owned())
     };
     let is_met = time.zip(cpu).map(|(time, cpu)| time.median <= 1.0 && cpu.median <= cpu_max);
-    let [time, cpu] =
-        [time, cpu].map(|ratio| ratio.map_or("–".to_owned(), |it| with_range(it, times, "**")));
+    let [time, cpu] = [time, cpu].map(ratio_cell);
     let [first, second] = medians(&time_us, &shown);
     let cpus = medians(&cpu_us, &us).join(", ");
     [title(load), first, second, time, cpus, cpu, verdict(&target, is_met)]

@@ -1,6 +1,6 @@
 //! What was measured as text: lines as it goes on, and the part of docs/reference/benchmarks.md.
 
-use super::text::{Markdown, bewares, failures, with_range};
+use super::text::{Markdown, bewares, failures, versions, with_range};
 use crate::plan::cell::{BULK_VALUES, Cell, VALUE_BYTES, Work};
 use crate::plan::system::System;
 use crate::results::{Results, Sample, SetAside};
@@ -75,15 +75,14 @@ pub(crate) fn markdown(results: &Results, chart: &str, alternative: &str) -> Str
 
 fn conditions(results: &Results) -> String {
     let ten = if results.systems().contains(&System::Paxosd) { " --ten" } else { "" };
-    let machine = &results.machine;
-    let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
+    let machine = &results.conditions.machine;
     let (rounds, seconds) = (results.rounds, results.seconds);
     let mut text = format!(
         "Measured on {} by `cargo compare{ten}` in {rounds} round{}. In each round every system \
          ran alone, on new nodes, and each load was measured for {seconds} s after 1 s of warm-up. \
          Figures are medians of the rounds, with the lowest and the highest in brackets. A ratio \
          compares two systems in the same round.\n\n",
-        results.date,
+        results.conditions.date,
         if rounds == 1 { "" } else { "s" },
     );
     let memory = as_f64(machine.memory_bytes) / as_f64(1 << 30);
@@ -98,7 +97,7 @@ fn conditions(results: &Results) -> String {
                 grouped(machine.sync_us)
             ),
         ),
-        ("Versions", versions.join("; ")),
+        ("Versions", versions(&results.conditions)),
         (
             "Nodes",
             "three of etcd, three of ZooKeeper, ten of paxosd (three proposers, three acceptors, \
@@ -172,21 +171,18 @@ fn ratio_table(results: &Results, ratio: impl Fn(System, Cell) -> Option<String>
 }
 
 fn figures(results: &Results) -> String {
-    let mut table = Markdown::new(
-        [
-            "load",
-            "system",
-            "operations/s",
-            "p50",
-            "p99",
-            "longest gap",
-            "CPU per operation",
-            "CPU of the load",
-            "peak memory of a node",
-            "failed",
-        ]
-        .map(str::to_owned),
-    );
+    let mut table = Markdown::new([
+        "load",
+        "system",
+        "operations/s",
+        "p50",
+        "p99",
+        "longest gap",
+        "CPU per operation",
+        "CPU of the load",
+        "peak memory of a node",
+        "failed",
+    ]);
     for cell in results.cells() {
         for system in results.systems() {
             if let Some(row) = figures_of(results, system, cell) {

@@ -1,6 +1,6 @@
 //! Changes of the voting members, as a table.
 
-use super::text::{Markdown, bewares, in_short};
+use super::text::{Markdown, bewares, environment};
 use crate::plan::members::{CHANGES, LOAD, SYSTEMS};
 use crate::results::Spread;
 use crate::results::members::{Changes, Sample};
@@ -8,9 +8,8 @@ use crate::units::{as_f64, grouped, ms};
 
 /// All of it, as Markdown.
 pub(crate) fn markdown(changes: &Changes) -> String {
-    let versions: Vec<&str> = changes.versions.values().map(String::as_str).collect();
     let heads = ["change", "system", "runs", "median gap", "longest gap", "failed requests"];
-    let mut table = Markdown::new(heads.map(str::to_owned));
+    let mut table = Markdown::new(heads);
     for change in CHANGES {
         for system in SYSTEMS {
             let of = |it: &&Sample| it.change == change && it.system == system;
@@ -28,15 +27,14 @@ pub(crate) fn markdown(changes: &Changes) -> String {
         }
     }
     format!(
-        "Measured on {} by `cargo compare --members` ({}; {}), with new nodes and default settings \
+        "Measured on {} by `cargo compare --members` ({}), with new nodes and default settings \
          in every run. The gap is the longest time in which no write succeeds, while {} clients \
          write without pause. etcd adds a member, waits until it runs, and removes another one \
          that does not lead. Its clients that talk to the removed member lose a request.{}\n\n{}",
-        changes.date,
-        in_short(&changes.machine),
-        versions.join("; "),
+        changes.conditions.date,
+        environment(&changes.conditions),
         LOAD.clients,
-        bewares(&changes.machine),
+        bewares(&changes.conditions.machine),
         table.text,
     )
 }
@@ -46,12 +44,10 @@ mod tests {
     use super::*;
     use crate::plan::members::Change;
     use crate::plan::system::System;
-    use crate::results::tests::results;
+    use crate::results::tests::conditions;
 
     #[test]
     fn what_was_measured_stands_in_a_table() {
-        let results = results(Vec::new());
-        let (machine, versions) = (results.machine, results.versions);
         let sample =
             |run, system, change, gap_us| Sample { run, system, change, gap_us, failed: 1 };
         let samples = vec![
@@ -59,7 +55,7 @@ mod tests {
             sample(2, System::Paxosd, Change::OneOfThree, 11_000),
             sample(1, System::EtcdHttp, Change::OneOfThree, 100_000),
         ];
-        let text = markdown(&Changes { date: results.date, machine, versions, samples });
+        let text = markdown(&Changes { conditions: conditions(), samples });
         let rows: Vec<&str> = text.lines().filter(|line| line.starts_with("| one")).collect();
         assert_eq!(
             rows,

@@ -1,6 +1,6 @@
 //! What a large store costs, as text.
 
-use super::text::{Markdown, bewares, in_short, verdict};
+use super::text::{Markdown, bewares, environment, failure_list, or_dash, verdict};
 use crate::options::Options;
 use crate::plan::store::{
     BATCH_KEYS, FILLERS, STEADY_BATCH_KEYS, STEADY_WRITERS, STEP_WRITERS, STEPS, Step,
@@ -59,9 +59,9 @@ pub(crate) fn progress(taken: &Taken) -> String {
 /// All steps, as Markdown.
 pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> String {
     let heads = ["step", "paxosd", "etcd", "ratio", "target", "longest gap: paxosd, etcd"];
-    let mut durations = Markdown::new(heads.map(str::to_owned));
+    let mut durations = Markdown::new(heads);
     let heads = ["peak memory", "paxosd", "its keys and history", "target", "etcd"];
-    let mut memory = Markdown::new(heads.map(str::to_owned));
+    let mut memory = Markdown::new(heads);
     let mut failed = Vec::new();
     for step in STEPS {
         let both = measured.both().map(|all| all?.iter().find(|taken| taken.step == step));
@@ -73,24 +73,24 @@ pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> St
         let met = |(max, name)| verdict(name, ratio.map(|ratio| ratio <= max));
         let gaps = both.map(|taken| taken?.gap_us);
         let has_gaps = gaps.iter().any(Option::is_some);
-        let gaps = gaps.map(|gap| shown(gap, |gap| ms(as_f64(gap))));
+        let gaps = gaps.map(|gap| or_dash(gap, |gap| ms(as_f64(gap))));
         durations.row([
             title(step).to_owned(),
-            shown(ours, |it| seconds(it.took_us)),
-            shown(theirs, |it| seconds(it.took_us)),
-            shown(ratio, times),
+            or_dash(ours, |it| seconds(it.took_us)),
+            or_dash(theirs, |it| seconds(it.took_us)),
+            or_dash(ratio, times),
             target(step).map(met).unwrap_or_default(),
             if has_gaps { gaps.join(", ") } else { String::new() },
         ]);
         memory.row([
             title(step).to_owned(),
-            shown(ours, |it| size(it.peak_bytes)),
-            shown(ours, |it| size(it.store_bytes)),
-            shown(ours, |it| {
+            or_dash(ours, |it| size(it.peak_bytes)),
+            or_dash(ours, |it| size(it.store_bytes)),
+            or_dash(ours, |it| {
                 let max = peak_bytes_max(it.store_bytes);
                 verdict(&size(max), Some(it.peak_bytes < max))
             }),
-            shown(theirs, |it| size(it.peak_bytes)),
+            or_dash(theirs, |it| size(it.peak_bytes)),
         ]);
         let named = NAMES.into_iter().zip(both);
         failed.extend(
@@ -105,10 +105,10 @@ pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> St
          is the longest time in which no put succeeds.{}\n\n{}\n\n\
          Memory is that of the largest process. For etcd it includes the mapped pages of its file. \
          The target is 1.4 times the keys and history, plus 200 MiB.\n\n{}\n\n{}",
-        conditions(measured, "--store"),
+        introduction(measured, "--store"),
         grouped(options.page_keys),
         STEP_WRITERS,
-        bewares(&measured.machine),
+        bewares(&measured.conditions.machine),
         durations.text,
         memory.text,
         failures(&failed),
@@ -120,9 +120,9 @@ pub(crate) fn of_steady(measured: &Measured<Steady>, options: &Options) -> Strin
     let both = measured.both();
     let [ours, theirs] = both;
     let written = |it: &Steady| as_f64(it.written_bytes) / as_f64(it.value_bytes);
-    let mut table = Markdown::new(["", "paxosd", "etcd", "target"].map(str::to_owned));
+    let mut table = Markdown::new(["", "paxosd", "etcd", "target"]);
     let mut row = |title: &str, figure: &dyn Fn(&Steady) -> String, target: String| {
-        table.row([title.to_owned(), shown(ours, figure), shown(theirs, figure), target]);
+        table.row([title.to_owned(), or_dash(ours, figure), or_dash(theirs, figure), target]);
     };
     row(
         "values written",
@@ -152,48 +152,34 @@ pub(crate) fn of_steady(measured: &Measured<Steady>, options: &Options) -> Strin
         "{} {} callers overwrite the keys in their order, {} in a transaction, for {} periods of \
          {} s. Between two periods, a compaction drops all history. Each figure is that of the \
          machine that has most.{}\n\n{}\n\n{}",
-        conditions(measured, "--overwritten"),
+        introduction(measured, "--overwritten"),
         STEADY_WRITERS,
         STEADY_BATCH_KEYS,
         options.periods,
         options.period_seconds,
-        bewares(&measured.machine),
+        bewares(&measured.conditions.machine),
         table.text,
         failures(&failed),
     )
 }
 
-fn conditions<T>(measured: &Measured<T>, option: &str) -> String {
-    let versions: Vec<&str> = measured.versions.values().map(String::as_str).collect();
+fn introduction<T>(measured: &Measured<T>, option: &str) -> String {
     let limit = measured.max_bytes.map(|max| format!(" `keys.max_bytes` is {}.", size(max)));
     format!(
-        "Measured on {} by `cargo compare {option} {}` ({}; {}), with three processes of each \
+        "Measured on {} by `cargo compare {option} {}` ({}), with three processes of each \
          system and values of {} bytes.{}",
-        measured.date,
+        measured.conditions.date,
         measured.keys,
-        in_short(&measured.machine),
-        versions.join("; "),
+        environment(&measured.conditions),
         measured.value_bytes,
         limit.unwrap_or_default(),
     )
 }
 
 fn failures(all: &[(String, &Failed)]) -> String {
-    let lines = all.iter().flat_map(|(place, failed)| {
-        failed
-            .iter()
-            .map(move |(why, count)| format!("- {place}: {} failed: {why}", grouped(*count)))
-    });
-    let lines: Vec<String> = lines.collect();
-    if lines.is_empty() {
-        return "No request failed.".to_owned();
-    }
-    format!("Requests that failed:\n\n{}", lines.join("\n"))
-}
-
-/// A dash for what was not measured.
-fn shown<T>(figure: Option<T>, show: impl Fn(T) -> String) -> String {
-    figure.map_or_else(|| "–".to_owned(), show)
+    failure_list(all.iter().flat_map(|(place, failed)| {
+        failed.iter().map(move |(why, count)| (place.clone(), why.as_str(), *count))
+    }))
 }
 
 fn seconds(micros: u64) -> String {
@@ -210,7 +196,7 @@ mod tests {
 
     use super::*;
     use crate::plan::tables::PAIR;
-    use crate::results::tests::results;
+    use crate::results::tests::conditions;
 
     #[test]
     fn each_step_is_judged_by_its_time_and_its_memory() {
@@ -265,11 +251,8 @@ mod tests {
     }
 
     fn measured<T>(both: [T; 2]) -> Measured<T> {
-        let results = results(Vec::new());
         Measured {
-            date: results.date,
-            machine: results.machine,
-            versions: results.versions,
+            conditions: conditions(),
             keys: 1000,
             value_bytes: 4096,
             max_bytes: None,

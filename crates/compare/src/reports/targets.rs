@@ -1,32 +1,30 @@
 //! The loads and their targets, as a table.
 
-use super::text::{Markdown, bewares, failures, in_short, verdict, with_range};
+use super::text::{Markdown, bewares, environment, failures, or_dash, ratio_cell, verdict};
 use crate::plan::cell::{Cell, Load, Work};
 use crate::plan::tables::{PAIR, TARGET_CELLS};
 use crate::results::{Results, Sample};
-use crate::units::{as_f64, ms, rounded, times, us};
+use crate::units::{as_f64, ms, rounded, us};
 
 /// All of it, as Markdown.
 pub(crate) fn markdown(results: &Results) -> String {
-    let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
     let heads = ["load", "paxosd", "etcd", "ratio", "target", "per second: paxosd, etcd"];
-    let mut table = Markdown::new(heads.map(str::to_owned));
+    let mut table = Markdown::new(heads);
     for row in TARGET_CELLS.into_iter().filter_map(|cell| row(results, cell)) {
         table.row(row);
     }
     format!(
-        "Measured on {} by `cargo compare --keys --cells targets --seconds {} --rounds {}` ({}; \
-         {}). Three processes of paxosd and three members of etcd take turns. The same client \
+        "Measured on {} by `cargo compare --keys --cells targets --seconds {} --rounds {}` \
+         ({}). Three processes of paxosd and three members of etcd take turns. The same client \
          asks all three nodes over gRPC, and checks each answer. Reads are linearizable. A time \
          is the median latency; \"CPU\" is the processor time of all servers for one operation. \
          Figures are medians of the rounds. The ratio divides paxosd's figure by etcd's in the \
          same round, so lower is better.{}\n\n{}\n\n{}",
-        results.date,
+        results.conditions.date,
         results.seconds,
         results.rounds,
-        in_short(&results.machine),
-        versions.join("; "),
-        bewares(&results.machine),
+        environment(&results.conditions),
+        bewares(&results.conditions.machine),
         table.text,
         failures(results),
     )
@@ -60,13 +58,13 @@ fn row(results: &Results, cell: Cell) -> Option<[String; 6]> {
     let ratio = results.ratio_of(PAIR.into(), cell, figure).filter(|_| counts);
     let [ours, theirs] = PAIR.map(|system| results.spread(system, cell, figure));
     let speeds = PAIR.map(|system| results.spread(system, cell, |it| it.operations_per_second));
-    let speeds = speeds.map(|speed| speed.map_or("–".to_owned(), |it| rounded(it.median)));
+    let speeds = speeds.map(|speed| or_dash(speed, |it| rounded(it.median)));
     let (ratio_max, target) = target(load);
     Some([
         cell.title(),
-        ours.map_or("–".to_owned(), |it| shown(it.median)),
-        theirs.map_or("–".to_owned(), |it| shown(it.median)),
-        ratio.map_or("–".to_owned(), |ratio| with_range(ratio, times, "**")),
+        or_dash(ours, |it| shown(it.median)),
+        or_dash(theirs, |it| shown(it.median)),
+        ratio_cell(ratio),
         verdict(target, ratio.map(|ratio| ratio.median <= ratio_max)),
         speeds.join(", "),
     ])

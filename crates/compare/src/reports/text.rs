@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::host::machine::Machine;
 use crate::plan::cell::Cell;
 use crate::plan::system::System;
-use crate::results::{Results, Spread};
-use crate::units::grouped;
+use crate::results::{Conditions, Results, Spread};
+use crate::units::{grouped, times};
 
 /// A table as Markdown has it.
 pub(crate) struct Markdown {
@@ -14,8 +14,8 @@ pub(crate) struct Markdown {
 }
 
 impl Markdown {
-    pub(crate) fn new(heads: impl IntoIterator<Item = String>) -> Self {
-        let heads: Vec<String> = heads.into_iter().collect();
+    pub(crate) fn new(heads: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let heads: Vec<String> = heads.into_iter().map(Into::into).collect();
         let rule = "---|".repeat(heads.len());
         let mut table = Self { text: String::new() };
         table.row(heads);
@@ -69,11 +69,38 @@ pub(crate) fn failures(results: &Results) -> String {
             *all.entry((sample.system, sample.cell, what)).or_default() += count;
         }
     }
-    if all.is_empty() {
+    failure_list(all.into_iter().map(|((system, cell, why), count)| {
+        (format!("{}, {}", system.title(), cell.title()), why, count)
+    }))
+}
+
+/// Lists where requests failed, why, and how many.
+pub(crate) fn failure_list<'a>(all: impl Iterator<Item = (String, &'a str, u64)>) -> String {
+    let lines: Vec<String> = all
+        .map(|(place, why, count)| format!("- {place}: {} failed: {why}", grouped(count)))
+        .collect();
+    if lines.is_empty() {
         return "No request failed.".to_owned();
     }
-    let told = all.into_iter().map(|((system, cell, what), count)| {
-        format!("- {}, {}: {} failed: {what}", system.title(), cell.title(), grouped(count))
-    });
-    format!("Requests that failed:\n\n{}", told.collect::<Vec<_>>().join("\n"))
+    format!("Requests that failed:\n\n{}", lines.join("\n"))
+}
+
+/// A ratio in bold with its range, or a dash.
+pub(crate) fn ratio_cell(ratio: Option<Spread>) -> String {
+    or_dash(ratio, |ratio| with_range(ratio, times, "**"))
+}
+
+/// The versions of all programs, in one line.
+pub(crate) fn versions(conditions: &Conditions) -> String {
+    conditions.versions.values().map(String::as_str).collect::<Vec<_>>().join("; ")
+}
+
+/// The machine and the versions, in one line.
+pub(crate) fn environment(conditions: &Conditions) -> String {
+    format!("{}; {}", in_short(&conditions.machine), versions(conditions))
+}
+
+/// A dash for what was not measured.
+pub(crate) fn or_dash<T>(figure: Option<T>, show: impl Fn(T) -> String) -> String {
+    figure.map_or_else(|| "–".to_owned(), show)
 }

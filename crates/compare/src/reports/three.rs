@@ -1,6 +1,6 @@
 //! paxosd in three processes, beside its ten processes and the three of etcd and ZooKeeper.
 
-use super::text::{Markdown, bewares, failures, in_short, with_range};
+use super::text::{Markdown, bewares, environment, failures, with_range};
 use crate::plan::cell::Cell;
 use crate::plan::system::System;
 use crate::plan::tables::{THREE_CELLS, THREE_SYSTEMS};
@@ -9,26 +9,24 @@ use crate::units::{as_f64, ms, rounded, times, us};
 
 /// All of it, as Markdown.
 pub(crate) fn markdown(results: &Results) -> String {
-    let versions: Vec<&str> = results.versions.values().map(String::as_str).collect();
     let heads =
         ["load", "system", "operations/s", "p50", "p99", "CPU per operation", "lead of the three"];
-    let mut table = Markdown::new(heads.map(str::to_owned));
+    let mut table = Markdown::new(heads);
     for cell in THREE_CELLS {
         for row in THREE_SYSTEMS.into_iter().filter_map(|system| row(results, system, cell)) {
             table.row(row);
         }
     }
     format!(
-        "Measured on {} by `cargo compare --three --seconds {}` in {} rounds ({}; {}). Figures are \
+        "Measured on {} by `cargo compare --three --seconds {}` in {} rounds ({}). Figures are \
          medians. The last column says how many times as fast the three processes of paxosd were \
          in the same round. Clients are spread over all machines, except in the rows \"at the \
          leader\".{}\n\n{}\n\n{}",
-        results.date,
+        results.conditions.date,
         results.seconds,
         results.rounds,
-        in_short(&results.machine),
-        versions.join("; "),
-        bewares(&results.machine),
+        environment(&results.conditions),
+        bewares(&results.conditions.machine),
         table.text,
         failures(results),
     )

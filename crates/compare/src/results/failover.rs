@@ -1,20 +1,16 @@
 //! The results of `--failover`.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
-use crate::host::machine::Machine;
+use super::Conditions;
 use crate::plan::failover::Event;
 use crate::plan::system::System;
 
 /// All that was measured.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Failovers {
-    /// YYYY-MM-DD.
-    pub(crate) date: String,
-    pub(crate) machine: Machine,
-    pub(crate) versions: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub(crate) conditions: Conditions,
     /// Runs that do not count, for the machine stood still meanwhile.
     pub(crate) set_aside: u32,
     pub(crate) samples: Vec<Failover>,

@@ -1,10 +1,8 @@
 //! The results of `--kubernetes`.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 
-use crate::host::machine::Machine;
+use super::{Conditions, Failed};
 use crate::plan::kubernetes::Load;
 use crate::plan::system::System;
 
@@ -19,17 +17,14 @@ pub(crate) struct Sample {
     pub(crate) p50_us: u64,
     /// The processor time of all servers of the store, for one operation.
     pub(crate) cpu_us: f64,
-    /// Requests that were not granted, by what they came to.
-    pub(crate) failed: BTreeMap<String, u64>,
+    pub(crate) failed: Failed,
 }
 
 /// All rounds.
 #[derive(Debug, Serialize)]
 pub(crate) struct Measured {
-    /// YYYY-MM-DD.
-    pub(crate) date: String,
-    pub(crate) machine: Machine,
-    pub(crate) versions: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub(crate) conditions: Conditions,
     pub(crate) rounds: u32,
     pub(crate) seconds: u64,
     pub(crate) samples: Vec<Sample>,

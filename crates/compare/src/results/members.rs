@@ -1,20 +1,16 @@
 //! The results of `--members`.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
-use crate::host::machine::Machine;
+use super::Conditions;
 use crate::plan::members::Change;
 use crate::plan::system::System;
 
 /// All that was measured.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Changes {
-    /// YYYY-MM-DD.
-    pub(crate) date: String,
-    pub(crate) machine: Machine,
-    pub(crate) versions: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub(crate) conditions: Conditions,
     pub(crate) samples: Vec<Sample>,
 }
 

@@ -17,13 +17,20 @@ use crate::host::machine::Machine;
 use crate::plan::cell::{CELLS, Cell};
 use crate::plan::system::{SYSTEMS, System};
 
-/// All that was measured.
+/// When, where and with which programs something was measured.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Results {
+pub(crate) struct Conditions {
     /// YYYY-MM-DD.
     pub(crate) date: String,
     pub(crate) machine: Machine,
     pub(crate) versions: BTreeMap<String, String>,
+}
+
+/// All that was measured.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Results {
+    #[serde(flatten)]
+    pub(crate) conditions: Conditions,
     pub(crate) rounds: u32,
     /// How long each cell was counted.
     pub(crate) seconds: u64,
@@ -65,8 +72,7 @@ pub(crate) struct Sample {
     pub(crate) load_cpu_us: f64,
     /// The most memory that the largest process had so far.
     pub(crate) peak_bytes: u64,
-    /// Requests that were not granted, by what they came to.
-    pub(crate) failed: BTreeMap<String, u64>,
+    pub(crate) failed: Failed,
 }
 
 impl Sample {
@@ -80,6 +86,11 @@ impl Results {
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let text = fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
         serde_json::from_str(&text).with_context(|| format!("understand {}", path.display()))
+    }
+
+    /// How many requests were not granted.
+    pub(crate) fn failures(&self) -> u64 {
+        self.samples.iter().map(Sample::failures).sum()
     }
 
     /// The systems that were measured.
@@ -200,6 +211,10 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn results(samples: Vec<Sample>) -> Results {
+        Results { conditions: conditions(), rounds: 3, seconds: 5, set_aside: Vec::new(), samples }
+    }
+
+    pub(crate) fn conditions() -> Conditions {
         let machine = Machine {
             processor: "A processor".to_owned(),
             cores: 2,
@@ -211,8 +226,7 @@ pub(crate) mod tests {
             is_filtered: false,
         };
         let versions = BTreeMap::from([("etcd".to_owned(), "etcd 3.4.23".to_owned())]);
-        let date = "2026-11-27".to_owned();
-        Results { date, machine, versions, rounds: 3, seconds: 5, set_aside: Vec::new(), samples }
+        Conditions { date: "2026-11-27".to_owned(), machine, versions }
     }
 
     #[test]

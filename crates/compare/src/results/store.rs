@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::Failed;
-use crate::host::machine::Machine;
+use super::{Conditions, Failed};
 use crate::plan::store::Step;
 use crate::plan::system::System;
 use crate::plan::tables::PAIR;
@@ -13,10 +12,8 @@ use crate::plan::tables::PAIR;
 /// What was measured of each system.
 #[derive(Debug, Serialize)]
 pub(crate) struct Measured<T> {
-    /// YYYY-MM-DD.
-    pub(crate) date: String,
-    pub(crate) machine: Machine,
-    pub(crate) versions: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub(crate) conditions: Conditions,
     pub(crate) keys: u64,
     pub(crate) value_bytes: usize,
     /// The setting `keys.max_bytes` of paxosd, if it was set.

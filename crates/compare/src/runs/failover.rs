@@ -16,7 +16,6 @@ use crate::plan::failover::{EVENTS, Event, LOAD, SYSTEMS};
 use crate::plan::system::System;
 use crate::reports::failover::{progress, progress_head};
 use crate::results::failover::{Failover, Failovers};
-use crate::results::write_json;
 use crate::systems::Cluster;
 
 /// How long they write before it happens, beside the warm-up.
@@ -27,13 +26,8 @@ pub(crate) fn measure(options: &Options, runs: u32) -> Result<Failovers> {
     let (systems, events): (&[System], &[Event]) =
         if options.three { (&[System::Three], &[Event::Kill]) } else { (&SYSTEMS, &EVENTS) };
     let setup = Setup::new(options, systems)?;
-    let mut failovers = Failovers {
-        date: setup.date.clone(),
-        machine: setup.machine.clone(),
-        versions: setup.versions.clone(),
-        set_aside: 0,
-        samples: Vec::new(),
-    };
+    let mut failovers =
+        Failovers { conditions: setup.conditions.clone(), set_aside: 0, samples: Vec::new() };
     carry_out(measure_all(&setup, events, runs, &mut failovers))?;
     Ok(failovers)
 }
@@ -60,7 +54,7 @@ async fn measure_all(
                 };
                 println!("{}", progress(&sample));
                 failovers.samples.push(sample);
-                write_json(failovers, &setup.dir.join("results.json"))?;
+                setup.save(failovers)?;
             }
         }
     }

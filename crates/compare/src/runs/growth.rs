@@ -17,8 +17,8 @@ use crate::options::Options;
 use crate::plan::cell::{BULK_VALUES, Cell, Work};
 use crate::plan::growth::{CELLS, COUNTED, FILL, FILL_TIME, NEAR_VALUES, ROUNDS, WRITERS};
 use crate::plan::system::System;
+use crate::results::Sample;
 use crate::results::growth::{CatchUp, Grown, Growth, Writers};
-use crate::results::{Sample, write_json};
 use crate::systems::{Cluster, Node};
 use crate::units::{as_f64, micros};
 
@@ -42,9 +42,9 @@ const LOOK: Duration = Duration::from_millis(50);
 pub(crate) fn measure(options: &Options, values: u64) -> Result<Growth> {
     let setup = Setup::new(options, &[System::Paxosd])?;
     let growth = Growth {
-        date: setup.date.clone(),
-        machine: setup.machine.clone(),
-        version: setup.versions.values().cloned().collect(),
+        date: setup.conditions.date.clone(),
+        machine: setup.conditions.machine.clone(),
+        version: setup.conditions.versions.values().cloned().collect(),
         values,
         fill_per_second: 0.0,
         early: Vec::new(),
@@ -94,7 +94,7 @@ impl Measuring {
     /// Says what comes next, and keeps what there is so far.
     fn say(&self, next: &str) -> Result<()> {
         println!("{next}");
-        write_json(&self.growth, &self.setup.dir.join("results.json"))
+        self.setup.save(&self.growth)
     }
 
     /// Puts the load of `cell` on `cluster`, again where the machine stood still meanwhile.

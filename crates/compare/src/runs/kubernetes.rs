@@ -20,7 +20,6 @@ use crate::plan::system::System;
 use crate::plan::tables::PAIR;
 use crate::reports::kubernetes::progress;
 use crate::results::kubernetes::{Measured, Sample};
-use crate::results::write_json;
 use crate::systems::Cluster;
 use crate::systems::kubernetes::ApiServer;
 use crate::systems::programs::first_line;
@@ -35,14 +34,15 @@ pub(crate) fn measure(options: &Options, program: &Path) -> Result<Measured> {
         .with_context(|| format!("find {}, which --kubernetes names", program.display()))?;
     let setup = Setup::new(options, &PAIR)?;
     let mut measured = Measured {
-        date: setup.date.clone(),
-        machine: setup.machine.clone(),
-        versions: setup.versions.clone(),
+        conditions: setup.conditions.clone(),
         rounds: options.rounds,
         seconds: options.seconds,
         samples: Vec::new(),
     };
-    measured.versions.insert("kubernetes".to_owned(), first_line(&program, "--version")?);
+    measured
+        .conditions
+        .versions
+        .insert("kubernetes".to_owned(), first_line(&program, "--version")?);
     carry_out(async {
         for round in 1..=options.rounds {
             for system in setup.systems.iter().copied() {
@@ -53,7 +53,7 @@ pub(crate) fn measure(options: &Options, program: &Path) -> Result<Measured> {
                 measure_one((round, system), server, &pids, &mut measured).await.with_context(
                     || format!("measure {}; the logs are in {}", system.title(), dir.display()),
                 )?;
-                write_json(&measured, &setup.dir.join("results.json"))?;
+                setup.save(&measured)?;
                 cluster.stop().await?;
             }
         }

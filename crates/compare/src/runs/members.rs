@@ -14,7 +14,6 @@ use crate::options::Options;
 use crate::plan::members::{CHANGES, Change, LOAD, SYSTEMS};
 use crate::plan::system::System;
 use crate::results::members::{Changes, Sample};
-use crate::results::write_json;
 use crate::systems::Cluster;
 use crate::units::{as_f64, ms};
 
@@ -25,12 +24,7 @@ const WATCHED: Duration = Duration::from_secs(3);
 /// Changes the members of every system that `options` name, so many `runs`.
 pub(crate) fn measure(options: &Options, runs: u32) -> Result<Changes> {
     let setup = Setup::new(options, &SYSTEMS)?;
-    let mut changes = Changes {
-        date: setup.date.clone(),
-        machine: setup.machine.clone(),
-        versions: setup.versions.clone(),
-        samples: Vec::new(),
-    };
+    let mut changes = Changes { conditions: setup.conditions.clone(), samples: Vec::new() };
     carry_out(measure_all(&setup, runs, &mut changes))?;
     Ok(changes)
 }
@@ -52,7 +46,7 @@ async fn measure_all(setup: &Setup, runs: u32, changes: &mut Changes) -> Result<
                 println!("{run:>5}  {system:<9}  {change:<21}  {gap:>10}  {:>6} failed", it.failed);
                 changes.samples.push(it);
             }
-            write_json(changes, &setup.dir.join("results.json"))?;
+            setup.save(changes)?;
         }
     }
     Ok(())

@@ -13,7 +13,7 @@ use crate::plan::cell::{CELLS, Cell, Work};
 use crate::plan::system::{SYSTEMS, System};
 use crate::plan::tables::TARGETS;
 use crate::reports::list::{again, progress, progress_head};
-use crate::results::{Results, SetAside, write_json};
+use crate::results::{Results, SetAside};
 use crate::systems::Cluster;
 use crate::units::micros;
 
@@ -43,9 +43,7 @@ pub(crate) fn measure_these(
 ) -> Result<Results> {
     let setup = Setup::new(options, systems)?;
     let results = Results {
-        date: setup.date.clone(),
-        machine: setup.machine.clone(),
-        versions: setup.versions.clone(),
+        conditions: setup.conditions.clone(),
         rounds: options.rounds,
         seconds: options.seconds,
         set_aside: Vec::new(),
@@ -84,7 +82,7 @@ impl Rounds {
             for system in self.setup.systems.clone() {
                 let dir = self.setup.dir.join(format!("round-{round}")).join(system.id());
                 self.measure_one(round, system, &dir).await?;
-                write_json(&self.results, &self.setup.dir.join("results.json"))?;
+                self.setup.save(&self.results)?;
             }
         }
         Ok(())

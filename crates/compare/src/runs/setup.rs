@@ -1,17 +1,18 @@
 //! What every measurement begins with: programs, a directory of its own, and a look at the machine.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
+use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 
 use crate::host::machine::{self, Machine};
 use crate::options::Options;
 use crate::plan::system::{Product, System};
+use crate::results::{Conditions, write_json};
 use crate::systems::programs::{Programs, is_stale, own_folder};
 
 /// What is there before the first load.
@@ -21,10 +22,7 @@ pub(crate) struct Setup {
     pub(crate) programs: Programs,
     /// For this measurement alone.
     pub(crate) dir: PathBuf,
-    /// YYYY-MM-DD.
-    pub(crate) date: String,
-    pub(crate) machine: Machine,
-    pub(crate) versions: BTreeMap<String, String>,
+    pub(crate) conditions: Conditions,
 }
 
 impl Setup {
@@ -45,7 +43,13 @@ impl Setup {
         for warning in machine.warnings().into_iter().chain(stale) {
             println!("warning: {warning}");
         }
-        Ok(Self { systems, programs, dir, date: machine::today(), machine, versions })
+        let conditions = Conditions { date: machine::today(), machine, versions };
+        Ok(Self { systems, programs, dir, conditions })
+    }
+
+    /// Saves the `results` so far, in case the measurement ends early.
+    pub(crate) fn save(&self, results: &impl Serialize) -> Result<()> {
+        write_json(results, &self.dir.join("results.json"))
     }
 }
 

@@ -15,12 +15,12 @@ use super::programs::Programs;
 use super::{Cluster, Elector, RETRY, START_TIMEOUT, granted, spread};
 use crate::host::server::{Server, free_ports, local};
 use crate::plan::cell::{BULK_VALUES, Cell, Work};
-use crate::plan::value::{base64, key, value};
+use crate::plan::value::{base64, bulk_key, bulk_numbers, key, value};
 use crate::wire::grpc::{self, Channel, framed};
 use crate::wire::messages::{
     Headed, PutRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use crate::wire::{Caller, http};
+use crate::wire::{Caller, UNREADABLE, http};
 
 const NODES: usize = 3;
 
@@ -33,19 +33,12 @@ const CHANNELS: usize = 10;
 pub(super) fn start(cluster: &mut Cluster, programs: &Programs) -> Result<()> {
     let ports = free_ports(2 * NODES)?;
     let (clients, peers) = ports.split_at(NODES);
-    let members: Vec<(String, SocketAddr, SocketAddr)> = (1..)
-        .zip(clients.iter().zip(peers))
-        .map(|(number, (client, peer))| (format!("etcd{number}"), local(*client), local(*peer)))
-        .collect();
-    let all: Vec<String> =
-        members.iter().map(|(name, _, peer)| format!("{name}=http://{peer}")).collect();
-    let all = all.join(",");
-    for (name, client, peer) in &members {
-        let server = cluster.launch(programs, (name, *client, *peer), &all, "new")?;
-        cluster.electors.push(Elector { pid: server.pid(), address: *client });
+    cluster.doors = clients.iter().copied().map(local).collect();
+    cluster.peers = peers.iter().copied().map(local).collect();
+    for (machine, address) in cluster.doors.clone().into_iter().enumerate() {
+        let server = cluster.launch_member(programs, machine, "new")?;
+        cluster.electors.push(Elector { pid: server.pid(), address });
         cluster.servers.push(server);
-        cluster.doors.push(*client);
-        cluster.peers.push(*peer);
     }
     Ok(())
 }
@@ -127,16 +120,18 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the member on `machine` again, and returns its process.
-    pub(super) fn relaunch(&mut self, programs: &Programs, machine: usize) -> Result<u32> {
+    /// Starts the member on `machine`, for a cluster whose `state` is "new" or "existing".
+    pub(super) fn launch_member(
+        &self,
+        programs: &Programs,
+        machine: usize,
+        state: &str,
+    ) -> Result<Server> {
         let all =
             (1..).zip(&self.peers).map(|(number, peer)| format!("etcd{number}=http://{peer}"));
         let all = all.collect::<Vec<_>>().join(",");
         let (name, client, peer) = self.member(machine)?;
-        let server = self.launch(programs, (&name, client, peer), &all, "existing")?;
-        let pid = server.pid();
-        *self.servers.get_mut(machine).context("no such member")? = server;
-        Ok(pid)
+        self.launch(programs, (&name, client, peer), &all, state)
     }
 
     /// Starts a member.
@@ -241,17 +236,6 @@ fn bulk_json(number: u64) -> Bytes {
     let puts: Vec<String> = bulk_numbers(number).map(put).collect();
     format!("{{\"success\":[{}]}}", puts.join(",")).into()
 }
-
-fn bulk_numbers(number: u64) -> std::ops::Range<u64> {
-    let first = number * BULK_VALUES;
-    first..first + BULK_VALUES
-}
-
-fn bulk_key(number: u64) -> String {
-    format!("{}-bulk", key(number))
-}
-
-const UNREADABLE: &str = "an answer that cannot be read";
 
 fn is_put_json(body: &[u8]) -> Result<(), &'static str> {
     #[derive(Deserialize)]

@@ -105,24 +105,22 @@ impl Cluster {
         key: Bytes,
     ) -> Result<Duration> {
         let started = Instant::now();
-        let (pid, took) = if self.is_paxosd() {
-            let server = super::paxosd::launch_machine(self, programs, machine + 1)?;
-            let pid = server.pid();
-            *self.servers.get_mut(machine).context("no such machine")? = server;
-            let door = *self.doors.get(machine).context("no such machine")?;
+        let server = if self.is_paxosd() {
+            super::paxosd::launch_machine(self, programs, machine + 1)?
+        } else {
+            self.launch_member(programs, machine, "existing")?
+        };
+        self.electors.get_mut(machine).context("no such machine")?.pid = server.pid();
+        *self.servers.get_mut(machine).context("no such machine")? = server;
+        let door = *self.doors.get(machine).context("no such machine")?;
+        if self.is_paxosd() {
             let path = format!("/learner/keys/{}", String::from_utf8_lossy(&key));
             let read = async || http::ask(door, ("GET", &path), b"").await.is_ok();
-            (pid, self.serves(started, read).await?)
-        } else {
-            let pid = self.relaunch(programs, machine)?;
-            let (door, request) =
-                (self.member(machine)?.1, RangeRequest { key, ..Default::default() });
-            let read =
-                async || Client::new(door).range(&request).await.is_ok_and(|it| it.count == 1);
-            (pid, self.serves(started, read).await?)
-        };
-        self.electors.get_mut(machine).context("no such machine")?.pid = pid;
-        Ok(took)
+            return self.serves(started, read).await;
+        }
+        let request = RangeRequest { key, ..Default::default() };
+        let read = async || Client::new(door).range(&request).await.is_ok_and(|it| it.count == 1);
+        self.serves(started, read).await
     }
 
     /// Lets `paxosd backup` write and check `file`.

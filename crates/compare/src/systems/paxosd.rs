@@ -19,8 +19,8 @@ use super::programs::{Programs, root};
 use super::{Cluster, Elector, granted, spread};
 use crate::host::server::{Server, free_ports, local};
 use crate::plan::cell::{BULK_VALUES, Cell, Work};
-use crate::plan::value::value;
-use crate::wire::{Caller, http};
+use crate::plan::value::{bulk_numbers, value};
+use crate::wire::{Caller, UNREADABLE, http};
 
 /// The configuration file, in the directory of the cluster.
 const CONFIG: &str = "cluster.yaml";
@@ -309,8 +309,7 @@ fn one(number: u64) -> Bytes {
 }
 
 fn many(number: u64) -> Bytes {
-    let first = number * BULK_VALUES;
-    let values: Vec<String> = (first..first + BULK_VALUES).map(value).collect();
+    let values: Vec<String> = bulk_numbers(number).map(value).collect();
     format!("{{\"values\":[\"{}\"]}}", values.join("\",\"")).into()
 }
 
@@ -321,8 +320,6 @@ struct Sent<'a> {
     first_index: Option<u64>,
     last_index: Option<u64>,
 }
-
-const UNREADABLE: &str = "an answer that cannot be read";
 
 /// What is wrong with the answer to a value that was sent.
 fn is_sent(body: &[u8]) -> Result<(), &'static str> {

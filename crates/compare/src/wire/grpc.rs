@@ -10,19 +10,16 @@ use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use http::{Method, Request, StatusCode, Uri};
 use prost::Message;
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::{AbortHandle, spawn_local};
 
-use super::Setback;
-
-const BROKEN: Setback = Setback::Lost("connection broken");
+use super::{BROKEN, Setback, UNREACHABLE, UNREADABLE, connect};
 
 /// Bytes before a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 
 /// Unread bytes that a stream or a connection may have. Go's client lets its windows grow to this.
-const WINDOW_BYTES: u32 = 16 << 20;
+pub(super) const WINDOW_BYTES: u32 = 16 << 20;
 
 /// What is asked, and what a grant looks like.
 pub(crate) struct Work {
@@ -66,7 +63,7 @@ fn framed_bytes(bytes: &[u8]) -> Option<usize> {
 }
 
 fn decoded<A: Message + Default>(message: Bytes) -> Result<A, Setback> {
-    A::decode(message).map_err(|_| refused("an answer that cannot be read"))
+    A::decode(message).map_err(|_| refused(UNREADABLE))
 }
 
 /// A connection to a node that callers share.
@@ -96,13 +93,11 @@ impl Channel {
     /// What sends requests, on a new connection where there is none. Those who ask meanwhile wait
     /// for the same one.
     async fn sender(&self) -> Result<SendRequest<Bytes>, Setback> {
-        const UNREACHABLE: Setback = Setback::Lost("cannot connect");
         let mut open = self.connection.lock().await;
         if let Some(connection) = open.as_ref() {
             return Ok(connection.sender.clone());
         }
-        let stream = TcpStream::connect(self.address).await.map_err(|_| UNREACHABLE)?;
-        stream.set_nodelay(true).map_err(|_| UNREACHABLE)?;
+        let stream = connect(self.address).await?;
         let mut builder = client::Builder::new();
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
         let (sender, connection) = builder.handshake(stream).await.map_err(|_| UNREACHABLE)?;
@@ -239,7 +234,7 @@ async fn read(answer: client::ResponseFuture) -> Result<Bytes, Setback> {
     Ok(body)
 }
 
-async fn chunk(stream: &mut RecvStream) -> Result<Option<Bytes>, Setback> {
+pub(super) async fn chunk(stream: &mut RecvStream) -> Result<Option<Bytes>, Setback> {
     let Some(chunk) = stream.data().await else { return Ok(None) };
     let chunk = chunk.map_err(|_| BROKEN)?;
     stream.flow_control().release_capacity(chunk.len()).map_err(|_| BROKEN)?;

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Doors, Setback};
+use super::{BROKEN, Doors, Setback, connect};
 
 /// What is asked, and what a grant looks like.
 pub(crate) struct Work {
@@ -92,9 +92,7 @@ struct Connection {
 
 impl Connection {
     async fn open(address: SocketAddr) -> Result<Self, Setback> {
-        const UNREACHABLE: Setback = Setback::Lost("cannot connect");
-        let stream = TcpStream::connect(address).await.map_err(|_| UNREACHABLE)?;
-        stream.set_nodelay(true).map_err(|_| UNREACHABLE)?;
+        let stream = connect(address).await?;
         let (outgoing, incoming) = (Vec::new(), BytesMut::new());
         Ok(Self { stream, address, outgoing, incoming })
     }
@@ -106,7 +104,6 @@ impl Connection {
         body: &[u8],
         look: impl FnOnce(&[u8]) -> Result<T, Setback>,
     ) -> Result<T, Setback> {
-        const BROKEN: Setback = Setback::Lost("connection broken");
         let (address, length) = (self.address, body.len());
         self.outgoing.clear();
         write!(

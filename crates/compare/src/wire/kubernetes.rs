@@ -10,18 +10,13 @@ use h2::client::SendRequest;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request};
 use serde::de::DeserializeOwned;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::Setback;
-
-/// So many bytes of answers may be on their way. The default would let callers wait for each other.
-const WINDOW_BYTES: u32 = 16 << 20;
-
-const BROKEN: Setback = Setback::Lost("connection broken");
+use super::grpc::{WINDOW_BYTES, chunk};
+use super::{BROKEN, Setback, UNREACHABLE, connect};
 
 /// Where the API server is, and how it and its callers know each other.
 #[derive(Debug, Clone)]
@@ -58,9 +53,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn connect(access: &Access) -> Result<Self, Setback> {
-        const UNREACHABLE: Setback = Setback::Lost("cannot connect");
-        let stream = TcpStream::connect(access.address).await.map_err(|_| UNREACHABLE)?;
-        stream.set_nodelay(true).map_err(|_| UNREACHABLE)?;
+        let stream = connect(access.address).await?;
         let name = ServerName::try_from("localhost").expect("it is a valid name");
         let stream = TlsConnector::from(Arc::clone(&access.tls)).connect(name, stream).await;
         let (requests, connection) = h2::client::Builder::new()
@@ -146,9 +139,7 @@ impl Answer {
 
     /// Returns whether there was more.
     async fn read(&mut self) -> Result<bool, Setback> {
-        let Some(data) = self.body.data().await else { return Ok(false) };
-        let data = data.map_err(|_| BROKEN)?;
-        self.body.flow_control().release_capacity(data.len()).map_err(|_| BROKEN)?;
+        let Some(data) = chunk(&mut self.body).await? else { return Ok(false) };
         self.unread.extend_from_slice(&data);
         Ok(true)
     }

@@ -17,6 +17,14 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::net::SocketAddr;
 
+use tokio::net::TcpStream;
+
+const BROKEN: Setback = Setback::Lost("connection broken");
+const UNREACHABLE: Setback = Setback::Lost("cannot connect");
+
+/// Why an answer counts as a failure if it cannot be parsed.
+pub(crate) const UNREADABLE: &str = "an answer that cannot be read";
+
 /// Where a caller asks: at one node, until it is lost, and then at the next.
 #[derive(Debug, Clone)]
 pub(crate) struct Doors {
@@ -113,6 +121,13 @@ impl Caller {
             Self::Http(_) | Self::Grpc(_) => {}
         }
     }
+}
+
+/// Opens a connection that sends each write at once.
+async fn connect(address: SocketAddr) -> Result<TcpStream, Setback> {
+    let stream = TcpStream::connect(address).await.map_err(|_| UNREACHABLE)?;
+    stream.set_nodelay(true).map_err(|_| UNREACHABLE)?;
+    Ok(stream)
 }
 
 #[cfg(test)]

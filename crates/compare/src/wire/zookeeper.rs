@@ -8,11 +8,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Doors, Setback, jute};
+use super::{BROKEN, Doors, Setback, connect, jute};
 use crate::plan::cell::BULK_VALUES;
 use crate::plan::value;
-
-const BROKEN: Setback = Setback::Lost("connection broken");
 
 /// How long a session lives without a word; a caller is never silent for so long.
 const SESSION_TIMEOUT_MS: i32 = 30_000;
@@ -112,9 +110,7 @@ impl Session {
     }
 
     async fn begin(address: SocketAddr) -> Result<Self, Setback> {
-        const UNREACHABLE: Setback = Setback::Lost("cannot connect");
-        let stream = TcpStream::connect(address).await.map_err(|_| UNREACHABLE)?;
-        stream.set_nodelay(true).map_err(|_| UNREACHABLE)?;
+        let stream = connect(address).await?;
         let mut session = Self { stream, incoming: BytesMut::with_capacity(4096), xid: 0 };
         session.send(&jute::connect(SESSION_TIMEOUT_MS)).await?;
         let answer = session.frame().await?;
@@ -131,19 +127,18 @@ impl Session {
         self.send(&jute::create(xid, &path, value.as_bytes())).await?;
         let mut body = self.granted(xid).await?;
         let created = jute::buffer(&mut body);
-        check(created.is_some_and(|created| created == path), "another node was created")
+        Setback::unless(created.is_some_and(|created| created == path), "another node was created")
     }
 
     async fn create_all(&mut self, number: u64) -> Result<(), Setback> {
-        let first = number * BULK_VALUES;
-        let nodes: Vec<(String, String)> = (first..first + BULK_VALUES)
-            .map(|number| (format!("{}-bulk", value::key(number)), value::value(number)))
+        let nodes: Vec<(String, String)> = value::bulk_numbers(number)
+            .map(|number| (value::bulk_key(number), value::value(number)))
             .collect();
         let xid = self.next();
         let pairs = nodes.iter().map(|(path, value)| (path.as_str(), value.as_bytes()));
         self.send(&jute::create_all(xid, pairs)).await?;
         let body = self.granted(xid).await?;
-        check(jute::created(body) == Some(BULK_VALUES), "not all nodes were created")
+        Setback::unless(jute::created(body) == Some(BULK_VALUES), "not all nodes were created")
     }
 
     /// Both at once: a server answers a session's requests in their order, so the read comes
@@ -165,7 +160,7 @@ impl Session {
     async fn data(&mut self, xid: i32) -> Result<(), Setback> {
         let mut body = self.granted(xid).await?;
         let data = jute::buffer(&mut body);
-        check(data.is_some_and(|data| !data.is_empty()), "no value")
+        Setback::unless(data.is_some_and(|data| !data.is_empty()), "no value")
     }
 
     fn next(&mut self) -> i32 {
@@ -207,10 +202,6 @@ impl Session {
             }
         }
     }
-}
-
-fn check(is_granted: bool, wrong: &'static str) -> Result<(), Setback> {
-    if is_granted { Ok(()) } else { Err(Setback::Refused(wrong.to_owned())) }
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@ use crate::loads::series::Series;
 use crate::options::Options;
 use crate::plan::tables::PAIR;
 use crate::results::store::Measured;
-use crate::results::write_json;
 use crate::systems::Cluster;
 
 /// What a key counts besides its value: its name, and 128 bytes for paxosd's bookkeeping.
@@ -42,9 +41,7 @@ fn in_turn<T: Serialize>(
     let setup = Setup::new(options, &PAIR)?;
     let max_bytes = Some(max_bytes(series, history_bytes));
     let mut measured = Measured {
-        date: setup.date.clone(),
-        machine: setup.machine.clone(),
-        versions: setup.versions.clone(),
+        conditions: setup.conditions.clone(),
         keys: series.keys,
         value_bytes: series.value_bytes,
         max_bytes,
@@ -60,7 +57,7 @@ fn in_turn<T: Serialize>(
                 format!("measure {}; its logs:\n{}", system.title(), cluster.logs())
             })?;
             measured.systems.insert(system, figures);
-            write_json(&measured, &setup.dir.join("results.json"))?;
+            setup.save(&measured)?;
             cluster.stop().await?;
         }
         Ok(())
