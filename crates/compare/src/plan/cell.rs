@@ -28,7 +28,7 @@ pub(crate) enum Work {
     Bulk,
     /// Many who hear of each change, while one writes.
     Watch,
-    /// A load of keys that has a target, and callers of its own.
+    /// A load of keys with callers of its own, which check each answer.
     #[serde(untagged)]
     Keys(Load),
 }

@@ -1,18 +1,23 @@
-//! The loads on the API server and their targets, as a table.
+//! The loads on the API server, as a table.
 
-use super::text::{Markdown, bewares, environment, or_dash, ratio_cell, verdict};
+use super::text::{Markdown, bewares, environment, or_dash, ratio_cell};
 use crate::plan::kubernetes::{CALLERS, LOADS, Load, OBJECTS, TEXT_BYTES};
 use crate::plan::tables::PAIR;
 use crate::results::Spread;
 use crate::results::kubernetes::{Measured, Sample};
 use crate::units::{as_f64, ms, rounded, us};
 
-/// The most processor time for an update, as a part of etcd's.
-const UPDATE_CPU_RATIO_MAX: f64 = 0.4;
-
 /// All of it, as Markdown.
 pub(crate) fn markdown(measured: &Measured) -> String {
-    let heads = ["load", "paxosd", "etcd", "ratio", "store's CPU: paxosd, etcd", "ratio", "target"];
+    let heads = [
+        "load",
+        "paxosd",
+        "etcd",
+        "ratio",
+        "store's CPU: paxosd, etcd",
+        "ratio",
+        "p99: paxosd, etcd",
+    ];
     let mut table = Markdown::new(heads);
     for load in LOADS {
         table.row(row(&measured.samples, load, measured.seconds));
@@ -37,7 +42,7 @@ pub(crate) fn markdown(measured: &Measured) -> String {
 
 /// One line for a load that has just ended.
 pub(crate) fn progress(sample: &Sample) -> String {
-    let Sample { round, system, load, operations, p50_us, cpu_us, failed } = sample;
+    let Sample { round, system, load, operations, p50_us, cpu_us, failed, .. } = sample;
     let failed = failed.iter().map(|(why, count)| format!("; {count} failed: {why}"));
     format!(
         "{round:>5}  {:<10}  {}: {operations} times, {}, {} CPU{}",
@@ -82,17 +87,10 @@ fn row(samples: &[Sample], load: Load, seconds: u64) -> [String; 7] {
         let rounds = ours.iter().zip(&theirs).map(|(ours, theirs)| figure(ours) / figure(theirs));
         Spread::of(rounds.collect()).filter(|_| counts)
     };
-    let (time, cpu) = (ratio(&time_us), ratio(&cpu_us));
-    let (cpu_max, target) = if load == Load::Update {
-        (UPDATE_CPU_RATIO_MAX, format!("as fast, with {UPDATE_CPU_RATIO_MAX} of the CPU"))
-    } else {
-        (1.0, "at most etcd's".to_owned())
-    };
-    let is_met = time.zip(cpu).map(|(time, cpu)| time.median <= 1.0 && cpu.median <= cpu_max);
-    let [time, cpu] = [time, cpu].map(ratio_cell);
+    let [time, cpu] = [ratio(&time_us), ratio(&cpu_us)].map(ratio_cell);
     let [first, second] = medians(&time_us, &shown);
     let cpus = medians(&cpu_us, &us).join(", ");
-    [title(load), first, second, time, cpus, cpu, verdict(&target, is_met)]
+    [title(load), first, second, time, cpus, cpu, medians(&|it| as_f64(it.p99_us), &ms).join(", ")]
 }
 
 #[cfg(test)]
@@ -105,8 +103,16 @@ mod tests {
     fn samples(load: Load, cpu_us: f64) -> [Sample; 2] {
         let [system, etcd] = PAIR;
         let failed = BTreeMap::new();
-        let ours =
-            Sample { round: 1, system, load, operations: 2000, p50_us: 1000, cpu_us, failed };
+        let ours = Sample {
+            round: 1,
+            system,
+            load,
+            operations: 2000,
+            p50_us: 1000,
+            p99_us: 9000,
+            cpu_us,
+            failed,
+        };
         let theirs =
             Sample { system: etcd, operations: 1000, p50_us: 4000, cpu_us: 100.0, ..ours.clone() };
         [ours, theirs]
@@ -117,15 +123,14 @@ mod tests {
     }
 
     #[test]
-    fn a_row_has_its_own_figure_and_target() {
+    fn a_row_has_its_own_figure_and_the_99th_percentile() {
         assert_eq!(
             cells(&samples(Load::Event, 45.0)),
-            "1.00 ms | 4.00 ms | **0.25x** | 45 us, 100 us | **0.45x** | at most etcd's: met"
+            "1.00 ms | 4.00 ms | **0.25x** | 45 us, 100 us | **0.45x** | 9.00 ms, 9.00 ms"
         );
         assert_eq!(
             cells(&samples(Load::Update, 45.0)),
-            "1,000/s | 500/s | **0.50x** | 45 us, 100 us | **0.45x** | \
-             as fast, with 0.4 of the CPU: missed"
+            "1,000/s | 500/s | **0.50x** | 45 us, 100 us | **0.45x** | 9.00 ms, 9.00 ms"
         );
     }
 
@@ -133,6 +138,6 @@ mod tests {
     fn a_load_with_a_failure_has_no_ratio() {
         let mut samples = samples(Load::Get, 45.0);
         samples[0].failed.insert("status 500".to_owned(), 1);
-        assert_eq!(cells(&samples), "1,000/s | 500/s | – | 45 us, 100 us | – | at most etcd's");
+        assert_eq!(cells(&samples), "1,000/s | 500/s | – | 45 us, 100 us | – | 9.00 ms, 9.00 ms");
     }
 }

@@ -1,6 +1,6 @@
 //! What a large store costs, as text.
 
-use super::text::{Markdown, bewares, environment, failure_list, or_dash, verdict};
+use super::text::{Markdown, bewares, environment, failure_list, or_dash};
 use crate::options::Options;
 use crate::plan::store::{
     BATCH_KEYS, FILLERS, STEADY_BATCH_KEYS, STEADY_WRITERS, STEP_WRITERS, STEPS, Step,
@@ -10,9 +10,6 @@ use crate::results::store::{Measured, Period, Steady, Taken};
 use crate::units::{as_f64, grouped, mebibytes, ms, times};
 
 const NAMES: [&str; 2] = ["paxosd", "etcd"];
-
-/// What paxosd may write to a disk for each byte of values.
-const WRITTEN_MAX: f64 = 3.3;
 
 pub(crate) const fn title(step: Step) -> &'static str {
     match step {
@@ -28,26 +25,6 @@ pub(crate) const fn title(step: Step) -> &'static str {
     }
 }
 
-/// The highest ratio to etcd's time that meets the target, and its name.
-const fn target(step: Step) -> Option<(f64, &'static str)> {
-    match step {
-        Step::Fill => Some((2.0 / 3.0, "two thirds")),
-        Step::Read => Some((0.25, "a quarter")),
-        Step::RestartAfterCheckpoint => Some((1.5, "1.5 times")),
-        Step::BeginCheckpoint
-        | Step::RestartBeforeCheckpoint
-        | Step::EndCheckpoint
-        | Step::CatchUp
-        | Step::Backup
-        | Step::Delete => None,
-    }
-}
-
-/// The memory that paxosd may take for so many bytes of keys and history.
-const fn peak_bytes_max(store_bytes: u64) -> u64 {
-    store_bytes * 14 / 10 + (200 << 20)
-}
-
 /// One step in a line.
 pub(crate) fn progress(taken: &Taken) -> String {
     let (title, took) = (title(taken.step), seconds(taken.took_us));
@@ -58,9 +35,10 @@ pub(crate) fn progress(taken: &Taken) -> String {
 
 /// All steps, as Markdown.
 pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> String {
-    let heads = ["step", "paxosd", "etcd", "ratio", "target", "longest gap: paxosd, etcd"];
+    let heads =
+        ["step", "paxosd", "etcd", "ratio", "p99: paxosd, etcd", "longest gap: paxosd, etcd"];
     let mut durations = Markdown::new(heads);
-    let heads = ["peak memory", "paxosd", "its keys and history", "target", "etcd"];
+    let heads = ["peak memory", "paxosd", "its keys and history", "etcd"];
     let mut memory = Markdown::new(heads);
     let mut failed = Vec::new();
     for step in STEPS {
@@ -70,26 +48,22 @@ pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> St
             continue;
         }
         let ratio = ours.zip(theirs).map(|(a, b)| as_f64(a.took_us) / as_f64(b.took_us));
-        let met = |(max, name)| verdict(name, ratio.map(|ratio| ratio <= max));
-        let gaps = both.map(|taken| taken?.gap_us);
-        let has_gaps = gaps.iter().any(Option::is_some);
-        let gaps = gaps.map(|gap| or_dash(gap, |gap| ms(as_f64(gap))));
+        let of_writers = |figure: fn(&Taken) -> Option<u64>| match both.map(|it| figure(it?)) {
+            [None, None] => String::new(),
+            pair => pair.map(|time| or_dash(time, |us| ms(as_f64(us)))).join(", "),
+        };
         durations.row([
             title(step).to_owned(),
             or_dash(ours, |it| seconds(it.took_us)),
             or_dash(theirs, |it| seconds(it.took_us)),
             or_dash(ratio, times),
-            target(step).map(met).unwrap_or_default(),
-            if has_gaps { gaps.join(", ") } else { String::new() },
+            of_writers(|it| it.p99_us),
+            of_writers(|it| it.gap_us),
         ]);
         memory.row([
             title(step).to_owned(),
             or_dash(ours, |it| size(it.peak_bytes)),
             or_dash(ours, |it| size(it.store_bytes)),
-            or_dash(ours, |it| {
-                let max = peak_bytes_max(it.store_bytes);
-                verdict(&size(max), Some(it.peak_bytes < max))
-            }),
             or_dash(theirs, |it| size(it.peak_bytes)),
         ]);
         let named = NAMES.into_iter().zip(both);
@@ -103,8 +77,8 @@ pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> St
          machine answers a linearizable read. etcd has no checkpoints, so it just restarts twice. \
          While a machine catches up, and during the deletion, {} callers put small values; the gap \
          is the longest time in which no put succeeds.{}\n\n{}\n\n\
-         Memory is that of the largest process. For etcd it includes the mapped pages of its file. \
-         The target is 1.4 times the keys and history, plus 200 MiB.\n\n{}\n\n{}",
+         Memory is that of the largest process. For etcd it includes the mapped pages of its file.\
+         \n\n{}\n\n{}",
         introduction(measured, "--store"),
         grouped(options.page_keys),
         STEP_WRITERS,
@@ -120,43 +94,35 @@ pub(crate) fn of_steady(measured: &Measured<Steady>, options: &Options) -> Strin
     let both = measured.both();
     let [ours, theirs] = both;
     let written = |it: &Steady| as_f64(it.written_bytes) / as_f64(it.value_bytes);
-    let mut table = Markdown::new(["", "paxosd", "etcd", "target"]);
-    let mut row = |title: &str, figure: &dyn Fn(&Steady) -> String, target: String| {
-        table.row([title.to_owned(), or_dash(ours, figure), or_dash(theirs, figure), target]);
+    let mut table = Markdown::new(["", "paxosd", "etcd"]);
+    let mut row = |title: &str, figure: &dyn Fn(&Steady) -> String| {
+        table.row([title.to_owned(), or_dash(ours, figure), or_dash(theirs, figure)]);
     };
-    row(
-        "values written",
-        &|it| format!("{:.1} MB/s", as_f64(it.value_bytes) / as_f64(it.seconds) / 1e6),
-        format!("{} MB/s", options.megabytes_per_second),
-    );
-    row(
-        "bytes that a machine writes to disk for each byte",
-        &|it| format!("{:.2}", written(it)),
-        verdict(&format!("at most {WRITTEN_MAX}"), ours.map(|it| written(it) <= WRITTEN_MAX)),
-    );
-    row(
-        "longest gap between writes",
-        &|it| ms(as_f64(it.gap_us)),
-        verdict("below etcd's", ours.zip(theirs).map(|(a, b)| a.gap_us < b.gap_us)),
-    );
+    row("values written", &|it| {
+        format!("{:.1} MB/s", as_f64(it.value_bytes) / as_f64(it.seconds) / 1e6)
+    });
+    row("bytes that a machine writes to disk for each byte", &|it| format!("{:.2}", written(it)));
+    row("p99 of a transaction", &|it| ms(as_f64(it.p99_us)));
+    row("longest gap between writes", &|it| ms(as_f64(it.gap_us)));
     let each = |it: &Steady, bytes: fn(&Period) -> u64| {
         let all: Vec<String> = it.periods.iter().map(|it| (bytes(it) >> 20).to_string()).collect();
         all.join(", ")
     };
-    row("peak memory in each period, MiB", &|it| each(it, |it| it.peak_bytes), "flat".to_owned());
-    row("peak disk in each period, MiB", &|it| each(it, |it| it.disk_bytes), "flat".to_owned());
+    row("peak memory in each period, MiB", &|it| each(it, |it| it.peak_bytes));
+    row("peak disk in each period, MiB", &|it| each(it, |it| it.disk_bytes));
     let named = NAMES.into_iter().zip(both);
     let failed: Vec<_> =
         named.filter_map(|(name, it)| Some((name.to_owned(), &it?.failed))).collect();
     format!(
         "{} {} callers overwrite the keys in their order, {} in a transaction, for {} periods of \
-         {} s. Between two periods, a compaction drops all history. Each figure is that of the \
-         machine that has most.{}\n\n{}\n\n{}",
+         {} s at {} MB/s. Between two periods, a compaction drops all history. Each figure is that \
+         of the machine that has most.{}\n\n{}\n\n{}",
         introduction(measured, "--overwritten"),
         STEADY_WRITERS,
         STEADY_BATCH_KEYS,
         options.periods,
         options.period_seconds,
+        options.megabytes_per_second,
         bewares(&measured.conditions.machine),
         table.text,
         failures(&failed),
@@ -199,12 +165,13 @@ mod tests {
     use crate::results::tests::conditions;
 
     #[test]
-    fn each_step_is_judged_by_its_time_and_its_memory() {
+    fn each_step_shows_its_time_and_its_memory() {
         let taken = |step, took_us, peak: u64| Taken {
             step,
             took_us,
             peak_bytes: peak << 20,
             store_bytes: 1000 << 20,
+            p99_us: None,
             gap_us: None,
             failed: Failed::new(),
         };
@@ -218,10 +185,10 @@ mod tests {
         assert_eq!(measured.failures(), 0, "those of etcd are only told");
         let text = of_steps(&measured, &Options::parse_from(["compare"]));
         for told in [
-            "| fill | 6.00 s | 10.00 s | 0.60x | two thirds: met | |",
-            "| read in pages | 3.00 s | 10.00 s | 0.30x | a quarter: missed | |",
-            "| fill | 1599 MiB | 1000 MiB | 1600 MiB: met | 9 MiB |",
-            "| read in pages | 1600 MiB | 1000 MiB | 1600 MiB: missed | 9 MiB |",
+            "| fill | 6.00 s | 10.00 s | 0.60x | | |",
+            "| read in pages | 3.00 s | 10.00 s | 0.30x | | |",
+            "| fill | 1599 MiB | 1000 MiB | 9 MiB |",
+            "| read in pages | 1600 MiB | 1000 MiB | 9 MiB |",
             "- etcd, fill: 2 failed: no answer in time",
         ] {
             assert!(text.contains(told), "{told}\n{text}");
@@ -229,11 +196,12 @@ mod tests {
     }
 
     #[test]
-    fn overwriting_is_judged_by_the_disk_and_the_gap() {
+    fn overwriting_shows_the_disk_and_the_gap() {
         let steady = |written_bytes, gap_us| Steady {
             value_bytes: 40_000_000,
             seconds: 2,
             written_bytes,
+            p99_us: 3_000,
             gap_us,
             periods: vec![Period { peak_bytes: 5 << 20, disk_bytes: 7 << 20 }; 2],
             failed: Failed::new(),
@@ -241,10 +209,11 @@ mod tests {
         let measured = measured([steady(140_000_000, 9_000), steady(100_000_000, 50_000)]);
         let text = of_steady(&measured, &Options::parse_from(["compare"]));
         for told in [
-            "| 20.0 MB/s | 20.0 MB/s | 20 MB/s |",
-            "| 3.50 | 2.50 | at most 3.3: missed |",
-            "| 9.00 ms | 50.00 ms | below etcd's: met |",
-            "| peak disk in each period, MiB | 7, 7 | 7, 7 | flat |",
+            "| 20.0 MB/s | 20.0 MB/s |",
+            "| p99 of a transaction | 3.00 ms | 3.00 ms |",
+            "| 3.50 | 2.50 |",
+            "| 9.00 ms | 50.00 ms |",
+            "| peak disk in each period, MiB | 7, 7 | 7, 7 |",
         ] {
             assert!(text.contains(told), "{told}\n{text}");
         }

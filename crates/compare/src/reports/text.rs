@@ -34,15 +34,6 @@ impl Markdown {
     }
 }
 
-/// A `target`, and whether it is met, if that is known.
-pub(crate) fn verdict(target: &str, is_met: Option<bool>) -> String {
-    match is_met {
-        Some(true) => format!("{target}: met"),
-        Some(false) => format!("{target}: missed"),
-        None => target.to_owned(),
-    }
-}
-
 /// What makes the figures of `machine` lower than they could be, each in a paragraph behind others.
 pub(crate) fn bewares(machine: &Machine) -> String {
     let paragraphs = machine.warnings().into_iter().map(|it| format!("\n\nBeware: {it}."));

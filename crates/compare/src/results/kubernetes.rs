@@ -15,6 +15,7 @@ pub(crate) struct Sample {
     pub(crate) operations: u64,
     /// The median latency.
     pub(crate) p50_us: u64,
+    pub(crate) p99_us: u64,
     /// The processor time of all servers of the store, for one operation.
     pub(crate) cpu_us: f64,
     pub(crate) failed: Failed,

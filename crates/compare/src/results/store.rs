@@ -39,6 +39,8 @@ pub(crate) struct Taken {
     pub(crate) store_bytes: u64,
     /// The longest time in which no small put succeeded, if there were such writers.
     pub(crate) gap_us: Option<u64>,
+    /// The 99th percentile of the latency of those puts.
+    pub(crate) p99_us: Option<u64>,
     pub(crate) failed: Failed,
 }
 
@@ -60,6 +62,8 @@ pub(crate) struct Steady {
     pub(crate) written_bytes: u64,
     /// The longest time in which no write succeeded.
     pub(crate) gap_us: u64,
+    /// The 99th percentile of the latency of a transaction.
+    pub(crate) p99_us: u64,
     pub(crate) periods: Vec<Period>,
     pub(crate) failed: Failed,
 }

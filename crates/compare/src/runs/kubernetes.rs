@@ -73,26 +73,27 @@ async fn measure_one(
     let (next, counted) = (Rc::new(Counter::new(1)), Duration::from_secs(measured.seconds));
     kubernetes::fill(&server.client().await?).await?;
     for load in LOADS {
-        let (operations, p50_us, cpu, failed) = if load == Load::Restart {
+        let (operations, (p50_us, p99_us), cpu, failed) = if load == Load::Restart {
             let before = cpu()?;
-            let p50_us = restart(&mut server).await?;
-            (RESTARTS, p50_us, cpu()?.saturating_sub(before), BTreeMap::new())
+            let times = restart(&mut server).await?;
+            (RESTARTS, times, cpu()?.saturating_sub(before), BTreeMap::new())
         } else {
             let client = server.client().await?;
             let LoadResult { seen, cpu, .. } =
                 kubernetes::run(load, &client, &next, counted, cpu).await?;
-            (seen.granted, seen.p50_us, cpu, seen.failed)
+            (seen.granted, (seen.p50_us, seen.p99_us), cpu, seen.failed)
         };
         let cpu_us = as_f64(micros(cpu)) / as_f64(operations.max(1));
-        let sample = Sample { round, system, load, operations, p50_us, cpu_us, failed };
+        let sample = Sample { round, system, load, operations, p50_us, p99_us, cpu_us, failed };
         println!("{}", progress(&sample));
         measured.samples.push(sample);
     }
     server.kill().await
 }
 
-/// The median time from a start of the API server until it is ready, in microseconds.
-async fn restart(server: &mut ApiServer) -> Result<u64> {
+/// The median time from a start of the API server until it is ready, and the 99th percentile, in
+/// microseconds. With so few restarts, that percentile is the longest time.
+async fn restart(server: &mut ApiServer) -> Result<(u64, u64)> {
     let mut times = Vec::new();
     for _ in 0..RESTARTS {
         server.kill().await?;
@@ -101,5 +102,5 @@ async fn restart(server: &mut ApiServer) -> Result<u64> {
         times.push(micros(since.elapsed()));
     }
     times.sort_unstable();
-    times.get(times.len() / 2).copied().context("there is a restart")
+    times.get(times.len() / 2).copied().zip(times.last().copied()).context("there is a restart")
 }

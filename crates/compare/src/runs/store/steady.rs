@@ -56,6 +56,7 @@ async fn overwrite(cluster: &Cluster, series: Series, options: &Options) -> Resu
         seconds: options.periods * options.period_seconds,
         written_bytes: written.max().unwrap_or(0),
         gap_us: seen.gap_us,
+        p99_us: seen.p99_us,
         periods,
         failed,
     })

@@ -44,6 +44,7 @@ const LOOK: Duration = Duration::from_millis(2);
 struct Outcome {
     took: Duration,
     gap_us: Option<u64>,
+    p99_us: Option<u64>,
     failed: Failed,
 }
 
@@ -53,7 +54,8 @@ impl Outcome {
     }
 
     fn beside(took: Duration, writers: Summary) -> Self {
-        Self { took, gap_us: Some(writers.gap_us), failed: writers.failed }
+        let Summary { gap_us, p99_us, failed, .. } = writers;
+        Self { took, gap_us: Some(gap_us), p99_us: Some(p99_us), failed }
     }
 }
 
@@ -87,15 +89,22 @@ impl Steps<'_> {
                 continue;
             }
             procfs::forget_peaks(&self.cluster.machines())?;
-            let Outcome { took, gap_us, failed } =
+            let Outcome { took, gap_us, p99_us, failed } =
                 self.take(step).await.with_context(|| title(step))?;
             self.cluster.check()?;
             let peak_bytes = procfs::largest_peak(&self.cluster.machines())?;
             // Nothing follows the deletion, and etcd may be busy with it for long.
             let after = if step == Step::Delete { 0 } else { self.cluster.store_bytes().await? };
             let store_bytes = std::mem::replace(&mut before, after).max(after);
-            let taken =
-                Taken { step, took_us: micros(took), peak_bytes, store_bytes, gap_us, failed };
+            let taken = Taken {
+                step,
+                took_us: micros(took),
+                peak_bytes,
+                store_bytes,
+                gap_us,
+                p99_us,
+                failed,
+            };
             println!("{}", progress(&taken));
             all.push(taken);
         }
