@@ -18,7 +18,8 @@ if [[ ${1:-} != inside ]]; then
 fi
 ip link set lo up
 
-compare() { target/debug/compare --paxosd "$PAXOSD_BIN" "$@"; }
+export COMPARE_BIN=target/debug/compare
+compare() { "$COMPARE_BIN" --paxosd "$PAXOSD_BIN" "$@"; }
 briefly=(--rounds 1 --seconds 1 --cells write-64)
 
 set -x
@@ -27,7 +28,8 @@ compare --only paxosd --ten "${briefly[@]}"
 compare --only paxosd --three "${briefly[@]}"
 compare --only paxosd --keys "${briefly[@]}"
 compare --keys --cells targets --rounds 1 --seconds 1 --etcd "$(command -v etcd)"
-compare --only paxosd --store 5000 --page-keys 1000
+compare --baseline "$PAXOSD_BIN" --rounds 1 --seconds 1
+compare --store 5000 --page-keys 1000
 compare --only paxosd --overwritten 1000 --megabytes-per-second 5 --periods 2 --period-seconds 1
 compare --only paxosd --kubernetes "$KUBE_APISERVER" --rounds 1 --seconds 1
 compare --only paxosd --failover 1

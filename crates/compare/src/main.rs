@@ -29,7 +29,8 @@ use serde::Serialize;
 
 use crate::options::Options;
 use crate::plan::tables::{
-    KEYS_CELLS, KEYS_SYSTEMS, PAIR, TARGET_CELLS, THREE_CELLS, THREE_SYSTEMS,
+    BASELINE_CELL, BASELINE_SYSTEMS, KEYS_CELLS, KEYS_SYSTEMS, PAIR, TARGET_CELLS, THREE_CELLS,
+    THREE_SYSTEMS,
 };
 use crate::reports::{chart, document, list};
 use crate::results::{Results, write_json};
@@ -65,6 +66,13 @@ fn run(options: &Options) -> Result<()> {
     }
     if options.keys {
         return keys(options);
+    }
+    if options.baseline.is_some() {
+        let target = Target::of(options, "baseline")?;
+        let systems = BASELINE_SYSTEMS.as_flattened();
+        let results = rounds::measure_these(options, systems, vec![BASELINE_CELL])?;
+        target.show(&reports::baseline::markdown(&results), &results)?;
+        return none_failed(results.failures());
     }
     if let Some(program) = &options.kubernetes {
         let target = Target::of(options, "kubernetes")?;

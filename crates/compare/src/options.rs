@@ -19,8 +19,9 @@ pub(crate) struct Options {
     pub(crate) only: Vec<Product>,
     /// Measures only these cells: write, read, stale, learner, bulk, or one as write-64.
     ///
-    /// With --keys: event, progress, get, range, page, put, update, or all seven as targets; and
-    /// write, read, stale, watch, which compare both APIs and both layouts of paxosd.
+    /// With --keys: idle, event, progress, get, range, page, fanout, renew, put, update, large, or
+    /// all of these as targets; and write, read, stale, watch, which compare both APIs and both
+    /// layouts of paxosd.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub(crate) cells: Vec<String>,
     /// How often each is measured; they take turns.
@@ -38,6 +39,17 @@ pub(crate) struct Options {
     /// The etcd to compare with; without it, the one in PATH.
     #[arg(long, value_name = "PATH")]
     pub(crate) etcd: Option<PathBuf>,
+    /// Measures instead /send with 64 callers beside this older paxosd, on ten nodes and on three
+    /// machines.
+    #[arg(
+        long,
+        value_name = "PATH",
+        conflicts_with_all = [
+            "only", "cells", "failover", "members", "grown", "keys", "kubernetes", "large", "ten",
+            "three", "from"
+        ]
+    )]
+    pub(crate) baseline: Option<PathBuf>,
     /// Measures instead for how long callers wait when the leader is killed, stopped and ended, so
     /// many times each.
     #[arg(

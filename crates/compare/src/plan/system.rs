@@ -29,6 +29,9 @@ pub(crate) enum System {
     /// Its keys, over the API of etcd.
     ThreeHttp,
     ThreeGrpc,
+    /// The program of `--baseline`, as ten nodes and as three machines.
+    OldTen,
+    OldThree,
 }
 
 /// The systems that `--ten` compares, in the order in which they take turns.
@@ -48,6 +51,8 @@ impl System {
             Self::Three => "three",
             Self::ThreeHttp => "three-http",
             Self::ThreeGrpc => "three-grpc",
+            Self::OldTen => "old-ten",
+            Self::OldThree => "old-three",
         }
     }
 
@@ -61,6 +66,8 @@ impl System {
             Self::KeysHttp | Self::ThreeHttp => "paxosd HTTP/JSON",
             Self::KeysGrpc | Self::ThreeGrpc => "paxosd gRPC",
             Self::Three => "paxosd, three processes",
+            Self::OldTen => "baseline",
+            Self::OldThree => "baseline, three processes",
         }
     }
 
@@ -71,7 +78,9 @@ impl System {
             | Self::KeysHttp
             | Self::KeysGrpc
             | Self::ThreeHttp
-            | Self::ThreeGrpc => Product::Paxosd,
+            | Self::ThreeGrpc
+            | Self::OldTen
+            | Self::OldThree => Product::Paxosd,
             Self::EtcdHttp | Self::EtcdGrpc => Product::Etcd,
             Self::Zookeeper => Product::Zookeeper,
         }
@@ -79,7 +88,7 @@ impl System {
 
     /// Whether it is paxosd in three processes.
     pub(crate) const fn is_three(self) -> bool {
-        matches!(self, Self::Three | Self::ThreeHttp | Self::ThreeGrpc)
+        matches!(self, Self::Three | Self::ThreeHttp | Self::ThreeGrpc | Self::OldThree)
     }
 
     /// Whether there is such work to ask it for.

@@ -49,3 +49,9 @@ pub(crate) const THREE_CELLS: [Cell; 5] = [
     Cell { work: Work::Leader, clients: 64 },
     Cell { work: Work::Read, clients: 64 },
 ];
+
+/// For each layout: the program under test, and the program of `--baseline`.
+pub(crate) const BASELINE_SYSTEMS: [[System; 2]; 2] =
+    [[System::Paxosd, System::OldTen], [System::Three, System::OldThree]];
+
+pub(crate) const BASELINE_CELL: Cell = Cell { work: Work::Write, clients: 64 };

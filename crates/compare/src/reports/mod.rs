@@ -1,5 +1,6 @@
 //! The results as text, tables and a chart. No report starts a system or runs a load.
 
+pub(crate) mod baseline;
 pub(crate) mod chart;
 pub(crate) mod document;
 pub(crate) mod failover;

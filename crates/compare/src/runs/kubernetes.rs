@@ -2,7 +2,6 @@
 
 use std::cell::Cell as Counter;
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +21,7 @@ use crate::reports::kubernetes::progress;
 use crate::results::kubernetes::{Measured, Sample};
 use crate::systems::Cluster;
 use crate::systems::kubernetes::ApiServer;
-use crate::systems::programs::first_line;
+use crate::systems::programs::{first_line, named_by};
 use crate::units::{as_f64, micros};
 
 /// The API server restarts so often in a round. Its own work takes a very different time each time.
@@ -30,8 +29,7 @@ const RESTARTS: u64 = 7;
 
 /// Measures through the API server `program`.
 pub(crate) fn measure(options: &Options, program: &Path) -> Result<Measured> {
-    let program = fs::canonicalize(program)
-        .with_context(|| format!("find {}, which --kubernetes names", program.display()))?;
+    let program = named_by("--kubernetes", program)?;
     let setup = Setup::new(options, &PAIR)?;
     let mut measured = Measured {
         conditions: setup.conditions.clone(),

@@ -150,7 +150,9 @@ impl Cluster {
     /// The clients of `cell`, spread over `doors`.
     pub(crate) fn callers(&self, cell: Cell, doors: &[SocketAddr]) -> Vec<Caller> {
         match self.system {
-            System::Paxosd | System::Three => paxosd::callers(cell, doors),
+            System::Paxosd | System::Three | System::OldTen | System::OldThree => {
+                paxosd::callers(cell, doors)
+            }
             System::EtcdHttp | System::KeysHttp | System::ThreeHttp => {
                 etcd::http_callers(cell, doors, self.known)
             }

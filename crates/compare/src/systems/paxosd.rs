@@ -96,7 +96,7 @@ pub(super) fn launch_machine(
     let (name, file) = (format!("machine{number}"), cluster.dir.join(CONFIG));
     let arguments = ["run", "--name", &name, "--config"].map(OsStr::new);
     let arguments = arguments.into_iter().chain([file.as_os_str()]);
-    Server::start(&name, cluster.log_file(&name), &programs.paxosd, arguments)
+    Server::start(&name, cluster.log_file(&name), programs.paxosd_of(cluster.system), arguments)
 }
 
 fn write_config(cluster: &Cluster, text: &str) -> Result<PathBuf> {
@@ -116,7 +116,7 @@ async fn start_ten(cluster: &mut Cluster, programs: &Programs, settings: &str) -
     let arguments = ["dev".as_ref(), "--config".as_ref(), file.as_os_str()];
     let arguments = arguments.into_iter().chain(["--data".as_ref(), data.as_os_str()]);
     let log = cluster.log_file("paxosd-dev");
-    let server = Server::start("paxosd dev", log, &programs.paxosd, arguments)?;
+    let server = Server::start("paxosd dev", log, programs.paxosd_of(cluster.system), arguments)?;
     cluster.servers.push(server);
     for Planned { name, role, api_port } in nodes {
         let pid = await_pid(cluster, &name).await?;

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail};
 
 use crate::options::Options;
-use crate::plan::system::Product;
+use crate::plan::system::{Product, System};
 
 /// Where Debian puts what is written in Java.
 const JARS: &str = "/usr/share/java";
@@ -29,6 +29,8 @@ const BUILD: &str = "scripts/optimize.sh";
 #[derive(Debug, Default)]
 pub(crate) struct Programs {
     pub(crate) paxosd: PathBuf,
+    /// An older paxosd to compare with.
+    baseline: Option<PathBuf>,
     pub(crate) etcd: PathBuf,
     pub(crate) java: PathBuf,
     pub(crate) zookeeper_classes: String,
@@ -41,7 +43,8 @@ impl Programs {
     /// # Errors
     /// When something is missing, with the commands that install all of it.
     pub(crate) fn find(products: &[Product], options: &Options) -> Result<Self> {
-        let mut programs = Self::default();
+        let baseline = options.baseline.as_deref().map(|told| named_by("--baseline", told));
+        let mut programs = Self { baseline: baseline.transpose()?, ..Self::default() };
         let mut missing = Missing::default();
         missing.look("setpriv", SETPRIV_PACKAGES);
         for product in products {
@@ -52,9 +55,7 @@ impl Programs {
                 },
                 Product::Etcd => {
                     programs.etcd = match &options.etcd {
-                        Some(told) => fs::canonicalize(told).with_context(|| {
-                            format!("find {}, which --etcd names", told.display())
-                        })?,
+                        Some(told) => named_by("--etcd", told)?,
                         None => missing.look("etcd", ETCD_PACKAGES),
                     }
                 }
@@ -71,6 +72,12 @@ impl Programs {
         missing.none().map(|()| programs)
     }
 
+    /// The paxosd that the nodes of `system` run.
+    pub(super) fn paxosd_of(&self, system: System) -> &Path {
+        let is_old = matches!(system, System::OldTen | System::OldThree);
+        self.baseline.as_ref().filter(|_| is_old).unwrap_or(&self.paxosd)
+    }
+
     /// What `products` say of their versions.
     pub(crate) fn versions(&self, products: &[Product]) -> Result<BTreeMap<String, String>> {
         let mut versions = BTreeMap::new();
@@ -85,8 +92,18 @@ impl Programs {
             };
             versions.insert(name.to_owned(), version);
         }
+        if let Some(baseline) = &self.baseline {
+            let version = first_line(baseline, "--version")?;
+            versions.insert("baseline".to_owned(), format!("baseline: {version}"));
+        }
         Ok(versions)
     }
+}
+
+/// The full path of the `program` that `option` names.
+pub(crate) fn named_by(option: &str, program: &Path) -> Result<PathBuf> {
+    fs::canonicalize(program)
+        .with_context(|| format!("find {}, which {option} names", program.display()))
 }
 
 /// What to say where `paxosd` was built before the newest of its sources was written.
@@ -191,6 +208,7 @@ fn version_in(name: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::plan::tables::BASELINE_SYSTEMS;
 
     #[test]
     fn a_program_older_than_its_sources_is_told() {
@@ -201,6 +219,19 @@ mod tests {
         file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         assert!(is_stale(&program).unwrap().contains(BUILD));
         assert_eq!(is_stale(Path::new("/no/paxosd")), None);
+    }
+
+    #[test]
+    fn only_the_old_systems_run_the_baseline() {
+        let programs =
+            Programs { paxosd: "new".into(), baseline: Some("old".into()), ..Programs::default() };
+        for pair in BASELINE_SYSTEMS {
+            assert_eq!(
+                pair.map(|system| programs.paxosd_of(system)),
+                ["new", "old"].map(Path::new)
+            );
+            assert_eq!(pair[0].is_three(), pair[1].is_three());
+        }
     }
 
     #[test]
