@@ -65,6 +65,10 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
     if args.first().is_some_and(|program| Path::new(program).ends_with("etcd")) {
         args.splice(..1, ["paxosd".into(), "etcd".into()]);
     }
+    let is_help = |word: &OsString| word == "--help" || word == "-help";
+    if args.get(1).is_some_and(|verb| verb == "etcd") && args.iter().any(is_help) {
+        args.splice(2.., ["--help".into()]);
+    }
     let cli = match Cli::parse_line(&args) {
         Ok(cli) => cli,
         Err(mut error) => {

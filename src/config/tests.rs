@@ -57,9 +57,10 @@ pub(in crate::config) fn with_new_settings(shipped: &str) -> String {
                 .any(|(_, settings)| settings.iter().any(|(name, _)| *name == key))
         })
     };
-    // These whole sections are new.
-    let shipped = shipped.replace("# tls:\n", "tls:\n").replace("# keys:\n", "keys:\n");
-    let shipped = shipped.replace("# backup:\n", "backup:\n");
+    // Some whole sections are new.
+    let shipped = schema::SECTIONS.iter().fold(shipped.to_owned(), |text, (section, _)| {
+        text.replace(&format!("\n# {section}:\n"), &format!("\n{section}:\n"))
+    });
     let line = |line: &str| if is_new(line) { line.replacen("# ", "", 1) } else { line.to_owned() };
     shipped.lines().map(line).collect::<Vec<_>>().join("\n")
 }

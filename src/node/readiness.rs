@@ -48,7 +48,9 @@ impl QuorumProbe {
         } else if shared.config().machines.is_empty() || neighbours.count() == 1 {
             None
         } else if !matches!(state, Some(AcceptorState::Voting(_))) {
-            Some("this machine does not vote; `paxosd why` says what to do")
+            Some(
+                "this machine does not vote; with etcd's flags, an empty one needs the state existing",
+            )
         } else if neighbours.learner().is_none_or(|(_, learner)| !learner.has_caught_up()) {
             Some(NOT_CAUGHT_UP)
         } else {

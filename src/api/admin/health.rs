@@ -59,7 +59,8 @@ impl AdminService {
         });
         if let Some(body) = body.as_object_mut().filter(|_| self.shared.me.role == Role::Client) {
             // Clients of etcd read this one.
-            let serves = healthy && !self.shared.is_cut_off();
+            let has_checked = self.shared.config().etcd.quorum_health;
+            let serves = healthy && (has_checked || !self.shared.is_cut_off());
             body.insert("health".to_owned(), serves.to_string().into());
         }
         let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

@@ -12,6 +12,7 @@ use crate::cli::ask::why;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::printable;
 use crate::http::{ClientError, HttpClient, Reply};
+use crate::node::client::reason;
 use crate::survey::Cluster;
 
 /// How long a node may take to answer for the whole cluster. If another node hangs, it needs more
@@ -81,6 +82,13 @@ impl Answers {
             self.reports.push((endpoint, report));
         } else if let Some(refusal) = refusal(&endpoint.to_string(), &reply) {
             self.refusal = Some(refusal);
+        } else if reply.status == StatusCode::SERVICE_UNAVAILABLE
+            && let Some(why) = reason(&reply.body)
+        {
+            let hint = "give --config in place of --url; with etcd's flags, the file is \
+                        from-flags.yaml in the data directory";
+            let failure = Failure::new(Exit::Unavailable, format!("{endpoint}: {why}"));
+            self.refusal.get_or_insert(failure.hint(hint));
         } else {
             let status = reply.status.as_u16();
             self.reasons.push(format!("{endpoint} answers {status}, and lists no nodes"));
@@ -105,7 +113,8 @@ pub(in crate::cli) fn refusal(node: &str, reply: &Reply) -> Option<Failure> {
     }
 
     const TOKEN: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read; \
-                         `paxosd token NAME --may read --file FILE` makes one";
+                         `paxosd token NAME --may read --file FILE` makes one, and so does \
+                         a login of etcd";
     let Problem { detail, hint } = serde_json::from_slice(&reply.body).unwrap_or_default();
     let (what, hint) = match reply.status {
         StatusCode::UNAUTHORIZED => ("needs a valid token", None),

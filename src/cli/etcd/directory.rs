@@ -25,7 +25,7 @@ const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
   Stop etcd, and move the directory away, on all members. Then, on one of them:
     paxosd etcd FLAGS --print-config > cluster.yaml
     paxosd restore etcd.db --config cluster.yaml --name NAME
-  The second line of cluster.yaml has the NAME. Start all members as a new cluster.";
+  Line 2 of cluster.yaml has the NAME. Start all members as a new cluster.";
 
 pub(super) struct DataDir(PathBuf);
 

@@ -102,8 +102,11 @@ impl Flags {
             let (name, value) = word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1)));
             let flag = name.strip_prefix("--").or(name.strip_prefix('-')).and_then(Flag::named);
             let flag = flag.ok_or_else(|| {
-                wrong(format!("`{name}` is not a flag of etcd"))
-                    .hint("docs/operate/etcd-flags.md lists the flags")
+                wrong(format!("`{name}` is not a flag of etcd")).hint(if name.starts_with('-') {
+                    "docs/operate/etcd-flags.md lists the flags"
+                } else {
+                    "a switch takes its value after `=`, as in --client-cert-auth=true"
+                })
             })?;
             // The next flag must not be lost because a variable of the shell was empty.
             let next = || words.next().filter(|word| !word.starts_with("--"));

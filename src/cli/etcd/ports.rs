@@ -142,7 +142,7 @@ fn check_ciphers(flags: &Flags) -> Result<(), Failure> {
         return Ok(());
     }
     Err(wrong("--cipher-suites forbids suites that paxosd offers")
-        .hint(format!("add {}", missing.join(", "))))
+        .hint(format!("add these:\n    {}", missing.join("\n    "))))
 }
 
 fn listen_urls(flags: &Flags, name: &str, usual: Option<&str>) -> Result<Vec<Url>, Failure> {

@@ -220,9 +220,12 @@ fn the_manual_lists_every_setting_and_when_it_takes_effect() {
 #[test]
 fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
     let shipped = with_new_settings(include_str!("../../../config/cluster.yaml"));
-    let running = parse(&shipped);
+    // The ten nodes cannot have the last section. The next test covers it.
+    let (shipped, callers) = shipped.split_once("\ncallers:\n").unwrap();
+    assert!(callers.lines().all(|line| line.contains("# (restart) ")), "{callers}");
+    let running = parse(shipped);
     let me = running.named("client1").unwrap();
-    for (section, settings) in SECTIONS {
+    for (section, settings) in SECTIONS.iter().filter(|(section, _)| *section != "callers") {
         for (key, _) in *settings {
             let setting = format!("{section}.{key}");
             let was = shipped
@@ -256,4 +259,14 @@ fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
             assert_eq!(followed.taken.len(), usize::from(!is_waiting), "{setting}");
         }
     }
+}
+
+#[test]
+fn the_rules_of_the_callers_port_wait_for_a_restart() {
+    let file = "machines: [{name: m, host: h, number: 1}]\napi: {node_key_file: k}\n";
+    let rules = "separate: true, certificate_file: a, key_file: b, ca_file: c, common_names: true";
+    let (running, new) = (parse(file), parse(&format!("{file}callers: {{{rules}}}")));
+    let me = running.named("client1").unwrap();
+    let followed = running.follow(&new, me, me).unwrap();
+    assert_eq!((followed.waiting.len(), followed.taken.len()), (5, 0));
 }

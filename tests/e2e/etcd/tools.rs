@@ -1,5 +1,7 @@
 //! What the tools that watch and back up an etcd ask for.
 
+use std::fs;
+
 use serde_json::{Value, json};
 use testkit::etcd::server::Server;
 use testkit::ports::address;
@@ -24,13 +26,16 @@ fn leading(cluster: &Cluster) -> u8 {
 #[test]
 fn members_are_machines_and_the_one_that_leads_hands_over() {
     without_tls("it compares URLs");
-    let cluster = Cluster::machines_with(|config| {
-        config.api.admin_calls = true;
-        config.machines[1].client_urls = vec!["https://etcd.example:443".to_owned()];
-    });
+    let cluster = Cluster::machines_with(|config| config.api.admin_calls = true);
     cluster.wait_for_format();
-    let list = cluster.client(1).post("/v3/cluster/member/list", &json!({})).unwrap().json;
-    let peer = format!("http://{}", address(cluster.config.machines[1].peer_port.unwrap()));
+    let advertised = "name: machine2\n  client_urls: ['https://etcd.example:443']";
+    let file = fs::read_to_string(cluster.config_file()).unwrap();
+    fs::write(cluster.config_file(), file.replace("name: machine2", advertised)).unwrap();
+    let list = cluster.poll("the list has the advertised URL", || {
+        let list = cluster.client(1).post("/v3/cluster/member/list", &json!({})).unwrap().json;
+        list.to_string().contains("etcd.example").then_some(list)
+    });
+    let peer = format!("http://{}", address(cluster.node("client2").api_port + 1));
     let second = json!({
         "ID": cluster.node("client2").id.get().to_string(), "name": "machine2",
         "peerURLs": [peer], "clientURLs": ["https://etcd.example:443"],

@@ -145,7 +145,9 @@ fn members_keep_their_first_list_and_a_wiped_one_joins_again() {
     site.kill("m1");
     site.kill("m2");
     assert_eq!([c.status_of("/health"), c.status_of("/readyz")], [Some(503); 2]);
-    assert_eq!([c.status_of("/livez"), c.status_of("/health?serializable=true")], [Some(200); 2]);
+    assert_eq!(c.status_of("/livez"), Some(200));
+    let alone = Http::default().to(c.port).get("/health?serializable=true").unwrap();
+    assert_eq!(alone.json["health"], "true");
     b.start(&mut site, &format!("--initial-cluster m2=http://127.0.0.1:{}", b.peer_port));
     b.assert_has_key(&site);
     assert!(site.log("m2").contains("those of the first start count"));
@@ -162,6 +164,7 @@ fn the_state_existing_forms_no_cluster() {
     site.wait("all run", || members.iter().all(|it| it.status_of("/livez") == Some(200)));
     // A new cluster forms within a second or two.
     sleep(Duration::from_secs(4));
+    site.wait_for(&format!("why --url http://127.0.0.1:{}", members[0].port), "from-flags.yaml");
     assert_eq!(members.map(|it| it.status_of("/health")), [Some(503); 3]);
 }
 
@@ -173,6 +176,7 @@ fn the_data_of_an_etcd_stops_the_start_and_moves_as_the_error_says() {
     member.start_program(&mut site, Path::new("etcd"), "");
     member.put(&site);
     shell(&site, &format!("etcdctl --endpoints 127.0.0.1:{} snapshot save etcd.db", member.port));
+    assert!(site.ok(&format!("etcd {} -help", member.flags)).contains("--print-config"));
     let beside = text(&site.run(&format!("etcd {} --data-dir new", member.flags)));
     assert!(beside.contains("listen at") && !site.path("new").exists(), "{beside}");
     site.kill("m1");
@@ -211,7 +215,7 @@ fn each_port_takes_only_its_own_certificates_and_nobody_is_a_node_among_callers(
         (format!("https://127.0.0.1:{port}/keys"), Some("client"), "000"),
         (format!("https://127.0.0.1:{port}/keys"), None, "403"),
         (format!("http://127.0.0.1:{port}/keys"), None, "403"),
-        (format!("https://127.0.0.1:{port}/learner/peer/store"), Some("peer"), "403"),
+        (format!("https://127.0.0.1:{port}/gossip -d {{}}"), Some("peer"), "403"),
         (format!("https://127.0.0.1:{peer_port}/learner/peer/store"), Some("peer"), "200"),
         (format!("https://127.0.0.1:{peer_port}/keys"), None, "403"),
         (format!("https://127.0.0.1:{peer_port}/v3/auth/authenticate -d {{}}"), None, "403"),
