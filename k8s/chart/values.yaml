@@ -43,6 +43,9 @@ service:
   type: ClusterIP
   annotations: {}
 
+# The DNS domain of your Kubernetes.
+clusterDomain: cluster.local
+
 # Only the pods of this release may reach port 7001, at which the machines call each other.
 networkPolicy: true
 

@@ -6,121 +6,20 @@
 #   tests/kubernetes/run.sh      PAXOSD_BIN: the paxosd to test; default the release build
 set -euo pipefail
 
-root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.." && pwd)
-if [[ -z ${KUBERNETES:-} ]]; then
-    export KUBERNETES=$root/tests/kubernetes
-    missing=$("$KUBERNETES/cluster.sh" missing)
-    if [[ -n $missing ]]; then
-        printf 'kubernetes: FAILED: %s\n' "$missing" >&2
-        exit 1
-    fi
-    "$root/tests/containers/base.sh"
-    "$root/tests/minio.sh"
-    TOOLS=$("$KUBERNETES/tools.sh")
-    export TOOLS
-    # In a network of its own, the commands can open any port, and reach nobody else.
-    exec unshare --net "$KUBERNETES/run.sh"
-fi
-# shellcheck source=tests/scripts/blocks.bash
-source "$root/tests/scripts/blocks.bash"
+# shellcheck source=tests/kubernetes/common.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
 
-copy=$(mktemp -d)
-program=$(realpath -- "${PAXOSD_BIN:-$root/target/release/paxosd}")
-export PAXOSD_BIN=$program
-ran=
-images=(paxos-node:{latest,0.2.0} registry.example.com/team/paxos-node:0.2.0)
-
-say() { printf '\nkubernetes, after %s s:\n%s\n' "$SECONDS" "$1"; }
-
-fail() {
-    printf 'kubernetes: FAILED: %s\n' "$1" >&2
-    exit 1
-}
-
-clean_up() {
-    local result=$?
-    if ((result != 0)) && [[ -e $TOOLS/cluster ]]; then
-        kubectl get pods -n paxos -o wide || true
-        kubectl get events -n paxos --sort-by=.lastTimestamp | tail -n 20 || true
-        tail -n 3 "$TOOLS"/cluster/*/{output,run/log/*} || true
-    fi >&2
-    [[ -z ${s3:-} ]] || kill "$s3" || true
-    "$KUBERNETES/cluster.sh" stop
-    docker image rm "${images[@]}" >/dev/null 2>&1 || true
-    rm -rf -- "$copy"
-}
-
-# repository: a new copy of it, with a program that is built already.
-repository() {
-    rm -rf -- "${copy:?}"/*
-    mkdir "$copy"/{bin,dist}
-    ln -s "$root"/*.sh "$root/scripts" "$copy/"
-    cp -r "$root"/{k8s,config,.dockerignore} "$copy/"
-    ln -s "$program" "$copy/bin/paxosd"
-    cp "$program" "$copy/dist/paxosd"
-    # Nobody can pull the usual base images here.
-    sed 's/^ARG RUST_IMAGE=.*/ARG RUST_IMAGE=paxosd-test-debian/
-        s/^ARG RUNTIME_IMAGE=.*/ARG RUNTIME_IMAGE=paxosd-test-bare/' \
-        "$root/Dockerfile" >"$copy/Dockerfile"
-    # A slow machine must not depose a leader.
-    sed -i 's/^  heartbeat_ms: .*/  heartbeat_ms: 200/; s/^  timeout_ms: 300 .*/  timeout_ms: 2000/' \
-        "$copy/config/cluster.yaml"
-    "$copy/k8s/configmap.sh"
-    # Nobody calls while nodes stop, so they need not wait for callers.
-    sed -i 's/paxosd, sleep, "3"/paxosd, sleep, "0"/' "$copy"/k8s/base/*.yaml
-}
-
-# find_block LINE: sets `block` to the first block of the documents that has this line.
-find_block() {
-    local page
-    for page in "${pages[@]}"; do
-        # A README only repeats single commands, and every_command_ran checks that.
-        [[ $page != README* ]] || continue
-        while IFS= read -r -d $'\036' block <&4; do
-            [[ $'\n'$block == *$'\n'"$1"$'\n'* ]] || continue
-            say "$block"
-            ran+=$'\n'$block
-            return
-        done 4< <(blocks "$root/$page")
-    done
-    fail "no page shows: $1"
-}
-
-# shown LINE: runs that block, in one shell, and sets `output`.
-shown() {
-    local block
-    find_block "$1"
-    output=$(timeout 600 bash -euo pipefail -c "$block" 2>&1) || fail "$output"
-}
+# stop_quickly: nobody calls while nodes stop, so they need not wait for callers.
+stop_quickly() { sed -i 's/paxosd, sleep, "3"/paxosd, sleep, "0"/' k8s/base/*.yaml; }
 
 # paxosd_in NODE ARGUMENT...: as the documents call it.
 paxosd_in() { kubectl exec -n paxos "deploy/$1" -- /usr/local/bin/paxosd "${@:2}"; }
 
-# soon TEXT COMMAND...: repeats the command until it prints this text, and sets `output`.
-soon() {
-    local deadline=$((SECONDS + 120))
-    until output=$("${@:2}" 2>&1) && [[ $output == *"$1"* ]]; do
-        ((SECONDS < deadline)) || fail "\"$1\" is never in what ${*:2} prints: $output"
-        sleep 0.2
-    done
-}
-
 all_well() { soon '10 of 10 nodes healthy' paxosd_in client1 status; }
-
-# expect TEXT: the last output has it.
-expect() { [[ $output == *"$1"* ]] || fail "\"$1\" is not in: $output"; }
 
 # archive: the Deployment of the archiver stores the cluster in an S3 server on this computer.
 archive() {
-    local machine server=198.18.77.1:9000
-    "$root/tests/minio.sh" "$server" "$copy/s3" >"$copy/s3.log" 2>&1 &
-    s3=$!
-    for machine in 1 2 3; do ip route replace "10.244.$machine.0/24" via "198.18.77.1$machine"; done
-    soon '' curl --fail --silent --noproxy '*' "http://$server/minio/health/cluster"
-    mkdir archiver
-    paxosd token >archiver/archive.key
-    printf '%s\n' ARCHIVE=s3://backups/paxos "AWS_ENDPOINT_URL=http://$server" \
-        AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY=test-secret >archiver/archive.env
+    start_s3
     shown 'kubectl apply -f k8s/more/archive.yaml'
     soon 'values through index 2' paxosd_in archive \
         archive check s3://backups/paxos --key-file /etc/paxosd-archive/archive.key
@@ -140,6 +39,7 @@ remove_everything() {
     say './cleanup-paxos-k8s.sh --yes'
     output=$(./cleanup-paxos-k8s.sh --yes 2>&1) || fail "$output"
     repository
+    stop_quickly
 }
 
 store_is_well() { soon '3 of 3 machines healthy' "$KUBERNETES/cluster.sh" store status; }
@@ -188,30 +88,9 @@ roll_out_without_the_leader() {
     store_is_well
 }
 
-# every_command_ran: all that the documents show for Kubernetes.
-every_command_ran() {
-    local page block command commands
-    for page in "${pages[@]}"; do
-        while IFS= read -r -d $'\036' block <&4; do
-            split "$block"
-            for command in "${commands[@]}"; do
-                ! is_for_kubernetes "$command" || [[ $ran == *$'\n'"$command"$'\n'* ]] ||
-                    fail "$page shows a command that this test does not run: $command"
-            done
-        done 4< <(blocks "$root/$page")
-    done
-}
-
-ip link set lo up
-cd -- "$root"
-mapfile -t pages < <(pages)
-trap clean_up EXIT
-cd -- "$copy"
-export HOME=$copy MINIKUBE_HOME=$copy/minikube KUBECONFIG=$TOOLS/cluster/kubeconfig
-export PATH=$copy/bin:$KUBERNETES/bin:$TOOLS/bin:$PATH
-# An HTTP error is an error.
-printf 'fail\n' >.curlrc
-repository
+# helm.sh runs the page about Helm.
+mapfile -t pages < <(cd -- "$root" && pages | grep -vxF docs/operate/helm.md)
+stop_quickly
 
 # shellcheck disable=SC2016 # These are lines of the documents.
 {

@@ -32,6 +32,11 @@ ELSEWHERE=(
     'PAXOSD_TOKEN_FILE=orders.token *' 'the same'
     '* archiver*' 'the same'
     'paxosd keys import before.backup *' 'the same'
+    'paxosd etcd*' 'tests/e2e/machines/etcd_flags.rs, on other ports'
+    'etcdctl put greeting hello' 'the same'
+    'paxosd why --url *:2379' 'the same'
+    'etcdctl snapshot save etcd.db' 'the same'
+    'paxosd restore etcd.db * --name NAME' 'the same'
     'tar -xzf paxosd-*' 'tests/package/run.sh'
     'cd paxosd-*' 'the same'
     'docker *' 'tests/containers builds the image, and starts and stops compose.yaml'
@@ -44,6 +49,8 @@ ELSEWHERE=(
     'paxosd keys get a/colour *' 'the same'
     'curl */members[?]*' 'tests/e2e/members.rs'
     'paxosd members [ar]*' 'the last test of this file'
+    'helm *' 'tests/kubernetes/helm.sh'
+    '* paxos-secrets*' 'the same'
 )
 
 # Pairs: a pattern of commands that go on until somebody stops them, and how they run here.

@@ -30,6 +30,9 @@ ConfigMap, because `kubectl scale` changes the replicas but not the members.
 {{- define "paxosd.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
+# The host of a machine then takes one DNS lookup, and not one for each search domain.
+dnsConfig:
+  options: [{name: ndots, value: "3"}]
 securityContext:
   runAsNonRoot: true
   runAsUser: 65532

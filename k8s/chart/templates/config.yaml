@@ -33,5 +33,5 @@ data:
     machines:
       {{- range until (int .Values.machines) }}
       {{- $pod := printf "%s-%d" $.Release.Name (add1 .) }}
-      - {name: {{ $pod }}, host: {{ $pod }}.{{ $.Release.Namespace }}.svc, number: {{ add1 . }}}
+      - {name: {{ $pod }}, host: {{ $pod }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}, number: {{ add1 . }}}
       {{- end }}

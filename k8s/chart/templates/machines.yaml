@@ -56,10 +56,11 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 300
+          # It waits a minute, because a restart does not help a machine that is only overloaded.
           livenessProbe:
             httpGet: {path: /learner/livez, port: client}
-            periodSeconds: 5
-            timeoutSeconds: 3
+            periodSeconds: 10
+            timeoutSeconds: 5
             failureThreshold: 6
           # This asks all four nodes. So an update or a drain goes on only when the acceptor votes
           # and the learner has caught up. The delay lets the other machines connect first.
