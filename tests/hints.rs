@@ -27,7 +27,16 @@ fn every_command_can_be_typed_as_shown() {
 #[test]
 fn every_option_is_one_of_the_command_that_names_it() {
     let program = Cli::definition();
+    // A unit test compares this page with the table of the flags.
+    let etcd_flags = fs::read_to_string(root().join("docs/operate/etcd-flags.md")).unwrap();
     check(20, options, |file, option| {
+        if file.contains("/etcd/") || option == "print-config" {
+            // `--initial-*` stands for several.
+            let end = if option.ends_with('-') { "" } else { "`" };
+            let is_known =
+                etcd_flags.contains(&format!("`{option}{end}")) || has_option(&program, option);
+            return (!is_known).then(|| "`etcd` has no such flag".to_owned());
+        }
         // A file of one verb speaks about that verb. Other files speak about any.
         let verb = file.strip_prefix("src/cli/").and_then(|it| it.split(['/', '.']).next());
         let verb = verb.and_then(|verb| program.find_subcommand(verb)).unwrap_or(&program);
@@ -60,6 +69,8 @@ fn every_setting_is_in_the_configuration() {
     config.api.open_member_list = true;
     config.api.users = true;
     config.backup.max_age_s = 1;
+    config.txn.operations += 1;
+    config.callers.separate = true;
     let config = serde_json::to_value(config).unwrap();
     let settings = |text: &str| -> Vec<String> {
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"._/-".contains(it));

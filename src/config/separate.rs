@@ -30,6 +30,7 @@ impl Config {
         for (at, machine) in self.machines.iter().enumerate() {
             for (key, urls) in machine.listen_lists() {
                 let fault = Url::all_in(urls).find_map(|url| self.listen_fault(key, &url));
+                let fault = fault.or_else(|| mixed_schemes(urls));
                 faults.extend(fault.map(|it| (self.list_path().item(at).key(key), it)));
             }
         }
@@ -75,6 +76,15 @@ impl Config {
     }
 }
 
+/// etcd serves http and https at one address, but paxosd does not.
+fn mixed_schemes(urls: &[String]) -> Option<String> {
+    let has_twin = |url: &Url| {
+        Url::all_in(urls).any(|it| it.is_https && (&it.host, it.port) == (&url.host, url.port))
+    };
+    let plain = Url::all_in(urls).find(|url| !url.is_https && has_twin(url))?;
+    Some(format!("{plain} is also listed with https; give each of them its own port"))
+}
+
 #[cfg(test)]
 mod tests {
     use crate::config::{Config, Env};
@@ -89,6 +99,11 @@ mod tests {
             ("listen_urls: ['http://h:1']", "", "needs callers.separate"),
             ("listen_urls: ['https://h:1']", "separate: true", "needs callers.certificate_file"),
             ("peer_listen_urls: ['https://h:1']", "separate: true", "contradicts `tls:`"),
+            (
+                "listen_urls: ['http://h:1', 'https://h:1']",
+                "separate: true, certificate_file: a, key_file: b",
+                "its own port",
+            ),
             ("client_urls: [h]", "", "write http://HOST:PORT"),
         ] {
             let text = format!(

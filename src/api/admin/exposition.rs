@@ -9,11 +9,12 @@ use crate::http::Body;
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The response with `metrics`, which are in `OpenMetrics`. They stay so unless the caller prefers
-/// text, because older nodes send nothing else.
-pub(super) fn respond(request: &HeaderMap, metrics: String) -> Response<Body> {
-    let prefers_text =
-        quality(request, "text/plain") > quality(request, "application/openmetrics-text");
+/// The response with `metrics`, which are in `OpenMetrics`. A caller without a preference gets that,
+/// as from older nodes, or text if the node answers `as_etcd`.
+pub(super) fn respond(request: &HeaderMap, metrics: String, as_etcd: bool) -> Response<Body> {
+    let [text, open] =
+        ["text/plain", "application/openmetrics-text"].map(|kind| quality(request, kind));
+    let prefers_text = if as_etcd { text >= open } else { text > open };
     let (kind, text) =
         if prefers_text { (TEXT, as_text(&metrics)) } else { (OPEN_METRICS, metrics) };
     let mut response = Response::new(Body::full(text));
@@ -73,7 +74,8 @@ mod tests {
             ("*/*", OPEN_METRICS),
         ] {
             let headers = [(ACCEPT, HeaderValue::from_static(accept))].into_iter().collect();
-            assert_eq!(respond(&headers, String::new()).headers()[CONTENT_TYPE], kind, "{accept}");
+            let response = respond(&headers, String::new(), false);
+            assert_eq!(response.headers()[CONTENT_TYPE], kind, "{accept}");
         }
     }
 

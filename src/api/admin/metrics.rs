@@ -79,6 +79,6 @@ impl AdminService {
         {
             text.insert_str(0, &etcd_text(&self.shared, &self.roles).await);
         }
-        exposition::respond(request, text)
+        exposition::respond(request, text, config.etcd.metrics)
     }
 }

@@ -244,6 +244,7 @@ fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
                 "required" => "optional".to_owned(),
                 file if key.ends_with("_file") => format!("other-{file}"),
                 "16777216" if *key == "segment_bytes" => "17000000".to_owned(),
+                "4194304" if *key == "answer_bytes" => "5000000".to_owned(),
                 number => (number.parse::<u64>().unwrap() - 1).to_string(),
             };
             let changed = shipped.replacen(was, &format!("  {key}: {new}"), 1);

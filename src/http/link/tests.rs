@@ -313,7 +313,7 @@ async fn a_certificate_that_is_not_right_is_refused_and_both_sides_say_why() {
             Some((signed_ca, key.serialize_pem())),
             "it refuses our certificate",
             "refused a TLS connection from 127.0.0.1: its certificate is self-signed or that of a \
-             CA, and not from a CA that this node trusts (tls.ca_file)",
+             CA; let a trusted CA (tls.ca_file) sign one with `CA:FALSE`",
         ),
     ] {
         assert_eq!(refused(&authority, shown).await, (says.to_owned(), told.to_owned()));

@@ -587,7 +587,7 @@ pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
 const OTHER_FAULTS: [(&str, &str); 7] = [
     (
         "CaUsedAsEndEntity",
-        "is self-signed or that of a CA, and not from a CA that this node trusts (tls.ca_file)",
+        "is self-signed or that of a CA; let a trusted CA (tls.ca_file) sign one with `CA:FALSE`",
     ),
     (
         "UnsupportedCertVersion",

@@ -2,7 +2,7 @@
 //!
 //! The files are read every second, like the configuration (see `reload.rs`).
 //!
-//! - `files` reads them, and says what is wrong with them. `callers` reads those of a separate port.
+//! - `files` reads them, and says what is wrong with them; `callers` those of a separate port.
 //! - `inspection` does that for all nodes, for `paxosd check`.
 //! - `users` keeps the copy of the users in the log, and `passwords` checks theirs.
 

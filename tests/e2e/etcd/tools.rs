@@ -81,6 +81,7 @@ fn the_last_machine_gives_a_snapshot_and_its_metrics_say_that_nobody_leads() {
     let (client, port) = (cluster.client(1), cluster.node("client1").api_port);
     Channel::open(cluster.runtime(), port).ask("/v3/kv/put", &json!({ "key": "YQ==" }));
     let metrics = client.text("/metrics").unwrap();
+    assert!(!metrics.contains("# EOF"), "the tools of etcd read only the text format");
     for line in [
         "etcd_server_has_leader 1",
         "etcd_server_quota_backend_bytes 2147483648",
