@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use paxosd::config::Config;
 use paxosd::types::Role;
 use rand::seq::SliceRandom;
 use serde_json::Value;
@@ -13,11 +12,6 @@ use super::rng;
 use crate::Cluster;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
-
-/// Keeps the leader of a cluster on a busy machine: for tests that tell who leads.
-fn patient(config: &mut Config) {
-    config.election.timeout_ms = 1500;
-}
 
 /// What an acceptor must never forget.
 fn memory(cluster: &Cluster, acceptor: &str) -> [Value; 4] {
@@ -31,7 +25,7 @@ fn memory(cluster: &Cluster, acceptor: &str) -> [Value; 4] {
 #[test]
 fn an_acceptor_that_is_killed_forgets_nothing() {
     apart("it expects the other nodes of the machine to go on");
-    let mut cluster = Cluster::ten_with(patient);
+    let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
     let before = memory(&cluster, "acceptor2");
@@ -93,7 +87,7 @@ fn a_leader_that_is_killed_is_replaced_and_no_value_is_lost_or_doubled() {
 #[test]
 fn a_leader_that_froze_finds_itself_replaced() {
     apart("it pauses single nodes");
-    let cluster = Cluster::ten_with(patient);
+    let cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 4);
     load.wait_for(&cluster, 50);
     let old = cluster.leader();
@@ -164,7 +158,7 @@ fn reads_and_writes_go_round_a_learner_that_froze() {
 #[test]
 fn an_acceptor_that_froze_costs_nothing_but_its_vote() {
     apart("it pauses single nodes");
-    let cluster = Cluster::ten_with(patient);
+    let cluster = Cluster::ten();
     let leader = cluster.leader();
     let load = Load::start(&cluster, "value", 4);
     for acceptor in ["acceptor1", "acceptor2", "acceptor3"] {

@@ -115,9 +115,9 @@ fn the_first_write_of_a_new_cluster_needs_no_retry() {
     assert_eq!(put.status, 200, "{}", put.json);
 }
 
-/// Ten processes, serving. Elections are slow, so that the leader stays on a busy machine.
+/// Ten processes, serving.
 fn ten_nodes() -> (Cluster, Network) {
-    let mut cluster = Cluster::prepare(|config| config.election.timeout_ms = 1_000);
+    let mut cluster = Cluster::prepare(|_| {});
     let names = cluster.names();
     let network = Network::start(&mut cluster, &names);
     (cluster, network)

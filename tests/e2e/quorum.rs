@@ -155,7 +155,7 @@ fn writers_outlive_the_loss_of_a_quorum() {
 #[test]
 fn a_request_whose_client_died_is_settled_through_another() {
     apart("it pauses single nodes");
-    let mut cluster = Cluster::ten_with(|config| config.election.timeout_ms = 1000);
+    let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("first").unwrap().status, 200);
     let accepted = |cluster: &Cluster, value: &str| {
         let answer =

@@ -48,7 +48,7 @@ are_members() {
 
 add_hosts admin machine{1..6}
 as_shown admin 'paxosd init 10.0.0.1 10.0.0.2 10.0.0.3' >/dev/null
-on admin "echo '$patience' | tee -a paxosd-cluster/*/cluster.yaml" >/dev/null
+on admin "echo '$own_setting' | tee -a paxosd-cluster/*/cluster.yaml" >/dev/null
 start_machines machine3 machine1 machine2
 is_shown '. paxosd-cluster/admin/env'
 says 'paxosd status' '3 of 3 machines healthy'

@@ -23,7 +23,7 @@ write_addresses+=' /etc/paxosd/cluster.yaml'
 for machine in "${machines[@]}"; do
     as_shown "$machine" "$write_addresses"
     as_shown "$machine" 'paxosd check /etc/paxosd/cluster.yaml'
-    on "$machine" "echo '$patience' >>/etc/paxosd/cluster.yaml"
+    on "$machine" "echo '$own_setting' >>/etc/paxosd/cluster.yaml"
 done
 as_shown machine1 \
     'sudo ufw allow proto tcp from 10.0.0.0/24 to any port 3001,4001,5001,6001,8001:8004'
@@ -49,7 +49,7 @@ for machine in "${machines[@]}"; do
     as_shown "$machine" "sudo systemctl restart 'paxosd@*'"
     soon on machine1 "paxosd send 'while $machine starts again'"
     soon is_well "$machine"
-    on "$machine" "grep -qx '$patience' /etc/paxosd/cluster.yaml"
+    on "$machine" "grep -qx '$own_setting' /etc/paxosd/cluster.yaml"
 done
 say "upgraded one machine after the other"
 

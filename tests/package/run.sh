@@ -15,8 +15,8 @@ image=${IMAGE:-paxosd-test-debian}
 tag=paxosd-package-$$
 work=$(mktemp -d)
 addresses=
-# For a machine that others use as well. It is also the change that an upgrade must not undo.
-patience='election: {heartbeat_ms: 300, timeout_ms: 3000}'
+# A change of the configuration, which an upgrade must not undo.
+own_setting='events: {ring: 5000}'
 
 version=$(sed -n '/^version = "/{s///;s/".*//p;q}' Cargo.toml)
 package=dist/paxosd_${version}_$(dpkg --print-architecture).deb

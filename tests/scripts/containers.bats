@@ -12,10 +12,8 @@ setup_file() {
     docker info >/dev/null
     export COMPOSE_PROJECT_NAME=paxosscripts$RANDOM PAXOS_TARGET=compose SEES_S=90
     export FILE=$BATS_FILE_TMPDIR/compose.yaml
-    # Without ports of this machine, which others may have; and with patience for a slow one.
-    local patience='PAXOSD__ELECTION__TIMEOUT_MS: "3000", PAXOSD__ELECTION__HEARTBEAT_MS: "300"'
-    sed -E "/^ *ports:/d; s/(environment: \{PAXOSD_NAME: [a-z0-9]+)\}/\1, $patience}/" \
-        "$ROOT/compose.yaml" >"$FILE"
+    # Without ports of this machine, which others may have.
+    sed '/^ *ports:/d' "$ROOT/compose.yaml" >"$FILE"
     if [[ -z ${PAXOS_IMAGE:-} ]]; then
         export PAXOS_IMAGE=$COMPOSE_PROJECT_NAME:test
         make_image "$PAXOS_IMAGE"

@@ -71,14 +71,11 @@ setup() {
     mkdir -p "$COPY"/{config,home,target/release}
     ln -s "$ROOT"/*.sh "$ROOT/scripts" "$COPY/"
     cp -r "$ROOT/k8s" "$COPY/"
-    # Each port has a 1 before it, so that this cluster disturbs no other. A slow machine must not
-    # depose a leader.
+    # Each port has a 1 before it, so that this cluster disturbs no other.
     awk '/^  - \{name:/ {
         sub(/api_port: /, "&1")
         sub(/monitor_port: .*/, "monitor_port: " 18000 + ++n "}")
     }
-    /^  heartbeat_ms:/ { $0 = "  heartbeat_ms: 200" }
-    /^  timeout_ms: 300 / { $0 = "  timeout_ms: 2000" }
     /^  # admin_calls:/ { $0 = "  admin_calls: true" }
     /^  # replace_after_ms:/ { $0 = "  replace_after_ms: 0" }
     { print }' "$ROOT/config/cluster.yaml" >"$COPY/config/cluster.yaml"
@@ -206,11 +203,8 @@ start_old_etcd() {
     done
 }
 
-@test "the tutorial writes again after an outage, with the timeouts that a reader has" {
+@test "the tutorial writes again after an outage" {
     local block
-    # With longer ones, client nodes would not notice the outage.
-    sed -i 's/^  heartbeat_ms: 200$/  heartbeat_ms: 50/; s/^  timeout_ms: 2000$/  timeout_ms: 300/' \
-        config/cluster.yaml
     ./run.sh 3>&-
     while IFS= read -r -d $'\036' block <&4; do
         [[ $block != *'written again'* ]] || run_block tutorial "$block"

@@ -15,15 +15,13 @@ setup_suite() {
     local base
     base=$(free_base)
     # Node n has the API port base + n and the monitor port base + 21 + n; the page has the port before
-    # those. A slow machine must not depose a leader while a test looks at the screen.
+    # those.
     awk -v base="$base" '/^  - \{name:/ {
         n++
         sub(/host: [a-z0-9]+/, "host: 127.0.0.1")
         sub(/api_port: [0-9]+/, "api_port: " base + n)
         sub(/monitor_port: [0-9]+/, "monitor_port: " base + 21 + n)
     }
-    /^  heartbeat_ms:/ { $0 = "  heartbeat_ms: 200" }
-    /^  timeout_ms: 300 / { $0 = "  timeout_ms: 2000" }
     { print }' "$ROOT/config/cluster.yaml" >"$SUITE/cluster.yaml"
     # Bats waits for every holder of descriptor 3.
     "$PAXOSD_BIN" dev --config "$SUITE/cluster.yaml" --data "$PAXOSD_DATA" \
