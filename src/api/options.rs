@@ -264,7 +264,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
 impl Rules {
     fn check(&self, query: Query<'_>) -> Result<(), Problem> {
         for (name, value) in query.options() {
-            if name == "timeout_ms" {
+            if matches!(name, "" | "timeout_ms") {
                 continue;
             }
             if self.takes.contains(&name) {
@@ -278,8 +278,8 @@ impl Rules {
             let folded = name.to_ascii_lowercase().replace(['_', '-'], "");
             let names_it = |names: &str| names.split(' ').any(|it| it == folded);
             // The clients of etcd v2 send these to ask for nothing. But `prevExist=false` asks.
-            let is_text = [CONDITION, PART, "prefix suffix value"].into_iter().any(names_it);
-            let is_off = value.eq_ignore_ascii_case("false") && !is_text
+            let is_text = || [CONDITION, PART, "prefix suffix value"].into_iter().any(names_it);
+            let is_off = value.eq_ignore_ascii_case("false") && !is_text()
                 || value.is_empty() && names_it("ttl");
             let is_no = ["false", "no", "0"].iter().any(|it| value.eq_ignore_ascii_case(it));
             let asks = |names: &str| {

@@ -5,8 +5,9 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use hyper::Response;
-use tokio::task::JoinHandle;
 
 use super::format::{Answers, Requests, json_stream};
 use super::{Etcd, unexpected};
@@ -94,8 +95,9 @@ impl Etcd {
                     request = requests.next(), if may_ask && is_below_max => match request? {
                         Some(request) => {
                             let etcd = self.clone();
-                            let renewal = async move { etcd.renew(request.ID).await };
-                            renewals.push_back(tokio::spawn(renewal));
+                            let renewal = async move { etcd.renew(request.ID).await }.boxed();
+                            let is_first = renewals.is_empty();
+                            renewals.push_back(if is_first { renewal } else { spawned(renewal) });
                         }
                         None => may_ask = false,
                     },
@@ -166,12 +168,17 @@ impl Etcd {
     }
 }
 
-type Renewal = JoinHandle<Result<LeaseKeepAliveResponse, Error>>;
+type Renewal = BoxFuture<'static, Result<LeaseKeepAliveResponse, Error>>;
+
+/// Gives a renewal a task, so that it goes on while an earlier one or the caller is slow.
+fn spawned(renewal: Renewal) -> Renewal {
+    tokio::spawn(renewal).map(|ended| ended.unwrap_or_else(|_| Err(Error::timed_out()))).boxed()
+}
 
 /// Waits for the first renewal, if there is one.
 async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveResponse, Error> {
     match renewals.front_mut() {
-        Some(renewal) => renewal.await.unwrap_or_else(|_| Err(Error::timed_out())),
+        Some(renewal) => renewal.await,
         None => pending().await,
     }
 }

@@ -108,10 +108,14 @@ impl Stream {
     /// caller sends no more requests.
     async fn run(
         mut self,
-        mut requests: Requests<WatchRequest>,
+        requests: Requests<WatchRequest>,
         answers: &mut Answers,
     ) -> Result<(), Error> {
-        let mut may_ask = true;
+        // Requests are rare, and each look at them locks the connection.
+        let next_of = |mut requests: Requests<_>| {
+            PollOnWake::new(async move { (requests.next().await, requests) })
+        };
+        let (mut next, mut may_ask) = (next_of(requests), true);
         loop {
             let is_free = self.held.is_none() && self.unanswered.len() < UNANSWERED_MAX;
             let mut receipt = None;
@@ -121,10 +125,13 @@ impl Stream {
                     receipt = Some(read);
                     self.on_notices(notices)?;
                 }
-                request = requests.next(), if may_ask && is_free => match request? {
-                    Some(request) => self.on_request(request).await?,
-                    None => may_ask = false,
-                },
+                (request, requests) = &mut next, if may_ask && is_free => {
+                    next = next_of(requests);
+                    match request? {
+                        Some(request) => self.on_request(request).await?,
+                        None => may_ask = false,
+                    }
+                }
                 () = sleep_until(self.overdue_at), if !self.unanswered.is_empty() => {
                     // Its caller can try another node.
                     if self.etcd.service.shared.is_cut_off() {

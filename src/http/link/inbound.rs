@@ -378,7 +378,10 @@ impl<D: Deliver> InboundLinks<D> {
             {
                 return End::Refused(error);
             }
-            buffer.reserve(READ_BYTES);
+            // The codec has made room for a long frame. More room would copy what has arrived.
+            if buffer.len() < READ_BYTES || buffer.len() == buffer.capacity() {
+                buffer.reserve(READ_BYTES);
+            }
             match stream.read_buf(&mut buffer).await {
                 Ok(0) => return End::Closed,
                 Ok(_) => {}

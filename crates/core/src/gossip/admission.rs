@@ -109,6 +109,9 @@ impl Gossip {
 
     /// Forgets the nodes that are out.
     pub(super) fn forget_outsiders(&mut self, out: &mut Vec<Effect>) {
+        if self.table.entries().all(|entry| entry.configured) {
+            return;
+        }
         let Some(members) = self.member_ids() else { return };
         let events = self.table.forget(|table, entry| !members.admit(table, &entry.member));
         self.report(events, out);

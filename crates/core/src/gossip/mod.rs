@@ -269,7 +269,8 @@ impl Gossip {
         if message.cluster.as_ref().is_some_and(|cluster| *cluster != self.config.cluster) {
             return Err(Refusal::OtherCluster);
         }
-        if !self.admitted().contains(sender) {
+        let is_listed = self.table.get(sender).is_some_and(|entry| entry.configured);
+        if !is_listed && !self.admitted().contains(sender) {
             return Err(Refusal::Unlisted(sender));
         }
         if let Some(word) = &message.sender_role {
@@ -325,7 +326,8 @@ impl Gossip {
         records: &BTreeMap<String, NodeRecord>,
         out: &mut Vec<Effect>,
     ) -> usize {
-        let (mut updates, members) = (0, self.member_ids());
+        let members = if records.is_empty() { None } else { self.member_ids() };
+        let mut updates = 0;
         for (key, wire) in records.iter().take(usize::from(NodeId::MAX)) {
             let record = match Record::check(key, wire) {
                 Ok(record) => record,

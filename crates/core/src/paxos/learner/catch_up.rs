@@ -418,7 +418,12 @@ impl Learner {
             let trimmed = Some(self.catch_up.trimmed).filter(|slot| *slot > Slot::ZERO);
             let held_slots = trimmed.map_or(0, |slot| target.beyond(slot.max(self.durable)));
             let page = EntriesPage { bytes, part, left, held_slots };
-            let pause = self.catch_up.pace.pause_after(page, now, &self.config.settings);
+            // Pages with only keys come at full speed (ADR 0018).
+            let pause = if index == index_before {
+                Duration::ZERO
+            } else {
+                self.catch_up.pace.pause_after(page, now, &self.config.settings)
+            };
             if pause.is_zero() {
                 self.fetch_entries(now, learner, out);
             } else {

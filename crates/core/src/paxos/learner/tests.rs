@@ -328,6 +328,22 @@ fn a_learner_pauses_only_if_many_slots_are_missing() {
 }
 
 #[test]
+fn a_learner_does_not_pause_after_a_page_without_values() {
+    let mut lab = Lab::formed();
+    lab.tell(trimmed_votes(4, 90));
+    lab.pass(GAP + 1);
+    lab.tell(entries_of(8, 1..=30, 90));
+    lab.pass(2);
+    lab.tell(proposed(91));
+    let operation = Operation::RaiseFormat { version: FormatVersion::KEYS };
+    let batch = Batch::of(&[Command { operation, ..write(1, 1, &[]) }]);
+    let entry = |number| Accepted { batch: batch.clone(), ..accepted(ballot(5, 1), number) };
+    let entries = (31..=70).map(entry).collect();
+    let page = ToLearner::Entries { learner: learner(8), entries, delivered_slot: slot(91) };
+    assert_eq!(pages_asked(&lab.tell(page)), [71]);
+}
+
+#[test]
 fn a_learner_does_not_pause_while_nobody_writes() {
     let mut lab = Lab::formed();
     lab.tell(trimmed_votes(4, 90));
