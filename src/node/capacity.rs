@@ -3,20 +3,16 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::sleep;
 use tracing::warn;
 
+use super::clock::next_second;
 use super::disk::Glance;
 use super::{Roles, Shared};
 use crate::paxos::learner::LearnerStatus;
 use crate::storage::outvoted_folders;
 use crate::survey::Kind;
 use crate::survey::capacity::{Capacity, Disk, KeyStore, Shortage};
-
-/// How often the node measures.
-const PERIOD: Duration = Duration::from_secs(1);
 
 /// The kind of its events.
 const SHORTAGE: &str = "shortage";
@@ -87,7 +83,7 @@ async fn watch(shared: &Shared, roles: &Roles) {
         }
         before = all.iter().map(|shortage| shortage.kind).collect();
         logged.retain(|kind| before.contains(kind));
-        sleep(PERIOD).await;
+        next_second().await;
     }
 }
 

@@ -1,5 +1,6 @@
 //! The clocks of a node: monotonic time for the protocol, and the time of day for people.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chrono::{DateTime, SecondsFormat, SubsecRound as _, Utc};
@@ -64,6 +65,14 @@ impl Clock {
     pub fn unix_ms(self) -> u64 {
         u64::try_from(self.unix().as_millis()).unwrap_or(u64::MAX)
     }
+}
+
+/// Waits for about a second: until the next one of this process that is not very near. All tasks
+/// that look at something each second then wake an idle process only once.
+pub(super) async fn next_second() {
+    static FIRST: LazyLock<tokio::time::Instant> = LazyLock::new(tokio::time::Instant::now);
+    let passed = (FIRST.elapsed() + Duration::from_millis(500)).as_secs();
+    tokio::time::sleep_until(*FIRST + Duration::from_secs(passed + 1)).await;
 }
 
 fn micros(clock: ClockId) -> u64 {

@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, info, warn};
 
 use super::acceptor::AcceptorState;
+use super::clock::next_second;
 use super::peers::{Directory, Peer};
 use super::twins::TwinWatch;
 use super::{Roles, Shared, gateway, learner, names};
@@ -183,9 +184,6 @@ pub fn start(shared: &Arc<Shared>, prepared: Prepared) {
     shared.tracker.spawn(task.run());
 }
 
-/// How often a node tells of its state.
-const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Starts the task that tells the others of this node's watermarks, for display.
 pub fn start_publishing(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
     let (stop, roles, gossip) = (shared.stop.clone(), roles.clone(), gossip.clone());
@@ -198,7 +196,7 @@ pub fn start_publishing(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHand
                 if gossip.0.send(Call::Publish(facts)).await.is_err() {
                     return;
                 }
-                tokio::time::sleep(PUBLISH_INTERVAL).await;
+                next_second().await;
             }
         };
         stop.run_until_cancelled(publish).await;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::signal::unix::Signal;
 use tracing::{info, warn};
 
+use super::clock::next_second;
 use super::telemetry::LogControl;
 use super::{Shared, access, gossip};
 use crate::config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
@@ -25,9 +26,6 @@ pub(crate) struct Reloads {
     /// SIGHUP.
     pub(crate) hangup: Signal,
 }
-
-/// How often the file is read.
-const LOOK: Duration = Duration::from_secs(1);
 
 /// A changed file must stay the same for this long before it counts. An editor may still be
 /// writing, and half a file can be valid, with defaults for everything that is missing.
@@ -69,7 +67,7 @@ impl Watcher {
                         self.judge(found).await;
                     }
                 }
-                () = tokio::time::sleep(LOOK) => self.look().await,
+                () = next_second() => self.look().await,
             }
         }
     }

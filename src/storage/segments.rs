@@ -115,7 +115,12 @@ impl Segments {
         sync_directory(parent)?;
         let mut live = list(&dir)?;
         // A killed process may have left a batch in the cache that is not on the disk yet.
-        forget_cached(&dir, &live, live.last())?;
+        let doubtful = match route {
+            Route::Direct => live.clone(),
+            // Only the last sync can have failed. A large log replays much faster from the cache.
+            Route::Cached => live.iter().rev().take(2).copied().collect(),
+        };
+        forget_cached(&dir, &doubtful, live.last())?;
         let spares = tidy_spares(&dir, segment_bytes, !live.is_empty())?;
         // A killed process may have created files whose names are not durable yet.
         sync_directory(&dir)?;

@@ -324,7 +324,13 @@ impl Etcd {
             };
             ending.end(Err(error)).await;
         };
-        shared.tracker.spawn(async move { gone.run_until_cancelled(stream).await });
+        shared.tracker.spawn(async move {
+            tokio::select! {
+                biased;
+                () = stream => {}
+                () = PollOnWake::new(gone.cancelled()) => {}
+            }
+        });
         Ok(response)
     }
 

@@ -13,7 +13,6 @@ mod passwords;
 mod users;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -25,15 +24,13 @@ pub use self::inspection::Inspection;
 pub(crate) use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
 use self::users::Confirmations;
 use super::audit::{self, Origin};
+use super::clock::next_second;
 use super::reload::SETTLE;
 use super::{Shared, own_alias};
 use crate::gossip::Admitted;
 use crate::http::access::{Tokens, UnlistedRights};
 use crate::http::tls::{Expiry, Renewal, is_not_valid_yet};
 use crate::http::{Bearer, Certificates, Guard, Tls};
-
-/// How often the files are read.
-const LOOK: Duration = Duration::from_secs(1);
 
 const NOT_VALID_YET: &str = "the certificate of this node is not valid yet; compare the clocks";
 
@@ -280,7 +277,7 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         }
         told = warning;
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = next_second() => {}
             ended = changes.changed() => if ended.is_err() { return },
             Ok(()) = admitted.changed() => {}
         }

@@ -107,7 +107,11 @@ impl Leases {
         } else {
             Due::Tick(self.ticks + 2)
         };
-        self.set(id, Lease { ttl, due });
+        let lease = Lease { ttl, due };
+        // All renewals between two ticks have the same effect.
+        if self.granted.get(&id) != Some(&lease) {
+            self.set(id, lease);
+        }
     }
 
     /// When a lease of `ttl` seconds ends whose time begins now.

@@ -283,6 +283,11 @@ impl Encoded<'_> {
 pub struct BatchBuilder(BytesMut);
 
 impl BatchBuilder {
+    /// A builder with room for so many `commands`, which have `bytes` together.
+    pub(crate) fn with_capacity(commands: usize, bytes: usize) -> Self {
+        Self(BytesMut::with_capacity(4 * commands + bytes))
+    }
+
     /// Appends one encoded command.
     pub fn push(&mut self, command: &[u8]) {
         self.0.reserve(4 + command.len());

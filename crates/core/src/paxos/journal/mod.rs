@@ -536,6 +536,8 @@ impl<S: Storage> Journal<S> {
             frame.put_slice(&self.opening);
         }
         let part = self.start_of(from)..self.start_of(until);
+        // With the padding and the empty header that follow it.
+        frame.reserve(part.len() + ALIGNMENT + HEADER);
         frame.put_slice(self.body.get(part).expect("staged records are in the body"));
         frame
     }

@@ -100,7 +100,9 @@ impl DiskEntries {
     pub fn read(self, reader: &impl LogReader) -> Result<(Vec<Accepted>, Vec<Mark>), JournalError> {
         let mut page = PageBuilder::new(self.bytes_max);
         let passed = reader.scan(self.mark, |entry| {
-            entry.slot < self.from_slot || (page.add(&entry) && entry.slot < self.durable)
+            // The next entry is probably as long. If it does not fit, it is read for nothing.
+            entry.slot < self.from_slot
+                || page.add(&entry) && page.has_room_for(&entry) && entry.slot < self.durable
         })?;
         Ok((page.entries, passed))
     }
@@ -118,14 +120,18 @@ impl PageBuilder {
         Self { entries: Vec::new(), bytes: 0, bytes_max }
     }
 
+    fn has_room_for(&self, entry: &StoredEntry) -> bool {
+        self.bytes + entry.batch.len() + ENTRY_BYTES <= self.bytes_max
+    }
+
     /// Adds `entry`, unless the page would become too long. Returns whether it was added.
     fn add(&mut self, entry: &StoredEntry) -> bool {
-        self.bytes += entry.batch.len() + ENTRY_BYTES;
         // The first entry always fits, or the other learner would never get past it.
         let is_first = self.entries.is_empty() && !planted(Bug::StallAtLargeEntry);
-        if self.bytes > self.bytes_max && !is_first {
+        if !self.has_room_for(entry) && !is_first {
             return false;
         }
+        self.bytes += entry.batch.len() + ENTRY_BYTES;
         let batch = entry.batch.clone();
         self.entries.push(Accepted { slot: entry.slot, ballot: entry.ballot, batch });
         true

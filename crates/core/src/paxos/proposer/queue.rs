@@ -92,8 +92,10 @@ impl Queue {
         bytes_max: usize,
         commands_max: usize,
     ) -> (Batch, Vec<Owner>) {
-        let mut builder = BatchBuilder::default();
-        let mut owners = Vec::new();
+        let takes_all = self.waiting.len() <= commands_max && self.bytes <= bytes_max;
+        let (commands, bytes) = if takes_all { (self.waiting.len(), self.bytes) } else { (0, 0) };
+        let mut builder = BatchBuilder::with_capacity(commands, bytes);
+        let mut owners = Vec::with_capacity(commands);
         while let Some(next) = self.waiting.front() {
             let is_full =
                 builder.len() + next.command.len() > bytes_max || owners.len() >= commands_max;
