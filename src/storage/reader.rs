@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
+use rustix::fs::{Advice, fadvise};
 use rustix::io::{pread, retry_on_intr};
 use tokio::sync::watch;
 
@@ -19,6 +21,10 @@ use crate::paxos::journal::{
 };
 use crate::paxos::log_file::{LogReader, Volume};
 use crate::paxos::scrub::FileId;
+
+/// A replay reads so far ahead. The kernel obeys only advice about short ranges.
+const AHEAD_BYTES: u64 = 512 << 10;
+const AHEAD_STEPS: u64 = 16;
 
 /// Maximum number of files that a reader keeps open.
 const OPEN_FILES_MAX: usize = 16;
@@ -115,6 +121,18 @@ impl Reader {
     ) -> Result<Bytes, DiskError> {
         let open = self.file(generation)?;
         read_at(&open, offset, length).map_err(DiskError::io("read", &open.path))
+    }
+
+    /// After a long read of `length` bytes, lets the disk fetch what follows meanwhile.
+    pub(super) fn read_ahead(&self, generation: Generation, offset: u64, length: usize) {
+        let length = u64::try_from(length).unwrap_or_default();
+        let Some(Ok(open)) = (length >= AHEAD_BYTES).then(|| self.file(generation)) else { return };
+        for step in 0..AHEAD_STEPS {
+            let at = offset + length + step * AHEAD_BYTES;
+            if fadvise(&open.file, at, NonZeroU64::new(AHEAD_BYTES), Advice::WillNeed).is_err() {
+                return;
+            }
+        }
     }
 
     fn file(&self, generation: Generation) -> Result<Arc<Open>, DiskError> {

@@ -115,12 +115,7 @@ impl Segments {
         sync_directory(parent)?;
         let mut live = list(&dir)?;
         // A killed process may have left a batch in the cache that is not on the disk yet.
-        let doubtful = match route {
-            Route::Direct => live.clone(),
-            // Only the last sync can have failed. A large log replays much faster from the cache.
-            Route::Cached => live.iter().rev().take(2).copied().collect(),
-        };
-        forget_cached(&dir, &doubtful, live.last())?;
+        forget_cached(&dir, &live, live.last())?;
         let spares = tidy_spares(&dir, segment_bytes, !live.is_empty())?;
         // A killed process may have created files whose names are not durable yet.
         sync_directory(&dir)?;
@@ -202,7 +197,9 @@ impl Storage for Segments {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, StorageError> {
-        Ok(self.reader.bytes(generation, offset, length)?)
+        let bytes = self.reader.bytes(generation, offset, length)?;
+        self.reader.read_ahead(generation, offset, bytes.len());
+        Ok(bytes)
     }
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {

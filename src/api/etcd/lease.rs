@@ -92,6 +92,12 @@ impl Etcd {
             while may_ask || !renewals.is_empty() {
                 let is_below_max = renewals.len() < RENEWALS_MAX;
                 tokio::select! {
+                    // The first renewal begins before a bad request can end the stream.
+                    biased;
+                    renewed = first(&mut renewals) => {
+                        renewals.pop_front();
+                        answers.send(&renewed?).await;
+                    }
                     request = requests.next(), if may_ask && is_below_max => match request? {
                         Some(request) => {
                             let etcd = self.clone();
@@ -101,10 +107,6 @@ impl Etcd {
                         }
                         None => may_ask = false,
                     },
-                    renewed = first(&mut renewals) => {
-                        renewals.pop_front();
-                        answers.send(&renewed?).await;
-                    }
                 }
             }
             Ok(())
