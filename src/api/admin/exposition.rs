@@ -9,8 +9,8 @@ use crate::http::Body;
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The response with `metrics`, which are in `OpenMetrics`. A caller without a preference gets that,
-/// as from older nodes, or text if the node answers `as_etcd`.
+/// The response with `metrics`, which are in `OpenMetrics`. A caller without a preference gets
+/// that, as from older nodes, or text if the node answers `as_etcd`.
 pub(super) fn respond(request: &HeaderMap, metrics: String, as_etcd: bool) -> Response<Body> {
     let [text, open] =
         ["text/plain", "application/openmetrics-text"].map(|kind| quality(request, kind));
