@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime};
 
 use anyhow::{Context, Result};
+use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::procfs::kibibytes;
@@ -122,25 +123,17 @@ fn sync_us(dir: &Path) -> Result<u64> {
 
 /// Today, in UTC, as YYYY-MM-DD.
 pub(crate) fn today() -> String {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    date(since.as_secs() / 86_400)
+    date(SystemTime::now())
 }
 
-/// The date of a day since 1970-01-01, by the reckoning from 0000-03-01 that makes a leap day the
-/// last of its year.
-fn date(days: u64) -> String {
-    let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, next) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    format!("{:04}-{month:02}-{day:02}", era * 400 + year + next)
+fn date(time: SystemTime) -> String {
+    DateTime::<Utc>::from(time).date_naive().to_string()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
     use super::*;
 
     #[test]
@@ -155,7 +148,7 @@ mod tests {
             (47_541, "2100-03-01"),
         ];
         for (days, expected) in cases {
-            assert_eq!(date(days), expected);
+            assert_eq!(date(UNIX_EPOCH + Duration::from_secs(days * 86_400)), expected);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 
 use super::cell::{BULK_VALUES, VALUE_BYTES};
@@ -44,18 +45,7 @@ pub(crate) fn key(number: u64) -> String {
 
 /// `bytes` in base64 with padding, as etcd's JSON wants them.
 pub(crate) fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for position in 0..4 {
-            let digit = usize::try_from(bits >> (18 - 6 * position) & 63).unwrap_or(0);
-            let letter = ALPHABET.get(digit).copied().map_or('=', char::from);
-            text.push(if position <= group.len() { letter } else { '=' });
-        }
-    }
-    text
+    BASE64_STANDARD.encode(bytes)
 }
 
 pub(crate) fn bulk_numbers(number: u64) -> std::ops::Range<u64> {
