@@ -7,10 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
-use std::thread;
 
 use super::{DiskError, free_bytes};
 use crate::paxos::log_file::{Checkpoint, Decoder};
@@ -23,9 +20,6 @@ const HEADER: u64 = 12;
 
 /// Bytes that are read at once.
 pub(super) const READ_BYTES: usize = 1 << 20;
-
-/// So many parts of that size may wait to be decoded.
-const PARTS_AHEAD: usize = 4;
 
 /// After so many bytes, a new checkpoint is synced. So no sync takes long, and the log does not
 /// wait long for the disk.
@@ -167,49 +161,25 @@ pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
         Err(error) => return Err(failed(error)),
     };
     let mut header = Vec::new();
-    (&mut file).take(HEADER).read_to_end(&mut header).map_err(failed)?;
-    let (magic, crc) = header.split_at_checked(MAGIC.len()).unwrap_or_default();
-    let crc: [u8; 4] = crc.try_into().map_err(|_| damaged("it is too short"))?;
-    if magic != MAGIC {
-        return Err(damaged("it is not a checkpoint of this version"));
+    let count = (&mut file).take(HEADER).read_to_end(&mut header).map_err(failed)?;
+    if u64::try_from(count) != Ok(HEADER) {
+        return Err(damaged("it is too short"));
     }
-    let mut state = Ok(Decoder::default());
-    let decode = |bytes: &[u8]| {
-        if let Ok(Err(error)) = state.as_mut().map(|state| state.add(bytes)) {
-            state = Err(error);
-        }
-    };
-    let sum = read_ahead(&file, decode).map_err(failed)?;
-    if sum != u32::from_le_bytes(crc) {
+    let (crc, _) =
+        split_header(&header).ok_or_else(|| damaged("it is not a checkpoint of this version"))?;
+    let (mut state, mut sum, mut part) =
+        (Ok(Decoder::default()), 0, Vec::with_capacity(READ_BYTES));
+    let most = u64::try_from(READ_BYTES).unwrap_or(u64::MAX);
+    while (&mut file).take(most).read_to_end(&mut part).map_err(failed)? > 0 {
+        sum = crc32c::crc32c_append(sum, &part);
+        state = state.and_then(|mut state| state.add(&part).map(|()| state));
+        part.clear();
+    }
+    if sum != crc {
         return Err(damaged("its checksum is wrong"));
     }
     let state = state.ok().and_then(Decoder::finish_checked);
     state.map(Some).ok_or_else(|| damaged("its contents are wrong, or a later version wrote it"))
-}
-
-/// Passes the rest of `file` to `take` in parts, and returns its checksum. Another thread reads the
-/// next parts meanwhile.
-fn read_ahead(mut file: &File, mut take: impl FnMut(&[u8])) -> io::Result<u32> {
-    let (to, parts) = mpsc::sync_channel(PARTS_AHEAD);
-    let read = move || {
-        let mut sum = 0;
-        loop {
-            let mut part = Vec::with_capacity(READ_BYTES);
-            let most = u64::try_from(READ_BYTES).unwrap_or(u64::MAX);
-            (&mut file).take(most).read_to_end(&mut part)?;
-            sum = crc32c::crc32c_append(sum, &part);
-            if part.is_empty() || to.send(part).is_err() {
-                return Ok(sum);
-            }
-        }
-    };
-    thread::scope(|scope| {
-        let reader = thread::Builder::new().name("checkpoint".into()).spawn_scoped(scope, read)?;
-        for part in parts {
-            take(&part);
-        }
-        reader.join().unwrap_or_else(|panic| resume_unwind(panic))
-    })
 }
 
 /// Replaces the file `name` in `dir` with `parts`. Writes and syncs a temporary file, renames it,
