@@ -264,7 +264,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
 impl Rules {
     fn check(&self, query: Query<'_>) -> Result<(), Problem> {
         for (name, value) in query.options() {
-            if matches!(name, "" | "timeout_ms") {
+            if name == "timeout_ms" {
                 continue;
             }
             if self.takes.contains(&name) {

@@ -46,9 +46,10 @@ impl<'a> Query<'a> {
         Some(percent_decode_str(self.get(name)?).collect())
     }
 
-    /// All names with their values, as they were sent.
+    /// All names with their values, as they were sent. Skips empty names.
     pub(crate) fn options(self) -> impl Iterator<Item = (&'a str, &'a str)> {
-        self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        let pairs = self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.filter(|(name, _)| !name.is_empty())
     }
 
     /// Decodes the query of `uri` by the URL standard, and writes it again without `+` and without
