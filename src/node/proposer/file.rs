@@ -4,13 +4,12 @@
 //! tells people what the edit waits for.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::sleep;
 use tracing::info;
 
 use super::ProposerHandle;
 use crate::config::Config;
+use crate::node::clock::next_second;
 use crate::node::gossip::{Call, GossipHandle};
 use crate::node::{Roles, Shared};
 pub use crate::paxos::edits::Edits;
@@ -18,9 +17,6 @@ use crate::paxos::edits::{FilePlan, OtherNodes, RECORD_KEY, REPORT_KEY};
 use crate::paxos::proposer::{ChangeRefusal, Members};
 use crate::survey::PendingEdit;
 use crate::types::{Ballot, Epoch, LearnerId, Listing, NodeId, ProposerId, Role};
-
-/// How often a proposer compares its file with those of the others.
-const LOOK: Duration = Duration::from_secs(1);
 
 /// The key under which a proposer publishes the ballot of a leader that its file removes.
 const REMOVED_LEADER_KEY: &str = "file_removes";
@@ -94,7 +90,7 @@ pub fn start(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
 async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandle) {
     let mut told = None;
     loop {
-        sleep(LOOK).await;
+        next_second().await;
         let Some((epoch, status)) = proposer.members().await else { return };
         let known = (epoch, proposer.edits().await, proposer.file().await);
         let (Some(epoch), Some(edits), Some(file)) = known else { continue };
