@@ -49,8 +49,8 @@ impl QuorumProbe {
             None
         } else if !matches!(state, Some(AcceptorState::Voting(_))) {
             Some(
-                "this machine does not vote; with etcd's flags, an empty one needs the state \
-                 existing",
+                "this machine does not vote; `paxosd why` says what to do. With etcd's flags, \
+                 set `initial-cluster-state` to `existing` if the machine has lost its data",
             )
         } else if neighbours.learner().is_none_or(|(_, learner)| !learner.has_caught_up()) {
             Some(NOT_CAUGHT_UP)
