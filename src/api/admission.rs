@@ -147,7 +147,7 @@ async fn confirm(
     request: &Request<Incoming>,
 ) -> Result<Admission, Denial> {
     let login = shared.access.guard().unknown_login(request);
-    let timeout = timeout_of(shared, Query::of(request.uri()));
+    let timeout = timeout_of(Query::of(request.uri()), shared.client_timeout());
     let patience = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
     confirm_users(shared, login, patience).await.map_err(Problem::from)?;
     let authorized = guards.borrow_and_update().authorize(needs, request);
@@ -193,7 +193,7 @@ fn report(
     }
     // Nodes try their links and their gossip again and again.
     if !matches!(endpoint, Endpoint::Peer | Endpoint::Gossip) {
-        audit::refused((shared, &shared.access.guard()), route, request, &denial);
+        audit::refused(&shared.access, route, request, &denial);
     }
     denial
 }

@@ -8,8 +8,8 @@ use super::routes::{ADMINISTER, Endpoint};
 use crate::etcd::Rpc;
 use crate::http::access::Denial;
 use crate::http::link::CalledFrom;
-use crate::http::{Body, Caller, Guard, Needs, Problem};
-use crate::node::Shared;
+use crate::http::{Body, Caller, Needs, Problem};
+use crate::node::access::Access;
 use crate::node::audit::{Line, Origin};
 
 const MEMBER_LIST: &str = "it lists the members without a login; `api.open_member_list: true` \
@@ -22,11 +22,12 @@ pub(super) struct Audited {
 }
 
 impl Audited {
+    /// `audits_writes` reads `api.audit_writes`. Most calls do not need that setting.
     pub(super) fn begin<B>(
-        shared: &Shared,
         (needs, endpoint): (Needs, Endpoint),
         caller: &Caller,
         request: &Request<B>,
+        audits_writes: impl FnOnce() -> bool,
     ) -> Self {
         // A change of the users has a line of its own.
         let is_about_users = matches!(endpoint, Endpoint::Etcd(_)) || endpoint.label() == "/users";
@@ -39,13 +40,13 @@ impl Audited {
             Some("backup")
         } else {
             let appends = matches!(endpoint, Endpoint::Send | Endpoint::Propose);
-            (appends && shared.config().api.audit_writes).then_some("write")
+            (appends && audits_writes()).then_some("write")
         };
         let origin = origin_of(endpoint, caller.clone(), request);
         Self { line: action.map(|action| origin.clone().line(action, None)), origin }
     }
 
-    pub(super) fn end(self, shared: &Shared, answer: &HttpResult) {
+    pub(super) fn end(self, access: &Access, answer: &HttpResult) {
         let status = answer.as_ref().map_or_else(Problem::status, counted_status);
         if let Some(mut line) = self.line {
             let goes_on =
@@ -59,26 +60,26 @@ impl Audited {
             };
         } else if status == StatusCode::FORBIDDEN {
             let why = "the request goes beyond the caller's rights or prefixes";
-            shared.access.audit_refusal(Some(self.origin), "call", why);
+            access.audit_refusal(Some(self.origin), "call", why);
         } else if status == StatusCode::UNAUTHORIZED {
-            shared.access.audit_refusal(Some(self.origin), "call", REVOKED);
+            access.audit_refusal(Some(self.origin), "call", REVOKED);
         }
     }
 }
 
-/// `guard` has refused `request`.
+/// The guard has refused `request`.
 pub(super) fn refused<B>(
-    (shared, guard): (&Shared, &Guard),
+    access: &Access,
     (needs, endpoint): (Needs, Endpoint),
     request: &Request<B>,
     denial: &Denial,
 ) {
-    let origin = origin_of(endpoint, guard.caller_of(needs, request), request);
+    let origin = origin_of(endpoint, access.guard().caller_of(needs, request), request);
     let problem = Problem::from(denial.clone());
     let is_too_early =
         endpoint == Endpoint::Etcd(Rpc::MemberList) && problem.status() == StatusCode::UNAUTHORIZED;
     let why = if is_too_early { MEMBER_LIST.to_owned() } else { problem.to_string() };
-    shared.access.audit_refusal(Some(origin), "call", &why);
+    access.audit_refusal(Some(origin), "call", &why);
 }
 
 fn origin_of<B>(endpoint: Endpoint, caller: Caller, request: &Request<B>) -> Origin {

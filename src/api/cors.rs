@@ -11,7 +11,6 @@ use hyper::header::{
 use hyper::{Method, Request, Response, StatusCode};
 
 use crate::http::Body;
-use crate::node::Shared;
 
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE");
 
@@ -26,10 +25,10 @@ const MAX_AGE_S: u32 = 600;
 pub(super) struct ListedOrigin(HeaderValue);
 
 impl ListedOrigin {
-    pub(super) fn of(shared: &Shared, request: &HeaderMap) -> Option<Self> {
-        let origin = request.get(ORIGIN)?;
+    /// `None` unless `origins` lists this value of the header `Origin`.
+    pub(super) fn of(origin: &HeaderValue, origins: &[String]) -> Option<Self> {
         let is_it = |listed: &String| origin.as_bytes().eq_ignore_ascii_case(listed.as_bytes());
-        shared.config().api.cors_origins.iter().any(is_it).then(|| Self(origin.clone()))
+        origins.iter().any(is_it).then(|| Self(origin.clone()))
     }
 
     /// The answer, if the browser only asks whether it may send a request. It shows no token then.

@@ -8,19 +8,18 @@ use hyper::{Response, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::routes::{EVERY_ROLE, Endpoint, MONITOR, Route, role_routes};
+use crate::config::{Config, NodeConfig};
 use crate::etcd::Rpc;
 use crate::http::body::json_bytes;
 use crate::http::{Body, Needs};
-use crate::node::Shared;
 use crate::types::Role;
 
 static WRITTEN: LazyLock<Map<String, Value>> = LazyLock::new(|| {
     serde_yaml::from_str(include_str!("openapi.yaml")).expect("a test reads this file")
 });
 
-pub(super) fn serve(shared: &Shared) -> Response<Body> {
-    let me = &shared.me;
-    let is_machine = me.role == Role::Client && shared.config().machine_of(&me.name).is_some();
+pub(super) fn serve(config: &Config, me: &NodeConfig) -> Response<Body> {
+    let is_machine = me.role == Role::Client && config.machine_of(&me.name).is_some();
     let roles: &[Role] =
         if is_machine { &[Role::Client, Role::Learner, Role::Proposer] } else { &[me.role] };
     json_bytes(StatusCode::OK, describe(roles).to_string().into())

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::body::Incoming;
+use hyper::header::ORIGIN;
 use hyper::{Method, Request, Response};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -80,7 +81,8 @@ pub fn start(
             Leads::Own(_) => spawn(&shared, (port, listener), own, tracker),
             Leads::Shared(audience) => {
                 let other_roles = other_roles.clone();
-                let separation = Separation::of(&shared, audience, url.is_https);
+                let separation =
+                    Separation::of(&shared.config(), &shared.access, audience, url.is_https);
                 let all = MachinePort {
                     audience,
                     separation,
@@ -154,7 +156,9 @@ impl Service for PortService {
         let method = request.method().clone();
         let uri = request.uri().clone();
         let path = route_of(uri.path());
-        let origin = ListedOrigin::of(&self.shared, request.headers());
+        let origin = request.headers().get(ORIGIN);
+        let origin =
+            origin.and_then(|it| ListedOrigin::of(it, &self.shared.config().api.cors_origins));
         if let Some(response) = origin.as_ref().and_then(|it| it.preflight(&request)) {
             return response;
         }
@@ -238,7 +242,8 @@ impl PortService {
             request.extensions_mut().insert(admission.caller.clone());
         }
         let format = is_etcd.then(|| etcd::Format::of(request.headers()));
-        let audited = Audited::begin(&self.shared, route, &admission.caller, &request);
+        let audits_writes = || self.shared.config().api.audit_writes;
+        let audited = Audited::begin(route, &admission.caller, &request, audits_writes);
         let call = self.services.call(endpoint, param, self.send, &admission, request);
         let answer = tokio::select! {
             biased;
@@ -250,7 +255,7 @@ impl PortService {
         let is_read = needs == Needs::Node || audited.origin.method.is_safe();
         let answer =
             if is_read { refuse_unchecked(&self.shared, &admission).and(answer) } else { answer };
-        audited.end(&self.shared, &answer);
+        audited.end(&self.shared.access, &answer);
         (answer, Some(admission))
     }
 

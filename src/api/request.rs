@@ -9,10 +9,9 @@ use hyper::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::config::Unit;
+use crate::config::{Config, Unit};
 use crate::http::body::{parse_json, read, read_json};
 use crate::http::{BodyLimit, Problem, Query, sse};
-use crate::node::Shared;
 use crate::node::client::node_call_bytes_max;
 use crate::types::{CommandId, ParseCommandIdError};
 
@@ -24,40 +23,40 @@ const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
 /// The body of a request that carries JSON.
 pub(super) async fn json_body(
-    shared: &Shared,
+    config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
     check_coding(request.headers())?;
-    read_json(request, &body_limit(shared)).await
+    read_json(request, &body_limit(config)).await
 }
 
 /// The body of a request that carries any bytes.
 pub(super) async fn any_body(
-    shared: &Shared,
+    config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
     check_coding(request.headers())?;
-    read(request, &body_limit(shared)).await
+    read(request, &body_limit(config)).await
 }
 
 /// The body of a call from another node.
 pub(super) async fn node_body(
-    shared: &Shared,
+    config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
     check_coding(request.headers())?;
     let limit = BodyLimit {
         name: "limits.frame_bytes_max",
-        bytes_max: node_call_bytes_max(&shared.config()),
+        bytes_max: node_call_bytes_max(config),
         read_timeout: BODY_TIMEOUT,
     };
     read(request, &limit).await
 }
 
-fn body_limit(shared: &Shared) -> BodyLimit {
+const fn body_limit(config: &Config) -> BodyLimit {
     BodyLimit {
         name: "limits.request_bytes",
-        bytes_max: shared.config().limits.request_bytes,
+        bytes_max: config.limits.request_bytes,
         read_timeout: BODY_TIMEOUT,
     }
 }
@@ -138,9 +137,10 @@ pub(super) fn first_event<B>(request: &Request<B>) -> Result<Option<u64>, Proble
     Ok(Some(last.saturating_add(1)))
 }
 
-/// The value of `?timeout_ms=`, or `client.timeout_ms`.
-pub(super) fn timeout_of(shared: &Shared, query: Query<'_>) -> Result<Duration, Problem> {
-    Ok(timeout_or(millis(query, "timeout_ms")?, shared.config().client.timeout_ms))
+/// The value of `?timeout_ms=`, or the `default`.
+pub(super) fn timeout_of(query: Query<'_>, default: Duration) -> Result<Duration, Problem> {
+    let default_ms = u64::try_from(default.as_millis()).unwrap_or(u64::MAX);
+    Ok(timeout_or(millis(query, "timeout_ms")?, default_ms))
 }
 
 /// The timeout that a caller has `asked` for, or the default.

@@ -10,8 +10,6 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::http::body::{BodyError, BodySender};
 use crate::http::{Body, Problem};
-use crate::node::Shared;
-use crate::types::LearnerId;
 
 /// The header with the name of the learner that served a read.
 const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");
@@ -46,12 +44,8 @@ impl Fields {
 }
 
 /// Adds the header that names the learner.
-pub(super) fn served_by(
-    shared: &Shared,
-    learner: LearnerId,
-    mut response: Response<Body>,
-) -> Response<Body> {
-    if let Ok(name) = HeaderValue::try_from(shared.name_of(learner.node())) {
+pub(super) fn served_by(learner_name: String, mut response: Response<Body>) -> Response<Body> {
+    if let Ok(name) = HeaderValue::try_from(learner_name) {
         response.headers_mut().insert(SERVED_BY, name);
     }
     response

@@ -3,10 +3,11 @@
 use hyper::Request;
 
 use super::machine::Audience;
+use crate::config::Config;
 use crate::http::access::{Denial, SeparatePort};
 use crate::http::tls::Secured;
 use crate::http::{Problem, Tls};
-use crate::node::Shared;
+use crate::node::access::Access;
 
 /// What a port for monitoring serves. It may be open to all, so it shows no keys and no values.
 const PROBES: [&str; 4] = ["/health", "/livez", "/readyz", "/metrics"];
@@ -22,8 +23,13 @@ pub(super) struct Separation {
 
 impl Separation {
     /// `None` if all ports have the same rules.
-    pub(super) fn of(shared: &Shared, audience: Audience, is_https: bool) -> Option<Self> {
-        let (callers, access) = (&shared.config().callers, &shared.access);
+    pub(super) fn of(
+        config: &Config,
+        access: &Access,
+        audience: Audience,
+        is_https: bool,
+    ) -> Option<Self> {
+        let callers = &config.callers;
         let of_callers = SeparatePort::Callers { common_names: callers.common_names };
         let (port, tls, needs_tls) = match (audience, is_https) {
             // The guard checks the TLS of nodes.

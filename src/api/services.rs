@@ -116,7 +116,9 @@ impl Services {
             }
             Endpoint::Page => Box::pin(ready(Ok(page::index_for(scope)))),
             Endpoint::PageFile => Box::pin(ready(page::file(param))),
-            Endpoint::OpenApi => Box::pin(ready(Ok(openapi::serve(&self.shared)))),
+            Endpoint::OpenApi => {
+                Box::pin(ready(Ok(openapi::serve(&self.shared.config(), &self.shared.me))))
+            }
             Endpoint::Gossip => Box::pin(async move { self.admin.gossip(&mut request).await }),
             Endpoint::GossipNodes => Box::pin(self.admin.gossip_nodes()),
             Endpoint::Peer => Box::pin(ready(Ok(self.inbound.accept(&mut request)))),
@@ -135,7 +137,7 @@ impl Services {
                 Box::pin(async move { of(self.ballots.as_ref()).accept(&mut request).await })
             }
             Endpoint::Learn => Box::pin(async move {
-                manual::learn(&self.shared, of(self.learner.as_ref()), &mut request).await
+                manual::learn(&self.shared.config(), of(self.learner.as_ref()), &mut request).await
             }),
             Endpoint::GetValues => {
                 Box::pin(async move { of(self.values.as_ref()).get_values(&request).await })

@@ -15,10 +15,11 @@ use super::response::HttpResult;
 use crate::config::NodeConfig;
 use crate::http::access::{Admission, Entry, Tokens, rights_of};
 use crate::http::body::{json as json_answer, parse_json};
-use crate::http::{Address, Guard, Problem, Right};
+use crate::http::{Address, Guard, HttpClient, Problem, Right};
 use crate::kv::users::{Edit, Table, User, UsersRefusal};
 use crate::kv::{Refusal, Request as Change};
 use crate::node::Shared;
+use crate::node::access::Access;
 use crate::node::client::{CallError, KvClient, confirm_users};
 use crate::types::Revision;
 
@@ -80,7 +81,7 @@ impl UsersService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let entry: Entry = parse_json(&json_body(&self.shared, &mut request).await?)?;
+        let entry: Entry = parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
         let (name, wrong) =
             (entry.name.clone(), |why| Problem::bad_request("Bad user").detail(why));
         if entry.prefixes.iter().chain(&entry.read_prefixes).flatten().count() > PREFIXES_MAX {
@@ -117,7 +118,7 @@ impl UsersService {
 
     /// The guard, with every change of the users that was answered before.
     pub(super) async fn confirmed(&self) -> Result<Arc<Guard>, UsersError> {
-        check_on(&self.shared)?;
+        check_on(&self.shared.access)?;
         confirm_users(&self.shared, None, self.shared.client_timeout()).await?;
         Ok(self.shared.access.guard())
     }
@@ -128,7 +129,7 @@ impl UsersService {
         caller: &Admission,
         edit: Edit,
     ) -> Result<Revision, UsersError> {
-        check_on(&self.shared)?;
+        check_on(&self.shared.access)?;
         if edit == Edit::Enable(true) && !self.confirmed().await?.are_users_enabled() {
             self.check_all_obey().await?;
         }
@@ -145,7 +146,7 @@ impl UsersService {
     async fn check_all_obey(&self) -> Result<(), UsersError> {
         let (shared, config) = (&self.shared, self.shared.config());
         let others = config.nodes.iter().filter(|node| !shared.neighbours.has(node.id));
-        let asked: Vec<_> = others.map(|node| name_unless_obeying(shared, node)).collect();
+        let asked: Vec<_> = others.map(|node| name_unless_obeying(&shared.http, node)).collect();
         let names: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
         if names.is_empty() { Ok(()) } else { Err(UsersError::Ignored(names)) }
     }
@@ -181,19 +182,19 @@ impl UsersService {
 
 /// `GET /peer/users`: another node is about to enable the users.
 pub(super) async fn obeys(shared: &Shared) -> HttpResult {
-    check_on(shared)?;
+    check_on(&shared.access)?;
     // Then the callers of the file have their passes in time.
     confirm_users(shared, None, PATIENCE).await.ok();
     Ok(json_answer(StatusCode::OK, &json!({ "obeys_users": true })))
 }
 
-const fn check_on(shared: &Shared) -> Result<(), UsersError> {
-    if shared.access.obeys_users { Ok(()) } else { Err(UsersError::Off) }
+const fn check_on(access: &Access) -> Result<(), UsersError> {
+    if access.obeys_users { Ok(()) } else { Err(UsersError::Off) }
 }
 
-async fn name_unless_obeying(shared: &Shared, node: &NodeConfig) -> Option<String> {
+async fn name_unless_obeying(http: &HttpClient, node: &NodeConfig) -> Option<String> {
     let address = Address::new(&node.host, node.api_port);
-    let reply = shared.http.get(&address, "/peer/users", 6 * PATIENCE).await;
+    let reply = http.get(&address, "/peer/users", 6 * PATIENCE).await;
     (!reply.is_ok_and(|reply| reply.status == StatusCode::OK)).then(|| node.name.clone())
 }
 

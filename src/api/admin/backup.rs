@@ -58,7 +58,7 @@ pub(in crate::api) async fn backup(
     caller: &Admission,
     request: &Request<Incoming>,
 ) -> HttpResult {
-    let (reading, timeout) = read_query(shared, Query::of(request.uri()))?;
+    let (reading, timeout) = read_query(&shared.config(), Query::of(request.uri()))?;
     local.plan(reading, timeout).await?;
     let learner = local.serving()?;
     let permit = permit(shared, learner)?;

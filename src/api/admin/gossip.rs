@@ -14,7 +14,7 @@ use crate::node::gossip;
 impl AdminService {
     pub(in crate::api) async fn gossip(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
-        let body = node_body(&self.shared, request).await?;
+        let body = node_body(&self.shared.config(), request).await?;
         let refuse = |refusal: crate::gossip::Refusal| {
             let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST);
             json_answer(status, &refusal.body())

@@ -91,7 +91,7 @@ impl MembersService {
         self.check_admin_calls(&request)?;
         let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
         let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
-        let body = json_body(&self.shared, &mut request).await?;
+        let body = json_body(&self.shared.config(), &mut request).await?;
         let wanted: MembersBody = parse_object(&body)?;
         let (present, status) = self.membership().await?;
         let acceptors = |names: &[String]| {
@@ -180,7 +180,8 @@ impl MembersService {
         self.check_admin_calls(&request)?;
         let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
         let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
-        let LeaderBody { leader } = parse_object(&json_body(&self.shared, &mut request).await?)?;
+        let LeaderBody { leader } =
+            parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
         let successor = self.proposer_called(&leader)?;
         let name = self.shared.name_of(successor);
         let before = self.shared.leader();

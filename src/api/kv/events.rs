@@ -15,7 +15,6 @@ use crate::budget::hold;
 use crate::http::body::BodySender;
 use crate::http::{Body, MayWait, Problem, Query, sse};
 use crate::kv::{KeyRange, Scope, Watch};
-use crate::node::Shared;
 use crate::node::client::{Batch, WatchStream};
 use crate::types::Revision;
 use crate::watch::client::Notice;
@@ -49,7 +48,7 @@ impl KvService {
         };
         allowed(scope, |it| it.check_read(&keys))?;
         let from = first_event(request)?.map(Revision::new);
-        let timeout = timeout_of(&self.shared, query)?;
+        let timeout = timeout_of(query, self.shared.client_timeout())?;
         let progress_ms = millis(query, "progress_ms")?;
         let progress_ms = progress_ms.map(|it| it.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
         let quiet = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
@@ -71,7 +70,7 @@ impl KvService {
             is_between_events: true,
         };
         self.shared.tracker.spawn(async move {
-            let events = reader.follow(first, stream, &shared);
+            let events = reader.follow(first, stream, || shared.is_cut_off());
             gone.run_until_cancelled(shared.closing.run_until_cancelled(events)).await;
             // A reader must not take half an event for the end of the stream.
             abort_unless(reader.is_between_events, reader.to);
@@ -123,7 +122,7 @@ impl Reader {
         &mut self,
         mut next: Option<Batch>,
         mut stream: WatchStream,
-        shared: &Shared,
+        is_cut_off: impl Fn() -> bool,
     ) -> Option<()> {
         let mut has_begun = false;
         loop {
@@ -139,7 +138,7 @@ impl Reader {
                 batch = stream.next() => Some(batch),
                 () = sleep(2 * NOTICE_EVERY) => None,
             };
-            if next.is_none() && shared.is_cut_off() {
+            if next.is_none() && is_cut_off() {
                 return None;
             }
         }

@@ -57,7 +57,7 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let received = self.shared.clock.uptime();
-        let GrantBody { ttl } = parse_json(&json_body(&self.shared, &mut request).await?)?;
+        let GrantBody { ttl } = parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
         if ttl == 0 {
             return Err(Problem::bad_request("Bad ttl")
                 .hint("write how many seconds the lease lasts, at least 1"));
@@ -114,7 +114,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let lease = lease_in(id)?;
-        let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
+        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
         let revocation = Change::Revoke(lease);
         match self.kv.change_for(caller, revocation, timeout).await {
             Ok(changed) => {
@@ -136,7 +136,7 @@ impl KvService {
         received: Duration,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
+        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
         let changed = self.kv.change_for(caller, change, timeout).await?;
         let ttl = match changed.answer {
             Some(kv::Answer::Lease(0)) => return Err(no_lease(lease)),
@@ -160,7 +160,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> Result<LookupContent, Problem> {
         let query = Query::of(request.uri());
-        let timeout = timeout_of(&self.shared, query)?;
+        let timeout = timeout_of(query, self.shared.client_timeout())?;
         Ok(self.kv.look_up_for(caller, lookup, is_linearizable(query)?, timeout).await?.content)
     }
 }

@@ -26,8 +26,8 @@ const TO_HUB_BYTES_MAX: usize = 8 << 20;
 impl StoreService {
     /// Answers a [`Lookup`] of a gateway.
     pub(in crate::api) async fn look_up_keys(&self, mut request: Request<Incoming>) -> HttpResult {
-        let lookup =
-            Lookup::decode(node_body(&self.shared, &mut request).await?).map_err(unreadable)?;
+        let lookup = Lookup::decode(node_body(&self.shared.config(), &mut request).await?)
+            .map_err(unreadable)?;
         let query = Query::of(request.uri());
         let store = self.store(query).await?;
         if lookup.is_quick() {
@@ -45,18 +45,19 @@ impl StoreService {
     /// Streams a range of any size to a gateway.
     pub(in crate::api) async fn scan_range(&self, mut request: Request<Incoming>) -> HttpResult {
         // A copy, because the scan must not keep memory that is reserved for requests.
-        let range =
-            range_of(Bytes::copy_from_slice(&node_body(&self.shared, &mut request).await?))?;
+        let range = range_of(Bytes::copy_from_slice(
+            &node_body(&self.shared.config(), &mut request).await?,
+        ))?;
         let query = Query::of(request.uri());
-        let timeout = timeout_of(&self.shared, query)?;
+        let timeout = timeout_of(query, self.shared.client_timeout())?;
         let skipped = query.parse("skip")?.unwrap_or(0);
         Ok(self.learner.serve_range_for(range, skipped, is_linearizable(query)?, timeout).await?)
     }
 
     /// Builds the answer to a change again, which was applied after the revision `?before=`.
     pub(in crate::api) async fn recall_answer(&self, mut request: Request<Incoming>) -> HttpResult {
-        let change =
-            Change::decode(node_body(&self.shared, &mut request).await?).map_err(unreadable)?;
+        let change = Change::decode(node_body(&self.shared.config(), &mut request).await?)
+            .map_err(unreadable)?;
         change.check().map_err(refused)?;
         let query = Query::of(request.uri());
         let before = query.parse("before")?.ok_or_else(|| unreadable("`before` is missing"))?;

@@ -45,8 +45,8 @@ impl StoreService {
     /// Streams the events of a [`Watch`] to a gateway, each message with its length before it. The
     /// first one comes at once, and then at least one every [`PROGRESS`].
     pub(in crate::api) async fn watch_keys(&self, mut request: Request<Incoming>) -> HttpResult {
-        let watch =
-            Watch::decode(node_body(&self.shared, &mut request).await?).map_err(unreadable)?;
+        let watch = Watch::decode(node_body(&self.shared.config(), &mut request).await?)
+            .map_err(unreadable)?;
         let from = Query::of(request.uri()).parse("from")?.map(Revision::new);
         let permit = self.learner.serving()?.watches.clone().try_acquire_owned();
         let permit = permit.map_err(|_| {

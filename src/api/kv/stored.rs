@@ -71,7 +71,10 @@ impl StoreService {
 
     /// A copy of the store, with the consistency and within the timeout that `query` names.
     pub(super) async fn store(&self, query: Query<'_>) -> Result<Store, Problem> {
-        Ok(self.learner.store(is_linearizable(query)?, timeout_of(&self.shared, query)?).await?)
+        Ok(self
+            .learner
+            .store(is_linearizable(query)?, timeout_of(query, self.shared.client_timeout())?)
+            .await?)
     }
 
     /// Runs `read` on a thread that may block, within the timeout that `query` names.
@@ -80,7 +83,10 @@ impl StoreService {
         query: Query<'_>,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Problem> {
-        Ok(self.learner.read_blocking(timeout_of(&self.shared, query)?, read).await?)
+        Ok(self
+            .learner
+            .read_blocking(timeout_of(query, self.shared.client_timeout())?, read)
+            .await?)
     }
 }
 

@@ -19,7 +19,7 @@ impl ListService {
     /// Short reads go over a link if they can, and all others over HTTP.
     pub(in crate::api) async fn read(&self, request: Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
-        let timeout = timeout_of(&self.shared, query)?;
+        let timeout = timeout_of(query, self.shared.client_timeout())?;
         let mut use_http = UseHttp::default();
         // A learner would decline it while the users are enabled.
         if let Some(reading) = short_reading(query)
@@ -27,7 +27,10 @@ impl ListService {
         {
             match self.learners.read_over_link(reading, timeout).await {
                 Ok((learner, body)) => {
-                    return Ok(served_by(&self.shared, learner, json_bytes(StatusCode::OK, body)));
+                    return Ok(served_by(
+                        self.shared.name_of(learner.node()),
+                        json_bytes(StatusCode::OK, body),
+                    ));
                 }
                 Err(error) => use_http = error,
             }
@@ -39,7 +42,7 @@ impl ListService {
         let is_linearizable = is_linearizable(query).unwrap_or(false);
         let forwarded = self.learners.forward(use_http, &path, is_linearizable, timeout);
         let (learner, response) = Box::pin(forwarded).await?;
-        Ok(served_by(&self.shared, learner, response))
+        Ok(served_by(self.shared.name_of(learner.node()), response))
     }
 }
 

@@ -97,7 +97,7 @@ impl ListService {
         if is_ndjson(request.headers()) {
             return Box::pin(self.send_lines(caller, request)).await.map_err(not_applied);
         }
-        let body = json_body(&self.shared, &mut request).await.map_err(not_applied)?;
+        let body = json_body(&self.shared.config(), &mut request).await.map_err(not_applied)?;
         let query = Query::of(request.uri());
         let write = Write::parse(&self.shared.config().limits, &body, request.headers(), query)
             .map_err(not_applied)?;
@@ -114,7 +114,7 @@ impl ListService {
         let uri = request.uri().clone();
         let query = Query::of(&uri);
         let forward = query.flag("forward", true).map_err(not_applied)?;
-        let body = json_body(&self.shared, &mut request).await.map_err(not_applied)?;
+        let body = json_body(&self.shared.config(), &mut request).await.map_err(not_applied)?;
         let fields: ProposeBody<'_> = parse_object(&body).map_err(not_applied)?;
         let mut write = Write::parse(&self.shared.config().limits, &body, request.headers(), query)
             .map_err(not_applied)?;

@@ -10,9 +10,9 @@ use serde_json::value::RawValue;
 use super::ValuesService;
 use crate::api::request::{is_linearizable, timeout_of};
 use crate::api::response::HttpResult;
+use crate::config::Config;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
-use crate::node::Shared;
 use crate::node::client::CallError;
 use crate::node::learner::{Origin, Text, Wanted};
 use crate::paxos::log_file::ValueAt;
@@ -31,7 +31,7 @@ const DELIVERIES_BYTES_MAX: usize = 4 << 20;
 impl ValuesService {
     /// A page of values.
     pub(in crate::api) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
-        let (reading, timeout) = read_query(&self.shared, Query::of(request.uri()))?;
+        let (reading, timeout) = read_query(&self.shared.config(), Query::of(request.uri()))?;
         let plan = self.learner.plan(reading, timeout).await?;
         // Once the answer has begun, the caller cannot turn to another learner.
         let is_wanted =
@@ -89,12 +89,12 @@ impl ValuesService {
 
 /// The read that the query of `/get-values` asks for, and its timeout.
 pub(in crate::api) fn read_query(
-    shared: &Shared,
+    config: &Config,
     query: Query<'_>,
 ) -> Result<(Reading, Duration), Problem> {
     let linearizable = is_linearizable(query)?;
     let limit: usize = query.parse("limit")?.unwrap_or(PAGE_DEFAULT);
-    let most = shared.config().learner.page_values_max;
+    let most = config.learner.page_values_max;
     if limit == 0 || limit > most {
         return Err(Problem::bad_request("Bad query")
             .detail(format!("limit={limit} is not in 1 to {most}")));
@@ -105,7 +105,7 @@ pub(in crate::api) fn read_query(
         from: query.parse("from")?.map(Index::new),
         limit: u32::try_from(limit).unwrap_or(u32::MAX),
     };
-    Ok((reading, timeout_of(shared, query)?))
+    Ok((reading, timeout_of(query, Duration::from_millis(config.client.timeout_ms))?))
 }
 
 /// The JSON text of a value.

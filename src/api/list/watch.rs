@@ -21,12 +21,12 @@ impl ListService {
     /// and the caller continues with `Last-Event-ID`.
     pub(in crate::api) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let from = first_event(request)?;
-        let timeout = timeout_of(&self.shared, Query::of(request.uri()))?;
+        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
         if let Some((id, learner)) = self.learners.local()
             && let Ok(response) =
                 ValuesService::new(self.shared.clone(), learner).watch(request).await
         {
-            return Ok(served_by(&self.shared, id, response));
+            return Ok(served_by(self.shared.name_of(id.node()), response));
         }
         let path = from.map_or_else(|| "/watch".to_owned(), |from| format!("/watch?from={from}"));
         let (learner, mut response) = self.learners.open_stream(&path, timeout).await?;
@@ -41,7 +41,7 @@ impl ListService {
                 abort_unless(relay.tail == *b"\n\n", relay.to);
             });
         }
-        Ok(served_by(&self.shared, learner, response))
+        Ok(served_by(self.shared.name_of(learner.node()), response))
     }
 }
 

@@ -87,8 +87,8 @@ impl BallotService {
     }
 
     pub(in crate::api) async fn prepare(&self, request: &mut Request<Incoming>) -> HttpResult {
-        check_protocol_calls(&self.shared)?;
-        let body = json_body(&self.shared, request).await?;
+        check_protocol_calls(&self.shared.config())?;
+        let body = json_body(&self.shared.config(), request).await?;
         let fields: PrepareBody = parse_object(&body)?;
         let ballot = self.ballot(fields.proposer_id, fields.proposal_number)?;
         let from_slot = Slot::new(fields.from_slot.unwrap_or(1).max(1));
@@ -113,8 +113,8 @@ impl BallotService {
     }
 
     pub(in crate::api) async fn accept(&self, request: &mut Request<Incoming>) -> HttpResult {
-        check_protocol_calls(&self.shared)?;
-        let body: Bytes = json_body(&self.shared, request).await?;
+        check_protocol_calls(&self.shared.config())?;
+        let body: Bytes = json_body(&self.shared.config(), request).await?;
         let fields: AcceptBody<'_> = parse_object(&body)?;
         let ballot = self.ballot(fields.proposer_id, fields.proposal_number)?;
         let Some(value) = fields.value.filter(|value| value.get() != "null") else {

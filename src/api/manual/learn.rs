@@ -10,9 +10,9 @@ use super::check_protocol_calls;
 use crate::api::problem::stopping;
 use crate::api::request::{json_body, missing_information, parse_object};
 use crate::api::response::HttpResult;
+use crate::config::Config;
 use crate::http::Problem;
 use crate::http::body::json as json_answer;
-use crate::node::Shared;
 use crate::node::client::LocalLearner;
 use crate::node::inbox::Input;
 use crate::node::learner::Call;
@@ -28,17 +28,17 @@ struct LearnBody<'a> {
 
 /// The learner does not trust the request. It asks the named acceptor for its votes.
 pub(in crate::api) async fn learn(
-    shared: &Shared,
+    config: &Config,
     learner: &LocalLearner,
     request: &mut Request<Incoming>,
 ) -> HttpResult {
-    check_protocol_calls(shared)?;
-    let body = json_body(shared, request).await?;
+    check_protocol_calls(config)?;
+    let body = json_body(config, request).await?;
     let fields: LearnBody<'_> = parse_object(&body)?;
     let acceptor = fields.acceptor_id.ok_or_else(|| missing_information("acceptor_id"))?;
     fields.proposal_number.ok_or_else(|| missing_information("proposal_number"))?;
     fields.value.ok_or_else(|| missing_information("value"))?;
-    let is_acceptor = |id: &AcceptorId| shared.config().acceptors().contains(id);
+    let is_acceptor = |id: &AcceptorId| config.acceptors().contains(id);
     let acceptor = NodeId::new(acceptor).ok().map(AcceptorId).filter(is_acceptor);
     let acceptor = acceptor
         .ok_or_else(|| Problem::bad_request("Bad acceptor_id").detail("no acceptor has this id"))?;

@@ -5,12 +5,12 @@ mod learn;
 
 pub(super) use self::ballots::BallotService;
 pub(super) use self::learn::learn;
+use crate::config::Config;
 use crate::http::Problem;
-use crate::node::Shared;
 
 /// These calls can break agreement, so the configuration must allow them.
-fn check_protocol_calls(shared: &Shared) -> Result<(), Problem> {
-    if shared.config().api.protocol_calls {
+fn check_protocol_calls(config: &Config) -> Result<(), Problem> {
+    if config.api.protocol_calls {
         return Ok(());
     }
     Err(Problem::forbidden("Protocol calls are switched off").hint(
