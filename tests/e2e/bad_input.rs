@@ -54,8 +54,9 @@ fn a_torn_tail_is_cut_and_its_acceptor_votes_again() {
     cluster.wait_for_spares();
     assert!(cluster.terminate("acceptor1").success());
     hurt(&segment(&cluster, "acceptor1"), |used| {
-        let end = used.len();
-        used[end - 3..].fill(0);
+        // The record of the format version may follow the last vote, and nobody would miss it.
+        let last = used.windows(8).position(|bytes| bytes == b"before 9").unwrap();
+        used[last..].fill(0);
     });
     // As after a power failure, nothing tells that the last batch was synced.
     fs::remove_file(&files(&cluster, "acceptor1", "", "newest-segment")[0]).unwrap();

@@ -263,7 +263,8 @@ fn only_so_many_lines_are_under_way_at_once() {
 
 #[test]
 fn a_reader_that_stops_stalls_the_sender_and_costs_no_memory() {
-    let cluster = Cluster::start();
+    apart("an acceptor and a learner in its process would keep the values in memory");
+    let cluster = Cluster::ten();
     let (mut sender, mut answers) = open(&cluster, "", "", 4096);
     answers.head();
     let padding = "x".repeat(1000);
