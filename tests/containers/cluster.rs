@@ -1,8 +1,9 @@
 //! Ten containers on their own network, for a test to start, disturb and query.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::net::Ipv4Addr;
+use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,10 +14,9 @@ use paxosd::config::{Config, Env, NodeConfig};
 use paxosd::types::{NodeId, Role};
 use serde_json::Value;
 use tempfile::TempDir;
+use testkit::cluster::values_of_pages;
 use testkit::config::text_of;
-use testkit::http::{Caller, Http};
-use testkit::load::Target;
-use testkit::turns::Turn;
+use testkit::process::last_lines;
 use uuid::Uuid;
 
 use super::docker::{Engine, LABEL, docker, run, try_docker};
@@ -28,29 +28,21 @@ pub(crate) const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 /// so a test ends whatever happens.
 const LIFETIME: Duration = Duration::from_secs(150);
 
-/// Between two looks at what is waited for.
-const LOOK: Duration = Duration::from_millis(25);
-
-/// Lines of each log that a failed test prints.
-const LAST_LINES: usize = 25;
+/// The kit's cluster. It starts no process here, and calls the containers at their addresses.
+type Nodes = testkit::cluster::Cluster<Config>;
 
 /// Ten containers, their volumes and their network. All of it is removed when this is dropped, also
 /// by a panic; a test that failed prints the last lines of their logs first.
 pub(crate) struct Cluster {
     /// What the names of all its objects begin with.
     tag: String,
-    pub(crate) config: Config,
     image: String,
-    addresses: BTreeMap<String, Ipv4Addr>,
-    http: Http,
-    /// Until when anything is waited for.
-    pub(crate) deadline: Instant,
     /// Before the network, which can go only when nobody is on it.
     _objects: Objects,
     network: Network,
     /// With a configuration directory for each node, if they do not share the repository's.
     own_files: Option<TempDir>,
-    _turn: Turn,
+    nodes: Nodes,
 }
 
 /// The containers and volumes with one label; gone when this is dropped.
@@ -95,19 +87,17 @@ impl Cluster {
     }
 
     fn prepare_with(engine: &Engine, own_files: Option<TempDir>) -> Self {
-        let turn = Turn::take();
         let tag = new_tag();
         let shipped = config_directory().join("cluster.yaml");
+        let mut nodes =
+            Nodes::prepare(|config| *config = Config::load(&shipped, &Env::new()).unwrap());
+        nodes.deadline = Instant::now() + LIFETIME;
         let mut cluster = Self {
-            config: Config::load(&shipped, &Env::new()).unwrap(),
             image: engine.image.clone(),
-            addresses: BTreeMap::new(),
-            http: Http::default(),
-            deadline: Instant::now() + LIFETIME,
             network: Network::create(&tag),
             _objects: Objects(tag.clone()),
             own_files,
-            _turn: turn,
+            nodes,
             tag,
         };
         for name in cluster.names() {
@@ -220,16 +210,6 @@ impl Cluster {
         format!("{}-{name}", self.tag)
     }
 
-    /// The names of the ten, in the order of the file.
-    pub(crate) fn names(&self) -> Vec<String> {
-        self.config.nodes.iter().map(|node| node.name.clone()).collect()
-    }
-
-    /// The names of those of `role`.
-    pub(crate) fn names_of(&self, role: Role) -> Vec<String> {
-        self.config.with_role(role).map(|node| node.name.clone()).collect()
-    }
-
     /// Starts containers that do not run, all at once.
     pub(crate) fn start_nodes(&self, names: &[String]) {
         at_once(names, |name| self.start_node(name));
@@ -313,37 +293,6 @@ impl Cluster {
         self.names().iter().map(address).collect()
     }
 
-    /// A caller of the API of `name`, at its container's address.
-    pub(crate) fn node_caller(&self, name: &str) -> Caller {
-        let port = self.config.named(name).unwrap().api_port;
-        self.http.at(&self.addresses[name].to_string(), port)
-    }
-
-    /// A caller of client 1 or 2.
-    pub(crate) fn client(&self, number: u8) -> Caller {
-        self.node_caller(&format!("client{number}"))
-    }
-
-    fn monitor(&self, name: &str) -> Caller {
-        let port = self.config.named(name).unwrap().monitor_port;
-        self.http.at(&self.addresses[name].to_string(), port)
-    }
-
-    /// The state of a node with its newest events; `None` while nobody answers.
-    pub(crate) fn view_logs(&self, name: &str) -> Option<Value> {
-        let answer = self.monitor(name).get("/view-logs").ok()?;
-        (answer.status == 200).then_some(answer.json)
-    }
-
-    /// The one proposer of `names` that leads; `None` while none does, or two think so.
-    fn leader_of(&self, names: &[String]) -> Option<String> {
-        let mut leading = names
-            .iter()
-            .filter(|name| self.view_logs(name).is_some_and(|state| state["is_leader"] == true));
-        let leader = leading.next()?;
-        leading.next().is_none().then(|| leader.clone())
-    }
-
     /// The proposer that leads, once there is one; those that do not run are not asked.
     pub(crate) fn leader(&self) -> String {
         let running = docker(&["ps", "--format", "{{.Names}}"]);
@@ -373,13 +322,6 @@ impl Cluster {
         });
     }
 
-    /// Waits until `name` is healthy.
-    pub(crate) fn wait_healthy(&self, name: &str) {
-        self.poll(&format!("{name} is healthy"), || {
-            self.monitor(name).get("/health").ok().filter(|answer| answer.status == 200)
-        });
-    }
-
     /// Writes `value` through client 1 or 2, once that can be done.
     pub(crate) fn write(&self, client: u8, value: &str) -> Value {
         self.poll(&format!("`{value}` is written"), || {
@@ -388,24 +330,15 @@ impl Cluster {
         })
     }
 
-    /// All values as the node `name`, a client or a learner, serves them at `path`; linearizable,
-    /// index 1 first, each page joined to the one before.
+    /// All values as the node `name`, a client or a learner, serves them at `path`.
     fn values(&self, name: &str, path: &str) -> Vec<Value> {
         let caller = self.node_caller(name);
-        let mut values = Vec::new();
-        loop {
-            let from = values.len() + 1;
-            let page = self.poll(&format!("{name} answers a read"), || {
+        values_of_pages(|from| {
+            self.poll(&format!("{name} answers a read"), || {
                 let page = caller.get(&format!("{path}?from={from}&limit=10000")).ok()?;
                 (page.status == 200).then_some(page.json)
-            });
-            let Value::Array(found) = &page["values"] else { panic!("{page}") };
-            assert_eq!(page["first_index"], from, "{}", page["next_index"]);
-            if found.is_empty() {
-                return values;
-            }
-            values.extend(found.iter().cloned());
-        }
+            })
+        })
     }
 
     /// The values that both learners and both clients agree on, with the learners' state hash.
@@ -415,36 +348,22 @@ impl Cluster {
         for client in self.names_of(Role::Client) {
             assert!(self.values(&client, "/read") == values, "{client} reads another list");
         }
-        self.poll("the learners have one state hash", || {
-            let states: Option<Vec<Value>> =
-                LEARNERS.iter().map(|learner| self.view_logs(learner)).collect();
-            let states = states?;
-            let same = |key: &str| states.iter().all(|it| it[key] == states[0][key]);
-            (states[0]["state_hash"].is_string() && same("state_hash") && same("delivered_index"))
-                .then_some(())
-        });
+        self.wait_for_one_hash(&LEARNERS);
         values
-    }
-
-    /// Looks again and again until `look` finds what is waited for.
-    pub(crate) fn poll<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-        loop {
-            if let Some(found) = look() {
-                return found;
-            }
-            assert!(Instant::now() < self.deadline, "in vain waited until {what}");
-            thread::sleep(LOOK);
-        }
     }
 }
 
-impl Target for Cluster {
-    fn client(&self, number: u8) -> Caller {
-        Self::client(self, number)
-    }
+impl Deref for Cluster {
+    type Target = Nodes;
 
-    fn poll<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T {
-        Self::poll(self, what, look)
+    fn deref(&self) -> &Nodes {
+        &self.nodes
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut Nodes {
+        &mut self.nodes
     }
 }
 
@@ -476,11 +395,6 @@ pub(crate) fn log(container: &str) -> String {
     let mut shell = Command::new("sh");
     let both = run(shell.args(["-c", "exec docker logs \"$0\" 2>&1", container]));
     both.unwrap_or_else(|why| why)
-}
-
-fn last_lines(text: &str) -> String {
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
 }
 
 /// The repository's config/, which every container mounts.

@@ -99,7 +99,7 @@ fn a_log_that_nobody_reads_holds_up_neither_a_node_nor_its_end() {
     let mut log = File::from(std::os::fd::OwnedFd::from(writer));
     fill(&mut log);
     let node = start_with_log(&cluster, "client2", &log);
-    cluster.running.insert("client2".to_owned(), node);
+    cluster.running.insert("client2".to_owned(), node.into());
     cluster.wait_healthy("client2");
     cluster.poll("it takes a value", || {
         cluster.client(2).send("a").ok().filter(|answer| answer.status == 200)

@@ -2,13 +2,14 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use hyper::Method;
 use testkit::http::TOKEN;
 use testkit::layout::apart;
 use testkit::network::Network;
+use testkit::process::Process;
 use testkit::secured::without_tls;
 
 use super::released;
@@ -174,7 +175,7 @@ pub(super) fn run(cluster: &Cluster, args: &[&str]) -> (i32, String) {
 
 /// A command that asks the cluster. It is killed when this is dropped.
 pub(super) struct Run {
-    process: Child,
+    process: Process,
     /// The file with both of its outputs.
     output: PathBuf,
 }
@@ -186,11 +187,10 @@ impl Run {
 
     fn reading(cluster: &Cluster, name: &str, args: &[&str], input: Stdio) -> Self {
         let output = cluster.log_file(name);
-        let file = File::create(&output).unwrap();
+        fs::write(&output, "").unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
         command.args(args).env("PAXOSD_CONFIG", cluster.config_file()).env("PAXOSD_TOKEN", TOKEN);
-        command.stdin(input).stdout(file.try_clone().unwrap()).stderr(file);
-        Self { process: command.spawn().unwrap(), output }
+        Self { process: Process::start(command.stdin(input), &output).unwrap(), output }
     }
 
     pub(super) fn printed(&self) -> String {
@@ -205,12 +205,5 @@ impl Run {
     pub(super) fn end(&mut self, cluster: &Cluster) -> i32 {
         let what = format!("the writer of {} has ended", self.output.display());
         cluster.poll(&what, || self.process.try_wait().unwrap()).code().unwrap()
-    }
-}
-
-impl Drop for Run {
-    fn drop(&mut self) {
-        self.process.kill().ok();
-        self.process.wait().ok();
     }
 }

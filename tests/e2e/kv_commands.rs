@@ -1,11 +1,12 @@
 //! The commands for the key-value store: conditions, revisions, leases and locks.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use paxosd::config::Config;
 use serde_json::Value;
 use testkit::http::TOKEN;
+use testkit::process::Process;
 
 use crate::Cluster;
 
@@ -98,22 +99,17 @@ fn locks_are_listed_with_their_holder_and_their_waiters() {
 }
 
 /// A command that is killed at the end of the test.
-struct Running(Child);
+struct Running(Process);
 
 impl Running {
     fn start(cluster: &Cluster, line: &str) -> Self {
-        Self(command(cluster, line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
+        let child = command(cluster, line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        Self(child.unwrap().into())
     }
 
     fn lines(&mut self, count: usize) -> Vec<String> {
         let lines = BufReader::new(self.0.stdout.as_mut().unwrap()).lines();
         lines.take(count).map(Result::unwrap).collect()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop(self.0.kill().and_then(|()| self.0.wait()));
     }
 }
 

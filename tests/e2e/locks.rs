@@ -61,8 +61,7 @@ fn process_in(cluster: &Cluster, file: &str) -> Pid {
 }
 
 fn runs(process: Pid) -> bool {
-    let state = fs::read_to_string(format!("/proc/{}/stat", process.as_raw_pid()));
-    state.is_ok_and(|state| !state.contains(") Z "))
+    testkit::procfs::runs(process.as_raw_pid().cast_unsigned())
 }
 
 /// The keys of the lock `name`.

@@ -129,7 +129,7 @@ fn a_local_cluster_has_a_process_for_each_host_of_its_file() {
     };
     let mut command = dev(&["--config", file.to_str().unwrap()]);
     let started = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
-    cluster.running.insert("dev".to_owned(), started);
+    cluster.running.insert("dev".to_owned(), started.into());
     for node in cluster.names() {
         cluster.wait_healthy(&node);
     }

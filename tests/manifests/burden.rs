@@ -241,11 +241,8 @@ fn process(pods: &Pods, name: &str) -> String {
 
 /// The most memory that the node had at once, in MiB.
 fn peak_mib(pods: &Pods, name: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", process(pods, name)));
-    let status = status.expect("the node runs");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
-    let kib = peak.trim().trim_end_matches(" kB").parse::<u64>().expect("a number of KiB");
-    kib / 1024
+    let pid = process(pods, name).parse().expect("a number");
+    testkit::procfs::largest_peak(&[pid]).expect("the node runs") >> 20
 }
 
 /// The files that it has open.

@@ -7,7 +7,8 @@
 //! - [`cluster`]: real processes on the loopback interface. Begin here.
 //! - [`layout`], [`secured`]: the same tests in other layouts, or with TLS and tokens.
 //! - [`network`]: a proxy on each link, to cut or delay it.
-//! - [`http`], [`load`]: callers, and writers in the background.
+//! - [`http`], [`grpc`], [`load`]: callers, and writers in the background.
+//! - [`process`], [`procfs`]: single processes and what they use, also for `cargo compare`.
 //! - [`ports`], [`turns`]: keep the clusters of parallel tests apart.
 //! - [`etcd`]: a real etcd, and random requests to compare with it.
 //! - [`documents`], [`queries`]: the files of the repository.
@@ -25,11 +26,14 @@ pub mod config;
 mod connector;
 pub mod documents;
 pub mod etcd;
+pub mod grpc;
 pub mod http;
 pub mod layout;
 pub mod load;
 pub mod network;
 pub mod ports;
+pub mod process;
+pub mod procfs;
 mod proxy;
 pub mod queries;
 pub mod secured;

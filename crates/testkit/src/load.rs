@@ -8,19 +8,12 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
+use crate::cluster::Cluster;
+use crate::config::Schema;
 use crate::http::{CallError, Caller, HttpResponse};
 
 /// A writer's pause between two values. The nodes stay busy, and a small machine keeps up.
 const PAUSE: Duration = Duration::from_millis(5);
-
-/// A cluster that takes a load: of processes, or of containers.
-pub trait Target {
-    /// A caller of client 1 or 2.
-    fn client(&self, number: u8) -> Caller;
-
-    /// Calls `look` until it returns something. Panics at the cluster's deadline.
-    fn poll<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T;
-}
 
 /// What became of one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +54,7 @@ pub struct Books(pub Vec<Sent>);
 
 impl Load {
     /// Starts `writers` writers, who take turns at both clients. Their values begin with `label`.
-    pub fn start(cluster: &impl Target, label: &str, writers: usize) -> Self {
+    pub fn start(cluster: &Cluster<impl Schema>, label: &str, writers: usize) -> Self {
         Self::through(&[cluster.client(1), cluster.client(2)], label, writers)
     }
 
@@ -86,7 +79,7 @@ impl Load {
     }
 
     /// Waits until `more` values are acknowledged than now.
-    pub fn wait_for(&self, cluster: &impl Target, more: usize) {
+    pub fn wait_for(&self, cluster: &Cluster<impl Schema>, more: usize) {
         let goal = self.acknowledged() + more;
         let what = format!("{more} more writes are acknowledged");
         cluster.poll(&what, || (self.acknowledged() >= goal).then_some(()));

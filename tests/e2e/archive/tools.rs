@@ -4,26 +4,26 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::NamedTempFile;
 use testkit::documents::path;
 use testkit::ports::address;
+use testkit::process::Process;
 
 /// Far longer than anything here takes.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A process with its log. Dropping it kills the process.
-pub(crate) struct Running(Child, NamedTempFile);
+pub(crate) struct Running(Process, NamedTempFile);
 
 impl Running {
     fn start(command: &mut Command) -> Self {
         let log = NamedTempFile::new().unwrap();
-        let file = || log.as_file().try_clone().unwrap();
-        Self(command.stdout(file()).stderr(file()).spawn().unwrap(), log)
+        Self(Process::start(command, log.path()).unwrap(), log)
     }
 
     /// Starts `paxosd archive run`, and waits for its first chain.
@@ -40,22 +40,14 @@ impl Running {
     pub(super) fn wait_until(&mut self, is_done: impl Fn(&str) -> bool) {
         let begin = Instant::now();
         while !is_done(&self.log()) {
-            let runs = self.0.try_wait().unwrap().is_none();
-            assert!(runs && begin.elapsed() < TIMEOUT, "{}", self.log());
+            assert!(self.0.runs() && begin.elapsed() < TIMEOUT, "{}", self.log());
             sleep(Duration::from_millis(50));
         }
     }
 
     /// An archiver stores a last increment then.
     pub(crate) fn stop(mut self) {
-        kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
-        assert!(self.0.wait().unwrap().success(), "{}", self.log());
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop(self.0.kill().and_then(|()| self.0.wait()));
+        assert!(self.0.end(Signal::TERM).success(), "{}", self.log());
     }
 }
 

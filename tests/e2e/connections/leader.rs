@@ -5,10 +5,10 @@ use paxosd::etcd::messages::{
     HealthCheckResponse, LeaderRequest, LeaderResponse, LockRequest, RangeRequest, ServingStatus,
 };
 use paxosd::types::Role;
+use testkit::grpc::blocking::{Call, Connection};
 use testkit::layout::apart;
 use testkit::secured::without_tls;
 
-use super::client::{Call, Connection};
 use super::{
     CAMPAIGN, CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, RENEWAL, WATCH_HEALTH, count, put,
     renewals, start_with, watch, when_writable,

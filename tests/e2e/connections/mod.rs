@@ -1,6 +1,5 @@
 //! Many gRPC calls on one connection do not harm each other.
 
-mod client;
 mod leader;
 mod ranges;
 mod statuses;
@@ -15,10 +14,10 @@ use paxosd::etcd::messages::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
     RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use testkit::grpc::blocking::{Call, Connection, Status};
 use testkit::layout::apart;
 use testkit::secured::without_tls;
 
-use self::client::{Call, Connection, Status};
 use crate::Cluster;
 
 const PUT: &str = "/etcdserverpb.KV/Put";

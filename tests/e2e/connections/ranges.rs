@@ -8,10 +8,10 @@ use paxosd::etcd::messages::{
     SortOrder,
 };
 use serde_json::json;
+use testkit::grpc::blocking::{Call, Connection};
 use testkit::layout::apart;
 use testkit::secured::without_tls;
 
-use super::client::{Call, Connection};
 use super::{OK, PUT, RANGE, start_with, tolerate_load};
 use crate::{Cluster, released};
 

@@ -9,9 +9,9 @@ use paxosd::etcd::messages::{
 use prost::Message as _;
 use rustix::process::Signal;
 use serde_json::json;
+use testkit::grpc::blocking::Connection;
 use testkit::secured::{certify, settings, without_tls};
 
-use super::client::Connection;
 use super::{
     CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, WATCH_HEALTH, count, put, renewals, start_with,
     watch,

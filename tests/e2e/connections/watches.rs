@@ -11,10 +11,10 @@ use paxosd::etcd::messages::{
     CompactionRequest, DeleteRangeRequest, PutRequest, PutResponse, RangeRequest,
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use testkit::grpc::blocking::{Call, Connection};
 use testkit::layout::apart;
 use testkit::secured::without_tls;
 
-use super::client::{Call, Connection};
 use super::{OK, PUT, RANGE, start_with, tolerate_load, when_writable};
 use crate::released;
 

@@ -160,13 +160,14 @@ fn observers_of_an_election_leave_the_memory_for_requests_to_others() {
     without_tls("the channel for gRPC does not encrypt");
     let cluster = Cluster::start();
     cluster.wait_for_format();
-    let mut channel = Channel::open(cluster.runtime(), cluster.node("client1").api_port);
+    let channel = Channel::open(&cluster, cluster.node("client1").api_port);
     // Together they are longer than the 32 MiB that a node has for such requests.
     let asked = json!({ "name": base64(&"x".repeat(1_000_000)) });
     let mut observers = Vec::new();
     for _ in 0..36 {
-        let answer = channel.send::<LeaderRequest>("v3electionpb.Election/Observe", &asked);
-        assert_eq!(answer.headers().get("grpc-message"), None, "after {}", observers.len());
+        let mut answer = channel.send::<LeaderRequest>("/v3electionpb.Election/Observe", &asked);
+        answer.begin();
+        assert!(answer.is_open(), "after {}: {:?}", observers.len(), answer.status());
         observers.push(answer);
     }
 }

@@ -32,8 +32,8 @@ fn etcd_and_a_cluster_give_the_same_answers() {
     let (requests, seed) =
         (env_number("PAXOSD_ETCD_REQUESTS", REQUESTS), env_number("PAXOSD_ETCD_SEED", 1));
     cluster.deadline += std::time::Duration::from_millis(requests * 50);
-    let mut channel = Channel::open(cluster.runtime(), cluster.node("client2").api_port);
-    let mut to_etcd = Channel::open(cluster.runtime(), etcd.port());
+    let channel = Channel::open(&cluster, cluster.node("client2").api_port);
+    let to_etcd = Channel::open(&cluster, etcd.port());
     let client = Server::at(cluster.node("client1").api_port);
     compare_streams(&etcd, &client);
     let mut generator = Generator::of_seed(seed);

@@ -25,7 +25,7 @@ fn raised_limits_hold_exactly_and_with_gzip() {
     without_tls("the channel for gRPC does not encrypt");
     let cluster = Cluster::ten_with(raised);
     cluster.wait_for_format();
-    let mut channel = Channel::open(cluster.runtime(), cluster.node("client1").api_port);
+    let mut channel = Channel::open(&cluster, cluster.node("client1").api_port);
     assert_eq!(channel.ask("/v3/kv/txn", &puts(1000))["succeeded"], true);
     let refused = channel.ask("/v3/kv/txn", &puts(1001));
     assert_eq!(refused["error"], "etcdserver: too many operations in txn request");

@@ -79,7 +79,7 @@ fn the_last_machine_gives_a_snapshot_and_its_metrics_say_that_nobody_leads() {
     let mut cluster = Cluster::machines_with(|config| config.etcd.metrics = true);
     cluster.wait_for_format();
     let (client, port) = (cluster.client(1), cluster.node("client1").api_port);
-    Channel::open(cluster.runtime(), port).ask("/v3/kv/put", &json!({ "key": "YQ==" }));
+    Channel::open(&cluster, port).ask("/v3/kv/put", &json!({ "key": "YQ==" }));
     let metrics = client.text("/metrics").unwrap();
     assert!(!metrics.contains("# EOF"), "the tools of etcd read only the text format");
     for line in [

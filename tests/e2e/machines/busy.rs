@@ -29,7 +29,7 @@ fn many_callers_and_long_values_pass_a_slow_reader_and_a_machine_that_hangs() {
     let line = format!("keys watch --from 1 --output json --url https://127.0.0.11:{}", site.port);
     let mut reader = site.command("true", &line).stdout(Stdio::piped()).spawn().unwrap();
     let events = BufReader::new(reader.stdout.take().unwrap());
-    site.running.insert("reader".to_owned(), reader);
+    site.running.insert("reader".to_owned(), reader.into());
 
     write(&site, 8, 24, 900_000);
     site.signal("machine3", Signal::STOP);

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::site::Site;
 use crate::released::{SECOND, program};
@@ -114,7 +114,7 @@ fn restart(site: &mut Site, before: &[String], program: &Path, after: &[String])
 fn stop(site: &mut Site, names: &[String]) {
     let stopped: Vec<_> = names.iter().map(|name| site.running.remove(name).unwrap()).collect();
     for process in &stopped {
-        kill_process(Pid::from_child(process), Signal::TERM).unwrap();
+        process.signal(Signal::TERM);
     }
     for mut process in stopped {
         assert!(process.wait().unwrap().success());

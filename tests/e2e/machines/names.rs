@@ -39,7 +39,7 @@ fn every_command_takes_the_name_of_a_machine() {
     assert!(restored.starts_with("learner1 has everything now"), "{restored}");
     let inside = "cd machine1; export PAXOSD_NAME=machine1";
     let process = site.command(inside, "run").stderr(Stdio::null()).spawn().unwrap();
-    site.running.insert("machine1".to_owned(), process);
+    site.running.insert("machine1".to_owned(), process.into());
     site.wait_until("keys get a", |value| value.trim() == "1");
     site.wait_for("why", "All is well.");
     assert_eq!(text(&site.run_after(inside, "health")), "healthy\n");
@@ -59,7 +59,7 @@ fn a_local_cluster_takes_the_name_of_a_machine() {
     let config = format!("machines: [{{name: m, host: 127.0.0.1, number: 1, {ports}}}]");
     fs::write(site.path("cluster.yaml"), config).unwrap();
     let dev = site.command("true", "dev --nodes m").stdout(Stdio::null()).spawn().unwrap();
-    site.running.insert("dev".to_owned(), dev);
+    site.running.insert("dev".to_owned(), dev.into());
     site.wait_for("why", "All is well.");
     assert_eq!(site.ok("dev kill m").matches("was killed").count(), 4);
     assert_eq!(site.ok("dev start m").matches("is running").count(), 4);

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
+use std::process::{Command, Output};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::TempDir;
 use testkit::ports::Ports;
+use testkit::process::{Process, last_lines};
 use testkit::turns::Turn;
 
 /// Far longer than anything here takes.
@@ -17,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The machine of the administrator, and a directory in place of each other machine.
 pub(super) struct Site {
-    pub(super) running: BTreeMap<String, Child>,
+    pub(super) running: BTreeMap<String, Process>,
     dir: TempDir,
     /// The ports of each machine.
     pub(super) port: u16,
@@ -73,8 +74,10 @@ impl Site {
 
     /// Runs `command` as the machine `name`.
     pub(super) fn spawn(&mut self, name: &str, command: &mut Command) {
-        let log = fs::File::create(self.path(&format!("{name}.log"))).unwrap();
-        self.running.insert(name.to_owned(), command.stderr(log).spawn().unwrap());
+        let log = self.path(&format!("{name}.log"));
+        // Each start has a new log.
+        fs::write(&log, "").unwrap();
+        self.running.insert(name.to_owned(), Process::start(command, &log).unwrap());
     }
 
     pub(super) fn log(&self, name: &str) -> String {
@@ -91,13 +94,11 @@ impl Site {
     }
 
     pub(super) fn kill(&mut self, machine: &str) {
-        let mut process = self.running.remove(machine).unwrap();
-        process.kill().unwrap();
-        process.wait().unwrap();
+        self.running.remove(machine).unwrap().end(Signal::KILL);
     }
 
     pub(super) fn signal(&self, machine: &str, signal: Signal) {
-        kill_process(Pid::from_child(&self.running[machine]), signal).unwrap();
+        self.running[machine].signal(signal);
     }
 
     /// A command of the administrator, after the commands of the shell in `before`.
@@ -155,20 +156,8 @@ impl Site {
 
     /// The last lines that each machine has logged.
     fn logs(&self) -> String {
-        let tail = |name: &String| {
-            let log = self.log(name);
-            let lines: Vec<&str> = log.lines().collect();
-            format!("{name}:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
-        };
+        let tail = |name: &String| format!("{name}:\n{}", last_lines(&self.log(name)));
         self.running.keys().map(tail).collect::<Vec<_>>().join("\n")
-    }
-}
-
-impl Drop for Site {
-    fn drop(&mut self) {
-        for process in self.running.values_mut() {
-            drop(process.kill().and_then(|()| process.wait()));
-        }
     }
 }
 

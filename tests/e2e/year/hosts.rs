@@ -4,14 +4,15 @@
 //! stands for `/etc/paxosd`, and `data` in it for `/var/lib/paxosd`.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::TempDir;
+use testkit::process::Process;
 
 /// The folder of the administrator, as `paxosd init` makes it.
 pub(super) const ADMIN: &str = "paxosd-cluster/admin";
@@ -19,7 +20,7 @@ pub(super) const ADMIN: &str = "paxosd-cluster/admin";
 /// The machine of the administrator. It holds the network.
 pub(super) struct Desk {
     dir: TempDir,
-    holder: Child,
+    holder: Process,
 }
 
 impl Desk {
@@ -29,7 +30,7 @@ impl Desk {
         let mut holder = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let said = BufReader::new(holder.stdout.take().unwrap()).lines().next();
         assert_eq!(said.map(Result::unwrap).as_deref(), Some("up"), "cannot make a network");
-        Self { dir: TempDir::with_prefix("paxosd-year-").unwrap(), holder }
+        Self { dir: TempDir::with_prefix("paxosd-year-").unwrap(), holder: holder.into() }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -96,7 +97,6 @@ impl Desk {
 
 impl Drop for Desk {
     fn drop(&mut self) {
-        drop(self.holder.kill().and_then(|()| self.holder.wait()));
         if std::thread::panicking() {
             self.dir.disable_cleanup(true);
             eprintln!("files and logs: {}", self.dir.path().display());
@@ -106,23 +106,20 @@ impl Drop for Desk {
 
 struct Host {
     address: String,
-    process: Option<Child>,
+    process: Option<Process>,
     blocked_port: Option<u16>,
 }
 
 /// All hosts that exist, by the name of what they run.
 pub(super) struct Hosts {
-    pub(super) desk: Arc<Desk>,
+    /// Before the desk, so that the processes end before their directories go.
     all: BTreeMap<String, Host>,
+    pub(super) desk: Arc<Desk>,
 }
 
 impl Hosts {
     pub(super) fn new() -> Self {
         Self { desk: Arc::new(Desk::new()), all: BTreeMap::new() }
-    }
-
-    pub(super) fn names(&self) -> Vec<String> {
-        self.all.keys().cloned().collect()
     }
 
     pub(super) fn exists(&self, name: &str) -> bool {
@@ -182,25 +179,19 @@ impl Hosts {
     pub(super) fn start(&mut self, name: &str) -> bool {
         let mut command = self.desk.command(env!("CARGO_BIN_EXE_paxosd"), &self.dir(name));
         let Some(host) = self.all.get_mut(name) else { return false };
-        if host.process.as_mut().is_some_and(|it| it.try_wait().unwrap().is_none()) {
+        if host.process.as_mut().is_some_and(Process::runs) {
             return false;
         }
         let log = self.desk.path(&format!("{name}.log"));
-        command.stderr(File::options().create(true).append(true).open(log).unwrap());
         command.args(["run", "--config", "cluster.yaml", "--name", name]);
-        host.process = Some(command.spawn().unwrap());
+        host.process = Some(Process::start(&mut command, &log).unwrap());
         true
     }
 
     /// Ends paxosd on a host. Returns whether it was started.
     pub(super) fn stop(&mut self, name: &str, signal: Signal) -> bool {
         let process = self.all.get_mut(name).and_then(|host| host.process.take());
-        let Some(mut process) = process else { return false };
-        if process.try_wait().unwrap().is_none() {
-            kill_process(Pid::from_child(&process), signal).unwrap();
-            process.wait().unwrap();
-        }
-        true
+        process.map(|mut process| process.end(signal)).is_some()
     }
 
     /// Kills paxosd on a host, and empties its disk.
@@ -233,14 +224,6 @@ impl Hosts {
         let script = format!("flush ruleset; table ip year {{ {chain} }}");
         outcome(self.desk.command("nft", Path::new("/")).arg(script)).unwrap();
         true
-    }
-}
-
-impl Drop for Hosts {
-    fn drop(&mut self) {
-        for name in self.names() {
-            self.stop(&name, Signal::KILL);
-        }
     }
 }
 

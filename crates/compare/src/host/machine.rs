@@ -9,8 +9,8 @@ use std::time::{Instant, SystemTime};
 use anyhow::{Context, Result};
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
+use testkit::procfs::kibibytes;
 
-use super::procfs::kibibytes;
 use crate::units::micros;
 
 /// Bytes of a write whose sync is timed.

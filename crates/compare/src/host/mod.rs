@@ -2,5 +2,4 @@
 
 pub(crate) mod disk;
 pub(crate) mod machine;
-pub(crate) mod procfs;
 pub(crate) mod server;

@@ -1,18 +1,18 @@
 //! The processes of a system: started, looked after, and ended with this program.
 
 use std::ffi::OsStr;
-use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::Signal;
+use testkit::ports::Ports;
+use testkit::process::Process;
+use testkit::procfs;
 use tokio::time::{sleep, timeout};
-
-use super::procfs;
 
 /// How long a server may take to end in good order.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -23,17 +23,12 @@ const CHILDREN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two looks at them.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The lowest port that is tried. Those from which the kernel chooses for callers lie higher.
-const PORT_MIN: u16 = 20_000;
-const PORT_MAX: u16 = 32_000;
-
 /// A server that was started.
 #[derive(Debug)]
 pub(crate) struct Server {
     name: String,
     log: PathBuf,
-    pid: u32,
-    child: Child,
+    process: Process,
 }
 
 impl Server {
@@ -48,9 +43,6 @@ impl Server {
         program: &Path,
         arguments: impl IntoIterator<Item = A>,
     ) -> Result<Self> {
-        let output = File::options().create(true).append(true).open(&log);
-        let output = output.with_context(|| format!("create {}", log.display()))?;
-        let errors = output.try_clone().context("share a log")?;
         let mut command = Command::new("setpriv");
         command
             .args(["--pdeathsig", "KILL", "--"])
@@ -59,18 +51,15 @@ impl Server {
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .stdin(Stdio::null())
-            .stdout(output)
-            .stderr(errors)
-            .process_group(0)
-            .kill_on_drop(true);
-        let child = command.spawn().with_context(|| format!("start {name} by setpriv"))?;
-        let pid = child.id().with_context(|| format!("{name} ended before it began"))?;
-        Ok(Self { name: name.to_owned(), log, pid, child })
+            .process_group(0);
+        let process = Process::start(&mut command, &log)
+            .with_context(|| format!("start {name} by setpriv, with the log {}", log.display()))?;
+        Ok(Self { name: name.to_owned(), log, process })
     }
 
     /// Its process.
     pub(crate) fn pid(&self) -> u32 {
-        self.pid
+        self.process.id()
     }
 
     /// What to add to a complaint: where to read more.
@@ -81,7 +70,7 @@ impl Server {
     /// # Errors
     /// When it has ended.
     pub(crate) fn check(&mut self) -> Result<()> {
-        let status = self.child.try_wait().with_context(|| format!("look at {}", self.name))?;
+        let status = self.process.try_wait().with_context(|| format!("look at {}", self.name))?;
         if let Some(status) = status {
             bail!("{} has ended: {status}; its log is {}", self.name, self.log.display());
         }
@@ -90,41 +79,38 @@ impl Server {
 
     /// Ends it as `kill -9` does, and waits for that.
     pub(crate) async fn kill(&mut self) -> Result<()> {
-        self.child.kill().await.with_context(|| format!("kill {}", self.name))
+        self.process.kill().with_context(|| format!("kill {}", self.name))?;
+        until(|| !self.process.runs()).await;
+        Ok(())
     }
 
     /// Stops it in good order, or else kills it; returns when it, and the `children` that it may
     /// have, have ended.
     pub(crate) async fn stop(mut self, children: &[u32]) -> Result<()> {
-        let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw);
-        if let Some(pid) = pid.filter(|_| self.child.id().is_some()) {
-            // One that has ended just now need not be told.
-            kill_process(pid, Signal::TERM).ok();
+        if self.process.runs() {
+            self.process.signal(Signal::TERM);
         }
-        if timeout(STOP_TIMEOUT, self.child.wait()).await.is_err() {
-            self.child.kill().await.with_context(|| format!("kill {}", self.name))?;
+        if timeout(STOP_TIMEOUT, until(|| !self.process.runs())).await.is_err() {
+            self.kill().await?;
         }
-        let all_ended = async {
-            while children.iter().any(|pid| procfs::runs(*pid)) {
-                sleep(LOOK).await;
-            }
-        };
-        timeout(CHILDREN_TIMEOUT, all_ended)
+        timeout(CHILDREN_TIMEOUT, until(|| !children.iter().any(|pid| procfs::runs(*pid))))
             .await
             .with_context(|| format!("wait for the nodes of {}", self.name))
     }
 }
 
+/// Waits without blocking the thread, on which a load may run.
+async fn until(mut is_done: impl FnMut() -> bool) {
+    while !is_done() {
+        sleep(LOOK).await;
+    }
+}
+
 /// So many ports of this machine that nobody has just now.
 pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>> {
-    // All are held until the last is found, so that none is found twice.
-    let held = (PORT_MIN..PORT_MAX).filter_map(|port| TcpListener::bind(local(port)).ok());
-    let held: Vec<TcpListener> = held.take(count).collect();
-    if held.len() < count {
-        bail!("there are no {count} free ports between {PORT_MIN} and {PORT_MAX}");
-    }
-    let port = |listener: &TcpListener| Ok(listener.local_addr().context("ask for a port")?.port());
-    held.iter().map(port).collect()
+    let ports: Vec<u16> = Ports::reserve().block().take(count).collect();
+    ensure!(ports.len() == count, "a cluster cannot have {count} ports");
+    Ok(ports)
 }
 
 /// A port of this machine.
@@ -134,6 +120,8 @@ pub(crate) fn local(port: u16) -> SocketAddr {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
 
     #[test]
@@ -149,14 +137,14 @@ mod tests {
         drop(held);
     }
 
-    #[tokio::test]
-    async fn a_server_that_ended_is_named_with_its_log() {
+    #[test]
+    fn a_server_that_ended_is_named_with_its_log() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         let program = Path::new("/bin/sh");
         let mut server =
             Server::start("it", log.clone(), program, ["-c", "echo why; exit 3"]).unwrap();
-        server.child.wait().await.unwrap();
+        server.process.wait().unwrap();
         let error = server.check().unwrap_err().to_string();
         assert!(error.contains("it has ended") && error.contains("log"), "{error}");
         assert_eq!(std::fs::read_to_string(log).unwrap(), "why\n");

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Result;
+use testkit::procfs::own_cpu;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::tally::{Summary, Tally, Window};
-use crate::host::procfs::own_cpu;
 use crate::plan::cell;
 use crate::plan::system::System;
 use crate::results::Sample;

@@ -14,9 +14,9 @@ pub(crate) mod writes;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use testkit::procfs;
 
 use self::driver::LoadResult;
-use crate::host::procfs;
 use crate::plan::cell::{Cell, Work};
 use crate::systems::Cluster;
 

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use testkit::procfs::own_cpu;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::driver::{LoadResult, WARM_UP};
 use super::tally::{Tally, Window};
-use crate::host::procfs::own_cpu;
 use crate::plan::value::{key, number_in, value};
 use crate::wire::Caller;
 use crate::wire::etcd::{Client, Watch};

@@ -6,11 +6,11 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use testkit::procfs;
 use tokio::time::{Instant, sleep};
 
 use super::setup::{Setup, carry_out};
 use crate::host::disk::bytes_in;
-use crate::host::procfs;
 use crate::loads;
 use crate::loads::driver::{LoadResult, TRIES_MAX, UNSOUND, WARM_UP};
 use crate::options::Options;

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use testkit::procfs;
 use tokio::time::Instant;
 
 use super::setup::{Setup, carry_out};
-use crate::host::procfs;
 use crate::loads::driver::LoadResult;
 use crate::loads::kubernetes;
 use crate::options::Options;

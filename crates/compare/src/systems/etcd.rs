@@ -9,6 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use testkit::grpc::{Channel, framed};
 use tokio::time::{Instant, sleep};
 
 use super::programs::Programs;
@@ -16,11 +17,10 @@ use super::{Cluster, Elector, RETRY, START_TIMEOUT, granted, spread};
 use crate::host::server::{Server, free_ports, local};
 use crate::plan::cell::{BULK_VALUES, Cell, Work};
 use crate::plan::value::{base64, bulk_key, bulk_numbers, key, value};
-use crate::wire::grpc::{self, Channel, framed};
 use crate::wire::messages::{
     Headed, PutRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use crate::wire::{Caller, UNREADABLE, http};
+use crate::wire::{Caller, UNREADABLE, grpc, http};
 
 const NODES: usize = 3;
 

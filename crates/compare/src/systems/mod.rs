@@ -16,10 +16,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use testkit::procfs;
 use tokio::time::{Instant, sleep};
 
 use self::programs::Programs;
-use crate::host::procfs;
 use crate::host::server::Server;
 use crate::plan::cell::{Cell, Work};
 use crate::plan::system::{Product, System};

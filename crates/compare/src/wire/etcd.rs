@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use testkit::grpc::{Channel, Stream};
 
 use super::Setback;
-use super::grpc::{Channel, Stream, framed};
 use super::messages::{
     CompactRequest, CreateRequest, DeleteRequest, DeleteResponse, GrantRequest, Headed,
     LeaseRequest, LeaseResponse, PutRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
@@ -44,29 +44,30 @@ impl Client {
     }
 
     pub(crate) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Setback> {
-        self.channel.call("/etcdserverpb.KV/Range", request).await
+        Ok(self.channel.call("/etcdserverpb.KV/Range", request).await?)
     }
 
     pub(crate) async fn txn(&self, request: &TxnRequest) -> Result<TxnResponse, Setback> {
-        self.channel.call("/etcdserverpb.KV/Txn", request).await
+        Ok(self.channel.call("/etcdserverpb.KV/Txn", request).await?)
     }
 
     /// Deletes the keys from `key` up to `range_end`, and returns how many there were.
     pub(crate) async fn delete(&self, key: Bytes, range_end: Bytes) -> Result<u64, Setback> {
         let request = DeleteRequest { key, range_end };
-        let answer = self.channel.call("/etcdserverpb.KV/DeleteRange", &request).await;
-        answer.map(|answer: DeleteResponse| answer.deleted)
+        let answer: DeleteResponse =
+            self.channel.call("/etcdserverpb.KV/DeleteRange", &request).await?;
+        Ok(answer.deleted)
     }
 
     /// Drops the history before `revision`.
     pub(crate) async fn compact(&self, revision: i64) -> Result<(), Setback> {
-        self.channel.call("/etcdserverpb.KV/Compact", &CompactRequest { revision }).await
+        Ok(self.channel.call("/etcdserverpb.KV/Compact", &CompactRequest { revision }).await?)
     }
 
     /// Opens a stream with one watch, and waits until the node has created the watch.
     pub(crate) async fn watch(&self, create: CreateRequest) -> Result<Watch, Setback> {
-        let request = framed(&WatchRequest { create: Some(create), progress: None });
-        let stream = self.channel.open("/etcdserverpb.Watch/Watch", request).await?;
+        let request = WatchRequest { create: Some(create), progress: None };
+        let stream = self.channel.stream("/etcdserverpb.Watch/Watch", &request).await?;
         let mut watch = Watch { stream, _client: self.clone() };
         Setback::unless(watch.next().await?.created, "the watch was not created")?;
         Ok(watch)
@@ -77,8 +78,7 @@ impl Client {
         let LeaseResponse { id, .. } =
             self.channel.call("/etcdserverpb.Lease/LeaseGrant", &GrantRequest { ttl }).await?;
         let request = LeaseRequest { id };
-        let stream =
-            self.channel.open("/etcdserverpb.Lease/LeaseKeepAlive", framed(&request)).await?;
+        let stream = self.channel.stream("/etcdserverpb.Lease/LeaseKeepAlive", &request).await?;
         let mut lease = Lease { request, stream, client: self.clone() };
         lease.renewed().await.map(|()| lease)
     }
@@ -111,7 +111,7 @@ impl Watch {
 
     /// Asks the node to say up to which revision it has sent all events.
     pub(crate) fn request_progress(&mut self) -> Result<(), Setback> {
-        self.stream.send(&WatchRequest { create: None, progress: Some(()) })
+        Ok(self.stream.send(&WatchRequest { create: None, progress: Some(()) })?)
     }
 }
 
@@ -129,7 +129,7 @@ impl Lease {
     }
 
     pub(crate) async fn revoke(&self) -> Result<(), Setback> {
-        self.client.channel.call("/etcdserverpb.Lease/LeaseRevoke", &self.request).await
+        Ok(self.client.channel.call("/etcdserverpb.Lease/LeaseRevoke", &self.request).await?)
     }
 
     async fn renewed(&mut self) -> Result<(), Setback> {

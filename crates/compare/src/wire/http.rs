@@ -1,5 +1,6 @@
 //! HTTP/1.1 callers, each on a connection of its own. A caller has one request on its way at most,
-//! so it needs no more than one write, and mostly one read: what the load saves is the system's.
+//! so it needs one write, and mostly one read. The test kit's client has a pool and a task for each
+//! connection, and would take that processor time from the servers that are measured.
 
 use std::borrow::Cow;
 use std::fmt;

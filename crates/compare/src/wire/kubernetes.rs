@@ -10,12 +10,12 @@ use h2::client::SendRequest;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request};
 use serde::de::DeserializeOwned;
+use testkit::grpc::{WINDOW_BYTES, chunk};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::grpc::{WINDOW_BYTES, chunk};
 use super::{BROKEN, Setback, UNREACHABLE, connect};
 
 /// Where the API server is, and how it and its callers know each other.

@@ -1,9 +1,9 @@
 //! Servers with etcd's JSON API, among them an etcd of our own on two free ports of the loopback.
 
-use std::fs::{self, File};
+use std::fs;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use tokio::runtime::Runtime;
 use super::json::without_details;
 use crate::connector::Client;
 use crate::ports::Ports;
+use crate::process::Process;
 
 /// How long etcd may take to start.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -126,7 +127,7 @@ impl Server {
 /// A process of etcd. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Etcd {
-    process: Child,
+    process: Process,
     _directory: TempDir,
     _ports: Ports,
     server: Server,
@@ -159,22 +160,21 @@ impl Etcd {
         let log = directory.path().join("log");
         let (url, peer_url) =
             (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{peers}"));
-        let process = Command::new("etcd")
+        let mut command = Command::new("etcd");
+        command
             .arg("--data-dir")
             .arg(&data)
             .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
             .args(["--initial-cluster", &format!("default={peer_url}")])
-            .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
-            .stdout(Stdio::null())
-            .stderr(File::create(&log).unwrap())
-            .spawn()
-            .expect("etcd is installed (Debian: etcd-server)");
+            .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH);
+        let process =
+            Process::start(&mut command, &log).expect("etcd is installed (Debian: etcd-server)");
         let server = Server::at(port);
         let mut etcd = Self { process, _directory: directory, _ports: ports, server };
         let since = Instant::now();
         while etcd.post("/v3/kv/range", r#"{"key": "AA=="}"#.to_owned()).is_none() {
-            if etcd.process.try_wait().unwrap().is_some() || since.elapsed() > TIMEOUT {
+            if !etcd.process.runs() || since.elapsed() > TIMEOUT {
                 let log = fs::read_to_string(log).unwrap();
                 panic!("etcd does not start: {}\n{log}", log.lines().last().unwrap_or_default());
             }
@@ -189,12 +189,5 @@ impl Deref for Etcd {
 
     fn deref(&self) -> &Server {
         &self.server
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
     }
 }

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use testkit::procfs;
 use tokio::time::{Instant, sleep_until};
 
 use super::{in_turn, series};
-use crate::host::procfs;
 use crate::loads::driver;
 use crate::loads::series::Series;
 use crate::loads::targets::clients;

@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use testkit::procfs;
 use tokio::time::{Instant, sleep};
 
 use super::{in_turn, series};
-use crate::host::procfs;
 use crate::loads::driver::{self, WARM_UP};
 use crate::loads::series::Series;
 use crate::loads::tally::Summary;

@@ -1,20 +1,20 @@
 //! What the kernel says of processes: processor time, memory, and writes to the disk.
 
+#![expect(clippy::missing_errors_doc, reason = "each function fails if its process has ended")]
+
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 /// Processor time of the processes `pids`, all their threads, in user and system mode.
-///
-/// # Errors
-/// When one of them has ended.
-pub(crate) fn cpu(pids: &[u32]) -> Result<Duration> {
+pub fn cpu(pids: &[u32]) -> Result<Duration> {
     pids.iter().map(|pid| cpu_of(&pid.to_string())).sum()
 }
 
 /// Processor time of this process.
-pub(crate) fn own_cpu() -> Result<Duration> {
+pub fn own_cpu() -> Result<Duration> {
     cpu_of("self")
 }
 
@@ -37,22 +37,23 @@ fn ticks(stat: &str) -> Option<u64> {
 }
 
 /// The most memory that one of the processes `pids` has had resident so far, in bytes.
-///
-/// # Errors
-/// When one of them has ended.
-pub(crate) fn largest_peak(pids: &[u32]) -> Result<u64> {
-    let mut largest = 0;
-    for pid in pids {
-        let path = format!("/proc/{pid}/status");
-        let status = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-        let peak = kibibytes(&status, "VmHWM:").with_context(|| format!("understand {path}"))?;
-        largest = largest.max(peak * 1024);
-    }
-    Ok(largest)
+pub fn largest_peak(pids: &[u32]) -> Result<u64> {
+    pids.iter().try_fold(0, |largest, pid| Ok(memory(*pid, "VmHWM:")?.max(largest)))
+}
+
+/// The memory that the process `pid` has resident now, in bytes.
+pub fn resident(pid: u32) -> Result<u64> {
+    memory(pid, "VmRSS:")
+}
+
+fn memory(pid: u32, name: &str) -> Result<u64> {
+    let path = format!("/proc/{pid}/status");
+    let status = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
+    Ok(kibibytes(&status, name).with_context(|| format!("understand {path}"))? * 1024)
 }
 
 /// Lets the peaks of the processes `pids` begin again at the memory that they have now.
-pub(crate) fn forget_peaks(pids: &[u32]) -> Result<()> {
+pub fn forget_peaks(pids: &[u32]) -> Result<()> {
     pids.iter().try_for_each(|pid| {
         let path = format!("/proc/{pid}/clear_refs");
         fs::write(&path, "5").with_context(|| format!("write {path}"))
@@ -60,7 +61,7 @@ pub(crate) fn forget_peaks(pids: &[u32]) -> Result<()> {
 }
 
 /// The bytes that the process `pid` has written to files so far, in whole pages.
-pub(crate) fn written_bytes(pid: u32) -> Result<u64> {
+pub fn written_bytes(pid: u32) -> Result<u64> {
     let path = format!("/proc/{pid}/io");
     let text = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
     let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
@@ -68,16 +69,26 @@ pub(crate) fn written_bytes(pid: u32) -> Result<u64> {
 }
 
 /// The number behind `name` in a file of lines like `VmHWM:   1234 kB`.
-pub(crate) fn kibibytes(text: &str, name: &str) -> Option<u64> {
+pub fn kibibytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix("kB")?.trim().parse().ok()
 }
 
 /// Whether the process `pid` still runs. One that has ended and was not waited for does not.
-pub(crate) fn runs(pid: u32) -> bool {
-    let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) else { return false };
-    let state = stat.rsplit_once(')').and_then(|(_, fields)| fields.trim().chars().next());
-    !matches!(state, Some('Z' | 'X') | None)
+pub fn runs(pid: u32) -> bool {
+    !matches!(state(Path::new(&format!("/proc/{pid}"))), Some('Z' | 'X') | None)
+}
+
+/// Whether a signal has stopped all threads of the process `pid`.
+pub(crate) fn is_paused(pid: u32) -> bool {
+    let mut threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+    threads.all(|thread| state(&thread.unwrap().path()) == Some('T'))
+}
+
+/// The state letter of the process or thread with this directory; `None` when it is gone.
+fn state(directory: &Path) -> Option<char> {
+    let stat = fs::read_to_string(directory.join("stat")).ok()?;
+    stat.rsplit_once(") ")?.1.chars().next()
 }
 
 #[cfg(test)]

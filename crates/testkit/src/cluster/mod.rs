@@ -1,35 +1,36 @@
 //! A cluster of real processes on the loopback interface, for a test to start, disturb and query.
 
+mod calls;
+
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use paxosd_core::types::{NodeId, Role};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
 
+pub use self::calls::values_of_pages;
 use crate::config::{
     Node, Schema, edited, entries, has_machines, nodes, three_machines, write_config,
 };
-use crate::http::{Caller, Http};
+use crate::http::Http;
 use crate::layout::{self, has, processes};
-use crate::load::Target;
 use crate::ports::Ports;
+use crate::process::{Process, last_lines};
 use crate::secured::{Protection, certify, protect};
 use crate::turns::Turn;
-use crate::{documents, program};
+use crate::{documents, procfs, program};
 
 /// How long after its start a cluster stops waiting, unless a test moves its deadline.
 const LIFETIME: Duration = Duration::from_secs(55);
 
 /// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Lines of each log that a failed test prints.
-const LAST_LINES: usize = 25;
 
 /// Where single nodes listen.
 const HOST: &str = "127.0.0.1";
@@ -61,7 +62,9 @@ pub struct Cluster<C> {
     /// If the whole suite runs with TLS.
     protection: Option<Protection>,
     /// The processes that run, by the names that [`Cluster::start_node`] got.
-    pub running: BTreeMap<String, Child>,
+    pub running: BTreeMap<String, Process>,
+    /// The addresses of the nodes that the test runs in containers.
+    pub addresses: BTreeMap<String, Ipv4Addr>,
     joined: BTreeMap<String, Joined>,
     /// When [`Cluster::poll`] gives up.
     pub deadline: Instant,
@@ -179,6 +182,7 @@ impl<C: Schema> Cluster<C> {
             ports,
             protection,
             running: BTreeMap::new(),
+            addresses: BTreeMap::new(),
             joined: BTreeMap::new(),
             http,
             deadline: Instant::now() + LIFETIME,
@@ -275,16 +279,14 @@ impl<C: Schema> Cluster<C> {
             (None, Some(own)) => own.clone(),
             (None, None) => self.config_file(),
         };
-        let log = File::options().create(true).append(true).open(self.log_file(name)).unwrap();
         command
             .arg("run")
             .arg("--config")
             .arg(config)
             .args(["--name", name, "--parent", &std::process::id().to_string()])
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log);
-        self.running.insert(name.to_owned(), command.spawn().unwrap());
+            .stdin(Stdio::null());
+        let process = Process::start(&mut command, &self.log_file(name)).unwrap();
+        self.running.insert(name.to_owned(), process);
     }
 
     /// Starts a node that no file lists. Its own file lists the acceptors and one node of each
@@ -312,9 +314,7 @@ impl<C: Schema> Cluster<C> {
     /// Kills a node with SIGKILL, and waits until its process is gone.
     pub fn kill9(&mut self, name: &str) {
         let process = self.process_of(name);
-        let mut child = self.running.remove(&process).unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
+        self.running.remove(&process).unwrap().end(Signal::KILL);
         self.start_rest(&process, name);
     }
 
@@ -332,13 +332,10 @@ impl<C: Schema> Cluster<C> {
 
     /// Kills all processes with SIGKILL, and only then waits for them.
     pub fn kill9_all(&mut self) {
-        let mut children = std::mem::take(&mut self.running);
-        for child in children.values_mut() {
-            child.kill().unwrap();
+        for process in self.running.values_mut() {
+            process.kill().unwrap();
         }
-        for child in children.values_mut() {
-            child.wait().unwrap();
-        }
+        self.running.clear();
     }
 
     /// Sends SIGTERM, and waits until the process exits.
@@ -360,11 +357,8 @@ impl<C: Schema> Cluster<C> {
     pub fn pause(&self, name: &str) {
         self.signal(name, Signal::STOP);
         // On a busy machine its threads go on for a while.
-        let tasks = format!("/proc/{}/task", self.running[name].id());
-        self.poll(&format!("{name} stands still"), || {
-            let mut tasks = fs::read_dir(&tasks).unwrap();
-            tasks.all(|task| state_of(&task.unwrap().path()) == Some('T')).then_some(())
-        });
+        let pid = self.running[name].id();
+        self.poll(&format!("{name} stands still"), || procfs::is_paused(pid).then_some(()));
     }
 
     /// Lets a paused node go on.
@@ -376,55 +370,6 @@ impl<C: Schema> Cluster<C> {
     pub fn wipe(&self, name: &str) {
         assert!(!self.running.contains_key(name), "{name} runs");
         fs::remove_dir_all(self.dir.path().join(name)).unwrap();
-    }
-
-    /// A caller of the API of `name`.
-    pub fn node_caller(&self, name: &str) -> Caller {
-        let (port, prefix) = self.entrance(name, "");
-        self.http.to(port).under(&prefix)
-    }
-
-    /// A caller of the monitor port of `name`.
-    pub fn monitor(&self, name: &str) -> Caller {
-        let node = self.node(name);
-        self.http.to(node.monitor_port).under(&self.prefix_of(node.role))
-    }
-
-    /// The port and the path at which `name` serves `path`. On a machine, only the peer port leads
-    /// to all calls of the roles behind the client.
-    pub fn entrance(&self, name: &str, path: &str) -> (u16, String) {
-        let node = self.node(name);
-        let prefix = self.prefix_of(node.role);
-        (node.api_port + u16::from(!prefix.is_empty()), prefix + path)
-    }
-
-    /// What comes before each path of a node with `role`.
-    fn prefix_of(&self, role: Role) -> String {
-        if self.has_machines && role != Role::Client { format!("/{role}") } else { String::new() }
-    }
-
-    /// A caller of client 1 or 2.
-    pub fn client(&self, number: u8) -> Caller {
-        self.node_caller(&format!("client{number}"))
-    }
-
-    /// The state of a node with its newest events, from its monitor port; `None` while nobody
-    /// answers.
-    pub fn view_logs(&self, name: &str) -> Option<Value> {
-        let answer = self.monitor(name).get("/view-logs").ok()?;
-        (answer.status == 200).then_some(answer.json)
-    }
-
-    /// A number in a node's state; `None` while nobody answers, or it has none.
-    pub fn number(&self, name: &str, field: &str) -> Option<u64> {
-        self.view_logs(name)?[field].as_u64()
-    }
-
-    /// The status and body of a node's `/health`, from its monitor port; `None` while nobody
-    /// answers.
-    pub fn health(&self, name: &str) -> Option<(u16, Value)> {
-        let answer = self.monitor(name).get("/health").ok()?;
-        Some((answer.status, answer.json))
     }
 
     /// Everything that a node has printed.
@@ -439,54 +384,6 @@ impl<C: Schema> Cluster<C> {
         });
     }
 
-    /// The proposer that leads; `None` while none does, or two think so.
-    pub fn leader_now(&self) -> Option<String> {
-        let proposers = self.names_of(Role::Proposer);
-        let mut leading = proposers.into_iter().filter(|name| {
-            self.runs(name) && self.view_logs(name).is_some_and(|state| state["is_leader"] == true)
-        });
-        let leader = leading.next()?;
-        leading.next().is_none().then_some(leader)
-    }
-
-    /// The proposer that leads, once there is one.
-    pub fn leader(&self) -> String {
-        self.poll("one proposer leads", || self.leader_now())
-    }
-
-    /// Waits until every node that runs is healthy, a proposer leads, and no client is cut off.
-    pub fn wait_serving(&self) {
-        for name in self.running.keys().flat_map(|process| process.split(',')) {
-            self.wait_healthy(name);
-        }
-        self.leader();
-        for name in self.names_of(Role::Client).iter().filter(|name| self.runs(name)) {
-            self.wait_connected(name);
-        }
-    }
-
-    /// Waits until the client `name` is not cut off. After a time without a leader, it is healthy
-    /// but refuses writes until the next heartbeat.
-    pub fn wait_connected(&self, name: &str) {
-        let monitor = self.monitor(name);
-        self.poll(&format!("{name} reaches a leader"), || {
-            monitor.get("/readyz?connected").ok().filter(|answer| answer.status == 200)
-        });
-    }
-
-    /// Waits until the first election is over. Proposers that start together may replace each other
-    /// a few times, so all of them must name the same leader in two looks.
-    fn wait_for_agreed_leader(&self) {
-        let look = || {
-            let states = self.names_of(Role::Proposer).into_iter().map(|name| {
-                let state = self.view_logs(&name).filter(|it| it["in_election"] == false)?;
-                state["current_leader"].as_u64()
-            });
-            states.reduce(|one, other| one.filter(|_| one == other))?
-        };
-        self.poll("the proposers agree on the leader", || look().filter(|it| look() == Some(*it)));
-    }
-
     /// Whether a process runs the node `name`.
     fn runs(&self, name: &str) -> bool {
         self.running.keys().any(|process| has(process, name))
@@ -496,80 +393,6 @@ impl<C: Schema> Cluster<C> {
     pub fn process_of(&self, node: &str) -> String {
         let mut running = self.running.keys().map(String::as_str);
         running.find(|process| has(process, node)).unwrap_or(node).to_owned()
-    }
-
-    /// Waits until `name` is healthy.
-    pub fn wait_healthy(&self, name: &str) {
-        self.poll(&format!("{name} is healthy"), || {
-            self.health(name).filter(|(status, _)| *status == 200)
-        });
-    }
-
-    /// All values as `learner` delivers them, linearizable.
-    pub fn values(&self, learner: &str) -> Vec<Value> {
-        self.values_by(learner, "linearizable")
-    }
-
-    /// All values as `learner` delivers them. Index 1 comes first, and every page joins the one
-    /// before.
-    pub fn values_by(&self, learner: &str, consistency: &str) -> Vec<Value> {
-        let caller = self.node_caller(learner);
-        let mut values = Vec::new();
-        loop {
-            let from = values.len() + 1;
-            let path = format!("/get-values?from={from}&limit=10000&consistency={consistency}");
-            let page = caller.get(&path).unwrap();
-            assert_eq!(page.status, 200, "{learner}: {}", page.json);
-            let Value::Array(found) = &page.json["values"] else { panic!("{}", page.json) };
-            assert_eq!(page.json["first_index"], from, "{}", page.json["next_index"]);
-            if found.is_empty() {
-                return values;
-            }
-            values.extend(found.iter().cloned());
-            assert_eq!(page.json["next_index"], values.len() + 1);
-        }
-    }
-
-    /// The values that all `learners` agree on, with the state hash that they agree on.
-    pub fn agreed_values(&self, learners: &[&str]) -> Vec<Value> {
-        let lists: Vec<Vec<Value>> = learners.iter().map(|learner| self.values(learner)).collect();
-        for (learner, list) in learners.iter().zip(&lists) {
-            let alike = list.iter().zip(&lists[0]).take_while(|(one, other)| one == other).count();
-            assert!(
-                *list == lists[0],
-                "{learner} has {} values, {} has {}, and they are alike up to {alike}",
-                list.len(),
-                learners[0],
-                lists[0].len(),
-            );
-        }
-        self.poll("the learners have one state hash", || {
-            let states: Vec<(Value, Value)> = learners
-                .iter()
-                .filter_map(|learner| self.view_logs(learner))
-                .map(|state| (state["delivered_index"].clone(), state["state_hash"].clone()))
-                .collect();
-            let is_whole = states.len() == learners.len() && states[0].1.is_string();
-            (is_whole && states.iter().all(|state| *state == states[0])).then_some(())
-        });
-        lists.into_iter().next().unwrap()
-    }
-
-    /// Waits until the newest format version is in force: its command takes a slot of its own.
-    pub fn wait_for_format(&self) {
-        self.poll("the newest format version is in force", || {
-            let health = self.health("learner1")?.1;
-            (health["format_version"] == health["format_version_max"]).then_some(())
-        });
-    }
-
-    /// Waits until every acceptor holds what was written: those beyond a quorum are told later.
-    pub fn wait_for_spares(&self) {
-        self.poll("every acceptor has the newest slot on disk", || {
-            let slot = |id| self.number(&format!("acceptor{id}"), "durable_slot");
-            let slots = (1..=3).map(slot).collect::<Option<Vec<u64>>>()?;
-            slots.iter().all(|it| *it > 0 && *it == slots[0]).then_some(())
-        });
     }
 
     /// Calls `look` until it returns something. Panics at the deadline, or if a node has exited.
@@ -587,14 +410,13 @@ impl<C: Schema> Cluster<C> {
     /// Asserts that no node has exited by itself while the test waited until `what`.
     pub fn check_running(&self, what: &str) {
         for (name, child) in &self.running {
-            let process = PathBuf::from(format!("/proc/{}", child.id()));
-            assert_ne!(state_of(&process), Some('Z'), "{name} ended before {what}");
+            assert!(procfs::runs(child.id()), "{name} ended before {what}");
         }
     }
 
     /// Sends a signal to a node.
     pub fn signal(&self, name: &str, signal: Signal) {
-        kill_process(self.pid(name), signal).unwrap();
+        self.process(name).signal(signal);
     }
 
     /// The resident memory of the process of a node, in MiB.
@@ -604,16 +426,16 @@ impl<C: Schema> Cluster<C> {
 
     /// The same in KiB.
     pub fn memory_kib(&self, name: &str) -> u64 {
-        let status =
-            fs::read_to_string(format!("/proc/{}/status", self.pid(name).as_raw_nonzero()))
-                .unwrap();
-        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-        resident.trim().strip_suffix(" kB").unwrap().parse().unwrap()
+        procfs::resident(self.process(name).id()).unwrap() / 1024
     }
 
     /// The process of a node that runs.
     pub fn pid(&self, name: &str) -> Pid {
-        Pid::from_raw(i32::try_from(self.running[&self.process_of(name)].id()).unwrap()).unwrap()
+        Pid::from_child(self.process(name))
+    }
+
+    fn process(&self, name: &str) -> &Process {
+        &self.running[&self.process_of(name)]
     }
 
     /// The node `name`, whether the configuration lists it or it has joined.
@@ -638,16 +460,6 @@ impl<C: Schema> Cluster<C> {
     }
 }
 
-impl<C: Schema> Target for Cluster<C> {
-    fn client(&self, number: u8) -> Caller {
-        Self::client(self, number)
-    }
-
-    fn poll<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> T {
-        Self::poll(self, what, look)
-    }
-}
-
 impl<C> Cluster<C> {
     /// Prints which processes have ended, and the end of each log.
     fn report_failure(&mut self) {
@@ -659,11 +471,7 @@ impl<C> Cluster<C> {
         for entry in fs::read_dir(self.dir.path().join("logs")).into_iter().flatten().flatten() {
             let log = fs::read(entry.path()).unwrap_or_default();
             let log = String::from_utf8_lossy(&log);
-            let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- {}", entry.path().display());
-            for line in lines.iter().skip(lines.len().saturating_sub(LAST_LINES)) {
-                eprintln!("{line}");
-            }
+            eprintln!("--- {}\n{}", entry.path().display(), last_lines(&log));
         }
         eprintln!("data and whole logs: {}", self.dir.path().display());
     }
@@ -676,16 +484,7 @@ impl<C> Drop for Cluster<C> {
             self.report_failure();
             self.dir.disable_cleanup(true);
         }
-        for child in self.running.values_mut() {
-            child.kill().ok();
-            child.wait().ok();
-        }
+        // The processes end before their directory and their ports go.
+        self.running.clear();
     }
-}
-
-/// The state letter of the process or thread whose directory in /proc this is; `None` when it is
-/// gone.
-fn state_of(process: &Path) -> Option<char> {
-    let stat = fs::read_to_string(process.join("stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next()
 }
