@@ -14,6 +14,8 @@ if [[ ${1:-} != inside ]]; then
     cargo build --locked --workspace --bin compare --test tidy
     KUBE_APISERVER=$(tests/kubernetes/tools.sh)/bin/kube-apiserver
     export KUBE_APISERVER
+    # scripts/archive.sh cannot install it without a network.
+    tests/minio.sh
     exec unshare --net tests/measurements.sh inside
 fi
 ip link set lo up

@@ -36,7 +36,9 @@ done
 soon is_well machine1
 soon as_shown machine1 'paxosd send "hello"'
 expect '"hello"' "$(soon as_shown machine2 'paxosd read')"
-expect 'paxosd' "$(as_shown machine1 'journalctl -u paxosd@acceptor1')"
+log='journalctl -u paxosd@machine1'
+is_shown "$log"
+expect 'paxosd' "$(on machine1 "${log/machine1/acceptor1}")"
 say "started in any order; a value is written on one machine and read on another"
 
 # The same package with a higher version.
