@@ -224,8 +224,11 @@ fn each_port_takes_only_its_own_certificates_and_nobody_is_a_node_among_callers(
     ] {
         let shown =
             certificate.map(|it| format!("--cert {it}.crt --key {it}.key")).unwrap_or_default();
-        let curl =
-            format!("curl -sk --noproxy '*' -o answer -w '%{{http_code}}' {shown} {url} || :");
+        // With HTTP/2, curl 7.88 drops a refusal that arrives before it has sent its body.
+        let version = if url.contains(" -d ") { "--http1.1" } else { "" };
+        let curl = format!(
+            "curl -sk {version} --noproxy '*' -o answer -w '%{{http_code}}' {shown} {url} || :"
+        );
         assert_eq!(shell(&site, &curl), status, "{url} {shown}");
     }
 }
