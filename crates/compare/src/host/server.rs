@@ -1,15 +1,14 @@
 //! The processes of a system: started, looked after, and ended with this program.
 
 use std::ffi::OsStr;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
-use testkit::ports::Ports;
 use testkit::process::Process;
 use testkit::procfs;
 use tokio::time::{sleep, timeout};
@@ -22,6 +21,10 @@ const CHILDREN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Between two looks at them.
 const LOOK: Duration = Duration::from_millis(20);
+
+/// The lowest port that is tried. Tests take lower ports first, and the kernel higher ones.
+const PORT_MIN: u16 = 20_000;
+const PORT_MAX: u16 = 32_000;
 
 /// A server that was started.
 #[derive(Debug)]
@@ -108,9 +111,14 @@ async fn until(mut is_done: impl FnMut() -> bool) {
 
 /// So many ports of this machine that nobody has just now.
 pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let ports: Vec<u16> = Ports::reserve().block().take(count).collect();
-    ensure!(ports.len() == count, "a cluster cannot have {count} ports");
-    Ok(ports)
+    // All are held until the last is found, so that none is found twice.
+    let held = (PORT_MIN..PORT_MAX).filter_map(|port| TcpListener::bind(local(port)).ok());
+    let held: Vec<TcpListener> = held.take(count).collect();
+    if held.len() < count {
+        bail!("there are no {count} free ports between {PORT_MIN} and {PORT_MAX}");
+    }
+    let port = |listener: &TcpListener| Ok(listener.local_addr().context("ask for a port")?.port());
+    held.iter().map(port).collect()
 }
 
 /// A port of this machine.
@@ -120,8 +128,6 @@ pub(crate) fn local(port: u16) -> SocketAddr {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
-
     use super::*;
 
     #[test]
