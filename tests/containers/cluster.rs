@@ -28,7 +28,8 @@ pub(crate) const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 /// so a test ends whatever happens.
 const LIFETIME: Duration = Duration::from_secs(150);
 
-/// The kit's cluster. It starts no process here, and calls the containers at their addresses.
+/// The kit's cluster. It calls the containers at their addresses. It has no processes, so its
+/// methods that kill or list them do nothing here.
 type Nodes = testkit::cluster::Cluster<Config>;
 
 /// Ten containers, their volumes and their network. All of it is removed when this is dropped, also
@@ -311,7 +312,7 @@ impl Cluster {
         for name in self.names() {
             self.wait_healthy(&name);
         }
-        // Proposers that start together may replace each other, so each look asks them again.
+        // The leader may change meanwhile, so each look asks the proposers again.
         self.poll("both clients know who leads", || {
             let leader = self.leader_of(&self.names_of(Role::Proposer))?;
             let leader = u64::from(self.config.named(&leader).unwrap().id.get());

@@ -109,9 +109,8 @@ fn a_lock_and_the_leader_outlast_the_deletion_of_two_million_keys() {
 }
 
 fn peak_mib(cluster: &Cluster) -> u64 {
-    let status = fs::read_to_string(file_of(cluster, "status")).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    peak.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() / 1024
+    let pid = cluster.pid("learner1").as_raw_pid().cast_unsigned();
+    testkit::procfs::largest_peak(&[pid]).unwrap() >> 20
 }
 
 /// One node of each role. They share a process and its only thread, unless the store has a size.

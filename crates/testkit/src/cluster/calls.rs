@@ -105,8 +105,8 @@ impl<C: Schema> Cluster<C> {
         });
     }
 
-    /// Waits until the first election is over. Proposers that start together may replace each other
-    /// a few times, so all of them must name the same leader in two looks.
+    /// Waits until the first election is over. On a busy computer, a second one may follow at
+    /// once, so all proposers must name the same leader in two looks.
     pub(super) fn wait_for_agreed_leader(&self) {
         let look = || {
             let states = self.names_of(Role::Proposer).into_iter().map(|name| {

@@ -480,7 +480,8 @@ impl<C> Cluster<C> {
 impl<C> Drop for Cluster<C> {
     fn drop(&mut self) {
         let has_failed = std::thread::panicking();
-        if has_failed {
+        // Containers have neither data nor logs in this directory.
+        if has_failed && self.addresses.is_empty() {
             self.report_failure();
             self.dir.disable_cleanup(true);
         }
