@@ -147,7 +147,7 @@ async fn confirm(
     request: &Request<Incoming>,
 ) -> Result<Admission, Denial> {
     let login = shared.access.guard().unknown_login(request);
-    let timeout = timeout_of(Query::of(request.uri()), shared.client_timeout());
+    let timeout = timeout_of(&shared.config(), Query::of(request.uri()));
     let patience = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
     confirm_users(shared, login, patience).await.map_err(Problem::from)?;
     let authorized = guards.borrow_and_update().authorize(needs, request);

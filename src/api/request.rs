@@ -137,10 +137,9 @@ pub(super) fn first_event<B>(request: &Request<B>) -> Result<Option<u64>, Proble
     Ok(Some(last.saturating_add(1)))
 }
 
-/// The value of `?timeout_ms=`, or the `default`.
-pub(super) fn timeout_of(query: Query<'_>, default: Duration) -> Result<Duration, Problem> {
-    let default_ms = u64::try_from(default.as_millis()).unwrap_or(u64::MAX);
-    Ok(timeout_or(millis(query, "timeout_ms")?, default_ms))
+/// The value of `?timeout_ms=`, or `client.timeout_ms`.
+pub(super) fn timeout_of(config: &Config, query: Query<'_>) -> Result<Duration, Problem> {
+    Ok(timeout_or(millis(query, "timeout_ms")?, config.client.timeout_ms))
 }
 
 /// The timeout that a caller has `asked` for, or the default.

@@ -31,7 +31,7 @@ impl KvService {
     ) -> HttpResult {
         let CompactBody { revision } =
             parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
-        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
         let changed =
             self.kv.change_for(caller, Change::Compact(Revision::new(revision)), timeout).await?;
         let body = json!({ "revision": changed.after.get(), "compacted_revision": revision });

@@ -48,7 +48,7 @@ impl KvService {
         };
         allowed(scope, |it| it.check_read(&keys))?;
         let from = first_event(request)?.map(Revision::new);
-        let timeout = timeout_of(query, self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), query)?;
         let progress_ms = millis(query, "progress_ms")?;
         let progress_ms = progress_ms.map(|it| it.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
         let quiet = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);

@@ -114,7 +114,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let lease = lease_in(id)?;
-        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
         let revocation = Change::Revoke(lease);
         match self.kv.change_for(caller, revocation, timeout).await {
             Ok(changed) => {
@@ -136,7 +136,7 @@ impl KvService {
         received: Duration,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
         let changed = self.kv.change_for(caller, change, timeout).await?;
         let ttl = match changed.answer {
             Some(kv::Answer::Lease(0)) => return Err(no_lease(lease)),
@@ -160,7 +160,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> Result<LookupContent, Problem> {
         let query = Query::of(request.uri());
-        let timeout = timeout_of(query, self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), query)?;
         Ok(self.kv.look_up_for(caller, lookup, is_linearizable(query)?, timeout).await?.content)
     }
 }

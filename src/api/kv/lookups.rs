@@ -49,7 +49,7 @@ impl StoreService {
             &node_body(&self.shared.config(), &mut request).await?,
         ))?;
         let query = Query::of(request.uri());
-        let timeout = timeout_of(query, self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), query)?;
         let skipped = query.parse("skip")?.unwrap_or(0);
         Ok(self.learner.serve_range_for(range, skipped, is_linearizable(query)?, timeout).await?)
     }

@@ -26,7 +26,7 @@ impl KvService {
         let mut rights = Rights::of(&self.shared, caller);
         rights.check(|scope| check_uri(scope, request.uri())).await?;
         let query = Query::of(request.uri());
-        let timeout = timeout_of(query, self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), query)?;
         let key = key_in(request.uri());
         if query.flag("raw", false)? {
             return Box::pin(self.read_raw(caller, key, query, timeout)).await;
@@ -61,7 +61,7 @@ impl KvService {
     /// Lets a learner answer a `GET` of `uri`. It does so with the rights of this node.
     pub(super) async fn forward(&self, use_http: UseHttp, uri: &Uri) -> HttpResult {
         let query = Query::of(uri);
-        let timeout = timeout_of(query, self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), query)?;
         let path = uri.path_and_query().map_or("/keys", |path| path.as_str());
         let is_linearizable = is_linearizable(query).unwrap_or(false);
         let forwarded = self.learners.forward(use_http, path, is_linearizable, timeout);

@@ -36,7 +36,7 @@ impl KvService {
                 .detail("programs that read JSON could not tell the later ones apart")
                 .hint(format!("name a revision of at most {RAISE_MAX}")));
         }
-        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
         match self.kv.change_for(caller, Change::Raise(Revision::new(above)), timeout).await {
             Ok(changed) => {
                 let is_raised = changed.after > changed.before;

@@ -73,7 +73,7 @@ impl StoreService {
     pub(super) async fn store(&self, query: Query<'_>) -> Result<Store, Problem> {
         Ok(self
             .learner
-            .store(is_linearizable(query)?, timeout_of(query, self.shared.client_timeout())?)
+            .store(is_linearizable(query)?, timeout_of(&self.shared.config(), query)?)
             .await?)
     }
 
@@ -83,10 +83,7 @@ impl StoreService {
         query: Query<'_>,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Problem> {
-        Ok(self
-            .learner
-            .read_blocking(timeout_of(query, self.shared.client_timeout())?, read)
-            .await?)
+        Ok(self.learner.read_blocking(timeout_of(&self.shared.config(), query)?, read).await?)
     }
 }
 

@@ -93,7 +93,7 @@ impl KvService {
         let body = json_body(&self.shared.config(), &mut request).await?;
         let txn = parse_json::<TxnBody>(&body)?.txn()?;
         drop(body);
-        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
         let (answer, revision) = if txn.is_read_only() {
             let lookup = Lookup::Txn(txn);
             let found = self.kv.look_up_for(caller, &lookup, true, timeout).await?;

@@ -74,10 +74,8 @@ impl KvService {
         })?;
         let delete = Op::Delete(Delete { keys: KeyRange::prefix(prefix), returns_previous: false });
         let change = kv::Request::Txn(Txn::of(vec![delete]));
-        let Changed { answer, after, .. } = self
-            .kv
-            .change_for(caller, change, timeout_of(query, self.shared.client_timeout())?)
-            .await?;
+        let Changed { answer, after, .. } =
+            self.kv.change_for(caller, change, timeout_of(&self.shared.config(), query)?).await?;
         let Some(kv::Answer::Txn(TxnAnswer { answers, .. })) = answer else {
             return Err(lost(after));
         };
@@ -102,7 +100,7 @@ impl KvService {
         // Without a condition, the caller need not be allowed to read.
         let or_else = if is_certain { Vec::new() } else { vec![Op::Range(read)] };
         let txn = Txn { compares, then: vec![op], or_else };
-        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
         let change = kv::Request::Txn(txn);
         let changed = self.kv.change_for(caller, change, timeout).await?;
         let Changed { answer, before, after } = changed;

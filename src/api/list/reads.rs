@@ -19,7 +19,7 @@ impl ListService {
     /// Short reads go over a link if they can, and all others over HTTP.
     pub(in crate::api) async fn read(&self, request: Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
-        let timeout = timeout_of(query, self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), query)?;
         let mut use_http = UseHttp::default();
         // A learner would decline it while the users are enabled.
         if let Some(reading) = short_reading(query)

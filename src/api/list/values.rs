@@ -105,7 +105,7 @@ pub(in crate::api) fn read_query(
         from: query.parse("from")?.map(Index::new),
         limit: u32::try_from(limit).unwrap_or(u32::MAX),
     };
-    Ok((reading, timeout_of(query, Duration::from_millis(config.client.timeout_ms))?))
+    Ok((reading, timeout_of(config, query)?))
 }
 
 /// The JSON text of a value.

@@ -21,7 +21,7 @@ impl ListService {
     /// and the caller continues with `Last-Event-ID`.
     pub(in crate::api) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let from = first_event(request)?;
-        let timeout = timeout_of(Query::of(request.uri()), self.shared.client_timeout())?;
+        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
         if let Some((id, learner)) = self.learners.local()
             && let Ok(response) =
                 ValuesService::new(self.shared.clone(), learner).watch(request).await
