@@ -137,6 +137,7 @@ fn is_urgent(needs: Needs, endpoint: Endpoint, query: Query<'_>) -> bool {
     use Endpoint::{Cluster, Health, Livez, Members, Metrics, Readyz, ViewLogs};
     needs == ADMINISTER
         || matches!(endpoint, Health | Livez | Readyz | Metrics | Cluster | Members)
+        || endpoint == Endpoint::Etcd(Rpc::HealthCheck)
         || endpoint == ViewLogs && query.get("follow").is_none()
 }
 

@@ -78,7 +78,7 @@ impl Budgets {
             inboxes: [const { MemoryBudget::new(64 * MIB) }; 4],
             lines: MemoryBudget::new(64 * MIB),
             etcd_writes: MemoryBudget::new(4 * MIB),
-            watches: MemoryBudget::new(64 * MIB),
+            watches: MemoryBudget::new(72 * MIB),
             watch_events: PerNode { bytes_max: 64 * MIB },
             mirrored_events: PerNode { bytes_max: 64 * MIB },
             range_texts: MemoryBudget::new(64 * MIB),

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::client::Shares;
 use crate::budget::Budgets;
 use crate::http::ConnectionSlots;
 use crate::survey::limits::{Limited, Used};
@@ -44,5 +45,5 @@ impl Ports {
 pub(crate) fn watches_used() -> Used {
     let budget = &Budgets::of_process().watches;
     let (taken, max) = (budget.used_bytes(), budget.bytes_max());
-    Used { what: Limited::Watches, taken, max, largest: None }
+    Used { what: Limited::Watches, taken, max, largest: Shares::of_watches().largest() }
 }

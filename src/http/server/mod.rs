@@ -27,8 +27,8 @@ use tracing::{Instrument as _, debug, warn};
 
 use self::connection::Connection;
 pub(super) use self::connection::{drain, record_tls, too_many_connections};
-pub(crate) use self::seat::Claim;
 pub(super) use self::seat::Seat;
+pub(crate) use self::seat::{Claim, Holder};
 pub(super) use self::slots::Answering;
 use self::slots::ConnectionSlot;
 pub(crate) use self::slots::{ConnectionSlots, RESERVE};

@@ -15,13 +15,23 @@ use super::slots::{Activity, ConnectionSlot, ConnectionSlots, lock};
 use crate::http::link::CalledFrom;
 use crate::http::{Body, Caller};
 
-/// Whom a connection counts for.
+/// Whom a connection or a watch counts for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Holder {
+pub(crate) enum Holder {
     Nodes,
     Named(Arc<str>),
     /// Without tokens, callers differ only in their addresses.
     At(Option<IpAddr>),
+}
+
+impl Holder {
+    pub(crate) fn of(caller: &Caller, from: Option<IpAddr>) -> Self {
+        match caller {
+            Caller::Node => Self::Nodes,
+            Caller::Named(name) => Self::Named(name.clone()),
+            Caller::Anybody => Self::At(from),
+        }
+    }
 }
 
 impl fmt::Display for Holder {
@@ -88,11 +98,7 @@ impl Claim {
     /// `None` stands for a call that needs no name, such as a login: a later one shows the caller.
     pub(crate) fn refusal_of(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
         let seat = self.0.upgrade()?;
-        let holder = match caller {
-            Some(Caller::Node) => Holder::Nodes,
-            Some(Caller::Named(name)) => Holder::Named(name.clone()),
-            Some(Caller::Anybody) | None => Holder::At(seat.from),
-        };
+        let holder = Holder::of(caller.unwrap_or(&Caller::Anybody), seat.from);
         let (mut slot, most) = (lock(&seat.slot), seat.connections_max);
         if seat.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_counted) {
             *slot = None;

@@ -38,4 +38,4 @@ pub(crate) use self::sizes::node_call_bytes_max;
 pub(super) use self::users::follow_users;
 pub(crate) use self::users::{confirm_users, log_demands_users};
 pub use self::watches::Feed;
-pub(crate) use self::watches::{Batch, WatchStream};
+pub(crate) use self::watches::{Batch, Shares, WatchStream};

@@ -33,7 +33,8 @@ impl Picture<'_> {
             Limited::Unknown => return None,
         };
         if let Some((caller, count)) = &used.largest {
-            text = format!("{text} Most come from {caller}: {count}.");
+            let unit = if used.what == Limited::Watches { " bytes" } else { "" };
+            text = format!("{text} Most come from {caller}: {count}{unit}.");
         }
         Some(finding(Kind::LimitNear, &[seen], text, advice).with_value(percent))
     }

@@ -1,9 +1,11 @@
 //! The watches of a client node. One task drives the pure [`Client`], which decides everything.
 //!
 //! `stream` is what the API holds for each caller. `channel` carries the task's messages to a hub,
-//! and `without_hub` stands in for the hub of a learner that has none.
+//! and `without_hub` stands in for the hub of a learner that has none. `shares` divides the
+//! memory among the callers.
 
 mod channel;
+mod shares;
 mod stream;
 mod without_hub;
 
@@ -17,11 +19,13 @@ use tokio::sync::mpsc;
 use tracing::debug;
 
 use self::channel::{Arrival, Channel};
+use self::shares::Share;
+pub(crate) use self::shares::Shares;
 use self::stream::Queue;
 pub(crate) use self::stream::{Batch, WatchStream};
 use super::KvClient;
 use super::search::learners;
-use crate::budget::{Budgets, Permit};
+use crate::budget::Budgets;
 use crate::etcd::events::encoded_len;
 use crate::node::Shared;
 use crate::node::wakeups::{Wakeup, Wakeups};
@@ -66,7 +70,7 @@ enum Request {
     AskProgress(StreamId),
     /// Its [`Queue`] knows how much its caller has read.
     Read(StreamId),
-    Close(StreamId, Vec<Permit>),
+    Close(StreamId, Vec<Share>),
     Input(Input),
 }
 

@@ -10,15 +10,17 @@ use bytes::Bytes;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
+use super::shares::{Share, Shares};
 use super::{KvClient, Request};
-use crate::budget::{Budgets, Permit};
+use crate::http::Holder;
 use crate::kv::{Event, KeyRange, Refusal, Watch};
+use crate::node::audit::Origin;
 use crate::node::client::CallError;
 use crate::types::Revision;
 use crate::watch::client::{Input, Notice};
 use crate::watch::{Assembler, Piece, StreamId, WatchId};
 
-/// What a stream and a watch count in [`Budgets::watches`], besides the keys.
+/// What a stream and a watch count in [`Shares`], besides the keys.
 const STREAM_BYTES: usize = 1024;
 const WATCH_BYTES: usize = 256;
 
@@ -32,10 +34,11 @@ pub(crate) struct WatchStream {
     id: StreamId,
     requests: mpsc::Sender<Request>,
     queue: Arc<Queue>,
+    holder: Holder,
     /// The permit of each watch, until its last notice is taken.
-    watches: BTreeMap<u64, Permit>,
+    watches: BTreeMap<u64, Share>,
     last_number: u64,
-    permit: Option<Permit>,
+    permit: Option<Share>,
 }
 
 /// The next notices of a stream.
@@ -90,14 +93,17 @@ impl KvClient {
     /// Opens a stream without watches. One that `needs_leader` ends when no learner serves.
     ///
     /// # Errors
-    /// When the budget for watches is used up.
+    /// When the caller's share of the memory is used up.
     pub(crate) fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
-        let permit = permit(STREAM_BYTES)?;
+        let holder =
+            Origin::current().map_or(Holder::Nodes, |it| Holder::of(&it.caller, it.address));
+        let permit = permit(&holder, STREAM_BYTES)?;
         let id = StreamId(self.feed.0.last_stream.fetch_add(1, Ordering::Relaxed));
         let stream = WatchStream {
             id,
             requests: self.feed.requests(self).clone(),
             queue: Arc::default(),
+            holder,
             watches: BTreeMap::new(),
             last_number: 0,
             permit: Some(permit),
@@ -118,7 +124,7 @@ impl WatchStream {
     /// was answered before. After `quiet` without an event, it gets a [`Notice::Quiet`].
     ///
     /// # Errors
-    /// When the budget for watches is used up.
+    /// When the caller's share of the memory is used up.
     pub(crate) fn create(
         &mut self,
         watch: &Watch,
@@ -134,7 +140,7 @@ impl WatchStream {
                 (KeyRange::Between(copy(first), copy(end)), first.len() + end.len())
             }
         };
-        let permit = permit(WATCH_BYTES + bytes)?;
+        let permit = permit(&self.holder, WATCH_BYTES + bytes)?;
         self.last_number += 1;
         self.watches.insert(self.last_number, permit);
         self.queue.lock().watches = self.watches.len();
@@ -250,7 +256,7 @@ impl Revisions {
     /// All events of the next revision that has any. Not cancel-safe.
     ///
     /// # Errors
-    /// When that revision is compacted, or the budget for watches is used up.
+    /// When that revision is compacted, or the caller's share of the memory is used up.
     pub(crate) async fn next(&mut self) -> Result<Vec<Event>, CallError> {
         let (mut assembler, mut events) = (Assembler::default(), Vec::new());
         loop {
@@ -301,6 +307,6 @@ fn send(to: &mpsc::Sender<Request>, request: Request) {
     assert!(!is_full, "the budget for watches limits their requests");
 }
 
-fn permit(bytes: usize) -> Result<Permit, CallError> {
-    Budgets::of_process().watches.try_take(bytes).ok_or(CallError::TooManyWatches)
+fn permit(holder: &Holder, bytes: usize) -> Result<Share, CallError> {
+    Shares::of_watches().try_take(holder, bytes).ok_or(CallError::TooManyWatches)
 }

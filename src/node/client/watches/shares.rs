@@ -1,0 +1,90 @@
+//! Shares the memory for watches among the callers, so that none can shut the others out.
+
+use std::collections::BTreeMap;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+
+use crate::budget::{Budgets, MemoryBudget, Permit};
+use crate::http::Holder;
+
+/// A caller leaves one byte free for so many that it holds. So it takes at most eight ninths of
+/// what the others have left.
+const HELD_PER_FREE: usize = 8;
+
+/// How many bytes of a budget each caller holds.
+#[derive(Debug)]
+pub(crate) struct Shares {
+    budget: &'static MemoryBudget,
+    held: Mutex<BTreeMap<Holder, usize>>,
+}
+
+/// Bytes that count for a caller until this is dropped.
+#[derive(Debug)]
+pub(super) struct Share {
+    shares: &'static Shares,
+    holder: Holder,
+    permit: Permit,
+}
+
+impl Shares {
+    /// The shares of [`Budgets::watches`].
+    pub(crate) fn of_watches() -> &'static Self {
+        static SHARES: LazyLock<Shares> =
+            LazyLock::new(|| Shares::new(&Budgets::of_process().watches));
+        &SHARES
+    }
+
+    const fn new(budget: &'static MemoryBudget) -> Self {
+        Self { budget, held: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// Takes `bytes` for `holder`, unless that leaves too little for the others.
+    pub(super) fn try_take(&'static self, holder: &Holder, bytes: usize) -> Option<Share> {
+        let mut all = self.lock();
+        let permit = self.budget.try_take(bytes)?;
+        let held = all.get(holder).unwrap_or(&0) + permit.bytes();
+        if held > HELD_PER_FREE * self.budget.free_bytes() {
+            return None;
+        }
+        all.insert(holder.clone(), held);
+        Some(Share { shares: self, holder: holder.clone(), permit })
+    }
+
+    /// The caller that holds the most, and its bytes.
+    pub(crate) fn largest(&self) -> Option<(String, usize)> {
+        self.lock().iter().max_by_key(|it| it.1).map(|(holder, held)| (holder.to_string(), *held))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Holder, usize>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        let mut all = self.shares.lock();
+        let Some(held) = all.get_mut(&self.holder) else { return };
+        *held -= self.permit.bytes();
+        if *held == 0 {
+            all.remove(&self.holder);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_greedy_caller_leaves_room_for_the_next_and_gives_all_back() {
+        static BUDGET: MemoryBudget = MemoryBudget::new(729);
+        static SHARES: Shares = Shares::new(&BUDGET);
+        let take_all = |name: &str| -> Vec<_> {
+            std::iter::from_fn(|| SHARES.try_take(&Holder::Named(name.into()), 1)).collect()
+        };
+        let taken = ["a", "b", "c"].map(take_all);
+        assert_eq!(taken.each_ref().map(Vec::len), [648, 72, 8]);
+        assert_eq!(SHARES.largest(), Some(("a".to_owned(), 648)));
+        drop(taken);
+        assert_eq!((SHARES.largest(), BUDGET.used_bytes()), (None, 0));
+    }
+}
