@@ -49,7 +49,7 @@ fn a_full_store_of_tiny_keys_is_deleted_within_the_promised_memory() {
 }
 
 #[test]
-fn renewals_overtake_a_long_deletion() {
+fn renewals_and_probes_overtake_a_long_deletion() {
     let cluster = one_machine(None);
     let client = cluster.client(1);
     let grant = || client.post("/leases", &json!({ "ttl": 900 })).unwrap().json["id"].clone();
@@ -64,12 +64,13 @@ fn renewals_overtake_a_long_deletion() {
         }
         while !deletion.is_finished() {
             assert_eq!(call(Method::POST, &other).unwrap().status, 200);
+            assert_eq!(cluster.node_caller("learner1").get("/livez").unwrap().status, 200);
             meanwhile += 1;
         }
         assert_eq!(deletion.join().unwrap(), 200);
     });
     // Each waits for the one before, so without a deputy the first ends after the deletion.
-    assert!(meanwhile > 3, "{meanwhile} renewals were answered during the deletion");
+    assert!(meanwhile > 3, "{meanwhile} renewals and probes were answered during the deletion");
     assert_eq!(call(Method::POST, &large).unwrap().status, 404);
 }
 

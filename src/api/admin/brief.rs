@@ -33,6 +33,9 @@ const VALUES: usize = 10;
 /// The total size of these values. The newest one is always shown.
 const VALUES_BYTES_MAX: usize = 64 << 10;
 
+/// A busy learner shows no values after this time. A survey would take it for dead after a second.
+const VALUES_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// The default of `?limit=`.
 const EVENTS_DEFAULT: usize = 100;
 
@@ -251,7 +254,8 @@ impl AdminService {
             count_max: VALUES,
             bytes_max: VALUES_BYTES_MAX,
         };
-        let values = learner.newest(wanted).await.and_then(Result::ok).unwrap_or_default();
+        let values = timeout(VALUES_TIMEOUT, learner.newest(wanted)).await.ok().flatten();
+        let values = values.and_then(Result::ok).unwrap_or_default();
         values.iter().map(CutValue::of).collect()
     }
 }

@@ -1,23 +1,32 @@
 //! Takes long turns on another thread. The learner may share its thread with a leader, whose
-//! heartbeats must go on while a million keys are deleted. A deputy answers renewals meanwhile.
+//! heartbeats must go on while a million keys are deleted. A deputy answers renewals meanwhile,
+//! and probes get the status from before the turn.
 
 use std::collections::VecDeque;
 use std::future::pending;
 use std::mem;
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 use tracing::Instrument as _;
 
 use super::{Call, INPUTS_PER_TURN, Task};
 use crate::node::Shared;
 use crate::node::inbox::{Input, Received};
 use crate::node::wakeups::Wakeup;
-use crate::paxos::learner::{Deputy, Effect};
+use crate::paxos::learner::{Deputy, Effect, LearnerStatus};
 use crate::paxos::message::ToLearner;
 
 /// The most inputs that wait for the end of a long turn. Messages also keep their memory permits.
 const HELD_MAX: usize = 1 << 16;
+
+/// Within a shorter turn, a question for the status waits for the new one.
+const OLD_STATUS_AFTER: Duration = Duration::from_millis(100);
+
+/// How long the old status then answers. A longer turn hangs, and probes must notice that.
+const OLD_STATUS_FOR: Duration = Duration::from_secs(60);
 
 /// Where the inputs of the turns come from.
 pub(super) struct Turns {
@@ -44,20 +53,29 @@ impl Turns {
         self.held.shrink_to(2 * self.held.len());
     }
 
-    /// Shows all inputs to `deputy`, and holds them for the learner. Cancel-safe.
-    async fn serve(&mut self, deputy: &mut Deputy, shared: &Shared) {
-        show(deputy, &self.held);
+    /// Shows new inputs to `deputy`, and holds them for the learner. Answers with `status`, if there
+    /// is one. Cancel-safe.
+    async fn serve(
+        &mut self,
+        mut deputy: Option<&mut Deputy>,
+        status: Option<&LearnerStatus>,
+        shared: &Shared,
+    ) {
+        self.held =
+            mem::take(&mut self.held).into_iter().filter_map(|it| unanswered(it, status)).collect();
         loop {
-            let mut out = Vec::new();
-            deputy.flush(&mut out);
-            let sent = |effect| if let Effect::Send(sent) = effect { Some(sent) } else { None };
-            shared.send_now(Some(deputy.epoch()), out.into_iter().filter_map(sent).collect());
+            if let Some(deputy) = &mut deputy {
+                let mut out = Vec::new();
+                show(deputy, &self.inputs);
+                deputy.flush(&mut out);
+                let sent = |effect| if let Effect::Send(sent) = effect { Some(sent) } else { None };
+                shared.send_now(Some(deputy.epoch()), out.into_iter().filter_map(sent).collect());
+            }
+            self.held.extend(self.inputs.drain(..).filter_map(|it| unanswered(it, status)));
             let most = INPUTS_PER_TURN.min(HELD_MAX - self.held.len());
             if self.inbox.recv_many(&mut self.inputs, most).await == 0 {
                 return;
             }
-            show(deputy, &self.inputs);
-            self.held.extend(self.inputs.drain(..));
         }
     }
 }
@@ -74,12 +92,14 @@ impl Task {
     pub(super) async fn begin_aside(mut self, wakeup: Wakeup, turns: &mut Turns) -> Option<Self> {
         let (runtime, shared) = (Handle::current(), self.shared.clone());
         let (mut inputs, (appoint, appointed)) = (mem::take(&mut turns.inputs), oneshot::channel());
+        let status = self.learner.status();
         let turn = async move {
             let _guard = self.shared.failed.on_panic("learner");
-            if let Some(mut deputy) = self.learner.deputy() {
-                show(&mut deputy, &inputs);
-                crate::node::answer(appoint, deputy);
+            let mut deputy = self.learner.deputy();
+            if let Some(deputy) = &mut deputy {
+                show(deputy, &inputs);
             }
+            crate::node::answer(appoint, deputy);
             let now = self.begin_turn(wakeup, &mut inputs)?;
             self.learner.flush(now, &mut self.out);
             self.perform().await;
@@ -89,9 +109,13 @@ impl Task {
         let turn = Box::pin(turn.in_current_span());
         let mut deputy = None;
         let meanwhile = async {
-            if let Ok(appointed) = appointed.await {
-                turns.serve(deputy.insert(appointed), &shared).await;
+            if let Ok(Some(appointed)) = appointed.await {
+                show(deputy.insert(appointed), &turns.held);
             }
+            for (length, status) in [(OLD_STATUS_AFTER, None), (OLD_STATUS_FOR, Some(&status))] {
+                timeout(length, turns.serve(deputy.as_mut(), status, &shared)).await.unwrap_or(());
+            }
+            turns.serve(deputy.as_mut(), None, &shared).await;
             pending().await
         };
         let task = tokio::select! {
@@ -104,6 +128,20 @@ impl Task {
             shared.tracker.spawn_blocking(move || drop(deputy));
         }
         task
+    }
+}
+
+/// Answers `input` with `status` if it asks for that, and returns it otherwise.
+fn unanswered(
+    input: Input<ToLearner, Call>,
+    status: Option<&LearnerStatus>,
+) -> Option<Input<ToLearner, Call>> {
+    match (input, status) {
+        (Input::Call(Call::Status(reply)), Some(status)) => {
+            crate::node::answer(reply, *status);
+            None
+        }
+        (input, _) => Some(input),
     }
 }
 
