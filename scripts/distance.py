@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures one client's writes when packets between three machines take a millisecond.
 
-    scripts/distance.py [--delay-ms 1] [--writes 500] [--rounds 5]
+    scripts/distance.py [--delay-ms 1] [--writes 500] [--rounds 5] [--value-bytes 128]
 
 Each machine is a network namespace. This program carries their packets and holds each one back, so
 the kernel needs no module for delays. The client runs on each machine in turn. It needs root,
@@ -114,9 +114,10 @@ def cluster(system: str) -> Iterator[None]:
         yield
 
 
-def latency_ms(machine: int, writes: int) -> float:
+def latency_ms(machine: int, writes: int, value_bytes: int) -> float:
     """The median time of a write by one client on a machine, once the cluster takes all of them."""
     load = ["write", "--api", "etcd-json", "--clients", "1", "--requests", str(writes)]
+    load += ["--value-bytes", str(value_bytes)]
     target = ["--url", f"{NETWORK}{machine}:6001", "--output", "json"]
     for _ in range(20):
         done = subprocess.run(on(machine, PAXOSD, "bench", *load, *target), capture_output=True)
@@ -131,6 +132,7 @@ def main() -> None:
     parser.add_argument("--delay-ms", type=float, default=1)
     parser.add_argument("--writes", type=int, default=500)
     parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--value-bytes", type=int, default=128)
     options = parser.parse_args()
     # The kernel would let each sleep last 50 microseconds longer.
     Path("/proc/self/timerslack_ns").write_text("1")
@@ -141,7 +143,8 @@ def main() -> None:
         print(output(on(1, "ping", "-q", "-c200", "-i0.005", f"{NETWORK}2")).splitlines()[-1])
         for system in ["paxosd", "etcd"] * options.rounds:
             with cluster(system):
-                rounds[system].append(sorted(latency_ms(it, options.writes) for it in MACHINES))
+                times = (latency_ms(it, options.writes, options.value_bytes) for it in MACHINES)
+                rounds[system].append(sorted(times))
     print("| system | fastest machine | second | third |\n|---|---|---|---|")
     for system, seen in rounds.items():
         medians = (f"{statistics.median(place):.2f} ms" for place in zip(*seen, strict=True))
