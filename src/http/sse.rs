@@ -129,11 +129,20 @@ impl Reader {
     /// # Errors
     /// When an event is too long. The rest of the stream cannot be read then.
     pub fn read(&mut self, bytes: &[u8]) -> Result<Vec<String>, TooLong> {
+        self.read_within(bytes, READ_BYTES_MAX)
+    }
+
+    /// The same for events of any length. One revision can delete all keys of a store.
+    pub(crate) fn read_any(&mut self, bytes: &[u8]) -> Vec<String> {
+        self.read_within(bytes, usize::MAX).expect("no event is larger than all memory")
+    }
+
+    fn read_within(&mut self, bytes: &[u8], bytes_max: usize) -> Result<Vec<String>, TooLong> {
         let mut whole = Vec::new();
         for &byte in bytes {
             if byte != b'\n' {
                 let so_far = self.data.as_ref().map_or(0, String::len);
-                if self.line.len() + so_far >= READ_BYTES_MAX {
+                if self.line.len() + so_far >= bytes_max {
                     return Err(TooLong);
                 }
                 self.line.push(byte);

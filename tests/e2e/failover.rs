@@ -100,6 +100,23 @@ fn a_key_or_a_value_that_is_too_large_is_refused() {
     assert_eq!((code, said.lines().next()), (4, Some("paxosd: the key is too long for a URL")));
 }
 
+#[test]
+fn a_watch_prints_a_revision_of_more_than_16_mib() {
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    // JSON writes each of these bytes as six.
+    let long = "%01".repeat(4000);
+    for number in 0..720 {
+        change(&cluster, &Method::PUT, &format!("/keys/a/{long}{number}"));
+    }
+    let deleted = cluster.client(1).call(Method::DELETE, "/keys?prefix=a/", &[], "").unwrap();
+    let from = deleted.json["revision"].to_string();
+    change(&cluster, &Method::PUT, "/keys/a/after");
+    let watch = Run::start(&cluster, "watch", &["keys", "watch", "a/", "--from", &from]);
+    watch.wait_printed(&cluster, "a/after");
+    assert_eq!(watch.printed().matches("delete\t").count(), 720);
+}
+
 /// Writes and reads with commands that ask client1 first.
 fn check_requests(cluster: &Cluster) {
     for (line, printed) in [
@@ -131,7 +148,7 @@ impl Streams {
         let lease = client.post("/leases", &serde_json::json!({ "ttl": 600 })).unwrap().json;
         change(cluster, &Method::PUT, &format!("/keys/job/holder?lease={}", lease["id"]));
         let waiter = Run::start(cluster, "waiter", &["lock", "job", "--ttl", "600", "--", "true"]);
-        waiter.wait_printed(cluster, "waiting for");
+        waiter.wait_printed(cluster, "waiting for another process");
         let watch = Run::start(cluster, "watch", &["keys", "watch", "news/"]);
         cluster.poll("the watch has begun", || {
             change(cluster, &Method::PUT, "/keys/news/before");

@@ -49,7 +49,7 @@ impl Events {
 
     /// The data of the next events, maybe of none. `None` if the stream should continue at another
     /// node.
-    pub(in crate::cli) async fn next(&mut self) -> Option<Result<Vec<String>, sse::TooLong>> {
+    pub(in crate::cli) async fn next(&mut self) -> Option<Vec<String>> {
         let has_failed = async {
             if self.is_frequent && self.has_begun {
                 sleep(FREQUENT_SILENCE_MAX).await;
@@ -64,7 +64,7 @@ impl Events {
             () = has_failed => return None,
         };
         self.has_begun = true;
-        Some(self.reader.read(&frame.into_data().unwrap_or_default()))
+        Some(self.reader.read_any(&frame.into_data().unwrap_or_default()))
     }
 }
 

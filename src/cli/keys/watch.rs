@@ -92,7 +92,6 @@ pub(super) async fn watch(
 /// Prints the events of `stream` until it ends. Returns whether somebody still reads them.
 async fn print(mut stream: Events, next: &mut u64, format: Format) -> Result<bool, Failure> {
     while let Some(events) = stream.next().await {
-        let events = events.map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
         for event in events {
             let changes: Changes = serde_json::from_str(&event).map_err(|error| {
                 Failure::new(Exit::Error, format!("the event is not understood: {error}"))

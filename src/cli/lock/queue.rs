@@ -98,7 +98,8 @@ impl QueueEntry {
                 return Ok(false);
             }
             if !std::mem::replace(&mut has_told, true) {
-                let holder = before.value.as_deref().unwrap_or("another process");
+                let holder = before.value.as_deref().filter(|name| !name.is_empty());
+                let holder = holder.unwrap_or("another process");
                 output::complain(&format!("waiting for {holder}"));
             }
             let key = before.bytes_of_key()?;
@@ -175,7 +176,7 @@ impl QueueEntry {
 async fn changed(nodes: &mut Failover, key: &[u8], from: u64) -> Option<ChangeKind> {
     let key = percent_encode(key, SPECIAL);
     if let Ok(mut stream) = nodes.watch(&format!("key={key}&from={from}")).await {
-        while let Some(Ok(events)) = stream.next().await {
+        while let Some(events) = stream.next().await {
             if let Some(change) = events.iter().find_map(|event| first_change(event)) {
                 return Some(change);
             }
