@@ -214,7 +214,7 @@ impl Run {
         fs::read_to_string(&self.output).unwrap()
     }
 
-    fn wait_printed(&self, cluster: &Cluster, text: &str) {
+    pub(super) fn wait_printed(&self, cluster: &Cluster, text: &str) {
         let what = format!("{} has `{text}`", self.output.display());
         cluster.poll(&what, || self.printed().contains(text).then_some(()));
     }

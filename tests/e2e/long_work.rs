@@ -11,6 +11,7 @@ use testkit::http::TOKEN;
 use testkit::turns::heavy;
 
 use crate::Cluster;
+use crate::failover::Run;
 
 const KEYS_AT_ONCE: u64 = 125;
 
@@ -31,6 +32,21 @@ fn the_thread_of_the_heartbeats_does_not_delete_many_keys() {
         assert!(2 * main < all, "{path}: the main thread has worked {main} of {all} ticks");
         assert_eq!(client.get("/store?counts=true").unwrap().json["count"], 0);
     }
+}
+
+#[test]
+fn the_thread_of_the_heartbeats_does_not_read_a_large_revision_for_a_watch() {
+    let cluster = one_machine(None);
+    fill(&cluster, 150_000, &json!(0));
+    let deleted = cluster.client(1).call(Method::DELETE, "/keys?prefix=t/", &[], "").unwrap();
+    let (from, before) = (deleted.json["revision"].to_string(), ticks(&cluster));
+    for name in ["a", "b", "c", "d", "e"] {
+        let watch = Run::start(&cluster, name, &["keys", "watch", "t/00149999", "--from", &from]);
+        watch.wait_printed(&cluster, "delete\tt/00149999");
+    }
+    let after = ticks(&cluster);
+    let (main, all) = (after.0 - before.0, after.1 - before.1);
+    assert!(2 * main < all, "the main thread has worked {main} of {all} ticks");
 }
 
 #[test]

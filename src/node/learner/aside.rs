@@ -81,11 +81,12 @@ impl Turns {
 }
 
 impl Task {
-    /// Whether the turn with these `inputs` may deliver a slot that takes long.
+    /// Whether the turn with these `inputs` may deliver a slot or read a revision that takes long.
     pub(super) fn expects_long_turn(&mut self, inputs: &[Input<ToLearner, Call>]) -> bool {
         let long = messages(inputs).filter_map(|it| self.learner.long_slot_in(&it.message));
         self.long_slot = long.fold(self.long_slot, Ord::max);
-        self.learner.log().is_some_and(|log| log.slot() < self.long_slot)
+        self.watches.needs_long_turn
+            || self.learner.log().is_some_and(|log| log.slot() < self.long_slot)
     }
 
     /// Like [`Task::begin_turn`], and delivers what is chosen. Returns `None` if the node stops.
@@ -103,7 +104,7 @@ impl Task {
             let now = self.begin_turn(wakeup, &mut inputs)?;
             self.learner.flush(now, &mut self.out);
             self.perform().await;
-            self.serve_watches(self.shared.clock.now());
+            self.serve_watches(self.shared.clock.now(), usize::MAX);
             Some(self)
         };
         let turn = Box::pin(turn.in_current_span());

@@ -39,7 +39,7 @@ use self::start::settings_of;
 pub use self::start::start;
 pub use self::watches::HubChannel;
 pub(crate) use self::watches::TURNS_WAITING_MAX;
-use self::watches::Watches;
+use self::watches::{CHANGES_PER_TURN, Watches};
 use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
@@ -178,7 +178,7 @@ impl Task {
             } else if let Some(arrived) = self.learner.take_arrived() {
                 self.install(arrived, inbox).await?;
                 now = self.shared.clock.now();
-            } else if !self.serve_watches(now) {
+            } else if !self.serve_watches(now, CHANGES_PER_TURN) {
                 break;
             }
         }

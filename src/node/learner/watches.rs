@@ -19,6 +19,9 @@ const CHANNELS_MAX: usize = 512;
 /// the bytes of their events.
 pub(crate) const TURNS_WAITING_MAX: usize = 1 << 16;
 
+/// The most changes of the history that a turn reads, unless it runs on another thread.
+pub(super) const CHANGES_PER_TURN: usize = 10_000;
+
 /// A channel to a hub. Dropping `messages` closes it.
 #[derive(Debug)]
 pub struct HubChannel {
@@ -34,6 +37,8 @@ pub(super) struct Watches {
     out: Vec<Effect>,
     channels: BTreeMap<ChannelId, Outlet>,
     last_id: ChannelId,
+    /// Whether a watch waits for more changes than the last turn could read.
+    pub(super) needs_long_turn: bool,
 }
 
 struct Outlet {
@@ -45,7 +50,13 @@ struct Outlet {
 impl Watches {
     pub(super) fn new() -> Self {
         let hub = Hub::new(Settings::new(encoded_len));
-        Self { hub, out: Vec::new(), channels: BTreeMap::new(), last_id: ChannelId(0) }
+        Self {
+            hub,
+            out: Vec::new(),
+            channels: BTreeMap::new(),
+            last_id: ChannelId(0),
+            needs_long_turn: false,
+        }
     }
 
     pub(super) fn step(&mut self, input: Input) {
@@ -104,7 +115,7 @@ impl Watches {
 impl Task {
     /// Ends the hub's turn. Call this after [`Task::perform`], when the hub knows all that the
     /// store has. Returns whether the learner has got a read, and must take another turn.
-    pub(super) fn serve_watches(&mut self, now: Instant) -> bool {
+    pub(super) fn serve_watches(&mut self, now: Instant, changes_max: usize) -> bool {
         let watches = &mut self.watches;
         if self.fault.borrow().is_some() {
             // Its events may be wrong. The client nodes continue at another learner.
@@ -112,9 +123,9 @@ impl Task {
             return false;
         }
         watches.hub.tick(now);
-        if let Some(log) = self.learner.log() {
-            watches.hub.flush(log.store(), &mut watches.out);
-        }
+        watches.needs_long_turn = self.learner.log().is_some_and(|log| {
+            watches.hub.flush_within(changes_max, log.store(), &mut watches.out)
+        });
         let wants_round = watches.send();
         if wants_round {
             self.confirm_for_hub(now);

@@ -10,8 +10,14 @@ use crate::types::{Bug, Revision, planted};
 use crate::watch::{FromHub, History};
 
 impl Hub {
-    /// Reads one page of the history, for all watches that have their position in it.
-    pub(super) fn catch_up(&mut self, store: &impl History, out: &mut Vec<Effect>) {
+    /// Reads one page of the history, for all watches that have their position in it. Returns
+    /// whether the page stays unread, because it has more than `changes_max` changes.
+    pub(super) fn catch_up(
+        &mut self,
+        changes_max: usize,
+        store: &impl History,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         let mut readers = self.readers();
         readers.retain(|&(next, key)| {
             if next < store.compacted() {
@@ -23,9 +29,13 @@ impl Hub {
         // Positions take turns, so that a watch from long ago does not hold up the others.
         let positions = readers.iter().map(|(next, _)| *next);
         let later = positions.clone().filter(|next| *next > self.page_end).min();
-        let Some(from) = later.or_else(|| positions.min()) else { return };
+        let Some(from) = later.or_else(|| positions.min()) else { return false };
         // Each page costs time for each reader, so many readers get long pages.
-        self.page_end = page_end(store, from, self.settings.page_changes.max(readers.len()));
+        let (end, changes) = page_end(store, from, self.settings.page_changes.max(readers.len()));
+        if changes > changes_max {
+            return true;
+        }
+        self.page_end = end;
         let page = from..self.page_end;
         let readers = readers.into_iter().filter(|(next, _)| page.contains(next));
         for key in self.read_page(store, from, readers.map(|(_, key)| key).collect(), out) {
@@ -34,6 +44,7 @@ impl Hub {
             }
             self.promote(key, out);
         }
+        false
     }
 
     /// Makes a watch current if it has reached the hub's revision. Returns whether it has.
@@ -111,13 +122,14 @@ impl Hub {
 }
 
 /// The first revision after a page that begins at `from` and has about `changes_max` changes.
-fn page_end(store: &impl History, from: Revision, changes_max: usize) -> Revision {
+/// Also returns its changes, which can be far more: a page has whole revisions.
+fn page_end(store: &impl History, from: Revision, changes_max: usize) -> (Revision, usize) {
     let mut changes = 0;
     for (revision, entries) in store.written_from(from) {
         if changes >= changes_max {
-            return revision;
+            return (revision, changes);
         }
         changes += entries.len();
     }
-    store.revision().next()
+    (store.revision().next(), changes)
 }

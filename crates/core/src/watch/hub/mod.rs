@@ -118,13 +118,27 @@ impl Hub {
     /// # Panics
     /// When the store is older than that.
     pub fn flush(&mut self, store: &impl History, out: &mut Vec<Effect>) {
+        self.flush_within(usize::MAX, store, out);
+    }
+
+    /// Like [`Hub::flush`], but leaves a page of the history for later if it has more than
+    /// `changes_max` changes. Returns whether it has left one.
+    ///
+    /// # Panics
+    /// As [`Hub::flush`] does.
+    pub fn flush_within(
+        &mut self,
+        changes_max: usize,
+        store: &impl History,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         assert!(store.revision() >= self.revision, "revisions only rise");
         self.skip_to(store.revision(), out);
         self.announce(store, out);
         for key in self.busy.clone() {
             self.create_watches(key, out);
         }
-        self.catch_up(store, out);
+        let has_left_page = self.catch_up(changes_max, store, out);
         for key in mem::take(&mut self.busy) {
             self.answer_progress(key, out);
             if self.streams.get(&key).is_some_and(|stream| stream.is_busy(&self.settings)) {
@@ -134,6 +148,7 @@ impl Hub {
         if self.rounds.begin() {
             out.push(Effect::Confirm);
         }
+        has_left_page
     }
 
     /// Handles what is due at `now`. Call [`Hub::flush`] afterwards.
