@@ -24,12 +24,11 @@ fn the_thread_of_the_heartbeats_does_not_delete_many_keys() {
         [("/keys?prefix=t/".to_owned(), json!(0)), (format!("/leases/{lease}"), lease)]
     {
         fill(&cluster, 150_000, &lease);
-        let before = ticks(&cluster);
-        assert_eq!(client.call(Method::DELETE, &path, &[], "").unwrap().status, 200);
-        let after = ticks(&cluster);
-        // Shares of processor time do not depend on how busy this computer is.
-        let (main, all) = (after.0 - before.0, after.1 - before.1);
-        assert!(2 * main < all, "{path}: the main thread has worked {main} of {all} ticks");
+        let call = |method| assert_eq!(client.call(method, &path, &[], "").unwrap().status, 200);
+        if lease != 0 {
+            assert_aside(&cluster, || call(Method::GET));
+        }
+        assert_aside(&cluster, || call(Method::DELETE));
         assert_eq!(client.get("/store?counts=true").unwrap().json["count"], 0);
     }
 }
@@ -39,14 +38,14 @@ fn the_thread_of_the_heartbeats_does_not_read_a_large_revision_for_a_watch() {
     let cluster = one_machine(None);
     fill(&cluster, 150_000, &json!(0));
     let deleted = cluster.client(1).call(Method::DELETE, "/keys?prefix=t/", &[], "").unwrap();
-    let (from, before) = (deleted.json["revision"].to_string(), ticks(&cluster));
-    for name in ["a", "b", "c", "d", "e"] {
-        let watch = Run::start(&cluster, name, &["keys", "watch", "t/00149999", "--from", &from]);
-        watch.wait_printed(&cluster, "delete\tt/00149999");
-    }
-    let after = ticks(&cluster);
-    let (main, all) = (after.0 - before.0, after.1 - before.1);
-    assert!(2 * main < all, "the main thread has worked {main} of {all} ticks");
+    let from = deleted.json["revision"].to_string();
+    assert_aside(&cluster, || {
+        for name in ["a", "b", "c", "d", "e"] {
+            let watch =
+                Run::start(&cluster, name, &["keys", "watch", "t/00149999", "--from", &from]);
+            watch.wait_printed(&cluster, "delete\tt/00149999");
+        }
+    });
 }
 
 #[test]
@@ -123,6 +122,17 @@ fn a_lock_and_the_leader_outlast_the_deletion_of_two_million_keys() {
         let peak_mib = peak_mib(&cluster);
         assert!(peak_mib <= 512 * 14 / 10 + 200, "{path}: {peak_mib} MiB");
     }
+}
+
+/// Asserts that other threads than the main one do most of `work`.
+#[track_caller]
+fn assert_aside(cluster: &Cluster, work: impl FnOnce()) {
+    let before = ticks(cluster);
+    work();
+    let after = ticks(cluster);
+    // Shares of processor time do not depend on how busy this computer is.
+    let (main, all) = (after.0 - before.0, after.1 - before.1);
+    assert!(2 * main < all, "the main thread has worked {main} of {all} ticks");
 }
 
 fn peak_mib(cluster: &Cluster) -> u64 {

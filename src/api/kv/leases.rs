@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::KvService;
 use super::json::name;
-use crate::api::problem::RETRY;
+use crate::api::problem::{RETRY, stopping};
 use crate::api::request::{is_linearizable, json_body, timeout_of};
 use crate::api::response::HttpResult;
 use crate::config::Unit;
@@ -91,7 +91,9 @@ impl KvService {
         let lease = lease_in(id)?;
         let found = self.look_at(caller, &Lookup::Lease(lease), request).await?;
         let LookupContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
-        Ok(json_answer(StatusCode::OK, &described(lease, &status)))
+        // It may have millions of keys.
+        let answer = move || json_answer(StatusCode::OK, &described(lease, &status));
+        tokio::task::spawn_blocking(answer).await.map_err(|_| stopping())
     }
 
     /// Lists the ids of all leases.

@@ -23,7 +23,7 @@ use crate::paxos::message::ToLearner;
 const HELD_MAX: usize = 1 << 16;
 
 /// Within a shorter turn, a question for the status waits for the new one.
-const OLD_STATUS_AFTER: Duration = Duration::from_millis(100);
+const OLD_STATUS_AFTER: Duration = Duration::from_millis(50);
 
 /// How long the old status then answers. A longer turn hangs, and probes must notice that.
 const OLD_STATUS_FOR: Duration = Duration::from_secs(60);
@@ -42,19 +42,26 @@ impl Turns {
         Self { inbox, held: VecDeque::new(), inputs: Vec::new() }
     }
 
+    /// Lets other tasks run between turns of held inputs. Inside [`Turns::receive`], this would let
+    /// a deadline in the past win each time.
+    pub(super) async fn give_way(&mut self) {
+        if !self.held.is_empty() {
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Waits for the inputs of the next turn. Cancel-safe.
     pub(super) async fn receive(&mut self) {
         if self.held.is_empty() {
             self.inbox.recv_many(&mut self.inputs, INPUTS_PER_TURN).await;
             return;
         }
-        tokio::task::yield_now().await;
         self.inputs.extend(self.held.drain(..self.held.len().min(INPUTS_PER_TURN)));
         self.held.shrink_to(2 * self.held.len());
     }
 
-    /// Shows new inputs to `deputy`, and holds them for the learner. Answers with `status`, if there
-    /// is one. Cancel-safe.
+    /// Shows new inputs to `deputy`, and holds them for the learner. Answers with `status`, if
+    /// there is one. Cancel-safe.
     async fn serve(
         &mut self,
         mut deputy: Option<&mut Deputy>,
@@ -156,4 +163,18 @@ fn messages<'a>(
     inputs
         .into_iter()
         .flat_map(|it| if let Input::Messages(all) = it { all.waiting() } else { &[] })
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn held_inputs_are_ready_before_any_deadline() {
+        let mut turns = Turns::new(mpsc::channel(1).1);
+        turns.held.push_back(Input::Call(Call::Status(oneshot::channel().0)));
+        assert_eq!((turns.receive().now_or_never(), turns.inputs.len()), (Some(()), 1));
+    }
 }

@@ -118,6 +118,7 @@ impl Task {
         let mut turns = Turns::new(inbox);
         self.set_peers();
         loop {
+            turns.give_way().await;
             let deadline = self.learner.deadline().into_iter().chain(self.watches.deadline()).min();
             let arrived = async {
                 tokio::select! {

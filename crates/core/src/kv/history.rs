@@ -9,7 +9,7 @@ use super::versions::count;
 use crate::types::Revision;
 
 /// Memory that history takes for each change, besides the versions that it keeps.
-const CHANGE_BYTES: u64 = 128;
+pub(super) const CHANGE_BYTES: u64 = 128;
 
 /// The changes of one revision.
 #[derive(Debug, Clone)]

@@ -1,5 +1,7 @@
 //! Finds out cheaply whether a request of the log is long work, such as a large deletion.
 
+use super::history::CHANGE_BYTES;
+use super::versions::count;
 use super::{KeyRange, LeaseId, Op, Request, Store, Txn};
 use crate::types::Revision;
 
@@ -11,13 +13,16 @@ const VISITS_MAX: usize = 4096;
 pub(crate) struct Effort<'a> {
     store: &'a Store,
     visits_left: usize,
+    /// Whether the request was applied before. Its answer then comes from the history.
+    pub(crate) is_repeat: bool,
 }
 
 impl Store {
     /// Returns `None` if the store is so small that no request takes long.
     pub(crate) fn effort(&self) -> Option<Effort<'_>> {
-        let is_large = self.len() + self.leases.len() > VISITS_MAX;
-        is_large.then_some(Effort { store: self, visits_left: VISITS_MAX })
+        let is_large = self.len() + self.leases.len() > VISITS_MAX
+            || self.history_bytes() > CHANGE_BYTES * count(VISITS_MAX);
+        is_large.then_some(Effort { store: self, visits_left: VISITS_MAX, is_repeat: false })
     }
 }
 
@@ -57,7 +62,7 @@ impl Effort<'_> {
             // The size of a batch limits how many of these it has.
             return Some(());
         }
-        if at.is_some() {
+        if at.is_some() || self.is_repeat {
             // Any number of newer keys can lie between two of that revision.
             return None;
         }

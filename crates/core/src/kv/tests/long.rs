@@ -32,6 +32,14 @@ fn only_a_request_that_visits_many_keys_is_long() {
         store.apply(&tick).unwrap();
     }
     assert_eq!(seen, [false, false, false, false, false, false, true]);
+
+    // The keys are gone, but the history has them.
+    assert!(!is_long(&store, deletion("many/")));
+    let old = Range { at: Some(store.revision().previous()), ..Range::of(all()) };
+    assert!(is_long(&store, Request::Txn(Txn::of(vec![Op::Range(old)]))));
+    let mut effort = store.effort().unwrap();
+    effort.is_repeat = true;
+    assert!(effort.request(&deletion("many/")).is_none());
 }
 
 #[test]

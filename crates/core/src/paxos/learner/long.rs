@@ -5,6 +5,7 @@ use std::slice;
 use super::Learner;
 use crate::kv::Request;
 use crate::paxos::message::{Accepted, ToLearner};
+use crate::paxos::state_machine::Outcome;
 use crate::types::{Operation, Slot};
 
 impl Learner {
@@ -21,12 +22,14 @@ impl Learner {
         } else {
             return None;
         };
-        let mut effort = self.log.as_ref()?.store().effort()?;
+        let log = self.log.as_ref()?;
+        let mut effort = log.store().effort()?;
         let is_short = |Accepted { batch, .. }: &Accepted| {
             batch.commands().map_while(Result::ok).all(|command| {
                 let (_, Operation::Keys { request }) = command.operation.split() else {
                     return true;
                 };
+                effort.is_repeat = matches!(log.look_up(command.id), Outcome::Keys { .. });
                 Request::decode(request).ok().is_none_or(|it| effort.request(&it).is_some())
             })
         };
