@@ -84,8 +84,7 @@ fn every_verb_of_run_sh_is_in_its_help() {
 #[test]
 fn every_linked_file_exists() {
     let mut documents = pages();
-    let beside_the_code = ["crates/sim/README.md", "benches/results/README.md"];
-    documents.extend(beside_the_code.map(str::to_owned));
+    documents.push("crates/sim/README.md".to_owned());
     documents.push("CHANGELOG.md".to_owned());
     documents.extend(markdown_in("docs/adr"));
     for document in documents {

@@ -21,8 +21,7 @@ pub(crate) const GATEWAYS: [u64; 2] = [9, 10];
 pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
 /// Bytes of each value.
 pub(crate) const VALUE_BYTES: u64 = 128;
-/// Commands of one slot: so many it carries while 64 callers write, see
-/// benches/results/README.md.
+/// Commands of one slot: so many it carries while 64 callers write.
 pub(crate) const COMMANDS: u64 = 20;
 /// Every so many slots those who wait hear that they are delivered, as by the learners' reports.
 pub(crate) const REPORT_SLOTS: u64 = 128;
