@@ -245,6 +245,8 @@ fn running_nodes_replace_a_lost_folder_of_segments() {
             cluster.data_dir().join(format!("lost-{node}")),
         )
         .unwrap();
+        // It may repair an older segment before it finds that the newest one is gone too.
+        cluster.poll("a new segment", || files(&cluster, node, "segments", ".seg").pop());
         wait_repaired(&cluster, node);
     }
     assert_has_all(&cluster, &LEARNERS, append(&cluster, last, 1));
