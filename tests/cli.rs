@@ -492,6 +492,8 @@ async fn get_prints_a_stream_as_it_arrives_and_waits_only_for_its_beginning() {
     };
     let head = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n";
     let events = ["id: 1\ndata: {\"value\":\"a\"}\n\n", "id: 2\ndata: {\"value\":7}\n\n"];
+    // One revision can change all keys of a store.
+    let large = format!("data: {{\"value\":8,\"keys\":\"{}\"}}\n\n", "k".repeat(17 << 20));
     let whole = [r#"data: {"value":"a"}"#, r#"data: {"value":7}"#];
     for (more, expected) in [(&[][..], whole), (&["--pick", "/value"], [r#""a""#, "7"])] {
         let mut reader = watch(more);
@@ -504,6 +506,10 @@ async fn get_prints_a_stream_as_it_arrives_and_waits_only_for_its_beginning() {
         for (event, line) in events.into_iter().zip(expected) {
             stream.write_all(event.as_bytes()).await.unwrap();
             while in_time(printed.next_line()).await.unwrap() != line {}
+        }
+        if !more.is_empty() {
+            stream.write_all(large.as_bytes()).await.unwrap();
+            assert_eq!(in_time(printed.next_line()).await.unwrap(), "8");
         }
         drop(stream);
         assert!(in_time(reader.wait()).await.success());

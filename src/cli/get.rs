@@ -52,7 +52,7 @@ async fn follow(mut stream: Body, args: &GetArgs) -> Result<(), Failure> {
         };
         let mut bytes = frame.into_data().unwrap_or_default();
         if let Some(pointer) = &args.pick {
-            let events = reader.read(&bytes).map_err(|error| broken(&error.to_string()))?;
+            let events = reader.read_any(&bytes);
             let parts: Result<String, Failure> =
                 events.iter().map(|event| part(event.as_bytes(), pointer, &args.fields)).collect();
             bytes = parts?.into();

@@ -2,8 +2,12 @@
 
 use bytes::Bytes;
 
+/// Deeper levels stay on one line. Callers choose the depth of their values, and the indentation
+/// would grow with its square.
+const DEPTH_MAX: usize = 16;
+
 /// The same JSON text, each field and element on its own line, indented by two spaces. The order of
-/// the fields stays. `json` must be valid and without spaces outside its strings.
+/// the fields stays. `json` must be valid.
 pub(super) fn indented(json: &[u8]) -> Bytes {
     let mut text = Vec::with_capacity(json.len() * 2);
     let mut depth = 0;
@@ -17,21 +21,24 @@ pub(super) fn indented(json: &[u8]) -> Bytes {
             text.push(byte);
             continue;
         }
+        let has_lines = depth <= DEPTH_MAX;
         match byte {
+            // A value of the list has the spaces that its caller wrote.
+            _ if byte.is_ascii_whitespace() => continue,
             b'}' | b']' => {
                 depth -= 1;
-                if !matches!(before, b'{' | b'[') {
+                if has_lines && !matches!(before, b'{' | b'[') {
                     new_line(&mut text, depth);
                 }
             }
-            _ if matches!(before, b'{' | b'[') => new_line(&mut text, depth),
+            _ if has_lines && matches!(before, b'{' | b'[') => new_line(&mut text, depth),
             _ => {}
         }
         text.push(byte);
         match byte {
             b'"' => in_string = true,
             b'{' | b'[' => depth += 1,
-            b',' => new_line(&mut text, depth),
+            b',' if has_lines => new_line(&mut text, depth),
             b':' => text.push(b' '),
             _ => {}
         }
@@ -68,12 +75,24 @@ mod tests {
         })
     }
 
+    #[test]
+    fn deep_levels_take_no_more_space() {
+        let added = |depth: usize| {
+            let text = format!("{}2{}", "[1,".repeat(depth), "]".repeat(depth));
+            let pretty = String::from_utf8(indented(text.as_bytes()).into()).unwrap();
+            assert_eq!(pretty.replace([' ', '\n'], ""), text);
+            pretty.len() - text.len()
+        };
+        assert_eq!(added(1000), added(DEPTH_MAX));
+    }
+
     proptest! {
         #[test]
         fn it_looks_as_serde_would_write_it(value in any_json()) {
             let text = serde_json::to_string(&value).unwrap();
             let pretty = serde_json::to_string_pretty(&value).unwrap();
             prop_assert_eq!(indented(text.as_bytes()), pretty.as_bytes());
+            prop_assert_eq!(indented(pretty.as_bytes()), pretty.as_bytes());
         }
     }
 }
