@@ -61,19 +61,18 @@ RUN if [ -e Cargo.toml ] && [ "$OPTIMIZE" = no ]; then \
     fi
 COPY --from=context /sources/ ./
 # The files carry the time of their last change, which may lie before the build above: without a
-# new one, Cargo would take the empty program for the real one. What a panic needs for its backtrace
-# stays in the program, about 2 MB.
+# new one, Cargo would take the empty program for the real one.
 RUN set -eu; \
     if [ ! -e dist/paxosd ]; then \
         find src crates/core/src config -type f -exec touch {} +; \
         mkdir dist; \
         if [ "$OPTIMIZE" = no ]; then \
             cargo build --profile dist --locked --bin paxosd; \
-            cp target/dist/paxosd dist/; \
+            scripts/strip.sh target/dist/paxosd dist/paxosd; \
         else \
             rustup component add llvm-tools; \
             scripts/optimize.sh; \
-            cp target/optimized/release/paxosd dist/; \
+            scripts/strip.sh target/optimized/release/paxosd dist/paxosd; \
         fi; \
     fi; \
     install -D -m 0755 dist/paxosd /image/usr/local/bin/paxosd; \

@@ -1,11 +1,12 @@
 //! The image, and the cluster that ten containers of it form.
 
 use std::fs;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::docker::{Engine, docker, say};
+use super::docker::{Engine, docker, run, say};
 
 /// What the image may add to its base.
 const BYTES_MAX: u64 = 30_000_000;
@@ -21,7 +22,9 @@ const AWKWARD: &str = r#"--it's "quoted", $(whoami) {{.Size}} ü\n"#;
 fn the_image_is_small_and_says_what_it_is() {
     let engine = Engine::find();
     // This image has the program of the tests, which is larger than the shipped one.
-    let shipped = fs::metadata("target/dist/paxosd").expect("run `cargo build --profile dist`");
+    run(Command::new("scripts/strip.sh").args(["target/dist/paxosd", "target/dist/stripped"]))
+        .expect("run `cargo build --profile dist`");
+    let shipped = fs::metadata("target/dist/stripped").unwrap();
     let added = engine.bytes - engine.base_bytes - engine.program_bytes + shipped.len();
     say(&format!("the shipped image adds {added} bytes to its base"));
     assert!(added < BYTES_MAX, "{added} bytes over its base");
