@@ -21,7 +21,11 @@ CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "paxosd
 TOOL_VERSION = "0.51.0"
 TOOL = CACHE / f"semver-checks-{TOOL_VERSION}" / "bin" / "cargo-semver-checks"
 
-ADDITIONS = {"constructible_struct_adds_field", "enum_variant_added"}
+ADDITIONS = {
+    "constructible_struct_adds_field",
+    "enum_struct_variant_field_added",
+    "enum_variant_added",
+}
 POSITIONS = {"enum_no_repr_variant_discriminant_changed"}
 
 
@@ -64,7 +68,8 @@ def breaks(crate: str, changelog: str) -> list[str]:
     found = set()
     for lint, lines in failures:
         for line in lines.splitlines():
-            item = re.sub(r"[.:]+", "::", line.split()[1])
+            words = re.sub(r"(\w+) of variant (\S+)", r"\2::\1", line).split()
+            item = re.sub(r"[.:]+", "::", words[1])
             if lint not in POSITIONS and not (lint in ADDITIONS and f"`{item}`" in changelog):
                 found.add(f"{crate}: {lint}:{line}")
     return sorted(found)
