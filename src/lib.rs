@@ -8,11 +8,11 @@
 //!
 //! - [`types`], [`kv`], [`watch`], [`reads`], [`paxos`], [`backup`] and [`gossip`]: the pure core,
 //!   see [`paxosd_core`].
+//! - [`budget`]: limits the memory that callers and messages hold.
 //! - [`config`]: reads the configuration from the file and the environment.
 //! - [`storage`]: directories, log files and checkpoints on a disk.
-//! - [`etcd`]: the messages of etcd's API, and what they mean for the keys. Pure code.
-//! - [`budget`]: limits the memory that callers and messages hold.
 //! - [`http`]: the HTTP server and client, and the links between nodes.
+//! - [`etcd`]: the messages of etcd's API, and what they mean for the keys. Pure code.
 //! - [`survey`]: asks all nodes for their state, and says what is wrong.
 //! - [`node`]: runs the roles of one node: connects the core with links and disk.
 //! - [`api`]: the routes that callers see.

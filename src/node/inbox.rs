@@ -40,7 +40,7 @@ pub struct Messages<T> {
 }
 
 impl<T> Messages<T> {
-    /// Those that are not taken yet.
+    /// The messages that are not taken yet.
     pub(super) fn waiting(&self) -> &[Received<T>] {
         self.messages.as_slice()
     }
@@ -95,7 +95,7 @@ pub struct Inboxes {
 }
 
 impl Inboxes {
-    /// Those of a node of `role`, without any yet.
+    /// An empty set of inboxes for a node of `role`.
     #[must_use]
     pub fn of(role: Role) -> Self {
         Self {
@@ -109,7 +109,7 @@ impl Inboxes {
         }
     }
 
-    /// Those of this node, without any yet.
+    /// An empty set of inboxes for this node.
     pub(super) fn of_node(shared: &Arc<Shared>) -> Self {
         Self { node: Arc::downgrade(shared), ..Self::of(shared.me.role) }
     }

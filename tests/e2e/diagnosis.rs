@@ -446,7 +446,7 @@ impl Stage {
         let mut stage = Self::prepare(|config| config.cluster.format_max = 6);
         if release == released::FIRST {
             let text = fs::read_to_string(&stage.file).unwrap();
-            fs::write(&stage.file, testkit::config::as_released(&text)).unwrap();
+            fs::write(&stage.file, testkit::config::for_first_release(&text)).unwrap();
             // It cannot run several nodes in one process.
             for name in stage.cluster.names() {
                 stage.cluster.programs.insert(name.clone(), released::program(release));

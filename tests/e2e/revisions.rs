@@ -164,7 +164,7 @@ fn released_nodes_follow_the_jump_after_a_backup_of_theirs() {
     without_tls("another test covers tokens");
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("monday.backup");
-    let mut cluster = beside_released(&["acceptor1", "learner2", "client1"]);
+    let mut cluster = beside_second_release(&["acceptor1", "learner2", "client1"]);
     let saved = put(&cluster, "saved");
     done(&paxosd(&cluster, "backup", &file, &["--name", "learner2"]));
     lose_everything(&mut cluster);
@@ -216,7 +216,7 @@ fn an_import_raises_the_revision_once_and_takes_leases_without_keys() {
 fn an_import_beside_released_nodes_warns_and_raises_the_revision_after_the_upgrade() {
     without_tls("another test covers tokens");
     // The client node does not know the call, and the learner does not know the request.
-    let mut cluster = beside_released(&["client1", "learner1"]);
+    let mut cluster = beside_second_release(&["client1", "learner1"]);
     let before = put(&cluster, "here");
     let file = saved_by_etcd(&cluster, &[("pod", 10), ("large", 1_572_800)]);
     let imported = import(&cluster, &file, &[]);
@@ -375,7 +375,7 @@ fn lose_everything(cluster: &mut Cluster) {
 }
 
 /// A cluster in which the nodes `old` run the second release.
-fn beside_released(old: &[&str]) -> Cluster {
+fn beside_second_release(old: &[&str]) -> Cluster {
     apart("the nodes of a machine run different programs");
     let mut cluster = Cluster::prepare(|_| {});
     // Without this line, each program has its own highest version.

@@ -16,7 +16,7 @@ use hyper::Method;
 use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::{Value, json};
-use testkit::config::as_released;
+use testkit::config::for_first_release;
 use testkit::secured::without_tls;
 
 use super::backup::{done, paxosd};
@@ -82,7 +82,7 @@ fn make_the_stored_data() {
     let released = released::program(released::FIRST);
     let mut cluster = Cluster::prepare(configure);
     let file = fs::read_to_string(cluster.config_file()).unwrap();
-    fs::write(cluster.config_file(), as_released(&file)).unwrap();
+    fs::write(cluster.config_file(), for_first_release(&file)).unwrap();
     for name in cluster.names() {
         cluster.programs.insert(name.clone(), released.clone());
         cluster.start_node(&name);

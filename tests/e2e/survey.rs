@@ -5,7 +5,7 @@ use std::fs;
 
 use paxosd::types::Role;
 use serde_json::Value;
-use testkit::config::as_released;
+use testkit::config::for_first_release;
 use testkit::secured::without_tls;
 
 use super::released;
@@ -81,7 +81,7 @@ fn nodes_of_the_released_version_are_surveyed_too() {
     let released = released::program(released::FIRST);
     let mut cluster = Cluster::prepare(|_| {});
     let text = fs::read_to_string(cluster.config_file()).unwrap();
-    fs::write(cluster.config_file(), as_released(&text)).unwrap();
+    fs::write(cluster.config_file(), for_first_release(&text)).unwrap();
     let old = ["proposer1", "acceptor1", "learner1", "client1"];
     for name in old {
         cluster.programs.insert(name.to_owned(), released.clone());

@@ -7,7 +7,7 @@ use std::time::Instant;
 use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::Value;
-use testkit::config::as_released;
+use testkit::config::for_first_release;
 use testkit::config::text_of;
 use testkit::http::Http;
 use testkit::secured::without_tls;
@@ -216,7 +216,7 @@ fn set_third_host(config: &mut Config, host: &str) {
 
 fn write(cluster: &Cluster, config: &Config, file: &str) {
     let text = text_of(config);
-    let text = if cluster.programs.is_empty() { text } else { as_released(&text) };
+    let text = if cluster.programs.is_empty() { text } else { for_first_release(&text) };
     fs::write(cluster.data_dir().join(file), text).unwrap();
 }
 

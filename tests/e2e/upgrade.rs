@@ -8,7 +8,7 @@ use paxosd::types::{FormatVersion, Role};
 use rand::seq::SliceRandom;
 use serde_json::json;
 use serde_yaml::Value as Yaml;
-use testkit::config::as_released;
+use testkit::config::for_first_release;
 use testkit::http::Stream;
 use testkit::load::Load;
 use testkit::secured::{ask_for_tokens, without_tls};
@@ -86,7 +86,7 @@ impl Rollout {
     fn start_node(&mut self, name: &str, version: Version) {
         let mut text = fs::read_to_string(self.cluster.config_file()).unwrap();
         match version {
-            Version::Released if self.release == released::FIRST => text = as_released(&text),
+            Version::Released if self.release == released::FIRST => text = for_first_release(&text),
             // The file has all settings, and a release knows no higher `format_max`.
             Version::Released | Version::Held => {
                 let mut file: Yaml = serde_yaml::from_str(&text).unwrap();

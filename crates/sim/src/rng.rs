@@ -157,7 +157,7 @@ pub(crate) struct Rngs {
 }
 
 impl Rngs {
-    /// Those of one source.
+    /// The generators of one source.
     pub(crate) const fn new(source: Source) -> Self {
         Self { source, nodes: BTreeMap::new() }
     }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::ports::{Ports, address};
 
-/// The settings that the released program does not know. It refuses a file with them.
+/// The settings that the first release does not know. It refuses a file with them.
 const NEWER_SETTINGS: [&str; 14] = [
     "format_max:",
     "replace_after_ms:",
@@ -124,8 +124,8 @@ fn machine_of(client: &Node) -> Value {
     })
 }
 
-/// The configuration file `text` without what the released program does not know.
-pub fn as_released(text: &str) -> String {
+/// The configuration file `text` without what the first release does not know.
+pub fn for_first_release(text: &str) -> String {
     let is_newer = |line: &&str| NEWER_SETTINGS.iter().any(|it| line.trim_start().starts_with(it));
     text.lines().filter(|line| !is_newer(line)).collect::<Vec<_>>().join("\n")
 }

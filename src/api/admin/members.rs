@@ -41,7 +41,7 @@ const TIMEOUT_MS: u64 = 30_000;
 struct MembersBody {
     /// The acceptors that vote from then on, by name or id.
     acceptors: Vec<String>,
-    /// Those among them that vote now, but have a new directory.
+    /// The `acceptors` that vote now, but have a new directory.
     #[serde(default)]
     renewed: Vec<String>,
     /// The learners whose copies count. Default: the current ones.

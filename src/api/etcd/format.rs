@@ -122,7 +122,7 @@ pub(super) struct Requests<T> {
 }
 
 impl<T: Message + Default + DeserializeOwned> Requests<T> {
-    /// Those in `body`, one JSON object after the other.
+    /// The requests in `body`, one JSON object after the other.
     pub(super) fn of_json(body: &[u8]) -> Result<Self, Error> {
         let requests = serde_json::Deserializer::from_slice(body).into_iter();
         let mut waiting = VecDeque::new();
@@ -135,7 +135,7 @@ impl<T: Message + Default + DeserializeOwned> Requests<T> {
         Ok(Self { waiting, frames: Frames::default(), bytes_max: body.len(), body: None })
     }
 
-    /// Those in `body`, which the caller is still writing.
+    /// The requests in `body`, which the caller is still writing.
     pub(super) fn of_grpc(body: Incoming, bytes_max: usize) -> Self {
         Self { waiting: VecDeque::new(), frames: Frames::default(), bytes_max, body: Some(body) }
     }

@@ -128,7 +128,7 @@ struct Writer {
 /// The replies to the lines that were taken, in their order.
 struct Replies {
     queue: mpsc::Receiver<Reply>,
-    /// Those out of the queue.
+    /// The replies that have left the queue.
     awaited: VecDeque<Awaited>,
     /// How many of the replies in `awaited` are still pending.
     pending: usize,

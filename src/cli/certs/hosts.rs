@@ -42,7 +42,7 @@ fn shared(dir: &Path, config: &Config) -> Vec<String> {
     counts.into_keys().cloned().collect()
 }
 
-/// Those of the `names` of a certificate that come after [`LOOPBACK`]. The host of the
+/// The `names` of a certificate that come after [`LOOPBACK`]. The host of the
 /// configuration comes before, and goes when the node moves. `None` if another program has made it.
 fn added(names: &[String]) -> Option<&[String]> {
     let last = names.iter().rposition(|it| is_loopback(it))?;

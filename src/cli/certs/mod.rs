@@ -268,11 +268,12 @@ struct Named<'a> {
     /// The nodes of a machine. Its certificate is theirs too.
     nodes: Vec<String>,
     hosts: Vec<&'a str>,
-    /// Those that `--host` has added to earlier certificates.
+    /// The hosts that `--host` has added to earlier certificates.
     earlier: Vec<String>,
 }
 
-/// Those of `only`. Or else all machines of `config`, unless each node has files of its own.
+/// The machines and nodes that `only` names. If it is empty: all machines of `config`, or all nodes
+/// if each node has files of its own.
 fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a>> {
     let find = |name: &'a String| {
         let machine = config.machine(name);

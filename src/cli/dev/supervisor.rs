@@ -82,7 +82,7 @@ struct Supervisor {
     shown: watch::Sender<Config>,
     processes: Vec<Process>,
     colour: bool,
-    /// Those that were started, by their names. Only the latest one of each name.
+    /// The processes that were started, by their names. Only the latest one of each name.
     children: BTreeMap<String, Child>,
     /// Processes that we were told to stop or kill.
     doomed: BTreeSet<u32>,

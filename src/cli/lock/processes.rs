@@ -77,7 +77,7 @@ impl Descendants {
         }
     }
 
-    /// Those that run and that this process may signal, each with its id in our namespace.
+    /// The running processes that this one may signal, each with its id in our namespace.
     pub(super) fn signalable(&self) -> Vec<(Pid, Process)> {
         let mut all = self.list();
         all.retain(|(id, _)| may_signal(*id));

@@ -17,7 +17,7 @@ pub(super) struct Signals(mpsc::Receiver<Signal>);
 impl Signals {
     /// From now on, these `kinds` of signals do not end or stop this process.
     ///
-    /// Those that it ignores, the command ignores too. So `nohup` works as usual.
+    /// The command ignores the signals that this process ignores. So `nohup` works as usual.
     pub(super) fn listen(kinds: &[Signal]) -> Result<Self, Failure> {
         let (to, signals) = mpsc::channel(kinds.len());
         let ignored = ignored();

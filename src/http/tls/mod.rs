@@ -57,7 +57,7 @@ pub struct Pem {
     pub mode: TlsMode,
     /// The certificates of the authorities whose nodes are trusted.
     pub authorities: String,
-    /// Those of the authorities that vouch for callers, if they are set apart.
+    /// The certificates of the authorities that vouch for callers, if they are set apart.
     pub client_authorities: Option<String>,
     /// The certificate of this process with those that lead to its authority, and its key. A caller
     /// needs none.
@@ -455,7 +455,7 @@ impl Tls {
         self.certificates.send_replace(certificates);
     }
 
-    /// Those that count now.
+    /// The certificates that count now.
     #[must_use]
     pub fn now(&self) -> Option<Arc<Certificates>> {
         self.certificates.borrow().clone()

@@ -196,7 +196,7 @@ pub(super) fn decoded(text: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok).collect()
 }
 
-/// Those of `certificates` that can be parsed.
+/// The `certificates` that can be parsed.
 pub(super) fn parsed<'c>(certificates: &'c [CertificateDer<'_>]) -> Vec<X509Certificate<'c>> {
     certificates.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1)).collect()
 }

@@ -65,7 +65,7 @@ pub struct Credentials {
     pub guard: Guard,
     /// Its certificates, if there is TLS.
     pub certificates: Option<Arc<Certificates>>,
-    /// Those of a separate port for callers.
+    /// The certificates of a separate port for callers.
     pub callers: Option<Arc<Certificates>>,
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn measure_these(
     Ok(rounds.results)
 }
 
-/// Those of `cells` with these `names`, or else all.
+/// The `cells` with these `names`. Without names, all cells.
 pub(crate) fn chosen(names: &[String], cells: &[Cell]) -> Result<Vec<Cell>> {
     let is_called = |cell: &Cell, name: &str| {
         let is_target = matches!(cell.work, Work::Keys(_));

@@ -33,8 +33,11 @@ impl FormatVersion {
     /// The version in which messages can take detours.
     pub const DETOURS: Self = Self(7);
 
-    /// The version in which the log sets the size of the store.
+    /// The version in which the log sets the size of the store, and expires its history.
     pub const QUOTAS: Self = Self(7);
+
+    /// The version in which a request can be limited to the keys of its caller.
+    pub const SCOPES: Self = Self(7);
 
     /// The version in which learners serve watches from a hub, and decline long lookups on links.
     pub const HUBS: Self = Self(7);

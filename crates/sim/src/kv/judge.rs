@@ -268,7 +268,10 @@ impl Judge {
             }
             Request::Revoke(_) => Some(Refusal::LeaseNotFound),
             // So do the programs that do not know it.
-            Request::Raise(_) | Request::Within(..) if self.log.format() < FormatVersion::JUMPS => {
+            Request::Raise(_) if self.log.format() < FormatVersion::JUMPS => {
+                Some(Refusal::Malformed)
+            }
+            Request::Within(..) if self.log.format() < FormatVersion::SCOPES => {
                 Some(Refusal::Malformed)
             }
             Request::Within(keys, request) if self.model.uses_shared_lease(keys, request) => {

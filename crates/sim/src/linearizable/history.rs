@@ -127,7 +127,7 @@ impl Event {
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// When `out` cannot be written.
     pub fn write_line(&self, out: &mut impl Write) -> io::Result<()> {
         serde_json::to_writer(&mut *out, self)?;
         out.write_all(b"\n")
@@ -184,7 +184,7 @@ impl History {
     ///
     /// # Errors
     ///
-    /// Those of the file.
+    /// When the file cannot be written.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let mut out = BufWriter::new(File::create(path)?);
         for event in &self.events {

@@ -32,7 +32,7 @@ pub(super) struct Summary {
     pub(super) left_out: Vec<LeftOut>,
     /// The leases, with and without keys.
     pub(super) leases: BTreeSet<i64>,
-    /// Those among them that the cluster had already. Their time goes on.
+    /// The leases that the cluster had already. Their time goes on.
     pub(super) existing_leases: BTreeSet<i64>,
 }
 

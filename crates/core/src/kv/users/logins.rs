@@ -35,7 +35,7 @@ impl Login {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Logins {
     by_token: OrdMap<TokenHash, Login>,
-    /// Those of each generation, the oldest first.
+    /// The logins of each generation, the oldest first.
     by_generation: OrdMap<u64, Vector<Login>>,
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Formation {
     unformed: BTreeSet<LearnerId>,
     /// What some of them have restored: an epoch without members.
     restored: BTreeMap<LearnerId, Epoch>,
-    /// Those of them that were made to join a cluster.
+    /// The learners that were made to join a cluster.
     joining: BTreeSet<LearnerId>,
     pub(super) ask_at: Instant,
     rounds: u64,

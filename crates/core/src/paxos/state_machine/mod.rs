@@ -525,11 +525,16 @@ impl StateMachine {
         if let Request::LargeTxn(..) = inner {
             return self.format >= FormatVersion::LARGE_TXNS || planted(Bug::LargeTxnBeforeFormat);
         }
-        !matches!(
-            request,
-            Request::Raise(_) | Request::Resize { .. } | Request::Expire(_) | Request::Within(..)
-        ) || self.format >= FormatVersion::JUMPS
-            || planted(Bug::RaiseBeforeFormat)
+        let needed = if let Request::Raise(_) = request {
+            FormatVersion::JUMPS
+        } else if let Request::Resize { .. } | Request::Expire(_) = request {
+            FormatVersion::QUOTAS
+        } else if let Request::Within(..) = request {
+            FormatVersion::SCOPES
+        } else {
+            return true;
+        };
+        self.format >= needed || planted(Bug::RaiseBeforeFormat)
     }
 
     /// Only for a new command. A repeated one keeps its outcome, or its gateway would send a write
