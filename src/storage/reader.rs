@@ -126,7 +126,9 @@ impl Reader {
     /// After a long read of `length` bytes, lets the disk fetch what follows meanwhile.
     pub(super) fn read_ahead(&self, generation: Generation, offset: u64, length: usize) {
         let length = u64::try_from(length).unwrap_or_default();
-        let Some(Ok(open)) = (length >= AHEAD_BYTES).then(|| self.file(generation)) else { return };
+        // Of each segment before the checkpoint, a start needs only the first batch.
+        let is_replay = offset > 0 && length >= AHEAD_BYTES;
+        let Some(Ok(open)) = is_replay.then(|| self.file(generation)) else { return };
         for step in 0..AHEAD_STEPS {
             let at = offset + length + step * AHEAD_BYTES;
             if fadvise(&open.file, at, NonZeroU64::new(AHEAD_BYTES), Advice::WillNeed).is_err() {
