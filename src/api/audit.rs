@@ -7,8 +7,7 @@ use super::revocation::REVOKED;
 use super::routes::{ADMINISTER, Endpoint};
 use crate::etcd::Rpc;
 use crate::http::access::Denial;
-use crate::http::link::CalledFrom;
-use crate::http::{Body, Caller, Needs, Problem};
+use crate::http::{Body, Caller, Needs, Problem, called_from};
 use crate::node::access::Access;
 use crate::node::audit::{Line, Origin};
 
@@ -83,6 +82,6 @@ pub(super) fn refused<B>(
 }
 
 fn origin_of<B>(endpoint: Endpoint, caller: Caller, request: &Request<B>) -> Origin {
-    let address = request.extensions().get().map(|CalledFrom(address)| address.to_canonical());
+    let address = called_from().map(|address| address.to_canonical());
     Origin { caller, address, method: request.method().clone(), route: endpoint.label() }
 }

@@ -17,6 +17,7 @@ use super::routes::Endpoint;
 use super::users::{self, UsersService};
 use super::{App, admin, etcd, manual, openapi, page};
 use crate::http::access::Admission;
+use crate::http::boxed;
 use crate::http::link::InboundLinks;
 use crate::node::Shared;
 use crate::node::client::{KvClient, LearnerClient, ListClient, LocalLearner};
@@ -89,7 +90,7 @@ impl Services {
     /// request.
     ///
     /// Each future is in a box of its own size. One future for all would be as large as the
-    /// largest, and each request would copy it.
+    /// largest, and each request would copy it. The frequent ones are built in their boxes.
     #[expect(clippy::too_many_lines, reason = "one arm for each endpoint")]
     pub(super) fn call<'a>(
         &'a self,
@@ -122,7 +123,7 @@ impl Services {
             Endpoint::Gossip => Box::pin(async move { self.admin.gossip(&mut request).await }),
             Endpoint::GossipNodes => Box::pin(self.admin.gossip_nodes()),
             Endpoint::Peer => Box::pin(ready(Ok(self.inbound.accept(&mut request)))),
-            Endpoint::Propose => Box::pin(of(self.list.as_ref()).propose(admission, request)),
+            Endpoint::Propose => boxed(move || of(self.list.as_ref()).propose(admission, request)),
             Endpoint::Heartbeat => {
                 Box::pin(async move { of(self.list.as_ref()).heartbeat(&mut request).await })
             }
@@ -159,12 +160,12 @@ impl Services {
             }
             Endpoint::Files => Box::pin(ready(Ok(self.admin.files()))),
             Endpoint::Scrub => Box::pin(ready(Ok(self.admin.scrub()))),
-            Endpoint::Send => Box::pin(of(self.list.as_ref()).send(admission, request)),
+            Endpoint::Send => boxed(move || of(self.list.as_ref()).send(admission, request)),
             Endpoint::Request => Box::pin(of(self.list.as_ref()).request(param)),
             Endpoint::Notify => {
                 Box::pin(async move { of(self.list.as_ref()).notify(&mut request).await })
             }
-            Endpoint::Read => Box::pin(of(self.list.as_ref()).read(request)),
+            Endpoint::Read => boxed(move || of(self.list.as_ref()).read(request)),
             Endpoint::ForwardWatch => {
                 Box::pin(async move { of(self.list.as_ref()).watch(&request).await })
             }
@@ -176,10 +177,14 @@ impl Services {
                 Box::pin(async move { of(self.store.as_ref()).key(scope, &request).await })
             }
             Endpoint::ReadKeys => {
-                Box::pin(async move { of(self.kv.as_ref()).read_keys(admission, &request).await })
+                boxed(
+                    move || async move { of(self.kv.as_ref()).read_keys(admission, &request).await },
+                )
             }
-            Endpoint::PutKey => Box::pin(of(self.kv.as_ref()).put_key(admission, request)),
-            Endpoint::DeleteKey => Box::pin(of(self.kv.as_ref()).delete_key(admission, request)),
+            Endpoint::PutKey => boxed(move || of(self.kv.as_ref()).put_key(admission, request)),
+            Endpoint::DeleteKey => {
+                boxed(move || of(self.kv.as_ref()).delete_key(admission, request))
+            }
             Endpoint::DeleteKeys => Box::pin(of(self.kv.as_ref()).delete_keys(admission, request)),
             Endpoint::LookUpKeys => Box::pin(of(self.store.as_ref()).look_up_keys(request)),
             Endpoint::ScanRange => Box::pin(of(self.store.as_ref()).scan_range(request)),
@@ -192,7 +197,7 @@ impl Services {
                 Box::pin(async move { of(self.store.as_ref()).save_keys(&request).await })
             }
             Endpoint::StoreSummary => Box::pin(of(self.store.as_ref()).summary()),
-            Endpoint::Txn => Box::pin(of(self.kv.as_ref()).txn(admission, request)),
+            Endpoint::Txn => boxed(move || of(self.kv.as_ref()).txn(admission, request)),
             Endpoint::RaiseRevision => {
                 Box::pin(of(self.kv.as_ref()).raise_revision(admission, request))
             }
@@ -216,7 +221,7 @@ impl Services {
                 )
             }
             Endpoint::GrantLease => Box::pin(of(self.kv.as_ref()).grant_lease(admission, request)),
-            Endpoint::RenewLease => Box::pin(async move {
+            Endpoint::RenewLease => boxed(move || async move {
                 of(self.kv.as_ref()).renew_lease(admission, param, &request).await
             }),
             Endpoint::RevokeLease => Box::pin(async move {
@@ -227,11 +232,9 @@ impl Services {
             Endpoint::RevokeUser => Box::pin(of(self.users.as_ref()).revoke(admission, param)),
             Endpoint::ObeysUsers => Box::pin(users::obeys(&self.shared)),
             Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version(&self.shared.config())))),
-            Endpoint::Etcd(rpc) => {
-                Box::pin(
-                    async move { Ok(of(self.etcd.as_ref()).call(rpc, admission, request).await) },
-                )
-            }
+            Endpoint::Etcd(rpc) => boxed(move || async move {
+                Ok(of(self.etcd.as_ref()).call(rpc, admission, request).await)
+            }),
         }
     }
 }

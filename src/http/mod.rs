@@ -13,6 +13,7 @@
 pub mod access;
 pub mod address;
 pub mod body;
+mod boxed;
 pub mod client;
 pub mod duplex;
 pub mod grpc;
@@ -36,6 +37,7 @@ pub use crate::former::http::*;
 pub use access::{Bearer, Caller, Guard, Needs, Right};
 pub use address::Address;
 pub use body::{Body, BodyLimit};
+pub(crate) use boxed::boxed;
 pub use client::{ClientError, ClientLimits, HttpClient, Reply};
 pub use http2::MayWait;
 pub use identity::{ClusterId, OfCluster, OtherCluster, epoch_of};
@@ -46,7 +48,7 @@ pub use query::Query;
 #[expect(deprecated, reason = "the former name stays")]
 pub use routes::Found;
 pub use routes::{Missed, RouteMatch, Router};
-pub(crate) use server::{Claim, ConnectionSlots, Holder, RESERVE, serve_fairly};
+pub(crate) use server::{Claim, ConnectionSlots, Holder, RESERVE, called_from, serve_fairly};
 pub use server::{REFUSALS_MAX, ServerLimits, Service, serve};
 pub use shared_ports::SharedPorts;
 pub use stream::Stream;

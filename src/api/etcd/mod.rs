@@ -151,7 +151,7 @@ struct Etcd {
 
 impl Etcd {
     async fn call(
-        self,
+        &self,
         rpc: Rpc,
         format: Format,
         terms: Terms,
@@ -172,7 +172,7 @@ impl Etcd {
             Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch | Rpc::RangeStream
         ) || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
         {
-            return Box::pin(self.stream(rpc, format, terms, counted, request)).await;
+            return Box::pin(self.clone().stream(rpc, format, terms, counted, request)).await;
         }
         let message = self.message(format, is_write(rpc), &mut request).await?;
         self.answer(rpc, format, terms, message).await
@@ -284,7 +284,7 @@ impl Etcd {
     ) -> Result<Response<Body>, Error> {
         let (answers, gone, mut response) = Answers::begin(format, mem::take(counted));
         let (shared, ending) = (self.service.shared.clone(), answers.clone());
-        let bytes_max = self.request_bytes_max();
+        let (bytes_max, _) = self.bytes_max();
         let stream: Pin<Box<dyn Future<Output = ()> + Send>> = if rpc == Rpc::Watch {
             let has_chunks = format == Format::Json && request.version() == Version::HTTP_11;
             let chunks = has_chunks.then(Chunks::default);

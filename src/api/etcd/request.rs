@@ -36,9 +36,10 @@ impl Etcd {
         if request.headers().contains_key(ORIGIN) {
             check_json(request.headers()).map_err(|problem| error_of(&problem))?;
         }
+        let (bytes_max, message_bytes_max) = self.bytes_max();
         let limit = BodyLimit {
             name: "the longest request of etcd's API",
-            bytes_max: self.request_bytes_max(),
+            bytes_max,
             read_timeout: READ_TIMEOUT,
         };
         let body = match format {
@@ -47,7 +48,7 @@ impl Etcd {
         };
         let mut body = body.map_err(|problem| error_of(&problem))?;
         if format == Format::Grpc {
-            let packed = Packed::first_in(body, self.message_bytes_max().min(limit.bytes_max))?;
+            let packed = Packed::first_in(body, message_bytes_max.min(bytes_max))?;
             if is_write && let Some(turn) = pace::turn(packed.unpacked_bytes.unwrap_or(0)).await? {
                 let unpacked = spawn_blocking(move || Ok((packed.unpack()?, Some(turn))));
                 return unpacked.await.map_err(|_| stopped())?;
@@ -58,13 +59,11 @@ impl Etcd {
         Ok((body, turn))
     }
 
-    /// The longest body. A message is longer in JSON, because of base64.
-    pub(super) fn request_bytes_max(&self) -> usize {
-        self.service.shared.config().limits.request_bytes.min(self.message_bytes_max() / 2 * 3)
-    }
-
-    fn message_bytes_max(&self) -> usize {
-        self.service.shared.config().etcd.write_bytes + OVERHEAD_BYTES
+    /// The longest body, and the longest message. A message is longer in JSON, because of base64.
+    pub(super) fn bytes_max(&self) -> (usize, usize) {
+        let config = self.service.shared.config();
+        let message = config.etcd.write_bytes + OVERHEAD_BYTES;
+        (config.limits.request_bytes.min(message / 2 * 3), message)
     }
 
     /// Checks the length of a write in protobuf. Clients of etcd rely on this limit.

@@ -136,9 +136,8 @@ impl Http2 {
             let (busy, unread) = (its.busy(), parts.clone());
             let is_head = request.method() == Method::HEAD;
             let is_grpc = grpc::is_declared(request.headers());
-            // In a box, because hyper moves this future several times.
             let call = seat.passes(&mut request);
-            let call = call.then(|| Box::pin(Arc::clone(&service).call(request)));
+            let call = call.then(|| seat.call(service.clone(), request));
             let above_limit = (!has_slot).then(|| (seat.clone(), refusal.clone()));
             async move {
                 let mut answer = match call {

@@ -111,8 +111,7 @@ impl<S: Service> Connection<S> {
             } else if let Err(problem) = check_host(&request) {
                 Err(problem.into_response())
             } else {
-                // In a box, because hyper moves this future several times.
-                Ok(Box::pin(Arc::clone(&service).call(request)))
+                Ok(seat.call(service.clone(), request))
             };
             async move {
                 let answer = match call {

@@ -28,7 +28,7 @@ use tracing::{Instrument as _, debug, warn};
 use self::connection::Connection;
 pub(super) use self::connection::{drain, record_tls, too_many_connections};
 pub(super) use self::seat::Seat;
-pub(crate) use self::seat::{Claim, Holder};
+pub(crate) use self::seat::{Claim, Holder, called_from};
 pub(super) use self::slots::Answering;
 use self::slots::ConnectionSlot;
 pub(crate) use self::slots::{ConnectionSlots, RESERVE};

@@ -8,12 +8,23 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 
+use hyper::body::Incoming;
 use hyper::{Request, Response};
 
+use super::Service;
 use super::connection::too_many_connections;
 use super::slots::{Activity, ConnectionSlot, ConnectionSlots, lock};
-use crate::http::link::CalledFrom;
-use crate::http::{Body, Caller};
+use crate::http::{Body, Caller, boxed};
+
+tokio::task_local! {
+    /// As an extension of the request, it would cost each call three allocations.
+    static CALLED_FROM: Option<IpAddr>;
+}
+
+/// The address of the caller whom a service is answering.
+pub(crate) fn called_from() -> Option<IpAddr> {
+    CALLED_FROM.try_with(|from| *from).ok()?
+}
 
 /// Whom a connection or a watch counts for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,11 +89,18 @@ impl Seat {
         lock(&self.slot).is_some()
     }
 
-    /// Whether the service gets `request`. Adds its address, and a claim if one must be made.
+    /// Lets `service` answer a request of this connection.
+    pub(in crate::http) fn call<S: Service>(
+        &self,
+        service: Arc<S>,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Response<Body>> + Send + use<S> {
+        // In a box, because hyper moves this future several times.
+        CALLED_FROM.scope(self.from, boxed(|| service.call(request)))
+    }
+
+    /// Whether the service gets `request`. Adds a claim if one must be made.
     pub(in crate::http) fn passes<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
-        if let Some(from) = self.from {
-            request.extensions_mut().insert(CalledFrom(from));
-        }
         if self.shared.is_none() {
             return self.has_slot();
         }

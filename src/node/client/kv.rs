@@ -80,10 +80,11 @@ impl KvClient {
     ) -> Result<Changed, CallError> {
         let mut rights = Rights::of(&self.shared, caller);
         rights.check(|scope| scope.check_request(&change)).await?;
-        let limits = self.shared.config().txn_limits();
+        let config = self.shared.config();
+        let limits = config.txn_limits();
         change = within(limits, change).map_err(CallError::Refused)?;
-        let line = Line::of_change(&change, self.shared.config().api.audit_writes);
-        let attempts = async move {
+        let line = Line::of_change(&change, config.api.audit_writes);
+        let changed = async move {
             loop {
                 let is_large = matches!(change, Change::LargeTxn(..));
                 let confined = rights.scope().with_lease_check(change);
@@ -105,8 +106,8 @@ impl KvClient {
                 }
                 rights.check(|scope| scope.check_request(&change)).await?;
             }
-        };
-        let changed = attempts.await;
+        }
+        .await;
         if let Some(mut line) = line {
             match &changed {
                 Ok(it) => {
