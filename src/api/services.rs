@@ -177,9 +177,8 @@ impl Services {
                 Box::pin(async move { of(self.store.as_ref()).key(scope, &request).await })
             }
             Endpoint::ReadKeys => {
-                boxed(
-                    move || async move { of(self.kv.as_ref()).read_keys(admission, &request).await },
-                )
+                let kv = of(self.kv.as_ref());
+                boxed(move || async move { kv.read_keys(admission, &request).await })
             }
             Endpoint::PutKey => boxed(move || of(self.kv.as_ref()).put_key(admission, request)),
             Endpoint::DeleteKey => {
