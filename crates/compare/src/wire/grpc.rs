@@ -4,6 +4,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use http::Uri;
 use testkit::grpc::{Channel, Error};
 
 use super::{BROKEN, Setback, UNREACHABLE};
@@ -27,17 +28,18 @@ impl fmt::Debug for Work {
 /// One who asks over gRPC.
 #[derive(Debug)]
 pub(crate) struct Caller {
+    uri: Uri,
     channel: Rc<Channel>,
     work: Rc<Work>,
 }
 
 impl Caller {
     pub(crate) fn new(channel: Rc<Channel>, work: Rc<Work>) -> Self {
-        Self { channel, work }
+        Self { uri: channel.uri(work.path), channel, work }
     }
 
     pub(super) async fn ask(&mut self, number: u64) -> Result<(), Setback> {
-        let message = self.channel.exchange(self.work.path, (self.work.message)(number)).await?;
+        let message = self.channel.exchange(self.uri.clone(), (self.work.message)(number)).await?;
         (self.work.check)(&message).map_err(|wrong| Setback::Refused(wrong.to_owned()))
     }
 

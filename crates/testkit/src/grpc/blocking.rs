@@ -72,7 +72,8 @@ impl Connection {
     }
 
     fn start(&self, path: &str, first: Bytes, is_last: bool) -> Call {
-        let stream = self.wait(self.channel.start(path, self.headers.clone(), first, is_last));
+        let uri = self.channel.uri(path);
+        let stream = self.wait(self.channel.start(uri, self.headers.clone(), first, is_last));
         Call { stream: stream.unwrap(), connection: self.clone() }
     }
 

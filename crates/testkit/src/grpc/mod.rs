@@ -10,7 +10,6 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
-use hyper::http::uri::{Authority, Scheme};
 use hyper::{Request, Uri};
 use prost::Message;
 use tokio::net::TcpStream;
@@ -45,7 +44,7 @@ pub enum Error {
 /// A connection that calls share. The first call opens it, and dropping it ends all calls.
 #[derive(Debug)]
 pub struct Channel {
-    authority: Authority,
+    address: SocketAddr,
     settings: Builder,
     open: Mutex<Option<Open>>,
 }
@@ -71,7 +70,12 @@ impl Channel {
     fn with_windows(address: SocketAddr, of_stream: u32, of_all: u32) -> Self {
         let mut settings = Builder::new();
         settings.initial_window_size(of_stream).initial_connection_window_size(of_all);
-        Self { authority: address.to_string().parse().unwrap(), settings, open: Mutex::new(None) }
+        Self { address, settings, open: Mutex::new(None) }
+    }
+
+    /// The URI of the method at `path`. A load builds it once, and clones it for each call.
+    pub fn uri(&self, path: &str) -> Uri {
+        format!("http://{}{path}", self.address).parse().unwrap()
     }
 
     /// Sends one message, and returns the one message of the answer.
@@ -80,17 +84,17 @@ impl Channel {
         path: &str,
         request: &impl Message,
     ) -> Result<A, Error> {
-        decoded(self.exchange(path, framed(request)).await?)
+        decoded(self.exchange(self.uri(path), framed(request)).await?)
     }
 
     /// The same with bytes. The request has its prefix, and the answer has none.
-    pub async fn exchange(&self, path: &str, request: Bytes) -> Result<Bytes, Error> {
-        self.start(path, HeaderMap::new(), request, true).await?.only().await
+    pub async fn exchange(&self, uri: Uri, request: Bytes) -> Result<Bytes, Error> {
+        self.start(uri, HeaderMap::new(), request, true).await?.only().await
     }
 
     /// Begins a call that can send more requests.
     pub async fn stream(&self, path: &str, first: &impl Message) -> Result<Stream, Error> {
-        self.start(path, HeaderMap::new(), framed(first), false).await
+        self.start(self.uri(path), HeaderMap::new(), framed(first), false).await
     }
 
     /// Closes the connection. The next call opens a new one.
@@ -103,14 +107,12 @@ impl Channel {
 
     async fn start(
         &self,
-        path: &str,
+        uri: Uri,
         mut headers: HeaderMap,
         first: Bytes,
         is_last: bool,
     ) -> Result<Stream, Error> {
-        let uri = Uri::builder().scheme(Scheme::HTTP).authority(self.authority.clone());
-        let mut request =
-            Request::post(uri.path_and_query(path).build().unwrap()).body(()).unwrap();
+        let mut request = Request::post(uri).body(()).unwrap();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
         headers.insert(TE, HeaderValue::from_static("trailers"));
         *request.headers_mut() = headers;
@@ -125,7 +127,7 @@ impl Channel {
         if let Some(open) = open.as_ref() {
             return Ok(open.sender.clone());
         }
-        let socket = TcpStream::connect(self.authority.as_str()).await?;
+        let socket = TcpStream::connect(self.address).await?;
         socket.set_nodelay(true)?;
         let (sender, connection) = self.settings.handshake(socket).await?;
         let driver = tokio::spawn(connection).abort_handle();
@@ -275,7 +277,7 @@ mod tests {
             body.send_trailers(trailers).unwrap();
             server.accept().await
         });
-        channel.exchange("/a/b", framed(&())).await.map_err(|error| error.to_string())
+        channel.exchange(channel.uri("/a/b"), framed(&())).await.map_err(|error| error.to_string())
     }
 
     #[tokio::test]
