@@ -1,6 +1,6 @@
 //! HTTP/1.1 callers, each on a connection of its own. A caller has one request on its way at most,
-//! so it needs one write, and mostly one read. The test kit's client has a pool and a task for each
-//! connection, and would take that processor time from the servers that are measured.
+//! so it needs one write, and mostly one read. The loads cannot use the test kit's client, because
+//! its pool and its task for each connection would take processor time from the measured servers.
 
 use std::borrow::Cow;
 use std::fmt;
