@@ -1,9 +1,11 @@
-//! Reads, changes and writes configurations without knowing their type.
+//! Reads, changes and writes configurations without knowing their type, for tests and for
+//! `cargo compare`.
 //!
-//! In memory, a configuration always lists nodes. If the four nodes of each machine have the same
-//! ports, its file lists `machines:` instead.
+//! The configuration of a test always lists nodes. If the four nodes of each machine have the
+//! same ports, its file lists `machines:` instead.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use paxosd_core::types::{NodeId, Role};
@@ -66,6 +68,29 @@ impl Node {
     }
 }
 
+/// The configuration in `text`.
+pub fn parse<C: Schema>(text: &str) -> C {
+    serde_yaml::from_str(text).unwrap()
+}
+
+/// Gives each node of `document` the next two `ports`: for its API, and for monitoring.
+pub fn assign_ports(document: &mut Value, ports: impl IntoIterator<Item = u16>) {
+    let mut ports = ports.into_iter();
+    for node in entries(document) {
+        node["api_port"] = ports.next().unwrap().into();
+        node["monitor_port"] = ports.next().unwrap().into();
+    }
+}
+
+/// Lists the acceptors 4 to 6 before the ten shipped nodes. They still need their ports.
+pub fn add_spare_acceptors(document: &mut Value) {
+    let spares = (4..=6).map(|number| {
+        let name = format!("acceptor{number}");
+        json!({"name": name, "id": number + 10, "role": "acceptor", "host": name})
+    });
+    entries(document).splice(..0, spares);
+}
+
 /// Writes `config` as the file that a node reads.
 pub fn write_config(config: &impl Schema, path: &Path) {
     fs::write(path, text_of(config)).unwrap();
@@ -115,13 +140,19 @@ pub(crate) fn three_machines(ports: &Ports) -> Value {
     (1..=3).flat_map(of_machine).collect()
 }
 
-/// The entry in `machines` for the machine of `client`.
-fn machine_of(client: &Node) -> Value {
-    let (number, port) = (client.id.get() / 4, client.api_port);
+/// The entry in `machines` for machine `number`, which takes callers at `address`.
+pub fn machine(number: u8, address: SocketAddr, peer_port: u16) -> Value {
     json!({
-        "name": format!("machine{number}"), "number": number, "host": address(port).ip(),
-        "port": port, "peer_port": port + 1, "monitor_port": client.monitor_port,
+        "name": format!("machine{number}"), "number": number, "host": address.ip(),
+        "port": address.port(), "peer_port": peer_port,
     })
+}
+
+/// The entry for the machine of `client`, with a monitor port.
+fn machine_of(client: &Node) -> Value {
+    let mut entry = machine(client.id.get() / 4, address(client.api_port), client.api_port + 1);
+    entry["monitor_port"] = client.monitor_port.into();
+    entry
 }
 
 /// The configuration file `text` without what the first release does not know.
@@ -131,12 +162,13 @@ pub fn for_first_release(text: &str) -> String {
 }
 
 /// The nodes that `config` lists, in its order.
-pub(crate) fn nodes(config: &impl Schema) -> Vec<Node> {
-    entries(&mut serde_json::to_value(config).unwrap()).iter().map(Node::of).collect()
+pub fn nodes(config: &impl Schema) -> Vec<Node> {
+    let document = serde_json::to_value(config).unwrap();
+    document["nodes"].as_array().into_iter().flatten().map(Node::of).collect()
 }
 
 /// The list `nodes` of a configuration.
-pub(crate) fn entries(document: &mut Value) -> &mut Vec<Value> {
+pub fn entries(document: &mut Value) -> &mut Vec<Value> {
     document["nodes"].as_array_mut().unwrap()
 }
 
@@ -145,4 +177,36 @@ pub(crate) fn edited<C: Schema>(config: &C, edit: impl FnOnce(&mut Value)) -> C 
     let mut document = serde_json::to_value(config).unwrap();
     edit(&mut document);
     serde_json::from_value(document).unwrap()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::documents::read;
+
+    #[test]
+    fn the_shipped_configuration_gets_other_ports_and_nothing_else() {
+        let mut before: Value = parse(&read("config/cluster.yaml"));
+        let moved = edited(&before, |document| assign_ports(document, 20_000..));
+        let mut after: Value = parse(&text_of(&moved));
+        let nodes = nodes(&after);
+        assert_eq!(nodes.len(), 10);
+        assert_eq!((nodes[8].name.as_str(), nodes[8].role), ("client1", Role::Client));
+        assert_eq!((nodes[8].api_port, nodes[8].monitor_port), (20_016, 20_017));
+        for node in [&mut before, &mut after].into_iter().flat_map(entries) {
+            node["api_port"] = Value::Null;
+            node["monitor_port"] = Value::Null;
+        }
+        assert_eq!(before, after);
+    }
+
+    #[test]
+    fn spare_acceptors_join_the_shipped_configuration() {
+        let mut document = parse(&read("config/cluster.yaml"));
+        add_spare_acceptors(&mut document);
+        assign_ports(&mut document, 20_000..);
+        let nodes = nodes(&document);
+        let acceptors = nodes.iter().filter(|node| node.role == Role::Acceptor);
+        assert_eq!((nodes.len(), acceptors.count()), (13, 6));
+    }
 }

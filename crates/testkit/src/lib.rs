@@ -8,7 +8,8 @@
 //! - [`layout`], [`secured`]: the same tests in other layouts, or with TLS and tokens.
 //! - [`network`]: a proxy on each link, to cut or delay it.
 //! - [`http`], [`grpc`], [`load`]: callers, and writers in the background.
-//! - [`process`], [`procfs`]: single processes and what they use, also for `cargo compare`.
+//! - [`config`], [`process`], [`procfs`]: cluster files, single processes and what they use, also
+//!   for `cargo compare`.
 //! - [`ports`], [`turns`]: keep the clusters of parallel tests apart.
 //! - [`etcd`]: a real etcd, and random requests to compare with it.
 //! - [`documents`], [`queries`]: the files of the repository.

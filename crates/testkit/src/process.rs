@@ -1,5 +1,6 @@
 //! A process that ends with its owner.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::ops::{Deref, DerefMut};
@@ -68,6 +69,11 @@ impl Drop for Process {
     fn drop(&mut self) {
         drop(self.0.kill().and_then(|()| self.0.wait()));
     }
+}
+
+/// The arguments with which paxosd runs `name`, a node or a machine of the configuration `file`.
+pub fn run_arguments<'a>(file: &'a Path, name: &'a str) -> [&'a OsStr; 5] {
+    ["run".as_ref(), "--config".as_ref(), file.as_ref(), "--name".as_ref(), name.as_ref()]
 }
 
 /// The end of a log, for the report of a failure.

@@ -1,6 +1,5 @@
 //! paxosd: three machines as the manual installs them, or the ten nodes of `paxosd dev`.
 
-use std::ffi::OsStr;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,7 +10,9 @@ use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_yaml::Value;
+use serde_json::{Value, json};
+use testkit::config;
+use testkit::process::run_arguments;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
@@ -46,42 +47,23 @@ pub(crate) struct Node {
     pub(super) address: SocketAddr,
 }
 
-/// A node of a configuration.
-#[derive(Debug, PartialEq, Eq)]
-struct Planned {
-    name: String,
-    role: String,
-    api_port: u16,
-}
-
 pub(super) async fn start(cluster: &mut Cluster, programs: &Programs) -> Result<()> {
-    let limit = cluster.max_bytes.map(|bytes| format!("\nkeys: {{max_bytes: {bytes}}}\n"));
-    let settings = limit.unwrap_or_default();
     if cluster.system.is_three() {
-        start_machines(cluster, programs, &settings)
+        start_machines(cluster, programs)
     } else {
-        start_ten(cluster, programs, &settings).await
+        start_ten(cluster, programs).await
     }
 }
 
-fn start_machines(cluster: &mut Cluster, programs: &Programs, settings: &str) -> Result<()> {
+fn start_machines(cluster: &mut Cluster, programs: &Programs) -> Result<()> {
     let [port, peer_port] = free_ports(2)?[..] else { bail!("there are too few ports") };
-    let machines = [1, 2, 3].map(|number| {
-        format!(
-            "  - {{name: machine{number}, host: 127.0.0.{number}, number: {number}, port: {port}, \
-             peer_port: {peer_port}}}\n"
-        )
-    });
-    let data = serde_json::to_string(&cluster.data())?;
-    write_config(
-        cluster,
-        &format!("data_dir: {data}\nmachines:\n{}{settings}", machines.concat()),
-    )?;
+    let door = |number| SocketAddr::from(([127, 0, 0, number], port));
+    let machines = [1, 2, 3].map(|number| config::machine(number, door(number), peer_port));
+    write_config(cluster, json!({"data_dir": cluster.data(), "machines": machines}))?;
     for number in 1..=3 {
         let server = launch_machine(cluster, programs, number.into())?;
-        let address = SocketAddr::from(([127, 0, 0, number], port));
-        cluster.electors.push(Elector { pid: server.pid(), address });
-        cluster.doors.push(address);
+        cluster.electors.push(Elector { pid: server.pid(), address: door(number) });
+        cluster.doors.push(door(number));
         cluster.servers.push(server);
     }
     Ok(())
@@ -94,33 +76,41 @@ pub(super) fn launch_machine(
     number: usize,
 ) -> Result<Server> {
     let (name, file) = (format!("machine{number}"), cluster.dir.join(CONFIG));
-    let arguments = ["run", "--name", &name, "--config"].map(OsStr::new);
-    let arguments = arguments.into_iter().chain([file.as_os_str()]);
+    let arguments = run_arguments(&file, &name);
     Server::start(&name, cluster.log_file(&name), programs.paxosd_of(cluster.system), arguments)
 }
 
-fn write_config(cluster: &Cluster, text: &str) -> Result<PathBuf> {
+/// Writes `document` with the limit of the store, if the cluster has one.
+fn write_config(cluster: &Cluster, mut document: Value) -> Result<PathBuf> {
+    if let (Some(bytes), Some(settings)) = (cluster.max_bytes, document.as_object_mut()) {
+        settings.insert("keys".into(), json!({"max_bytes": bytes}));
+    }
     let file = cluster.dir.join(CONFIG);
-    fs::write(&file, text).with_context(|| format!("write {}", file.display()))?;
+    fs::write(&file, config::text_of(&document))
+        .with_context(|| format!("write {}", file.display()))?;
     Ok(file)
 }
 
-async fn start_ten(cluster: &mut Cluster, programs: &Programs, settings: &str) -> Result<()> {
+async fn start_ten(cluster: &mut Cluster, programs: &Programs) -> Result<()> {
     let shipped = root().join("config/cluster.yaml");
     let shipped = fs::read_to_string(&shipped)
         .with_context(|| format!("read the configuration {}", shipped.display()))?;
-    let shipped = if cluster.has_spares { with_spares(&shipped) } else { shipped };
-    let (config, nodes) = moved(&(shipped + settings), free_ports)?;
-    let file = write_config(cluster, &config)?;
+    let mut document = config::parse(&shipped);
+    if cluster.has_spares {
+        config::add_spare_acceptors(&mut document);
+    }
+    let ports = free_ports(2 * config::entries(&mut document).len())?;
+    config::assign_ports(&mut document, ports);
+    let nodes = config::nodes(&document);
+    let file = write_config(cluster, document)?;
     let data = cluster.data();
-    let arguments = ["dev".as_ref(), "--config".as_ref(), file.as_os_str()];
-    let arguments = arguments.into_iter().chain(["--data".as_ref(), data.as_os_str()]);
+    let arguments = ["dev".as_ref(), "--config".as_ref(), &*file, "--data".as_ref(), &*data];
     let log = cluster.log_file("paxosd-dev");
     let server = Server::start("paxosd dev", log, programs.paxosd_of(cluster.system), arguments)?;
     cluster.servers.push(server);
-    for Planned { name, role, api_port } in nodes {
+    for config::Node { name, role, api_port, .. } in nodes {
         let pid = await_pid(cluster, &name).await?;
-        let address = local(api_port);
+        let (role, address) = (role.to_string(), local(api_port));
         match role.as_str() {
             "proposer" => cluster.electors.push(Elector { pid, address }),
             "client" => cluster.doors.push(address),
@@ -148,45 +138,6 @@ async fn await_pid(cluster: &mut Cluster, name: &str) -> Result<u32> {
         }
         sleep(LOOK).await;
     }
-}
-
-/// The configuration `shipped` with three more acceptors.
-fn with_spares(shipped: &str) -> String {
-    let spares = (4..=6).map(|number| {
-        let (name, id, port) = (format!("acceptor{number}"), number + 10, 4000 + number);
-        format!(
-            "  - {{name: {name}, id: {id}, role: acceptor, host: {name}, api_port: {port}, \
-             monitor_port: 8000}}\n"
-        )
-    });
-    shipped.replacen("nodes:\n", &format!("nodes:\n{}", spares.collect::<String>()), 1)
-}
-
-/// The configuration `shipped` with ports that are free, and its nodes.
-fn moved(
-    shipped: &str,
-    free_ports: impl FnOnce(usize) -> Result<Vec<u16>>,
-) -> Result<(String, Vec<Planned>)> {
-    let mut config: Value = serde_yaml::from_str(shipped).context("parse the configuration")?;
-    let nodes = config.get_mut("nodes").and_then(Value::as_sequence_mut);
-    let nodes = nodes.context("the configuration lists no nodes")?;
-    let mut ports = free_ports(2 * nodes.len())?.into_iter();
-    let mut moved = Vec::with_capacity(nodes.len());
-    for node in nodes {
-        let text = |key| node.get(key).and_then(Value::as_str).map(str::to_owned);
-        let name = text("name").context("a node has no name")?;
-        let role = text("role").with_context(|| format!("{name} has no role"))?;
-        let (Some(api_port), Some(monitor_port)) = (ports.next(), ports.next()) else {
-            bail!("there are too few ports");
-        };
-        for (key, port) in [("api_port", api_port), ("monitor_port", monitor_port)] {
-            let field = node.get_mut(key).with_context(|| format!("{name} has no {key}"))?;
-            *field = Value::from(port);
-        }
-        moved.push(Planned { name, role, api_port });
-    }
-    let config = serde_yaml::to_string(&config).context("write the configuration")?;
-    Ok((config, moved))
 }
 
 pub(super) fn callers(cell: Cell, doors: &[SocketAddr]) -> Vec<Caller> {
@@ -351,36 +302,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shipped_configuration_gets_other_ports_and_nothing_else() {
-        let shipped = include_str!("../../../../config/cluster.yaml");
-        let ports = |count: usize| Ok((20_000..).take(count).collect());
-        let (config, nodes) = moved(shipped, ports).unwrap();
-        assert_eq!(nodes.len(), 10);
-        let (name, role) = ("client1".into(), "client".into());
-        let gateway = Planned { name, role, api_port: 20_016 };
-        assert!(nodes.contains(&gateway), "{nodes:?}");
-        let mut before: Value = serde_yaml::from_str(shipped).unwrap();
-        let mut after: Value = serde_yaml::from_str(&config).unwrap();
-        assert_eq!(after["nodes"][8]["monitor_port"], Value::from(20_017));
-        for config in [&mut before, &mut after] {
-            for node in config["nodes"].as_sequence_mut().unwrap() {
-                node["api_port"] = Value::Null;
-                node["monitor_port"] = Value::Null;
-            }
-        }
-        assert_eq!(before, after);
-    }
-
-    #[test]
-    fn spare_acceptors_join_the_shipped_configuration() {
-        let shipped = include_str!("../../../../config/cluster.yaml");
-        let ports = |count: usize| Ok((20_000..).take(count).collect());
-        let (_, nodes) = moved(&with_spares(shipped), ports).unwrap();
-        let acceptors = nodes.iter().filter(|node| node.role == "acceptor");
-        assert_eq!((nodes.len(), acceptors.count()), (13, 6));
-    }
-
-    #[test]
     fn an_answer_must_say_that_all_was_sent() {
         assert!(is_sent(br#"{"status":"value sent","proposer_id":1,"index":7}"#).is_ok());
         assert!(is_sent(br#"{"status":"value sent","request_id":"x"}"#).is_err());
@@ -402,9 +323,9 @@ mod tests {
 
     #[test]
     fn bodies_carry_as_many_values_as_they_should() {
-        let many: serde_json::Value = serde_json::from_slice(&many(3)).unwrap();
+        let many: Value = serde_json::from_slice(&many(3)).unwrap();
         assert_eq!(many["values"].as_array().unwrap().len(), 100);
-        let one: serde_json::Value = serde_json::from_slice(&one(3)).unwrap();
+        let one: Value = serde_json::from_slice(&one(3)).unwrap();
         assert_eq!(one["value"], value(3));
     }
 }

@@ -16,12 +16,13 @@ use tempfile::TempDir;
 
 pub use self::calls::values_of_pages;
 use crate::config::{
-    Node, Schema, edited, entries, has_machines, nodes, three_machines, write_config,
+    Node, Schema, assign_ports, edited, entries, has_machines, nodes, parse, three_machines,
+    write_config,
 };
 use crate::http::Http;
 use crate::layout::{self, has, processes};
 use crate::ports::Ports;
-use crate::process::{Process, last_lines};
+use crate::process::{Process, last_lines, run_arguments};
 use crate::secured::{Protection, certify, protect};
 use crate::turns::Turn;
 use crate::{documents, procfs, program};
@@ -134,9 +135,8 @@ impl<C: Schema> Cluster<C> {
         let place = |document: &mut Value, ports: &mut Ports| {
             for node in entries(document) {
                 node["host"] = HOST.into();
-                node["api_port"] = ports.take().into();
-                node["monitor_port"] = ports.take().into();
             }
+            assign_ports(document, std::iter::repeat_with(|| ports.take()));
         };
         Self::prepare_placed(file, place, change)
     }
@@ -160,7 +160,7 @@ impl<C: Schema> Cluster<C> {
         let mut ports = Ports::reserve();
         let block = ports.block();
         let name = dir.path().file_name().unwrap().to_str().unwrap().to_lowercase();
-        let shipped: C = serde_yaml::from_str(&documents::read(file)).unwrap();
+        let shipped: C = parse(&documents::read(file));
         let mut config = edited(&shipped, |document| {
             document["data_dir"] = dir.path().to_str().into();
             document["cluster"]["name"] = name.into();
@@ -280,10 +280,8 @@ impl<C: Schema> Cluster<C> {
             (None, None) => self.config_file(),
         };
         command
-            .arg("run")
-            .arg("--config")
-            .arg(config)
-            .args(["--name", name, "--parent", &std::process::id().to_string()])
+            .args(run_arguments(&config, name))
+            .args(["--parent", &std::process::id().to_string()])
             .stdin(Stdio::null());
         let process = Process::start(&mut command, &self.log_file(name)).unwrap();
         self.running.insert(name.to_owned(), process);
