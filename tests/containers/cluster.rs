@@ -28,9 +28,8 @@ pub(crate) const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 /// so a test ends whatever happens.
 const LIFETIME: Duration = Duration::from_secs(150);
 
-/// The kit's cluster. It calls the containers at their addresses. It has no processes, so its
-/// methods that kill or list them do nothing here.
-type Nodes = testkit::cluster::Cluster<Config>;
+/// The kit's cluster without processes. It calls the containers at their addresses.
+type Nodes = testkit::cluster::Cluster<Config, false>;
 
 /// Ten containers, their volumes and their network. All of it is removed when this is dropped, also
 /// by a panic; a test that failed prints the last lines of their logs first.
@@ -90,8 +89,7 @@ impl Cluster {
     fn prepare_with(engine: &Engine, own_files: Option<TempDir>) -> Self {
         let tag = new_tag();
         let shipped = config_directory().join("cluster.yaml");
-        let mut nodes =
-            Nodes::prepare(|config| *config = Config::load(&shipped, &Env::new()).unwrap());
+        let mut nodes = Nodes::in_containers(Config::load(&shipped, &Env::new()).unwrap());
         nodes.deadline = Instant::now() + LIFETIME;
         let mut cluster = Self {
             image: engine.image.clone(),

@@ -54,7 +54,11 @@ pub struct Books(pub Vec<Sent>);
 
 impl Load {
     /// Starts `writers` writers, who take turns at both clients. Their values begin with `label`.
-    pub fn start(cluster: &Cluster<impl Schema>, label: &str, writers: usize) -> Self {
+    pub fn start<const P: bool>(
+        cluster: &Cluster<impl Schema, P>,
+        label: &str,
+        writers: usize,
+    ) -> Self {
         Self::through(&[cluster.client(1), cluster.client(2)], label, writers)
     }
 
@@ -79,7 +83,7 @@ impl Load {
     }
 
     /// Waits until `more` values are acknowledged than now.
-    pub fn wait_for(&self, cluster: &Cluster<impl Schema>, more: usize) {
+    pub fn wait_for<const P: bool>(&self, cluster: &Cluster<impl Schema, P>, more: usize) {
         let goal = self.acknowledged() + more;
         let what = format!("{more} more writes are acknowledged");
         cluster.poll(&what, || (self.acknowledged() >= goal).then_some(()));

@@ -8,6 +8,31 @@ use crate::config::Schema;
 use crate::http::Caller;
 
 impl<C: Schema> Cluster<C> {
+    /// The proposer that leads; `None` while none does, or two think so.
+    pub fn leader_now(&self) -> Option<String> {
+        let mut proposers = self.names_of(Role::Proposer);
+        proposers.retain(|name| self.runs(name));
+        self.leader_of(&proposers)
+    }
+
+    /// The proposer that leads, once there is one.
+    pub fn leader(&self) -> String {
+        self.poll("one proposer leads", || self.leader_now())
+    }
+
+    /// Waits until every node that runs is healthy, a proposer leads, and no client is cut off.
+    pub fn wait_serving(&self) {
+        for name in self.running.keys().flat_map(|process| process.split(',')) {
+            self.wait_healthy(name);
+        }
+        self.leader();
+        for name in self.names_of(Role::Client).iter().filter(|name| self.runs(name)) {
+            self.wait_connected(name);
+        }
+    }
+}
+
+impl<C: Schema, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
     /// A caller of the API of `name`.
     pub fn node_caller(&self, name: &str) -> Caller {
         let (port, prefix) = self.entrance(name, "");
@@ -64,36 +89,13 @@ impl<C: Schema> Cluster<C> {
         Some((answer.status, answer.json))
     }
 
-    /// The proposer that leads; `None` while none does, or two think so.
-    pub fn leader_now(&self) -> Option<String> {
-        let mut proposers = self.names_of(Role::Proposer);
-        proposers.retain(|name| self.runs(name));
-        self.leader_of(&proposers)
-    }
-
-    /// Likewise, among these `proposers`.
+    /// The one of `proposers` that leads; `None` while none does, or two think so.
     pub fn leader_of(&self, proposers: &[String]) -> Option<String> {
         let mut leading = proposers
             .iter()
             .filter(|name| self.view_logs(name).is_some_and(|state| state["is_leader"] == true));
         let leader = leading.next()?;
         leading.next().is_none().then(|| leader.clone())
-    }
-
-    /// The proposer that leads, once there is one.
-    pub fn leader(&self) -> String {
-        self.poll("one proposer leads", || self.leader_now())
-    }
-
-    /// Waits until every node that runs is healthy, a proposer leads, and no client is cut off.
-    pub fn wait_serving(&self) {
-        for name in self.running.keys().flat_map(|process| process.split(',')) {
-            self.wait_healthy(name);
-        }
-        self.leader();
-        for name in self.names_of(Role::Client).iter().filter(|name| self.runs(name)) {
-            self.wait_connected(name);
-        }
     }
 
     /// Waits until the client `name` is not cut off. After a time without a leader, it is healthy

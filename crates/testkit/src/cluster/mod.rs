@@ -47,8 +47,10 @@ const IDENTITY: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NODES"];
 
 /// Processes with their directories and ports. Dropping it kills them and removes the
 /// directory. A failed test keeps the directory and prints its path.
+///
+/// Without `HAS_PROCESSES`, the test runs the nodes in containers, and the cluster only calls them.
 #[derive(Debug)]
-pub struct Cluster<C> {
+pub struct Cluster<C, const HAS_PROCESSES: bool = true> {
     dir: TempDir,
     /// The configuration. The nodes see a change only after [`write_config`].
     pub config: C,
@@ -147,90 +149,6 @@ impl<C: Schema> Cluster<C> {
             document["nodes"] = three_machines(ports);
         };
         Self::prepare_placed("config/cluster.yaml", place, change)
-    }
-
-    /// The cluster of `file`, after `place` has given its nodes their addresses.
-    fn prepare_placed(
-        file: &str,
-        place: impl FnOnce(&mut Value, &mut Ports),
-        change: impl FnOnce(&mut C),
-    ) -> Self {
-        let turn = Turn::take();
-        let dir = tempfile::Builder::new().prefix("paxosd-e2e-").tempdir().unwrap();
-        let mut ports = Ports::reserve();
-        let block = ports.block();
-        let name = dir.path().file_name().unwrap().to_str().unwrap().to_lowercase();
-        let shipped: C = parse(&documents::read(file));
-        let mut config = edited(&shipped, |document| {
-            document["data_dir"] = dir.path().to_str().into();
-            document["cluster"]["name"] = name.into();
-            place(document, &mut ports);
-        });
-        let http = Http::default();
-        let protection = Protection::of(block, &http.client);
-        if protection.is_some() {
-            protect(&mut config, &dir.path().join(TLS));
-        }
-        change(&mut config);
-        fs::create_dir(dir.path().join("logs")).unwrap();
-        let cluster = Self {
-            dir,
-            has_machines: has_machines(&config),
-            config,
-            own_files: BTreeMap::new(),
-            programs: BTreeMap::new(),
-            ports,
-            protection,
-            running: BTreeMap::new(),
-            addresses: BTreeMap::new(),
-            joined: BTreeMap::new(),
-            http,
-            deadline: Instant::now() + LIFETIME,
-            _turn: turn,
-        };
-        write_config(&cluster.config, &cluster.config_file());
-        // What a node that joins knows: the acceptors, and one of each other role.
-        let is_known = |node: Node| node.name.ends_with('1') || node.role == Role::Acceptor;
-        let few = edited(&cluster.config, |document| {
-            entries(document).retain(|entry| is_known(Node::of(entry)));
-        });
-        write_config(&few, &cluster.joining_config_file());
-        if cluster.protection.is_some() {
-            certify(&cluster.config_file(), &cluster.dir.path().join(TLS), None);
-            cluster.encrypt(&cluster.dir.path().join(TLS).join("ca.crt"));
-        }
-        cluster
-    }
-
-    /// The names of the nodes, in the order of the file.
-    pub fn names(&self) -> Vec<String> {
-        nodes(&self.config).into_iter().map(|node| node.name).collect()
-    }
-
-    /// The names of the nodes of `role`.
-    pub fn names_of(&self, role: Role) -> Vec<String> {
-        let nodes = nodes(&self.config).into_iter();
-        nodes.filter(|node| node.role == role).map(|node| node.name).collect()
-    }
-
-    /// A port for a node that is listed later.
-    pub fn free_port(&mut self) -> u16 {
-        self.ports.take()
-    }
-
-    /// The runtime of everything in the background.
-    pub fn runtime(&self) -> tokio::runtime::Handle {
-        self.http.runtime.handle().clone()
-    }
-
-    /// Makes all callers encrypt, and trust the CA whose certificate is in `file`.
-    pub fn encrypt(&self, file: &Path) {
-        self.http.client.encrypt(file);
-    }
-
-    /// Where this cluster keeps its data.
-    pub fn data_dir(&self) -> &Path {
-        self.dir.path()
     }
 
     /// Starts each node in a process of its own, and waits until the cluster serves.
@@ -393,25 +311,6 @@ impl<C: Schema> Cluster<C> {
         running.find(|process| has(process, node)).unwrap_or(node).to_owned()
     }
 
-    /// Calls `look` until it returns something. Panics at the deadline, or if a node has exited.
-    pub fn poll<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-        loop {
-            if let Some(found) = look() {
-                return found;
-            }
-            self.check_running(what);
-            assert!(Instant::now() < self.deadline, "timed out waiting until {what}");
-            std::thread::sleep(POLL_INTERVAL);
-        }
-    }
-
-    /// Asserts that no node has exited by itself while the test waited until `what`.
-    pub fn check_running(&self, what: &str) {
-        for (name, child) in &self.running {
-            assert!(procfs::runs(child.id()), "{name} ended before {what}");
-        }
-    }
-
     /// Sends a signal to a node.
     pub fn signal(&self, name: &str, signal: Signal) {
         self.process(name).signal(signal);
@@ -436,6 +335,123 @@ impl<C: Schema> Cluster<C> {
         &self.running[&self.process_of(name)]
     }
 
+    /// The file with both outputs of the process `name`.
+    pub fn log_file(&self, name: &str) -> PathBuf {
+        self.dir.path().join("logs").join(format!("{name}.log"))
+    }
+}
+
+impl<C: Schema> Cluster<C, false> {
+    /// The nodes of `config`, to be called at their [`Cluster::addresses`].
+    pub fn in_containers(config: C) -> Self {
+        Self::prepare_placed("config/cluster.yaml", |_, _| {}, |shipped| *shipped = config)
+    }
+}
+
+impl<C: Schema, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
+    /// The cluster of `file`, after `place` has given its nodes their addresses.
+    fn prepare_placed(
+        file: &str,
+        place: impl FnOnce(&mut Value, &mut Ports),
+        change: impl FnOnce(&mut C),
+    ) -> Self {
+        let turn = Turn::take();
+        let dir = tempfile::Builder::new().prefix("paxosd-e2e-").tempdir().unwrap();
+        let mut ports = Ports::reserve();
+        let block = ports.block();
+        let name = dir.path().file_name().unwrap().to_str().unwrap().to_lowercase();
+        let shipped: C = parse(&documents::read(file));
+        let mut config = edited(&shipped, |document| {
+            document["data_dir"] = dir.path().to_str().into();
+            document["cluster"]["name"] = name.into();
+            place(document, &mut ports);
+        });
+        let http = Http::default();
+        let protection = Protection::of(block, &http.client);
+        if protection.is_some() {
+            protect(&mut config, &dir.path().join(TLS));
+        }
+        change(&mut config);
+        fs::create_dir(dir.path().join("logs")).unwrap();
+        let cluster = Self {
+            dir,
+            has_machines: has_machines(&config),
+            config,
+            own_files: BTreeMap::new(),
+            programs: BTreeMap::new(),
+            ports,
+            protection,
+            running: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            joined: BTreeMap::new(),
+            http,
+            deadline: Instant::now() + LIFETIME,
+            _turn: turn,
+        };
+        write_config(&cluster.config, &cluster.config_file());
+        // What a node that joins knows: the acceptors, and one of each other role.
+        let is_known = |node: Node| node.name.ends_with('1') || node.role == Role::Acceptor;
+        let few = edited(&cluster.config, |document| {
+            entries(document).retain(|entry| is_known(Node::of(entry)));
+        });
+        write_config(&few, &cluster.joining_config_file());
+        if cluster.protection.is_some() {
+            certify(&cluster.config_file(), &cluster.dir.path().join(TLS), None);
+            cluster.encrypt(&cluster.dir.path().join(TLS).join("ca.crt"));
+        }
+        cluster
+    }
+
+    /// The names of the nodes, in the order of the file.
+    pub fn names(&self) -> Vec<String> {
+        nodes(&self.config).into_iter().map(|node| node.name).collect()
+    }
+
+    /// The names of the nodes of `role`.
+    pub fn names_of(&self, role: Role) -> Vec<String> {
+        let nodes = nodes(&self.config).into_iter();
+        nodes.filter(|node| node.role == role).map(|node| node.name).collect()
+    }
+
+    /// A port for a node that is listed later.
+    pub fn free_port(&mut self) -> u16 {
+        self.ports.take()
+    }
+
+    /// The runtime of everything in the background.
+    pub fn runtime(&self) -> tokio::runtime::Handle {
+        self.http.runtime.handle().clone()
+    }
+
+    /// Makes all callers encrypt, and trust the CA whose certificate is in `file`.
+    pub fn encrypt(&self, file: &Path) {
+        self.http.client.encrypt(file);
+    }
+
+    /// Where this cluster keeps its data.
+    pub fn data_dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Calls `look` until it returns something. Panics at the deadline, or if a node has exited.
+    pub fn poll<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+        loop {
+            if let Some(found) = look() {
+                return found;
+            }
+            self.check_running(what);
+            assert!(Instant::now() < self.deadline, "timed out waiting until {what}");
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Asserts that no node has exited by itself while the test waited until `what`.
+    pub fn check_running(&self, what: &str) {
+        for (name, child) in &self.running {
+            assert!(procfs::runs(child.id()), "{name} ended before {what}");
+        }
+    }
+
     /// The node `name`, whether the configuration lists it or it has joined.
     pub fn node(&self, name: &str) -> Node {
         let joined = self.joined.get(name).map(|it| it.node.clone());
@@ -451,14 +467,9 @@ impl<C: Schema> Cluster<C> {
     fn joining_config_file(&self) -> PathBuf {
         self.dir.path().join("joining.yaml")
     }
-
-    /// The file with both outputs of the process `name`.
-    pub fn log_file(&self, name: &str) -> PathBuf {
-        self.dir.path().join("logs").join(format!("{name}.log"))
-    }
 }
 
-impl<C> Cluster<C> {
+impl<C, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
     /// Prints which processes have ended, and the end of each log.
     fn report_failure(&mut self) {
         for (name, child) in &mut self.running {
@@ -475,11 +486,10 @@ impl<C> Cluster<C> {
     }
 }
 
-impl<C> Drop for Cluster<C> {
+impl<C, const HAS_PROCESSES: bool> Drop for Cluster<C, HAS_PROCESSES> {
     fn drop(&mut self) {
-        let has_failed = std::thread::panicking();
         // Containers have neither data nor logs in this directory.
-        if has_failed && self.addresses.is_empty() {
+        if HAS_PROCESSES && std::thread::panicking() {
             self.report_failure();
             self.dir.disable_cleanup(true);
         }
