@@ -19,9 +19,9 @@ use super::{App, admin, etcd, manual, openapi, page};
 use crate::http::access::Admission;
 use crate::http::boxed;
 use crate::http::link::InboundLinks;
-use crate::node::Shared;
 use crate::node::client::{KvClient, LearnerClient, ListClient, LocalLearner};
 use crate::node::inbox::Inboxes;
+use crate::node::{Settings, Shared, Streams};
 use crate::types::Role;
 
 /// The services of a node. Those of other roles are `None`.
@@ -46,6 +46,8 @@ impl Services {
     /// Gives each service the clients that it needs.
     pub(super) fn start(App { shared, roles, gossip, inbound, live, feed }: App) -> Self {
         let node = || shared.clone();
+        let (settings, streams) = (|| Settings::of(&shared), || Streams::of(&shared));
+        let clock = shared.clock;
         let learner = roles.learner.clone().map(|handle| LocalLearner::new(node(), handle));
         let (mut list, mut kv, mut etcd, mut users) = (None, None, None, None);
         if let Some(gateway) = &roles.gateway {
@@ -54,21 +56,40 @@ impl Services {
             if shared.me.role == Role::Client {
                 client.restore_responses();
                 let client = KvClient::new(node(), gateway.clone(), feed);
-                kv = Some(KvService::new(node(), client.clone(), learners.clone()));
+                kv = Some(KvService {
+                    settings: settings(),
+                    streams: streams(),
+                    clock,
+                    kv: client.clone(),
+                    learners: learners.clone(),
+                });
                 users = Some(UsersService::new(node(), client.clone()));
                 etcd = Some(Arc::new(EtcdService::new(node(), client, gossip.clone())));
             }
-            list = Some(ListService::new(node(), client, learners, roles.proposer.clone()));
+            list = Some(ListService {
+                settings: settings(),
+                streams: streams(),
+                list: client,
+                learners,
+                proposer: roles.proposer.clone(),
+            });
         }
         Self {
             members: roles
                 .proposer
                 .clone()
                 .map(|it| MembersService::new(node(), it, gossip.clone())),
-            ballots: roles.acceptor.clone().map(|it| BallotService::new(node(), it)),
-            values: learner.clone().map(|it| ValuesService::new(node(), it)),
-            store: learner.clone().map(|it| StoreService::new(node(), it)),
-            archive: learner.clone().map(|it| ArchiveService::new(node(), it)),
+            ballots: roles.acceptor.clone().map(|it| BallotService::new(settings(), clock, it)),
+            values: learner.clone().map(|it| ValuesService::new(settings(), streams(), it)),
+            store: learner.clone().map(|learner| StoreService {
+                settings: settings(),
+                streams: streams(),
+                tls: shared.access.tls(),
+                learner,
+            }),
+            archive: learner.clone().map(|it| {
+                ArchiveService::new(settings(), streams(), (clock, shared.metrics.clone()), it)
+            }),
             admin: AdminService::new(node(), roles, gossip),
             shared,
             inbound,
@@ -151,9 +172,9 @@ impl Services {
             Endpoint::Deliveries => {
                 Box::pin(async move { of(self.values.as_ref()).deliveries(param, &request).await })
             }
-            Endpoint::Backup => Box::pin(async move {
-                admin::backup(&self.shared, of(self.learner.as_ref()), admission, &request).await
-            }),
+            Endpoint::Backup => {
+                Box::pin(async move { of(self.archive.as_ref()).backup(admission, &request).await })
+            }
             Endpoint::Base => Box::pin(of(self.archive.as_ref()).base()),
             Endpoint::Increment => {
                 Box::pin(async move { of(self.archive.as_ref()).increment(&request).await })

@@ -32,6 +32,7 @@ pub(crate) mod start;
 pub mod tasks;
 pub mod telemetry;
 mod twins;
+mod views;
 mod wakeups;
 
 use tokio::sync::oneshot;
@@ -42,6 +43,7 @@ pub(crate) use self::own_host::{own_alias, own_host};
 pub use self::roles::Roles;
 pub(crate) use self::roles::proposer_status;
 pub use self::shared::Shared;
+pub(crate) use self::views::{Settings, Streams};
 pub use crate::former::node::*;
 
 /// An acceptor trims its log again when the learners have stored this many more slots than it has

@@ -1,4 +1,5 @@
-//! What an archiver asks of a learner: a base, and then the slots after the end of its chain.
+//! Copies of a learner's data: a backup, the base of an archive, and the slots after the end of its
+//! chain.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -13,10 +14,13 @@ use super::backup::{self, Source, not_now};
 use crate::api::problem::stopping;
 use crate::api::response::HttpResult;
 use crate::backup::archive::{StoredLog, Tip};
+use crate::http::access::Admission;
 use crate::http::{Problem, Query};
-use crate::node::Shared;
 use crate::node::client::LocalLearner;
+use crate::node::clock::Clock;
 use crate::node::learner::{LearnerHandle, Start};
+use crate::node::metrics::Metrics;
+use crate::node::{Settings, Streams};
 use crate::paxos::log_file::{LogReader as _, StoredEntry};
 use crate::storage::{PartsLeft, Reader};
 use crate::types::{FormatVersion, Slot};
@@ -26,20 +30,38 @@ const INCREMENTS_MAX: usize = 4;
 
 #[derive(Debug)]
 pub(in crate::api) struct ArchiveService {
-    shared: Arc<Shared>,
+    settings: Settings,
+    streams: Streams,
+    clock: Clock,
+    metrics: Metrics,
     local: LocalLearner,
     increments: Arc<Semaphore>,
 }
 
 impl ArchiveService {
-    pub(in crate::api) fn new(shared: Arc<Shared>, local: LocalLearner) -> Self {
-        Self { shared, local, increments: Arc::new(Semaphore::new(INCREMENTS_MAX)) }
+    pub(in crate::api) fn new(
+        settings: Settings,
+        streams: Streams,
+        (clock, metrics): (Clock, Metrics),
+        local: LocalLearner,
+    ) -> Self {
+        let increments = Arc::new(Semaphore::new(INCREMENTS_MAX));
+        Self { settings, streams, clock, metrics, local, increments }
+    }
+
+    /// `GET /backup`.
+    pub(in crate::api) async fn backup(
+        &self,
+        caller: &Admission,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
+        backup::backup(&self.settings, &self.streams, &self.local, caller, request).await
     }
 
     /// `GET /backup/base`: a head, and an ordinary backup.
     pub(in crate::api) async fn base(&self) -> HttpResult {
         let learner = self.up_to_date().await?;
-        let permit = backup::permit(&self.shared, learner)?;
+        let permit = backup::permit(&self.local, learner)?;
         let (head, contents, state) = backup::head(learner, true).await?;
         if contents.format < FormatVersion::VOLUMES {
             return Err(not_now("an archive needs format version 7"));
@@ -47,12 +69,12 @@ impl ArchiveService {
         let head = on_disk(learner, contents.slot, |log| head.anchored(log)).await?;
         let source = backup::source(learner, contents.slot, state).await?;
         let first = [head.to_part(), contents.to_bytes()].concat();
-        Ok(backup::respond(&self.shared, &self.local, permit, first, (contents, source)))
+        Ok(backup::respond(&self.streams, &self.local, permit, first, (contents, source)))
     }
 
     /// `GET /backup/increment`: a head, and the slots `after` the end of a chain.
     pub(in crate::api) async fn increment(&self, request: &Request<Incoming>) -> HttpResult {
-        let (query, asked_ms) = (Query::of(request.uri()), self.shared.clock.unix_ms());
+        let (query, asked_ms) = (Query::of(request.uri()), self.clock.unix_ms());
         let tip: Tip = query.get("after").and_then(|it| it.parse().ok()).ok_or_else(|| {
             Problem::bad_request("Bad query").hint("only the archiver makes this call")
         })?;
@@ -70,15 +92,15 @@ impl ArchiveService {
                 .detail("this learner has deleted its next slots, or has another history")
         })?;
         if let Some(age_ms) = age_ms {
-            self.shared.metrics.archive().on_report(tip.slot, age_ms, asked_ms);
+            self.metrics.archive().on_report(tip.slot, age_ms, asked_ms);
         }
         let source = Source::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
-        Ok(backup::respond(&self.shared, &self.local, permit, head.to_part(), (contents, source)))
+        Ok(backup::respond(&self.streams, &self.local, permit, head.to_part(), (contents, source)))
     }
 
     /// The learner, once it has every write that was confirmed before.
     async fn up_to_date(&self) -> Result<&LearnerHandle, Problem> {
-        self.local.store(true, self.shared.client_timeout()).await?;
+        self.local.store(true, self.settings.client_timeout()).await?;
         Ok(self.local.serving()?)
     }
 }

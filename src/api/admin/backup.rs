@@ -20,9 +20,9 @@ use crate::backup::archive::Head;
 use crate::http::access::{Admission, hashes_refused};
 use crate::http::body::BodySender;
 use crate::http::{Body, Problem, Query};
-use crate::node::Shared;
 use crate::node::client::LocalLearner;
 use crate::node::learner::{Call, LearnerHandle, Missing, Start};
+use crate::node::{Settings, Streams};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::log_file::{LogReader as _, snapshot_parts};
 use crate::paxos::scrub::FileId;
@@ -52,31 +52,32 @@ pub(super) enum Source {
 
 /// Streams a backup of the slots that are delivered now. It has every write that was confirmed
 /// before, unless the caller asks for a stale read.
-pub(in crate::api) async fn backup(
-    shared: &Shared,
+pub(super) async fn backup(
+    settings: &Settings,
+    streams: &Streams,
     local: &LocalLearner,
     caller: &Admission,
     request: &Request<Incoming>,
 ) -> HttpResult {
-    let (reading, timeout) = read_query(&shared.config(), Query::of(request.uri()))?;
+    let (reading, timeout) = read_query(&settings.config(), Query::of(request.uri()))?;
     local.plan(reading, timeout).await?;
     let learner = local.serving()?;
-    let permit = permit(shared, learner)?;
+    let permit = permit(local, learner)?;
     let (_, contents, state) = head(learner, true).await?;
     let source = source(learner, contents.slot, state).await?;
     // Only now, so that it covers all slots of the backup.
     if !caller.may_have_hashes && local.store(false, timeout).await?.users().is_used() {
         return Err(hashes_refused());
     }
-    Ok(respond(shared, local, permit, contents.to_bytes(), (contents, source)))
+    Ok(respond(streams, local, permit, contents.to_bytes(), (contents, source)))
 }
 
 /// The permit for the one backup that a learner makes at a time.
 pub(super) fn permit(
-    shared: &Shared,
+    local: &LocalLearner,
     learner: &LearnerHandle,
 ) -> Result<OwnedSemaphorePermit, Problem> {
-    if shared.disk.report().missing_count > 0 {
+    if local.disk_report().missing_count > 0 {
         return Err(not_now("it has lost values; `paxosd why` says which"));
     }
     learner.backups.clone().try_acquire_owned().map_err(|_| not_now("it is making another one"))
@@ -93,15 +94,15 @@ pub(super) async fn head(
 
 /// Streams `first`, and then the parts of `source`.
 pub(super) fn respond(
-    shared: &Shared,
+    streams: &Streams,
     local: &LocalLearner,
     permit: OwnedSemaphorePermit,
     first: Vec<u8>,
     (contents, source): (Contents, Source),
 ) -> Response<Body> {
     let (mut to, gone, body) = Body::channel(1);
-    let (local, closing) = (local.clone(), shared.closing.clone());
-    shared.tracker.spawn(async move {
+    let (local, closing) = (local.clone(), streams.closing.clone());
+    streams.tracker.spawn(async move {
         let _permit = permit;
         let sent = closing.run_until_cancelled(async {
             send(&mut to, first).await?;

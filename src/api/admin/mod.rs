@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 pub(super) use self::archive::ArchiveService;
-pub(super) use self::backup::backup;
 pub(crate) use self::cluster::start_surveys;
 pub use self::cluster::{LiveCluster, Nodes};
 pub(super) use self::cluster::{cluster, cluster_events};

@@ -46,7 +46,7 @@ impl Etcd {
     /// An id that is not in use: positive, as etcd's are, and random.
     fn new_lease(&self) -> LeaseId {
         loop {
-            let number = i64::try_from(self.service.shared.random_u64() >> 1).unwrap_or_default();
+            let number = i64::try_from(self.service.kv.random_u64() >> 1).unwrap_or_default();
             if let Some(lease) = LeaseId::new(number) {
                 return lease;
             }

@@ -48,7 +48,7 @@ use crate::kv::{Lookup, LookupResult, OutOfScope, Request as Change, Scope};
 use crate::node::Shared;
 use crate::node::access::Passwords;
 use crate::node::audit::Origin;
-use crate::node::client::{Changed, KvClient, Rights};
+use crate::node::client::{Changed, KvClient};
 use crate::node::gossip::GossipHandle;
 use crate::node::metrics::CountedCall;
 use crate::types::Revision;
@@ -131,7 +131,7 @@ impl EtcdService {
         let answer = tokio::select! {
             biased;
             answer = etcd.call(rpc, format, terms, &mut counted, request) => answer,
-            error = terms.broken(&self.shared) => Err(error),
+            error = terms.broken(&self.kv) => Err(error),
         };
         let answer = answer.map_err(|error| terms.explain(error));
         counted.end(answer.as_ref().err());
@@ -161,7 +161,7 @@ impl Etcd {
         if rpc == Rpc::Unknown {
             return Err(members::unimplemented(request.uri().path()));
         }
-        terms.check(&self.service.shared)?;
+        terms.check(&self.service.kv)?;
         if !self.service.cluster_id.initialized()
             && !matches!(rpc, Rpc::HealthCheck | Rpc::HealthWatch)
         {
@@ -270,7 +270,7 @@ impl Etcd {
         &self,
         check: impl Fn(&Scope) -> Result<(), OutOfScope>,
     ) -> Result<(), Error> {
-        Ok(Rights::of(&self.service.shared, &self.caller).check(check).await?)
+        Ok(self.service.kv.rights(&self.caller).check(check).await?)
     }
 
     /// Begins an answer with any number of messages.
@@ -283,7 +283,7 @@ impl Etcd {
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
         let (answers, gone, mut response) = Answers::begin(format, mem::take(counted));
-        let (shared, ending) = (self.service.shared.clone(), answers.clone());
+        let (service, ending) = (self.service.clone(), answers.clone());
         let (bytes_max, _) = self.bytes_max();
         let stream: Pin<Box<dyn Future<Output = ()> + Send>> = if rpc == Rpc::Watch {
             let has_chunks = format == Format::Json && request.version() == Version::HTTP_11;
@@ -315,16 +315,17 @@ impl Etcd {
         if !matches!(rpc, Rpc::Snapshot | Rpc::RangeStream) {
             response.extensions_mut().insert(MayWait);
         }
-        let (node, stream) = (shared.clone(), Origin::within(Origin::current(), stream));
+        let tracker = service.shared.tracker.clone();
+        let stream = Origin::within(Origin::current(), stream);
         let stream = async move {
             let error = tokio::select! {
                 biased;
-                error = PollOnWake::new(terms.broken(&node)) => error,
+                error = PollOnWake::new(terms.broken(&service.kv)) => error,
                 () = stream => return,
             };
             ending.end(Err(error)).await;
         };
-        shared.tracker.spawn(async move {
+        tracker.spawn(async move {
             tokio::select! {
                 biased;
                 () = stream => {}

@@ -134,11 +134,11 @@ impl Etcd {
             Format::Json => (around_json(header, &parts.extent), JSON),
         };
         let (mut to, gone, body) = Body::channel(CHUNKS_WAITING_MAX);
-        let shared = self.service.shared.clone();
+        let service = self.service.clone();
         let send = async move {
             let sent = tokio::select! {
                 biased;
-                error = PollOnWake::new(terms.broken(&shared)) => Err(error),
+                error = PollOnWake::new(terms.broken(&service.kv)) => Err(error),
                 sent = send_parts(parts, around, format, &mut to) => sent,
             };
             end(to, format, sent).await;

@@ -10,7 +10,7 @@ use super::admin::NO_LEADER;
 use super::format::Format;
 use crate::etcd::{Code, Error, Rpc};
 use crate::http::grpc;
-use crate::node::Shared;
+use crate::node::client::KvClient;
 
 /// The header of a call that must not wait at a node without a leader.
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -52,8 +52,8 @@ impl Terms {
     ///
     /// # Errors
     /// When it may not. Nothing was changed then.
-    pub(super) fn check(&self, shared: &Shared) -> Result<(), Error> {
-        if self.needs_leader && shared.is_cut_off() {
+    pub(super) fn check(&self, kv: &KvClient) -> Result<(), Error> {
+        if self.needs_leader && kv.is_cut_off() {
             return Err(Error::unavailable(NO_LEADER));
         }
         if self.time_left().is_some_and(|left| left.is_zero()) {
@@ -68,7 +68,7 @@ impl Terms {
     }
 
     /// Completes when the call must end, with the reason.
-    pub(super) async fn broken(&self, shared: &Shared) -> Error {
+    pub(super) async fn broken(&self, kv: &KvClient) -> Error {
         let late = async {
             match self.deadline {
                 Some(deadline) => sleep_until(deadline).await,
@@ -83,7 +83,7 @@ impl Terms {
             biased;
             () = late => deadline_exceeded(),
             // Callers take "no leader" to mean that nothing was written, and nobody knows that.
-            () = shared.until_cut_off() => {
+            () = kv.until_cut_off() => {
                 Error::unavailable(if is_write(self.rpc) { CONNECTION_LOST } else { NO_LEADER })
             }
         }

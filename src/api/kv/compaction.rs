@@ -30,8 +30,8 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let CompactBody { revision } =
-            parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
-        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
+            parse_json(&json_body(&self.settings.config(), &mut request).await?)?;
+        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let changed =
             self.kv.change_for(caller, Change::Compact(Revision::new(revision)), timeout).await?;
         let body = json!({ "revision": changed.after.get(), "compacted_revision": revision });

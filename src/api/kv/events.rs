@@ -48,20 +48,20 @@ impl KvService {
         };
         allowed(scope, |it| it.check_read(&keys))?;
         let from = first_event(request)?.map(Revision::new);
-        let timeout = timeout_of(&self.shared.config(), query)?;
+        let timeout = timeout_of(&self.settings.config(), query)?;
         let progress_ms = millis(query, "progress_ms")?;
         let progress_ms = progress_ms.map(|it| it.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
         let quiet = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut stream = self.kv.open_watches(false)?;
         stream.create(&Watch::of(keys), from, Some(quiet.min(NOTICE_EVERY)))?;
-        let begun = self.shared.unless_cut_off(begin(&mut stream, from));
+        let begun = self.kv.unless_cut_off(begin(&mut stream, from));
         let begun = tokio::time::timeout(timeout, begun).await.ok().flatten();
         let first = begun.ok_or_else(|| {
             Problem::unavailable("No learners available", RETRY)
                 .detail("no learner answered that reaches a quorum of acceptors")
         })??;
         let (to, gone, body) = Body::channel(CHUNKS_MAX);
-        let shared = self.shared.clone();
+        let (kv, closing) = (self.kv.clone(), self.streams.closing.clone());
         let mut reader = Reader {
             to,
             text: EventText::default(),
@@ -69,9 +69,9 @@ impl KvService {
             sent_at: None,
             is_between_events: true,
         };
-        self.shared.tracker.spawn(async move {
-            let events = reader.follow(first, stream, || shared.is_cut_off());
-            gone.run_until_cancelled(shared.closing.run_until_cancelled(events)).await;
+        self.streams.tracker.spawn(async move {
+            let events = reader.follow(first, stream, || kv.is_cut_off());
+            gone.run_until_cancelled(closing.run_until_cancelled(events)).await;
             // A reader must not take half an event for the end of the stream.
             abort_unless(reader.is_between_events, reader.to);
         });

@@ -56,13 +56,14 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let received = self.shared.clock.uptime();
-        let GrantBody { ttl } = parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
+        let received = self.clock.uptime();
+        let GrantBody { ttl } =
+            parse_json(&json_body(&self.settings.config(), &mut request).await?)?;
         if ttl == 0 {
             return Err(Problem::bad_request("Bad ttl")
                 .hint("write how many seconds the lease lasts, at least 1"));
         }
-        let id = i64::try_from(self.shared.random_u64() % (ID_END - 1) + 1).ok();
+        let id = i64::try_from(self.kv.random_u64() % (ID_END - 1) + 1).ok();
         let lease = id.and_then(LeaseId::new).expect("the number is positive");
         let grant = Change::Grant(Grant { lease, ttl });
         self.hold(caller, lease, grant, received, &request).await
@@ -75,7 +76,7 @@ impl KvService {
         id: &str,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let received = self.shared.clock.uptime();
+        let received = self.clock.uptime();
         let lease = lease_in(id)?;
         let renewal = Change::Renew(lease);
         self.hold(caller, lease, renewal, received, request).await
@@ -116,7 +117,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let lease = lease_in(id)?;
-        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
+        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let revocation = Change::Revoke(lease);
         match self.kv.change_for(caller, revocation, timeout).await {
             Ok(changed) => {
@@ -138,14 +139,14 @@ impl KvService {
         received: Duration,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
+        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let changed = self.kv.change_for(caller, change, timeout).await?;
         let ttl = match changed.answer {
             Some(kv::Answer::Lease(0)) => return Err(no_lease(lease)),
             Some(kv::Answer::Lease(ttl)) => ttl,
             Some(_) | None => 0,
         };
-        let told = told_ttl(ttl, self.shared.clock.uptime().saturating_sub(received));
+        let told = told_ttl(ttl, self.clock.uptime().saturating_sub(received));
         let ttl = told.ok_or_else(|| {
             Problem::unavailable("The answer is too late", RETRY)
                 .detail("the lease may have ended before its holder gets this answer")
@@ -162,7 +163,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> Result<LookupContent, Problem> {
         let query = Query::of(request.uri());
-        let timeout = timeout_of(&self.shared.config(), query)?;
+        let timeout = timeout_of(&self.settings.config(), query)?;
         Ok(self.kv.look_up_for(caller, lookup, is_linearizable(query)?, timeout).await?.content)
     }
 }

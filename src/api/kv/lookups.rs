@@ -26,7 +26,7 @@ const TO_HUB_BYTES_MAX: usize = 8 << 20;
 impl StoreService {
     /// Answers a [`Lookup`] of a gateway.
     pub(in crate::api) async fn look_up_keys(&self, mut request: Request<Incoming>) -> HttpResult {
-        let lookup = Lookup::decode(node_body(&self.shared.config(), &mut request).await?)
+        let lookup = Lookup::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
         let query = Query::of(request.uri());
         let store = self.store(query).await?;
@@ -46,17 +46,17 @@ impl StoreService {
     pub(in crate::api) async fn scan_range(&self, mut request: Request<Incoming>) -> HttpResult {
         // A copy, because the scan must not keep memory that is reserved for requests.
         let range = range_of(Bytes::copy_from_slice(
-            &node_body(&self.shared.config(), &mut request).await?,
+            &node_body(&self.settings.config(), &mut request).await?,
         ))?;
         let query = Query::of(request.uri());
-        let timeout = timeout_of(&self.shared.config(), query)?;
+        let timeout = timeout_of(&self.settings.config(), query)?;
         let skipped = query.parse("skip")?.unwrap_or(0);
         Ok(self.learner.serve_range_for(range, skipped, is_linearizable(query)?, timeout).await?)
     }
 
     /// Builds the answer to a change again, which was applied after the revision `?before=`.
     pub(in crate::api) async fn recall_answer(&self, mut request: Request<Incoming>) -> HttpResult {
-        let change = Change::decode(node_body(&self.shared.config(), &mut request).await?)
+        let change = Change::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
         change.check().map_err(refused)?;
         let query = Query::of(request.uri());
@@ -75,23 +75,25 @@ impl StoreService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let (response, opened) = Duplex::accept(&mut request, self.shared.access.tls())?;
+        let (response, opened) = Duplex::accept(&mut request, self.tls.clone())?;
         let learner = self.learner.serving()?.clone();
         let channel = learner.ask(Call::OpenChannel).await.flatten();
         let channel = channel.ok_or_else(|| Problem::unavailable("Too many channels", RETRY))?;
         let (is_unchecked, mut demands_users) =
             (caller.is_unchecked, learner.demands_users.clone());
-        self.shared.tracker.spawn(self.shared.stop.clone().run_until_cancelled_owned(async move {
-            tokio::select! {
-                biased;
-                _ = demands_users.wait_for(|it| *it), if is_unchecked => {}
-                ended = async { carry(opened.await?, &learner, channel).await } => {
-                    if let Err(error) = ended {
-                        debug!("a channel for watches has ended: {error:#}");
+        self.streams.tracker.spawn(self.streams.stop.clone().run_until_cancelled_owned(
+            async move {
+                tokio::select! {
+                    biased;
+                    _ = demands_users.wait_for(|it| *it), if is_unchecked => {}
+                    ended = async { carry(opened.await?, &learner, channel).await } => {
+                        if let Err(error) = ended {
+                            debug!("a channel for watches has ended: {error:#}");
+                        }
                     }
                 }
-            }
-        }));
+            },
+        ));
         Ok(response)
     }
 }

@@ -17,42 +17,33 @@ mod stored;
 mod txn;
 mod writes;
 
-use std::sync::Arc;
-
 pub(super) use self::caller::{caller, prefixes_of};
 pub(super) use self::json::key_in;
 pub(super) use self::overview::Overview;
-use crate::http::Problem;
 use crate::http::access::out_of_scope;
+use crate::http::{Problem, Tls};
 use crate::kv::{OutOfScope, Scope};
-use crate::node::Shared;
 use crate::node::client::{KvClient, LearnerClient, LocalLearner};
+use crate::node::clock::Clock;
+use crate::node::{Settings, Streams};
 
 /// Serves the keys on a client node.
 #[derive(Debug)]
 pub(super) struct KvService {
-    shared: Arc<Shared>,
-    kv: KvClient,
-    learners: LearnerClient,
-}
-
-impl KvService {
-    pub(super) const fn new(shared: Arc<Shared>, kv: KvClient, learners: LearnerClient) -> Self {
-        Self { shared, kv, learners }
-    }
+    pub(super) settings: Settings,
+    pub(super) streams: Streams,
+    pub(super) clock: Clock,
+    pub(super) kv: KvClient,
+    pub(super) learners: LearnerClient,
 }
 
 /// Serves the keys on a learner, to callers and to client nodes.
 #[derive(Debug, Clone)]
 pub(super) struct StoreService {
-    shared: Arc<Shared>,
-    learner: LocalLearner,
-}
-
-impl StoreService {
-    pub(super) const fn new(shared: Arc<Shared>, learner: LocalLearner) -> Self {
-        Self { shared, learner }
-    }
+    pub(super) settings: Settings,
+    pub(super) streams: Streams,
+    pub(super) tls: Tls,
+    pub(super) learner: LocalLearner,
 }
 
 /// The result of a `check` of the caller's `scope`, with a refusal as 403.

@@ -13,7 +13,7 @@ use crate::api::response::{HttpResult, served_by};
 use crate::http::access::Admission;
 use crate::http::{Body, Problem, Query};
 use crate::kv::{Lookup, LookupContent, LookupResult};
-use crate::node::client::{CallError, Rights, UseHttp};
+use crate::node::client::{CallError, UseHttp};
 use crate::types::Pass;
 
 impl KvService {
@@ -23,10 +23,10 @@ impl KvService {
         caller: &Admission,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let mut rights = Rights::of(&self.shared, caller);
+        let mut rights = self.kv.rights(caller);
         rights.check(|scope| check_uri(scope, request.uri())).await?;
         let query = Query::of(request.uri());
-        let timeout = timeout_of(&self.shared.config(), query)?;
+        let timeout = timeout_of(&self.settings.config(), query)?;
         let key = key_in(request.uri());
         if query.flag("raw", false)? {
             return Box::pin(self.read_raw(caller, key, query, timeout)).await;
@@ -61,12 +61,12 @@ impl KvService {
     /// Lets a learner answer a `GET` of `uri`. It does so with the rights of this node.
     pub(super) async fn forward(&self, use_http: UseHttp, uri: &Uri) -> HttpResult {
         let query = Query::of(uri);
-        let timeout = timeout_of(&self.shared.config(), query)?;
+        let timeout = timeout_of(&self.settings.config(), query)?;
         let path = uri.path_and_query().map_or("/keys", |path| path.as_str());
         let is_linearizable = is_linearizable(query).unwrap_or(false);
         let forwarded = self.learners.forward(use_http, path, is_linearizable, timeout);
         let (learner, response) = Box::pin(forwarded).await?;
-        Ok(served_by(self.shared.name_of(learner.node()), response))
+        Ok(served_by(self.settings.name_of(learner.node()), response))
     }
 
     /// Lists, wrong options and refusals are left to HTTP: the learner explains them there, and
@@ -94,6 +94,6 @@ impl KvService {
             return Err(UseHttp::default());
         };
         let response = one(&key, &found).unwrap_or_else(Problem::into_response);
-        Ok(served_by(self.shared.name_of(learner.node()), response))
+        Ok(served_by(self.settings.name_of(learner.node()), response))
     }
 }

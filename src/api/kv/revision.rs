@@ -30,13 +30,13 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let RaiseBody { above } =
-            parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
+            parse_json(&json_body(&self.settings.config(), &mut request).await?)?;
         if above > RAISE_MAX {
             return Err(Problem::bad_request("The revision is too high")
                 .detail("programs that read JSON could not tell the later ones apart")
                 .hint(format!("name a revision of at most {RAISE_MAX}")));
         }
-        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
+        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         match self.kv.change_for(caller, Change::Raise(Revision::new(above)), timeout).await {
             Ok(changed) => {
                 let is_raised = changed.after > changed.before;

@@ -33,8 +33,8 @@ impl StoreService {
         let snapshot = snapshot.map_err(|_| stopping())?;
         let bytes = snapshot.bytes();
         let (mut to, gone, body) = Body::channel(1);
-        let closing = self.shared.closing.clone();
-        self.shared.tracker.spawn(async move {
+        let closing = self.streams.closing.clone();
+        self.streams.tracker.spawn(async move {
             let _permit = permit;
             let sent = closing.run_until_cancelled(send(snapshot, &mut to));
             let is_whole = gone.run_until_cancelled(sent).await.flatten().unwrap_or(false);

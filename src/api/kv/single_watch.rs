@@ -45,7 +45,7 @@ impl StoreService {
     /// Streams the events of a [`Watch`] to a gateway, each message with its length before it. The
     /// first one comes at once, and then at least one every [`PROGRESS`].
     pub(in crate::api) async fn watch_keys(&self, mut request: Request<Incoming>) -> HttpResult {
-        let watch = Watch::decode(node_body(&self.shared.config(), &mut request).await?)
+        let watch = Watch::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
         let from = Query::of(request.uri()).parse("from")?.map(Revision::new);
         let permit = self.learner.serving()?.watches.clone().try_acquire_owned();
@@ -61,9 +61,9 @@ impl StoreService {
         let from = from.unwrap_or(store.revision().next());
         let (mut to, gone, body) = Body::channel(MESSAGES_WAITING_MAX);
         let service = self.clone();
-        self.shared.tracker.spawn(async move {
+        self.streams.tracker.spawn(async move {
             let _permit = permit;
-            let closing = service.shared.closing.clone();
+            let closing = service.streams.closing.clone();
             let events = service.send_changes(store, (watch, from), changes, &mut to);
             gone.run_until_cancelled(closing.run_until_cancelled(events)).await;
             // The gateway continues elsewhere, and need not know why.

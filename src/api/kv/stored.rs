@@ -73,7 +73,7 @@ impl StoreService {
     pub(super) async fn store(&self, query: Query<'_>) -> Result<Store, Problem> {
         Ok(self
             .learner
-            .store(is_linearizable(query)?, timeout_of(&self.shared.config(), query)?)
+            .store(is_linearizable(query)?, timeout_of(&self.settings.config(), query)?)
             .await?)
     }
 
@@ -83,7 +83,7 @@ impl StoreService {
         query: Query<'_>,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Problem> {
-        Ok(self.learner.read_blocking(timeout_of(&self.shared.config(), query)?, read).await?)
+        Ok(self.learner.read_blocking(timeout_of(&self.settings.config(), query)?, read).await?)
     }
 }
 

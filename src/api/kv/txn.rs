@@ -90,10 +90,10 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let body = json_body(&self.shared.config(), &mut request).await?;
+        let body = json_body(&self.settings.config(), &mut request).await?;
         let txn = parse_json::<TxnBody>(&body)?.txn()?;
         drop(body);
-        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
+        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let (answer, revision) = if txn.is_read_only() {
             let lookup = Lookup::Txn(txn);
             let found = self.kv.look_up_for(caller, &lookup, true, timeout).await?;

@@ -32,7 +32,7 @@ impl KvService {
     ) -> HttpResult {
         let key = key_in(request.uri());
         let lease = Query::of(request.uri()).parse("lease")?.and_then(LeaseId::new);
-        let value = any_body(&self.shared.config(), &mut request).await?;
+        let value = any_body(&self.settings.config(), &mut request).await?;
         let lease = lease.map_or(Attach::None, Attach::To);
         let put = Op::Put(Put { lease, ..Put::new(key.clone(), value) });
         let (_, revision) = self.change_key(caller, &request, &key, put).await?;
@@ -75,7 +75,7 @@ impl KvService {
         let delete = Op::Delete(Delete { keys: KeyRange::prefix(prefix), returns_previous: false });
         let change = kv::Request::Txn(Txn::of(vec![delete]));
         let Changed { answer, after, .. } =
-            self.kv.change_for(caller, change, timeout_of(&self.shared.config(), query)?).await?;
+            self.kv.change_for(caller, change, timeout_of(&self.settings.config(), query)?).await?;
         let Some(kv::Answer::Txn(TxnAnswer { answers, .. })) = answer else {
             return Err(lost(after));
         };
@@ -100,7 +100,7 @@ impl KvService {
         // Without a condition, the caller need not be allowed to read.
         let or_else = if is_certain { Vec::new() } else { vec![Op::Range(read)] };
         let txn = Txn { compares, then: vec![op], or_else };
-        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
+        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let change = kv::Request::Txn(txn);
         let changed = self.kv.change_for(caller, change, timeout).await?;
         let Changed { answer, before, after } = changed;

@@ -33,7 +33,7 @@ impl ListService {
     /// For old callers: it checks the fields and does nothing else. Learners notify gateways over
     /// links.
     pub(in crate::api) async fn notify(&self, request: &mut Request<Incoming>) -> HttpResult {
-        let body = json_body(&self.shared.config(), request).await?;
+        let body = json_body(&self.settings.config(), request).await?;
         let fields: NotifyBody<'_> = parse_object(&body)?;
         fields.learner_id.ok_or_else(|| missing_information("learner_id"))?;
         fields.proposal_number.ok_or_else(|| missing_information("proposal_number"))?;
@@ -45,7 +45,7 @@ impl ListService {
     /// For old callers: it checks the fields and does nothing else. A leader sends its heartbeats
     /// to the acceptors, over links.
     pub(in crate::api) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
-        let body: Bytes = json_body(&self.shared.config(), request).await?;
+        let body: Bytes = json_body(&self.settings.config(), request).await?;
         let _checked: HeartbeatBody = parse_object(&body)?;
         Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))
     }

@@ -151,9 +151,9 @@ impl ListService {
         request: Request<Incoming>,
     ) -> HttpResult {
         check_coding(request.headers())?;
-        self.await_users().await;
+        self.list.await_users().await;
         let query = Query::of(request.uri());
-        let limits = self.shared.config().limits.clone();
+        let limits = self.settings.config().limits.clone();
         let (wait, timeout_ms) = (query.flag("wait", true)?, millis(query, "timeout_ms")?);
         let key = key_of(request.headers())?.map(Cow::into_owned);
         let is_waited_for = request.headers().contains_key(EXPECT);
@@ -172,7 +172,7 @@ impl ListService {
             permits: Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX)),
             budget: Arc::new(MemoryBudget::new(limits.request_bytes)),
             replies: sender,
-            ending: self.shared.closing.child_token(),
+            ending: self.streams.closing.child_token(),
         };
         // The server sends `100 Continue` only before the response begins. So if the caller expects
         // it, read from the body first.
@@ -180,7 +180,7 @@ impl ListService {
         let (to, gone, body) = Body::channel(CHUNKS_WAITING_MAX);
         let writer = Writer { replies: Replies::new(replies), to };
         let writer = async move { gone.run_until_cancelled_owned(writer.run()).await };
-        self.shared.tracker.spawn(async move { tokio::join!(reader.run(first), writer) });
+        self.streams.tracker.spawn(async move { tokio::join!(reader.run(first), writer) });
         let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_TYPE, NDJSON);
         Ok(sse::unbuffered(response))
@@ -215,7 +215,7 @@ impl ListService {
 impl Reader {
     /// Takes lines, of which `first` is the beginning, until there are no more.
     async fn run(mut self, first: Option<Bytes>) {
-        let closing = self.service.shared.closing.clone();
+        let closing = self.service.streams.closing.clone();
         // Nothing is awaited between submitting a line, queueing its reply and counting it. So
         // cancellation never loses a line or counts it twice.
         let ended = closing.run_until_cancelled(self.take_all(first)).await;
@@ -306,7 +306,7 @@ impl Reader {
             timeout_ms: self.timeout_ms,
             is_list: false,
         };
-        let pass = self.service.shared.access.pass_of(&self.caller);
+        let pass = self.service.list.rights(&self.caller).pass();
         let submitted = self.service.submit(pass, write.clone()).await;
         next.send(self.reply(line.number, submitted, (pass, write), permit, (own, shared)));
         Ok(())

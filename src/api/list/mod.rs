@@ -11,46 +11,35 @@ mod values;
 mod watch;
 mod write;
 
-use std::sync::Arc;
-
 pub(super) use self::responses::ResponseBody;
 pub(super) use self::values::{ValueBody, raw, read_query};
 pub use self::write::Write;
 pub(super) use self::write::{check_value, render_values};
-use crate::node::Shared;
 use crate::node::client::{LearnerClient, ListClient, LocalLearner};
 use crate::node::proposer::ProposerHandle;
+use crate::node::{Settings, Streams};
 
 /// Serves the list on a node with a gateway: writes, their outcomes, and forwarded reads.
 #[derive(Debug, Clone)]
 pub(super) struct ListService {
-    shared: Arc<Shared>,
-    list: ListClient,
-    learners: LearnerClient,
+    pub(super) settings: Settings,
+    pub(super) streams: Streams,
+    pub(super) list: ListClient,
+    pub(super) learners: LearnerClient,
     /// Present in a proposer.
-    proposer: Option<ProposerHandle>,
-}
-
-impl ListService {
-    pub(super) const fn new(
-        shared: Arc<Shared>,
-        list: ListClient,
-        learners: LearnerClient,
-        proposer: Option<ProposerHandle>,
-    ) -> Self {
-        Self { shared, list, learners, proposer }
-    }
+    pub(super) proposer: Option<ProposerHandle>,
 }
 
 /// Serves the list on a learner.
 #[derive(Debug, Clone)]
 pub(super) struct ValuesService {
-    shared: Arc<Shared>,
+    settings: Settings,
+    streams: Streams,
     learner: LocalLearner,
 }
 
 impl ValuesService {
-    pub(super) const fn new(shared: Arc<Shared>, learner: LocalLearner) -> Self {
-        Self { shared, learner }
+    pub(super) const fn new(settings: Settings, streams: Streams, learner: LocalLearner) -> Self {
+        Self { settings, streams, learner }
     }
 }

@@ -19,16 +19,16 @@ impl ListService {
     /// Short reads go over a link if they can, and all others over HTTP.
     pub(in crate::api) async fn read(&self, request: Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
-        let timeout = timeout_of(&self.shared.config(), query)?;
+        let timeout = timeout_of(&self.settings.config(), query)?;
         let mut use_http = UseHttp::default();
         // A learner would decline it while the users are enabled.
         if let Some(reading) = short_reading(query)
-            && !self.shared.access.guard().are_users_enabled()
+            && !self.list.are_users_enabled()
         {
             match self.learners.read_over_link(reading, timeout).await {
                 Ok((learner, body)) => {
                     return Ok(served_by(
-                        self.shared.name_of(learner.node()),
+                        self.settings.name_of(learner.node()),
                         json_bytes(StatusCode::OK, body),
                     ));
                 }
@@ -42,7 +42,7 @@ impl ListService {
         let is_linearizable = is_linearizable(query).unwrap_or(false);
         let forwarded = self.learners.forward(use_http, &path, is_linearizable, timeout);
         let (learner, response) = Box::pin(forwarded).await?;
-        Ok(served_by(self.shared.name_of(learner.node()), response))
+        Ok(served_by(self.settings.name_of(learner.node()), response))
     }
 }
 

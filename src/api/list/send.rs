@@ -14,7 +14,7 @@ use crate::api::response::HttpResult;
 use crate::http::access::Admission;
 use crate::http::body::{is_ndjson, json as json_answer};
 use crate::http::{Problem, Query};
-use crate::node::client::{CallError, Delivery, Rights, Settled, Submitted, confirm_users};
+use crate::node::client::{CallError, Delivery, Settled, Submitted};
 use crate::node::proposer_status;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{IdempotencyKey, Pass};
@@ -97,9 +97,9 @@ impl ListService {
         if is_ndjson(request.headers()) {
             return Box::pin(self.send_lines(caller, request)).await.map_err(not_applied);
         }
-        let body = json_body(&self.shared.config(), &mut request).await.map_err(not_applied)?;
+        let body = json_body(&self.settings.config(), &mut request).await.map_err(not_applied)?;
         let query = Query::of(request.uri());
-        let write = Write::parse(&self.shared.config().limits, &body, request.headers(), query)
+        let write = Write::parse(&self.settings.config().limits, &body, request.headers(), query)
             .map_err(not_applied)?;
         // The values are copied. The body's memory is freed now, because the outcome may take long.
         drop(body);
@@ -114,10 +114,11 @@ impl ListService {
         let uri = request.uri().clone();
         let query = Query::of(&uri);
         let forward = query.flag("forward", true).map_err(not_applied)?;
-        let body = json_body(&self.shared.config(), &mut request).await.map_err(not_applied)?;
+        let body = json_body(&self.settings.config(), &mut request).await.map_err(not_applied)?;
         let fields: ProposeBody<'_> = parse_object(&body).map_err(not_applied)?;
-        let mut write = Write::parse(&self.shared.config().limits, &body, request.headers(), query)
-            .map_err(not_applied)?;
+        let mut write =
+            Write::parse(&self.settings.config().limits, &body, request.headers(), query)
+                .map_err(not_applied)?;
         if let Some(id) = fields.request_id {
             write.key = Some(IdempotencyKey::of(id.as_bytes()));
         }
@@ -148,26 +149,18 @@ impl ListService {
         self.list.submit_with(pass, write.values, write.key, timeout, write.wait).await
     }
 
-    /// Waits until a node that has just started knows whether writes need a pass. This is for
-    /// writes that nobody sends again.
-    pub(super) async fn await_users(&self) {
-        if self.shared.access.obeys_users && self.shared.access.guard().table().is_none() {
-            confirm_users(&self.shared, None, self.shared.client_timeout()).await.ok();
-        }
-    }
-
     /// How long the caller of a write waits: `timeout_ms`, or the configured time.
     pub(super) fn timeout(&self, timeout_ms: Option<u64>) -> Duration {
-        timeout_or(timeout_ms, self.shared.config().client.timeout_ms)
+        timeout_or(timeout_ms, self.settings.config().client.timeout_ms)
     }
 
     /// Writes the values, and responds with `status` when they are delivered.
     async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
         let is_list = write.is_list;
-        let mut rights = Rights::of(&self.shared, caller);
+        let mut rights = self.list.rights(caller);
         if !write.wait {
             rights.confirm().await?;
-            self.await_users().await;
+            self.list.await_users().await;
         }
         let settled = loop {
             let settled = self.list.settled(self.submit(rights.pass(), write.clone()).await?).await;

@@ -42,7 +42,7 @@ impl ValuesService {
         }
         let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
         let service = self.clone();
-        self.shared.tracker.spawn(async move {
+        self.streams.tracker.spawn(async move {
             let rest = async {
                 if to.send_data(first).await.is_ok() {
                     service.send_rest(&caller, &mut text, &mut to).await;
@@ -64,8 +64,8 @@ impl ValuesService {
         let mut text = Text::events(from);
         let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
         let service = self.clone();
-        self.shared.tracker.spawn(async move {
-            let closing = service.shared.closing.clone();
+        self.streams.tracker.spawn(async move {
+            let closing = service.streams.closing.clone();
             let events = closing.run_until_cancelled(service.send_events(&mut text, &mut to));
             gone.run_until_cancelled(events).await;
             abort_unless(!text.is_inside_value(), to);

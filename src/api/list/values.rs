@@ -31,12 +31,12 @@ const DELIVERIES_BYTES_MAX: usize = 4 << 20;
 impl ValuesService {
     /// A page of values.
     pub(in crate::api) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
-        let (reading, timeout) = read_query(&self.shared.config(), Query::of(request.uri()))?;
+        let (reading, timeout) = read_query(&self.settings.config(), Query::of(request.uri()))?;
         let plan = self.learner.plan(reading, timeout).await?;
         // Once the answer has begun, the caller cannot turn to another learner.
         let is_wanted =
             |[first, last]: &[u64; 2]| plan.from.get() <= *last && *first < plan.until.get();
-        let lost = self.shared.disk.report().missing.iter().copied().find(is_wanted);
+        let lost = self.learner.disk_report().missing.iter().copied().find(is_wanted);
         if let Some([first, last]) = lost {
             let why = format!("this learner has lost the values from index {first} to {last}");
             return Err(CallError::LogUnreadable(why).into());
@@ -51,7 +51,7 @@ impl ValuesService {
         })?;
         let from = Some(Index::new(wanted));
         let reading = Reading { linearizable: true, after: Index::ZERO, from, limit: 1 };
-        let timeout = self.shared.client_timeout();
+        let timeout = self.settings.client_timeout();
         let plan = self.learner.plan(reading, timeout).await?;
         if plan.from == plan.until {
             return Err(Problem::not_found(&format!("index {index}"))
@@ -82,7 +82,7 @@ impl ValuesService {
         let delivery =
             |value| DeliveryBody { value: ValueBody::of(value), learned_at_ms: value.at_ms };
         let deliveries = values.iter().map(delivery).collect();
-        let body = DeliveriesBody { learner_id: self.shared.me.id.get(), deliveries };
+        let body = DeliveriesBody { learner_id: self.settings.me().get(), deliveries };
         Ok(json_answer(StatusCode::OK, &body))
     }
 }

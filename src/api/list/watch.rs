@@ -21,27 +21,29 @@ impl ListService {
     /// and the caller continues with `Last-Event-ID`.
     pub(in crate::api) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let from = first_event(request)?;
-        let timeout = timeout_of(&self.shared.config(), Query::of(request.uri()))?;
+        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         if let Some((id, learner)) = self.learners.local()
             && let Ok(response) =
-                ValuesService::new(self.shared.clone(), learner).watch(request).await
+                ValuesService::new(self.settings.clone(), self.streams.clone(), learner)
+                    .watch(request)
+                    .await
         {
-            return Ok(served_by(self.shared.name_of(id.node()), response));
+            return Ok(served_by(self.settings.name_of(id.node()), response));
         }
         let path = from.map_or_else(|| "/watch".to_owned(), |from| format!("/watch?from={from}"));
         let (learner, mut response) = self.learners.open_stream(&path, timeout).await?;
         if response.status().is_success() {
             let (to, gone, body) = Body::channel(1);
             let events = std::mem::replace(response.body_mut(), body);
-            let closing = self.shared.closing.clone();
-            self.shared.tracker.spawn(async move {
+            let closing = self.streams.closing.clone();
+            self.streams.tracker.spawn(async move {
                 let mut relay = Relay { to, tail: *b"\n\n" };
                 gone.run_until_cancelled(closing.run_until_cancelled(relay.run(events))).await;
                 // A reader must not take half an event for the end of the stream.
                 abort_unless(relay.tail == *b"\n\n", relay.to);
             });
         }
-        Ok(served_by(self.shared.name_of(learner.node()), response))
+        Ok(served_by(self.settings.name_of(learner.node()), response))
     }
 }
 

@@ -1,6 +1,5 @@
 //! `/prepare` and `/accept`: a person plays the proposer.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,8 +16,9 @@ use crate::api::request::{json_body, missing_information, parse_object};
 use crate::api::response::HttpResult;
 use crate::http::Problem;
 use crate::http::body::json as json_answer;
-use crate::node::Shared;
+use crate::node::Settings;
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
+use crate::node::clock::Clock;
 use crate::paxos::acceptor::{Reply, Request as Ask};
 use crate::paxos::message::{Accepted, Refusal, ToAcceptor};
 use crate::types::{
@@ -77,18 +77,23 @@ impl AcceptedBody {
 /// Serves `/prepare` and `/accept` on an acceptor.
 #[derive(Debug)]
 pub(in crate::api) struct BallotService {
-    shared: Arc<Shared>,
+    settings: Settings,
+    clock: Clock,
     acceptor: AcceptorHandle,
 }
 
 impl BallotService {
-    pub(in crate::api) const fn new(shared: Arc<Shared>, acceptor: AcceptorHandle) -> Self {
-        Self { shared, acceptor }
+    pub(in crate::api) const fn new(
+        settings: Settings,
+        clock: Clock,
+        acceptor: AcceptorHandle,
+    ) -> Self {
+        Self { settings, clock, acceptor }
     }
 
     pub(in crate::api) async fn prepare(&self, request: &mut Request<Incoming>) -> HttpResult {
-        check_protocol_calls(&self.shared.config())?;
-        let body = json_body(&self.shared.config(), request).await?;
+        check_protocol_calls(&self.settings.config())?;
+        let body = json_body(&self.settings.config(), request).await?;
         let fields: PrepareBody = parse_object(&body)?;
         let ballot = self.ballot(fields.proposer_id, fields.proposal_number)?;
         let from_slot = Slot::new(fields.from_slot.unwrap_or(1).max(1));
@@ -113,14 +118,14 @@ impl BallotService {
     }
 
     pub(in crate::api) async fn accept(&self, request: &mut Request<Incoming>) -> HttpResult {
-        check_protocol_calls(&self.shared.config())?;
-        let body: Bytes = json_body(&self.shared.config(), request).await?;
+        check_protocol_calls(&self.settings.config())?;
+        let body: Bytes = json_body(&self.settings.config(), request).await?;
         let fields: AcceptBody<'_> = parse_object(&body)?;
         let ballot = self.ballot(fields.proposer_id, fields.proposal_number)?;
         let Some(value) = fields.value.filter(|value| value.get() != "null") else {
             return Err(missing_information("value"));
         };
-        check_value(&self.shared.config().limits, value)?;
+        check_value(&self.settings.config().limits, value)?;
         let origin = fields
             .client_id
             .and_then(|id| NodeId::new(id).ok())
@@ -151,7 +156,7 @@ impl BallotService {
         if u64::from(ballot.proposer.node().get()) != proposer {
             return Err(wrong(format!("{number} is not a proposal number of proposer {proposer}")));
         }
-        let latest = self.shared.clock.unix_ms().saturating_add(ROUND_AHEAD_MS_MAX);
+        let latest = self.clock.unix_ms().saturating_add(ROUND_AHEAD_MS_MAX);
         if ballot.round > latest {
             return Err(wrong(format!(
                 "round {} is more than a day ahead of the clock",
@@ -176,7 +181,7 @@ impl BallotService {
                     .detail(state.fault().unwrap_or_default()));
             }
         };
-        let request = Ask { from: self.shared.me.id, epoch: Some(epoch), message };
+        let request = Ask { from: self.settings.me(), epoch: Some(epoch), message };
         let too_many = || {
             let after = Duration::from_secs(1);
             Problem::too_many_requests("The acceptor's queue is full", after)

@@ -63,6 +63,34 @@ impl KvClient {
         Self { shared, gateway, learners, feed }
     }
 
+    /// The rights of `caller` during one request.
+    pub(crate) fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
+        Rights::of(&self.shared, caller)
+    }
+
+    /// See [`Shared::is_cut_off`].
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.shared.is_cut_off()
+    }
+
+    /// See [`Shared::until_cut_off`].
+    pub(crate) fn until_cut_off(&self) -> impl Future<Output = ()> {
+        self.shared.until_cut_off()
+    }
+
+    /// See [`Shared::unless_cut_off`].
+    pub(crate) fn unless_cut_off<F: Future>(
+        &self,
+        read: F,
+    ) -> impl Future<Output = Option<F::Output>> {
+        self.shared.unless_cut_off(read)
+    }
+
+    /// 64 random bits, for the id of a lease.
+    pub(crate) fn random_u64(&self) -> u64 {
+        self.shared.random_u64()
+    }
+
     /// Sends `change` through the log, and waits until it is applied.
     ///
     /// # Errors
@@ -78,7 +106,7 @@ impl KvClient {
         mut change: Change,
         timeout: Duration,
     ) -> Result<Changed, CallError> {
-        let mut rights = Rights::of(&self.shared, caller);
+        let mut rights = self.rights(caller);
         rights.check(|scope| scope.check_request(&change)).await?;
         let config = self.shared.config();
         let limits = config.txn_limits();
@@ -180,7 +208,7 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<LookupResult, CallError> {
         let has_keys = matches!(lookup, Lookup::Range(_) | Lookup::Txn(_));
-        let mut rights = Rights::of(&self.shared, caller);
+        let mut rights = self.rights(caller);
         let limits = self.shared.config().txn_limits();
         let mut asked = lookup.clone();
         let found = loop {

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::responses::restore_responses;
 use super::search::Unanswered;
 use super::sizes::check_values;
-use super::{CallError, LearnerClient};
+use super::{CallError, LearnerClient, Rights, confirm_users};
 use crate::http::access::Admission;
 use crate::node::Shared;
 use crate::node::gateway::{Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply};
@@ -74,6 +74,24 @@ impl ListClient {
     pub fn new(shared: Arc<Shared>, gateway: GatewayHandle) -> Self {
         let learners = LearnerClient::new(shared.clone(), gateway.clone());
         Self { shared, gateway, learners }
+    }
+
+    /// The rights of `caller` during one request.
+    pub(crate) fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
+        Rights::of(&self.shared, caller)
+    }
+
+    /// Whether the users are enabled, by this node's copy of them.
+    pub(crate) fn are_users_enabled(&self) -> bool {
+        self.shared.access.guard().are_users_enabled()
+    }
+
+    /// Waits until a node that has just started knows whether writes need a pass. This is for
+    /// writes that nobody sends again.
+    pub(crate) async fn await_users(&self) {
+        if self.shared.access.obeys_users && self.shared.access.guard().table().is_none() {
+            confirm_users(&self.shared, None, self.shared.client_timeout()).await.ok();
+        }
     }
 
     /// Hands `values` to the gateway, which keeps the order of these calls. The gateway tries for

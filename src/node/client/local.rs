@@ -1,6 +1,6 @@
 //! Reads from the learner of this node, as long as it may serve.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use crate::paxos::journal::JournalError;
 use crate::paxos::learner::{Inquiry, ReadKind, ReadRefusal, Readiness, Verdict};
 use crate::paxos::log_file::ValueAt;
 use crate::paxos::message::Reading;
+use crate::survey::files::FileReport;
 use crate::types::{AcceptorId, CommandId, Index};
 
 /// Why a new learner does not serve.
@@ -38,6 +39,11 @@ impl LocalLearner {
     #[must_use]
     pub const fn new(shared: Arc<Shared>, handle: LearnerHandle) -> Self {
         Self { shared, handle }
+    }
+
+    /// What is known about the learner's files.
+    pub(crate) fn disk_report(&self) -> MutexGuard<'_, FileReport> {
+        self.shared.disk.report()
     }
 
     /// The learner's handle.

@@ -33,7 +33,7 @@ pub use self::local::{LOADING, LocalLearner, NOT_CAUGHT_UP};
 pub(crate) use self::messages::{permit_for, send_message};
 pub(crate) use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
-pub(crate) use self::rights::Rights;
+use self::rights::Rights;
 pub(crate) use self::sizes::node_call_bytes_max;
 pub(super) use self::users::follow_users;
 pub(crate) use self::users::{confirm_users, log_demands_users};

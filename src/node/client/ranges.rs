@@ -19,7 +19,7 @@ use super::messages::{Messages, STREAM, permit_for};
 use super::scans::{PARTS_BYTES, Scanned};
 use super::search::{Miss, address_of, search};
 use super::sizes::check_lookup;
-use super::{CallError, KvClient, Rights};
+use super::{CallError, KvClient};
 use crate::budget::{Budgets, hold};
 use crate::http::Body;
 use crate::http::access::Admission;
@@ -193,7 +193,7 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<RangeRead, CallError> {
-        let mut rights = Rights::of(&self.shared, caller);
+        let mut rights = self.rights(caller);
         loop {
             rights.check(|scope| scope.check_read(&range.keys)).await?;
             let lookup = Lookup::Range(range.clone()).with_pass(rights.pass());
