@@ -9,6 +9,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use super::ahead::read_ahead;
 use super::{DiskError, free_bytes};
 use crate::paxos::log_file::{Checkpoint, Decoder};
 
@@ -167,14 +168,13 @@ pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     }
     let (crc, _) =
         split_header(&header).ok_or_else(|| damaged("it is not a checkpoint of this version"))?;
-    let (mut state, mut sum, mut part) =
-        (Ok(Decoder::default()), 0, Vec::with_capacity(READ_BYTES));
-    let most = u64::try_from(READ_BYTES).unwrap_or(u64::MAX);
-    while (&mut file).take(most).read_to_end(&mut part).map_err(failed)? > 0 {
-        sum = crc32c::crc32c_append(sum, &part);
-        state = state.and_then(|mut state| state.add(&part).map(|()| state));
-        part.clear();
-    }
+    let mut state = Ok(Decoder::without_digest());
+    let decode = |part: &[u8]| {
+        if let Ok(Err(error)) = state.as_mut().map(|state| state.add(part)) {
+            state = Err(error);
+        }
+    };
+    let sum = read_ahead(&file, decode).map_err(failed)?;
     if sum != crc {
         return Err(damaged("its checksum is wrong"));
     }

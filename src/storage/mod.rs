@@ -1,6 +1,7 @@
 //! Files on disk: a locked directory for each node, with the segment files of its journal, a
 //! checkpoint, snapshots and volumes. And backups.
 
+mod ahead;
 mod aside;
 mod checkpoint;
 mod direct;

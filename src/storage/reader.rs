@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
-use std::num::NonZeroU64;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,10 +20,6 @@ use crate::paxos::journal::{
 };
 use crate::paxos::log_file::{LogReader, Volume};
 use crate::paxos::scrub::FileId;
-
-/// A replay reads so far ahead. The kernel obeys only advice about short ranges.
-const AHEAD_BYTES: u64 = 512 << 10;
-const AHEAD_STEPS: u64 = 16;
 
 /// Maximum number of files that a reader keeps open.
 const OPEN_FILES_MAX: usize = 16;
@@ -123,20 +118,6 @@ impl Reader {
         read_at(&open, offset, length).map_err(DiskError::io("read", &open.path))
     }
 
-    /// After a long read of `length` bytes, lets the disk fetch what follows meanwhile.
-    pub(super) fn read_ahead(&self, generation: Generation, offset: u64, length: usize) {
-        let length = u64::try_from(length).unwrap_or_default();
-        // Of each segment before the checkpoint, a start needs only the first batch.
-        let is_replay = offset > 0 && length >= AHEAD_BYTES;
-        let Some(Ok(open)) = is_replay.then(|| self.file(generation)) else { return };
-        for step in 0..AHEAD_STEPS {
-            let at = offset + length + step * AHEAD_BYTES;
-            if fadvise(&open.file, at, NonZeroU64::new(AHEAD_BYTES), Advice::WillNeed).is_err() {
-                return;
-            }
-        }
-    }
-
     fn file(&self, generation: Generation) -> Result<Arc<Open>, DiskError> {
         if Volume::number_of(generation).is_some() {
             // It is not kept open, because it is deleted without the journal's knowledge.
@@ -152,6 +133,9 @@ impl Reader {
         let path = whole::path_of(&self.dir, FileId::Log(generation));
         let file = File::open(&path).map_err(DiskError::io("open", &path))?;
         let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
+        // For replays, which never trust the cache. Advice about single ranges is slower on a fast
+        // disk, because the kernel then reads into small pages.
+        fadvise(&file, 0, None, Advice::Sequential).ok();
         let open = Arc::new(Open { file, path, extent });
         if files.len() >= OPEN_FILES_MAX {
             files.pop_first();

@@ -197,9 +197,7 @@ impl Storage for Segments {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, StorageError> {
-        let bytes = self.reader.bytes(generation, offset, length)?;
-        self.reader.read_ahead(generation, offset, bytes.len());
-        Ok(bytes)
+        Ok(self.reader.bytes(generation, offset, length)?)
     }
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {

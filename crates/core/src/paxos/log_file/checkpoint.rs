@@ -116,6 +116,7 @@ pub struct Decoder {
     head: Vec<u8>,
     keys: Option<Restoring>,
     skips_keys: bool,
+    skips_digest: bool,
     digest: Digest,
 }
 
@@ -124,6 +125,13 @@ impl Decoder {
     #[must_use]
     pub fn without_keys() -> Self {
         Self { skips_keys: true, ..Self::default() }
+    }
+
+    /// A faster decoder, for bytes that have a checksum of their own. Only
+    /// [`finish_checked`](Self::finish_checked) returns its state.
+    #[must_use]
+    pub fn without_digest() -> Self {
+        Self { skips_digest: true, ..Self::default() }
     }
 
     /// Takes the next bytes.
@@ -176,7 +184,9 @@ impl Decoder {
     /// Reads the fields that end before the last `spared` bytes.
     fn read_fields(&mut self, spared: usize) -> Result<(), Unreadable> {
         while let Some((number, head, field)) = self.next_field(spared)? {
-            self.digest.0.update(&field);
+            if !self.skips_digest {
+                self.digest.0.update(&field);
+            }
             if number != PIECE {
                 self.head.extend_from_slice(&field);
             } else if !self.skips_keys {
