@@ -34,6 +34,20 @@ fn the_thread_of_the_heartbeats_does_not_delete_many_keys() {
 }
 
 #[test]
+fn the_thread_of_the_heartbeats_does_not_list_the_keys_of_a_large_lease() {
+    let cluster = one_machine(None);
+    let client = cluster.client(1);
+    let lease = client.post("/leases", &json!({ "ttl": 900 })).unwrap().json["id"].clone();
+    fill(&cluster, 150_000, &lease);
+    assert_aside(&cluster, || {
+        for _ in 0..5 {
+            let told = client.post("/v3/lease/timetolive", &json!({ "ID": lease, "keys": true }));
+            assert_eq!(told.unwrap().json["keys"].as_array().unwrap().len(), 150_000);
+        }
+    });
+}
+
+#[test]
 fn the_thread_of_the_heartbeats_does_not_read_a_large_revision_for_a_watch() {
     let cluster = one_machine(None);
     fill(&cluster, 150_000, &json!(0));

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::Response;
+use tokio::task::spawn_blocking;
 
-use super::format::{Answers, Requests, json_stream};
+use super::format::{Answers, Format, Requests, json_stream};
 use super::{Etcd, unexpected};
 use crate::etcd::Error;
 use crate::etcd::messages::{
@@ -27,6 +28,9 @@ const TTL_MIN: i64 = 2;
 
 /// Leases of one stream that are renewed at the same time.
 const RENEWALS_MAX: usize = 64;
+
+/// An answer with up to so many keys or leases is built in well under a millisecond.
+const SHORT_ITEMS_MAX: usize = 1024;
 
 impl Etcd {
     pub(super) async fn grant(
@@ -135,7 +139,8 @@ impl Etcd {
     pub(super) async fn time_to_live(
         &self,
         request: &LeaseTimeToLiveRequest,
-    ) -> Result<LeaseTimeToLiveResponse, Error> {
+        format: Format,
+    ) -> Result<Response<Body>, Error> {
         let (revision, status) = match LeaseId::new(request.ID) {
             None => (self.revision().await?, None),
             Some(lease) => {
@@ -144,30 +149,49 @@ impl Etcd {
                 (found.revision, status)
             }
         };
-        let header = self.member().header(revision);
+        let (header, id) = (self.member().header(revision), request.ID);
         let Some(status) = status else {
             // This is how etcd reports an expired lease.
-            let ended =
-                LeaseTimeToLiveResponse { header, ID: request.ID, TTL: -1, ..Default::default() };
-            return Ok(ended);
+            let ended = LeaseTimeToLiveResponse { header, ID: id, TTL: -1, ..Default::default() };
+            return Ok(format.answer(&ended));
         };
-        let seconds = |seconds| i64::try_from(seconds).unwrap_or(i64::MAX);
-        let keys = status.keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes()));
-        Ok(LeaseTimeToLiveResponse {
-            header,
-            ID: request.ID,
-            TTL: seconds(status.left),
-            grantedTTL: seconds(status.ttl),
-            keys: if request.keys { keys.collect() } else { Vec::new() },
+        let wants_keys = request.keys;
+        answer_with(status.keys.len(), move || {
+            let seconds = |seconds| i64::try_from(seconds).unwrap_or(i64::MAX);
+            let keys = status.keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes()));
+            format.answer(&LeaseTimeToLiveResponse {
+                header,
+                ID: id,
+                TTL: seconds(status.left),
+                grantedTTL: seconds(status.ttl),
+                keys: if wants_keys { keys.collect() } else { Vec::new() },
+            })
         })
+        .await
     }
 
-    pub(super) async fn leases(&self) -> Result<LeaseLeasesResponse, Error> {
+    pub(super) async fn leases(&self, format: Format) -> Result<Response<Body>, Error> {
         let found = self.look_up(Lookup::Leases, true).await?;
         let LookupContent::Leases(leases) = found.content else { return Err(unexpected()) };
-        let leases = leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
-        Ok(LeaseLeasesResponse { header: self.member().header(found.revision), leases })
+        let header = self.member().header(found.revision);
+        answer_with(leases.len(), move || {
+            let leases = leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
+            format.answer(&LeaseLeasesResponse { header, leases })
+        })
+        .await
     }
+}
+
+/// Builds the answer about so many keys or leases. A long one is built on another thread, because
+/// this one may also send heartbeats.
+async fn answer_with(
+    items: usize,
+    build: impl FnOnce() -> Response<Body> + Send + 'static,
+) -> Result<Response<Body>, Error> {
+    if items <= SHORT_ITEMS_MAX {
+        return Ok(build());
+    }
+    spawn_blocking(build).await.map_err(|_| stopped())
 }
 
 type Renewal = BoxFuture<'static, Result<LeaseKeepAliveResponse, Error>>;

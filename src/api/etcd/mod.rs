@@ -197,8 +197,8 @@ impl Etcd {
             Rpc::LeaseGrant => format.answer(&self.grant(&format.read(body)?).await?),
             Rpc::LeaseRevoke => format.answer(&self.revoke(&format.read(body)?).await?),
             Rpc::LeaseKeepAlive => self.keep_alive_once(body).await?,
-            Rpc::LeaseTimeToLive => format.answer(&self.time_to_live(&format.read(body)?).await?),
-            Rpc::LeaseLeases => format.answer(&self.leases().await?),
+            Rpc::LeaseTimeToLive => self.time_to_live(&format.read(body)?, format).await?,
+            Rpc::LeaseLeases => self.leases(format).await?,
             Rpc::MemberList => format.answer(&Box::pin(self.members()).await?),
             Rpc::Status => format.answer(&Box::pin(self.status()).await?),
             Rpc::MoveLeader => {
