@@ -186,7 +186,7 @@ impl Service for PortService {
             }
         };
         let mut response = answer.unwrap_or_else(Problem::into_response);
-        if Query::of(&uri).flag("pretty", false).unwrap_or(true) {
+        if uri.query().is_some() && Query::of(&uri).flag("pretty", false).unwrap_or(true) {
             response = pretty(response);
         }
         let mut response = within_budget(response);

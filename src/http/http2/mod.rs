@@ -6,7 +6,7 @@ mod authority;
 mod tests;
 mod unread;
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -19,10 +19,10 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioTimer;
-use tokio::task::{self, AbortHandle, JoinSet};
+use tokio::task;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::{Instrument as _, debug};
 
 use self::authority::{FRAME_BYTES_MAX, Repaired};
@@ -198,7 +198,9 @@ impl Http2 {
                 }
                 () = sleep(CHECK) => {
                     let stalled = unread.stalled(limits.stall_timeout);
-                    lock(&running).cancel(&stalled);
+                    let mut running = lock(&running);
+                    running.forget_ended();
+                    running.cancel(&stalled);
                 }
             }
         };
@@ -273,27 +275,33 @@ where
     }
 }
 
-/// The tasks of the requests of one connection.
+/// The tasks of the requests of one connection, and some that have ended. A `JoinSet` would cost
+/// each request an allocation and several locks more.
 #[derive(Debug, Default)]
-struct Running {
-    tasks: JoinSet<()>,
-    handles: HashMap<task::Id, AbortHandle>,
-}
+struct Running(Vec<AbortOnDropHandle<()>>);
 
 impl Running {
     fn spawn(&mut self, request: impl Future<Output = ()> + Send + 'static) {
-        while let Some(ended) = self.tasks.try_join_next_with_id() {
-            self.handles.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
+        if self.0.len() == self.0.capacity() {
+            self.forget_ended();
         }
-        let handle = self.tasks.spawn(request);
-        self.handles.insert(handle.id(), handle);
+        self.0.push(AbortOnDropHandle::new(tokio::spawn(request)));
+    }
+
+    /// Leaves space for as many new tasks as remain, so that these pay for the next pass.
+    fn forget_ended(&mut self) {
+        self.0.retain(|task| !task.is_finished());
+        let spare = self.0.len().max(4);
+        self.0.shrink_to(4 * spare);
+        self.0.reserve_exact(spare);
     }
 
     /// Ends these requests. `h2` resets their streams, and frees what they have not sent.
     fn cancel(&self, tasks: &[task::Id]) {
-        for handle in tasks.iter().filter_map(|task| self.handles.get(task)) {
+        let tasks: HashSet<_> = tasks.iter().collect();
+        for task in self.0.iter().filter(|task| tasks.contains(&task.abort_handle().id())) {
             debug!("cancelled an answer that its caller does not read");
-            handle.abort();
+            task.abort();
         }
     }
 }

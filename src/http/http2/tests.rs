@@ -45,6 +45,25 @@ async fn text(response: Response<Incoming>) -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn a_connection_forgets_its_ended_requests_and_ends_the_others() {
+    let (mut running, held) = (Running::default(), Arc::new(()));
+    let its = held.clone();
+    running.spawn(async move {
+        pending::<()>().await;
+        drop(its);
+    });
+    for _ in 0..1000 {
+        running.spawn(async {});
+        task::yield_now().await;
+    }
+    assert!(running.0.len() < 16, "{} tasks are kept", running.0.len());
+    assert_eq!(Arc::strong_count(&held), 2);
+    drop(running);
+    task::yield_now().await;
+    assert_eq!(Arc::strong_count(&held), 1);
+}
+
+#[tokio::test]
 async fn requests_do_not_wait_for_each_other_and_other_callers_get_their_protocol() {
     let server = Server::start(Responder(answer)).await;
     let mut caller = open(&server.address).await;

@@ -215,7 +215,7 @@ impl Peers {
     /// Whether there is a link to `node` now.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.links.is_up(node) || self.neighbours.is_up(node)
+        self.neighbours.has(node) && self.neighbours.is_up(node) || self.links.is_up(node)
     }
 
     /// The nodes that are known now.
