@@ -71,11 +71,12 @@ pub(crate) fn markdown(failovers: &Failovers) -> String {
              lose none.",
         )
     };
+    let runs = failovers.samples.iter().map(|it| it.run).max().unwrap_or_default();
     format!(
-        "Measured on {} by `cargo compare{flag} --failover` ({}), with new nodes and default \
-         settings in every run. The gap is the longest time in which no write succeeds, while {} \
-         clients write without pause. A client that loses its node, or gets no answer for 10 s, \
-         goes on with the next node. {losses}{}\n\n{}{}",
+        "Measured on {} by `cargo compare{flag} --failover {runs}` ({}), with new nodes and \
+         default settings in every run. The gap is the longest time in which no write succeeds, \
+         while {} clients write without pause. A client that loses its node, or gets no answer for \
+         10 s, goes on with the next node. {losses}{}\n\n{}{}",
         failovers.conditions.date,
         environment(&failovers.conditions),
         LOAD.clients,

@@ -117,7 +117,7 @@ pub(crate) fn of_steady(measured: &Measured<Steady>, options: &Options) -> Strin
         "{} {} callers overwrite the keys in their order, {} in a transaction, for {} periods of \
          {} s at {} MB/s. Between two periods, a compaction drops all history. Each figure is that \
          of the machine that has most.{}\n\n{}\n\n{}",
-        introduction(measured, "--overwritten"),
+        introduction(measured, &format!("--periods {} --overwritten", options.periods)),
         STEADY_WRITERS,
         STEADY_BATCH_KEYS,
         options.periods,
@@ -132,12 +132,12 @@ pub(crate) fn of_steady(measured: &Measured<Steady>, options: &Options) -> Strin
 fn introduction<T>(measured: &Measured<T>, option: &str) -> String {
     let limit = measured.max_bytes.map(|max| format!(" `keys.max_bytes` is {}.", size(max)));
     format!(
-        "Measured on {} by `cargo compare {option} {}` ({}), with three processes of each \
-         system and values of {} bytes.{}",
+        "Measured on {} by `cargo compare {option} {} --value-bytes {}` ({}), with three \
+         processes of each system.{}",
         measured.conditions.date,
         measured.keys,
-        environment(&measured.conditions),
         measured.value_bytes,
+        environment(&measured.conditions),
         limit.unwrap_or_default(),
     )
 }
