@@ -19,6 +19,7 @@ fn a_learner_without_its_directory_fetches_everything_again() {
     cluster.wipe("learner2");
     load.wait_for(&cluster, 50);
     cluster.start_node("learner2");
+    cluster.wait_healthy("learner2");
     load.wait_for(&cluster, 50);
     let books = load.finish();
     books.check(&cluster.agreed_values(&LEARNERS));
