@@ -75,10 +75,14 @@ fn a_read_that_meets_a_lost_write_never_skips_values() {
         overwrite(&path, at, &[0; 512]);
     });
     cluster.wait_serving();
-    let read =
-        || cluster.client(2).get("/read?from=1&limit=2000").ok().filter(|it| it.status == 200);
-    let page = cluster.poll("the list is read", read);
-    assert!(page.json["values"].as_array().unwrap().iter().cloned().eq((1..=last).map(value_at)));
+    // Just after its start, learner2 may be so slow that another learner answers.
+    cluster.poll("a read has met the damage", || {
+        let page = cluster.client(2).get("/read?from=1&limit=2000").ok();
+        let page = page.filter(|it| it.status == 200)?.json;
+        assert!(page["values"].as_array().unwrap().iter().cloned().eq((1..=last).map(value_at)));
+        let files = cluster.node_caller("learner2").get("/scrub").ok()?.json;
+        (files["damaged_count"].as_u64()? + files["repaired"].as_u64()? > 0).then_some(())
+    });
     wait_repaired(&cluster, "learner2");
     assert_has_all(&cluster, &LEARNERS, last);
 }
@@ -267,10 +271,13 @@ fn idle_nodes_replace_the_segment_that_was_deleted_under_them() {
 
 #[test]
 fn an_idle_node_notices_that_its_directory_is_gone() {
-    let cluster = without_scrubs();
+    let mut cluster = without_scrubs();
     let last = fill_volumes(&cluster, &LEARNERS);
     cluster.poll("all is well", || run(&cluster, "why").1.contains("All is well").then_some(()));
     sleep(SEEN_AFTER);
+    // The loss ends this process, which must not fail the wait.
+    let process = cluster.process_of("acceptor2");
+    let _ending = cluster.running.remove(&process).unwrap();
     fs::rename(cluster.data_dir().join("acceptor2"), cluster.data_dir().join("lost")).unwrap();
     cluster.poll("`why` notices", || (run(&cluster, "why").0 != 0).then_some(()));
     assert_has_all(&cluster, &["learner1", "learner3"], append(&cluster, last, 1));
