@@ -145,7 +145,19 @@ pub(super) fn refused(refusal: Refusal) -> Problem {
         Refusal::LeaseExists
         | Refusal::LeaseNotFound
         | Refusal::KeyNotFound
-        | Refusal::Users(_) => Problem::conflict("Not possible").detail(refusal.to_string()),
+        | Refusal::NoUserName
+        | Refusal::UserExists
+        | Refusal::UserNotFound
+        | Refusal::NoRoleName
+        | Refusal::RoleExists
+        | Refusal::RoleNotFound
+        | Refusal::RoleNotGranted
+        | Refusal::PermissionNotGranted
+        | Refusal::NoRootUser
+        | Refusal::NoRootRole
+        | Refusal::InvalidUsers
+        | Refusal::WrongPassword
+        | Refusal::UsersFull => Problem::conflict("Not possible").detail(refusal.to_string()),
         Refusal::NotAdmitted => not_applied(Problem::unavailable("Rights changed", RETRY))
             .detail(refusal.to_string())
             .hint("try again; if that fails, `paxosd why` names the nodes that lack the setting"),

@@ -16,7 +16,7 @@ use crate::config::NodeConfig;
 use crate::http::access::{Admission, Entry, Tokens, rights_of};
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Address, Guard, HttpClient, Problem, Right};
-use crate::kv::users::{Edit, Table, User, UsersRefusal};
+use crate::kv::users::{Edit, Table, User};
 use crate::kv::{Refusal, Request as Change};
 use crate::node::Shared;
 use crate::node::access::Access;
@@ -98,7 +98,7 @@ impl UsersService {
                 ))
                 .hint("choose other ones, or revoke that user first")
         };
-        self.answer(self.edit(caller, edit).await, (UsersRefusal::UserExists, taken))
+        self.answer(self.edit(caller, edit).await, (Refusal::UserExists, taken))
     }
 
     /// `DELETE /users/{id}`.
@@ -113,7 +113,7 @@ impl UsersService {
                 .hint("`paxosd users list` shows the users")
         };
         let edited = self.edit(caller, Edit::DeleteUser(name.to_string())).await;
-        self.answer(edited, (UsersRefusal::UserNotFound, missing))
+        self.answer(edited, (Refusal::UserNotFound, missing))
     }
 
     /// The guard, with every change of the users that was answered before.
@@ -159,15 +159,15 @@ impl UsersService {
     fn answer(
         &self,
         edited: Result<Revision, UsersError>,
-        (usual, explain): (UsersRefusal, impl FnOnce() -> Problem),
+        (usual, explain): (Refusal, impl FnOnce() -> Problem),
     ) -> HttpResult {
-        if let Err(UsersError::Call(CallError::Refused(Refusal::Users(refusal)))) = edited {
+        if let Err(UsersError::Call(CallError::Refused(refusal))) = edited {
             if refusal == usual {
                 return Err(explain());
-            } else if refusal == UsersRefusal::RoleExists {
+            } else if refusal == Refusal::RoleExists {
                 let hint = "choose another name, or delete the role `paxosd:NAME` with etcdctl";
                 return Err(Problem::conflict("Not possible").detail("its role exists").hint(hint));
-            } else if refusal == UsersRefusal::Invalid {
+            } else if refusal == Refusal::InvalidUsers {
                 let why = "the user `root` must stay while `auth enable` is in force";
                 return Err(Problem::conflict("Not possible").detail(why));
             }

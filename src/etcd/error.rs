@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 
-use crate::kv::users::UsersRefusal;
 use crate::kv::{OutOfScope, Refusal};
 
 /// The kind of an error: a status code of gRPC.
@@ -150,6 +149,7 @@ impl From<OutOfScope> for Error {
 
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
+        let in_own_words = |code| Self::new(code, format!("etcdserver: {refusal}"));
         let (code, text) = match refusal {
             Refusal::EmptyKey => (Code::InvalidArgument, "etcdserver: key is not provided"),
             Refusal::TooManyOperations => {
@@ -176,23 +176,21 @@ impl From<Refusal> for Error {
             }
             Refusal::SharedLease => return Self::permission_denied(),
             Refusal::NotAdmitted => return Self::unavailable(refusal.to_string()),
-            Refusal::Users(refusal) => return refusal.into(),
+            Refusal::UsersFull => return in_own_words(Code::ResourceExhausted),
+            Refusal::NoUserName
+            | Refusal::NoRoleName
+            | Refusal::InvalidUsers
+            | Refusal::WrongPassword => return in_own_words(Code::InvalidArgument),
+            Refusal::UserExists
+            | Refusal::UserNotFound
+            | Refusal::RoleExists
+            | Refusal::RoleNotFound
+            | Refusal::RoleNotGranted
+            | Refusal::PermissionNotGranted
+            | Refusal::NoRootUser
+            | Refusal::NoRootRole => return in_own_words(Code::FailedPrecondition),
             Refusal::Malformed => return Self::invalid(refusal.to_string()),
         };
         Self::new(code, text)
-    }
-}
-
-impl From<UsersRefusal> for Error {
-    fn from(refusal: UsersRefusal) -> Self {
-        use UsersRefusal::{Full, Invalid, NoRoleName, NoUserName, WrongPassword};
-        let code = if refusal == Full {
-            Code::ResourceExhausted
-        } else if matches!(refusal, NoUserName | NoRoleName | Invalid | WrongPassword) {
-            Code::InvalidArgument
-        } else {
-            Code::FailedPrecondition
-        };
-        Self::new(code, format!("etcdserver: {refusal}"))
     }
 }

@@ -15,8 +15,8 @@ use crate::etcd::auth::{
 };
 use crate::etcd::{Error, Rpc};
 use crate::http::{Body, Caller};
-use crate::kv::KeyRange;
-use crate::kv::users::{self, Credential, Edit, ROOT, Table, UsersRefusal};
+use crate::kv::users::{self, Credential, Edit, ROOT, Table};
+use crate::kv::{KeyRange, Refusal};
 use crate::node::access::PASSWORD_BYTES_MAX;
 
 impl Etcd {
@@ -73,7 +73,7 @@ impl Etcd {
                     format.read(body)?;
                 // As in etcd, no password fits if the request has neither.
                 let hash = if password.is_empty() || !given.is_empty() {
-                    STANDARD.decode(given).map_err(|_| UsersRefusal::Invalid)?.into()
+                    STANDARD.decode(given).map_err(|_| Refusal::InvalidUsers)?.into()
                 } else {
                     self.hashed(password).await?
                 };
@@ -115,7 +115,7 @@ impl Etcd {
         if !self.caller.may_administer && self.user_name() != Some(user) {
             return Err(Error::permission_denied());
         }
-        let user = table.users.get(user).ok_or(UsersRefusal::UserNotFound)?;
+        let user = table.users.get(user).ok_or(Refusal::UserNotFound)?;
         Ok(user.roles.iter().cloned().collect())
     }
 
@@ -124,7 +124,7 @@ impl Etcd {
         if !self.caller.may_administer && !user.is_some_and(|user| user.roles.contains(name)) {
             return Err(Error::permission_denied());
         }
-        let role = table.roles.get(name).ok_or(UsersRefusal::RoleNotFound)?;
+        let role = table.roles.get(name).ok_or(Refusal::RoleNotFound)?;
         let all = vec![users::Permission::new(KeyRange::From(Bytes::new()), true, true)];
         let permissions = if name == ROOT { &all } else { &role.permissions };
         Ok(permissions.iter().map(Permission::from).collect())

@@ -8,8 +8,8 @@ use crate::api::admission::PATIENCE;
 use crate::etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use crate::etcd::{Code, Error};
 use crate::http::access::{LOGIN_PREFIX, Users, hash};
-use crate::kv::Request as Change;
-use crate::kv::users::{Credential, Edit, Login, UsersRefusal};
+use crate::kv::users::{Credential, Edit, Login};
+use crate::kv::{Refusal, Request as Change};
 use crate::node::audit::Origin;
 use crate::node::client::confirm_users;
 use crate::types::Revision;
@@ -39,7 +39,7 @@ impl Etcd {
             let is_user = guard.table().is_some_and(|it| it.users.contains_key(&request.name));
             let whose = if is_user { format!(" of {}", request.name) } else { String::new() };
             access.audit_refusal(Origin::current(), "login", &format!("wrong password{whose}"));
-            return Err(UsersRefusal::WrongPassword.into());
+            return Err(Refusal::WrongPassword.into());
         };
         Ok(AuthenticateResponse { header: self.member().header(Revision::ZERO), token })
     }

@@ -1,6 +1,5 @@
 //! The answers to requests, and the reasons to refuse one.
 
-use super::users::UsersRefusal;
 use super::versions::count;
 use super::{Entry, TxnLimits};
 
@@ -102,9 +101,45 @@ pub enum Refusal {
     /// The request has no valid pass.
     #[error("the caller's rights have changed, or its node lacks `api.users`")]
     NotAdmitted,
-    /// The users cannot be changed in this way.
-    #[error("{0}")]
-    Users(UsersRefusal),
+    /// A user needs a name.
+    #[error("user name is empty")]
+    NoUserName,
+    /// A user has this name already, or this token or common name.
+    #[error("user name already exists")]
+    UserExists,
+    /// There is no such user.
+    #[error("user name not found")]
+    UserNotFound,
+    /// A role needs a name.
+    #[error("role name is empty")]
+    NoRoleName,
+    /// A role has this name already.
+    #[error("role name already exists")]
+    RoleExists,
+    /// There is no such role.
+    #[error("role name not found")]
+    RoleNotFound,
+    /// The user does not have the role.
+    #[error("role is not granted to the user")]
+    RoleNotGranted,
+    /// The role does not have exactly this range.
+    #[error("permission is not granted to the role")]
+    PermissionNotGranted,
+    /// The users cannot be enabled without the user `root`.
+    #[error("root user does not exist")]
+    NoRootUser,
+    /// That user needs the role `root`.
+    #[error("root user does not have root role")]
+    NoRootRole,
+    /// An enabled table would lose `root`, a range is empty, or a user of a token gets a password.
+    #[error("invalid auth management")]
+    InvalidUsers,
+    /// The password of a login is not the user's.
+    #[error("authentication failed, invalid user ID or password")]
+    WrongPassword,
+    /// The table of users would be too large.
+    #[error("the users and roles would take more than 1 MiB: delete some")]
+    UsersFull,
 }
 
 impl Refusal {
@@ -125,19 +160,19 @@ impl Refusal {
         Self::Malformed,
         Self::SharedLease,
         Self::NotAdmitted,
-        Self::Users(UsersRefusal::NoUserName),
-        Self::Users(UsersRefusal::UserExists),
-        Self::Users(UsersRefusal::UserNotFound),
-        Self::Users(UsersRefusal::NoRoleName),
-        Self::Users(UsersRefusal::RoleExists),
-        Self::Users(UsersRefusal::RoleNotFound),
-        Self::Users(UsersRefusal::RoleNotGranted),
-        Self::Users(UsersRefusal::NotPermitted),
-        Self::Users(UsersRefusal::NoRootUser),
-        Self::Users(UsersRefusal::NoRootRole),
-        Self::Users(UsersRefusal::Invalid),
-        Self::Users(UsersRefusal::WrongPassword),
-        Self::Users(UsersRefusal::Full),
+        Self::NoUserName,
+        Self::UserExists,
+        Self::UserNotFound,
+        Self::NoRoleName,
+        Self::RoleExists,
+        Self::RoleNotFound,
+        Self::RoleNotGranted,
+        Self::PermissionNotGranted,
+        Self::NoRootUser,
+        Self::NoRootRole,
+        Self::InvalidUsers,
+        Self::WrongPassword,
+        Self::UsersFull,
     ];
 
     /// Its number.

@@ -43,58 +43,7 @@ pub enum Edit {
     ForgetLogins,
 }
 
-/// Why an edit is refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum UsersRefusal {
-    /// A user needs a name.
-    #[error("user name is empty")]
-    NoUserName,
-    /// A user has this name already, or this token or common name.
-    #[error("user name already exists")]
-    UserExists,
-    /// There is no such user.
-    #[error("user name not found")]
-    UserNotFound,
-    /// A role needs a name.
-    #[error("role name is empty")]
-    NoRoleName,
-    /// A role has this name already.
-    #[error("role name already exists")]
-    RoleExists,
-    /// There is no such role.
-    #[error("role name not found")]
-    RoleNotFound,
-    /// The user does not have the role.
-    #[error("role is not granted to the user")]
-    RoleNotGranted,
-    /// The role does not have exactly this range.
-    #[error("permission is not granted to the role")]
-    NotPermitted,
-    /// The table cannot be enabled without the user `root`.
-    #[error("root user does not exist")]
-    NoRootUser,
-    /// That user needs the role `root`.
-    #[error("root user does not have root role")]
-    NoRootRole,
-    /// An enabled table would lose `root`, a range is empty, or a user of a token gets a password.
-    #[error("invalid auth management")]
-    Invalid,
-    /// The password of a login is not the user's.
-    #[error("authentication failed, invalid user ID or password")]
-    WrongPassword,
-    /// The table would be too large.
-    #[error("the users and roles would take more than 1 MiB: delete some")]
-    Full,
-}
-
-impl From<UsersRefusal> for Refusal {
-    fn from(refusal: UsersRefusal) -> Self {
-        Self::Users(refusal)
-    }
-}
-
-type Edited<T = ()> = Result<T, UsersRefusal>;
+type Edited<T = ()> = Result<T, Refusal>;
 
 impl Table {
     /// The next version of the table. `None` if `edit` changes nothing.
@@ -102,7 +51,7 @@ impl Table {
         let mut next = self.clone();
         next.apply(edit)?;
         if next.is_enabled {
-            next.check_root().map_err(|_| UsersRefusal::Invalid)?;
+            next.check_root().map_err(|_| Refusal::InvalidUsers)?;
         }
         Ok((next != *self).then(|| Self { version: self.version + 1, ..next }))
     }
@@ -129,7 +78,7 @@ impl Table {
             }
             Edit::RevokeRole(name, role) => {
                 self.user(name)?.pass = self.next_number();
-                self.user(name)?.roles.take(role).map(drop).ok_or(UsersRefusal::RoleNotGranted)
+                self.user(name)?.roles.take(role).map(drop).ok_or(Refusal::RoleNotGranted)
             }
             Edit::AddRole(name) => self.add_role(name, Role::default()),
             Edit::DeleteRole(name) => self.delete_role(name),
@@ -137,7 +86,7 @@ impl Table {
             Edit::Forbid(name, keys) => {
                 let permissions = &mut self.role(name)?.permissions;
                 let at = permissions.iter().position(|it| it.keys == *keys);
-                permissions.remove(at.ok_or(UsersRefusal::NotPermitted)?);
+                permissions.remove(at.ok_or(Refusal::PermissionNotGranted)?);
                 self.renew_passes(|user| user.roles.contains(name));
                 Ok(())
             }
@@ -154,13 +103,13 @@ impl Table {
     }
 
     fn check_root(&self) -> Edited {
-        let root = self.users.get(ROOT).ok_or(UsersRefusal::NoRootUser)?;
-        if root.is_root() { Ok(()) } else { Err(UsersRefusal::NoRootRole) }
+        let root = self.users.get(ROOT).ok_or(Refusal::NoRootUser)?;
+        if root.is_root() { Ok(()) } else { Err(Refusal::NoRootRole) }
     }
 
     fn add_user(&mut self, name: &str, credential: &Credential) -> Edited<&mut User> {
         if name.is_empty() {
-            return Err(UsersRefusal::NoUserName);
+            return Err(Refusal::NoUserName);
         }
         // A token or a certificate stands for one user.
         let is_alike = |(other, user): (&String, &User)| match credential.common_name(name) {
@@ -168,7 +117,7 @@ impl Table {
             common_name => user.credential.common_name(other) == common_name,
         };
         if self.users.contains_key(name) || self.users.iter().any(is_alike) {
-            return Err(UsersRefusal::UserExists);
+            return Err(Refusal::UserExists);
         }
         let number = self.next_number();
         let user = User { generation: number, pass: number, ..User::new(credential.clone()) };
@@ -186,7 +135,7 @@ impl Table {
     }
 
     fn delete_user(&mut self, name: &str) -> Edited {
-        self.users.remove(name).ok_or(UsersRefusal::UserNotFound)?;
+        self.users.remove(name).ok_or(Refusal::UserNotFound)?;
         let own = own_role(name);
         if self.roles.contains_key(&own) { self.delete_role(&own) } else { Ok(()) }
     }
@@ -197,7 +146,7 @@ impl Table {
         match &mut user.credential {
             Credential::Password(old) => old.clone_from(hash),
             Credential::NoPassword => {}
-            Credential::Token(_) | Credential::Certificate(_) => return Err(UsersRefusal::Invalid),
+            Credential::Token(_) | Credential::Certificate(_) => return Err(Refusal::InvalidUsers),
         }
         user.pass = number;
         if !planted(Bug::LoginSurvivesPassword) {
@@ -208,16 +157,16 @@ impl Table {
 
     fn add_role(&mut self, name: &str, role: Role) -> Edited {
         if name.is_empty() {
-            return Err(UsersRefusal::NoRoleName);
+            return Err(Refusal::NoRoleName);
         }
-        self.roles.insert(name.to_owned(), role).map_or(Ok(()), |_| Err(UsersRefusal::RoleExists))
+        self.roles.insert(name.to_owned(), role).map_or(Ok(()), |_| Err(Refusal::RoleExists))
     }
 
     fn delete_role(&mut self, name: &str) -> Edited {
         if self.is_enabled && name == ROOT {
-            return Err(UsersRefusal::Invalid);
+            return Err(Refusal::InvalidUsers);
         }
-        self.roles.remove(name).ok_or(UsersRefusal::RoleNotFound)?;
+        self.roles.remove(name).ok_or(Refusal::RoleNotFound)?;
         self.renew_passes(|user| user.roles.contains(name));
         for user in self.users.values_mut() {
             user.roles.remove(name);
@@ -227,7 +176,7 @@ impl Table {
 
     fn permit(&mut self, name: &str, permission: &Permission) -> Edited {
         if permission.keys.first().is_empty() || permission.keys.bounds().is_none() {
-            return Err(UsersRefusal::Invalid);
+            return Err(Refusal::InvalidUsers);
         }
         let role = self.role(name)?;
         role.widen(permission.clone());
@@ -254,11 +203,11 @@ impl Table {
     }
 
     fn user(&mut self, name: &str) -> Edited<&mut User> {
-        self.users.get_mut(name).ok_or(UsersRefusal::UserNotFound)
+        self.users.get_mut(name).ok_or(Refusal::UserNotFound)
     }
 
     fn role(&mut self, name: &str) -> Edited<&mut Role> {
-        self.roles.get_mut(name).ok_or(UsersRefusal::RoleNotFound)
+        self.roles.get_mut(name).ok_or(Refusal::RoleNotFound)
     }
 }
 

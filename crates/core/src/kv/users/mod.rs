@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use self::edit::{Edit, UsersRefusal};
+pub use self::edit::Edit;
 pub use self::logins::Login;
 use self::logins::Logins;
 pub use self::replica::{Attempts, Fetched, Replica, Setback};
@@ -64,7 +64,7 @@ impl Store {
     ///
     /// # Errors
     /// When the table is too large, or no edits could have led to it.
-    pub fn with_users(mut self, mut table: Table) -> Result<Self, UsersRefusal> {
+    pub fn with_users(mut self, mut table: Table) -> Result<Self, Refusal> {
         table.adopt()?;
         self.users.replace(&table)?;
         Ok(self)
@@ -80,7 +80,7 @@ impl Users {
         if let Edit::LogIn { login, now_ms } = edit {
             // The password may have changed while the node checked it.
             if !self.table.users.values().any(|user| user.generation == login.generation) {
-                return Err(UsersRefusal::WrongPassword.into());
+                return Err(Refusal::WrongPassword);
             }
             self.logins.add(*login, *now_ms);
         } else if *edit == Edit::ForgetLogins {
@@ -123,10 +123,10 @@ impl Users {
         (self.table.is_used() && logins.into_iter().all(|it| self.logins.insert(it))).then_some(())
     }
 
-    fn replace(&mut self, table: &Table) -> Result<(), UsersRefusal> {
+    fn replace(&mut self, table: &Table) -> Result<(), Refusal> {
         let bytes = table.to_bytes();
         if bytes.len() > TABLE_BYTES_MAX {
-            return Err(UsersRefusal::Full);
+            return Err(Refusal::UsersFull);
         }
         self.take(table, bytes);
         Ok(())

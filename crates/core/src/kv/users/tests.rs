@@ -48,7 +48,7 @@ fn the_table_has_a_limit_of_its_own_and_takes_no_revision() {
     edit(&mut store, user(&"a".repeat(TABLE_BYTES_MAX / 2))).unwrap();
     let before = store.clone();
     let refused = edit(&mut store, user(&"b".repeat(TABLE_BYTES_MAX / 2)));
-    assert_eq!(refused, Err(UsersRefusal::Full.into()));
+    assert_eq!(refused, Err(Refusal::UsersFull));
     assert!(store == before && store.revision() == Store::default().revision());
 }
 
@@ -60,7 +60,7 @@ fn a_token_or_a_certificate_stands_for_one_user() {
     assert_eq!(store.users().version, 2, "the repetition changes nothing");
     for credential in [Credential::Token([1; 32]), Credential::Certificate("ann".into())] {
         let refused = edit(&mut store, caller("other", credential));
-        assert_eq!(refused, Err(UsersRefusal::UserExists.into()));
+        assert_eq!(refused, Err(Refusal::UserExists));
     }
     edit(&mut store, Edit::DeleteUser("app".into())).unwrap();
     assert!(store.users().roles.is_empty());
@@ -81,7 +81,7 @@ fn logins_are_bounded_and_survive_a_snapshot_but_not_a_new_password() {
     edit(&mut store, log_in(0, 10)).unwrap();
     assert_eq!(store.users.logins.iter().count(), 1, "the others have expired");
     edit(&mut store, Edit::SetPassword("ann".into(), "new".into())).unwrap();
-    assert_eq!(edit(&mut store, log_in(1, 10)), Err(UsersRefusal::WrongPassword.into()));
+    assert_eq!(edit(&mut store, log_in(1, 10)), Err(Refusal::WrongPassword));
     assert!(!store.has_logins());
 }
 
