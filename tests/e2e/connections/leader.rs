@@ -8,6 +8,7 @@ use paxosd::types::Role;
 use testkit::grpc::blocking::{Call, Connection};
 use testkit::layout::apart;
 use testkit::secured::without_tls;
+use testkit::turns::heavy;
 
 use super::{
     CAMPAIGN, CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, RENEWAL, WATCH_HEALTH, count, put,
@@ -26,6 +27,7 @@ fn calls_that_need_a_leader_end_while_their_node_is_cut_off() {
 #[test]
 #[ignore = "needs the older releases: tests/released.sh"]
 fn calls_that_need_a_leader_end_beside_released_nodes_too() {
+    heavy("a watch must begin within three seconds, at learners that are not optimised");
     apart("only one node is new");
     without_tls("the client for gRPC does not encrypt");
     let mut cluster = released::all_but("client1", slow_timeouts);
