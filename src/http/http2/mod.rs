@@ -298,6 +298,9 @@ impl Running {
 
     /// Ends these requests. `h2` resets their streams, and frees what they have not sent.
     fn cancel(&self, tasks: &[task::Id]) {
+        if tasks.is_empty() {
+            return;
+        }
         let tasks: HashSet<_> = tasks.iter().collect();
         for task in self.0.iter().filter(|task| tasks.contains(&task.abort_handle().id())) {
             debug!("cancelled an answer that its caller does not read");
