@@ -29,7 +29,7 @@ const TTL_MIN: i64 = 2;
 /// Leases of one stream that are renewed at the same time.
 const RENEWALS_MAX: usize = 64;
 
-/// An answer with up to so many keys or leases is built in well under a millisecond.
+/// An answer with more keys or leases than this is built on another thread.
 const SHORT_ITEMS_MAX: usize = 1024;
 
 impl Etcd {
