@@ -1,0 +1,286 @@
+//! The segment files of a journal. They get their full size in advance and are reused, so a sync
+//! writes no metadata.
+//!
+//! The file `segments/00000000000000000007.seg` is segment 7. Each file ends with a mark, so paxosd
+//! notices if it was cut short. `shelf` keeps the spare files. `recycler` is the thread that
+//! prepares them, and that deletes or reuses old segments.
+
+mod recycler;
+mod shelf;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rustix::fs::{Advice, fadvise};
+
+use self::recycler::{Order, Recycler};
+use self::shelf::Shelf;
+use super::checkpoint::sync_directory;
+use super::direct::{Route, Writer};
+use super::newest::Newest;
+use super::{DiskError, Reader};
+use crate::paxos::journal::{Extent, Generation, Position, Storage, StorageError};
+
+/// The mark at the end of each file, after the segment.
+pub(super) const END: [u8; 8] = *b"PXSEGEND";
+const END_BYTES: u64 = 8;
+pub(super) const DIRECTORY: &str = "segments";
+pub(super) const SPARE: &str = "spare-";
+/// Maximum number of spare files. Further old segments are deleted.
+pub(super) const SPARES_MAX: usize = 2;
+
+/// The segments of one directory.
+#[derive(Debug)]
+pub struct Segments {
+    shelf: Arc<Shelf>,
+    live: BTreeSet<Generation>,
+    /// How far the journal was written at least, before it was opened.
+    noted_end: Option<Position>,
+    /// The segment that is being written.
+    current: Option<(Generation, Writer)>,
+    reader: Reader,
+    recycler: Recycler,
+    observer: Option<SyncObserver>,
+    /// This must be the last field, so that the directory stays locked until the recycler has
+    /// ended.
+    _lock: Arc<File>,
+}
+
+/// A function that gets the duration of each sync.
+struct SyncObserver(Box<dyn Fn(Duration) + Send>);
+
+impl fmt::Debug for SyncObserver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SyncObserver")
+    }
+}
+
+impl Segments {
+    /// Opens the segments in `parent`, and keeps its `lock`.
+    pub(super) fn open(
+        (parent, reader): (&Path, Reader),
+        segment_bytes: u64,
+        route: Route,
+        lock: Arc<File>,
+    ) -> Result<Self, DiskError> {
+        let dir = parent.join(DIRECTORY);
+        fs::create_dir_all(&dir).map_err(DiskError::io("create the directory", &dir))?;
+        sync_directory(parent)?;
+        let mut live = list(&dir)?;
+        // A killed process may have left a batch in the cache that is not on the disk yet.
+        forget_cached(&dir, &live, live.last())?;
+        let shelf = Arc::new(Shelf::open(dir, segment_bytes, route, !live.is_empty())?);
+        let end = live.last().map(|&generation| Position { generation, offset: 0 });
+        let newest = Newest::find(parent)?;
+        let noted_end = newest.end();
+        let recycler = Recycler::start(&shelf, newest, end)?;
+        recycler.order(Order::Prepare)?;
+        reader.close(|_| true);
+        live.extend(noted_end.map(|it| it.generation).filter(|it| Some(it) > live.last()));
+        Ok(Self {
+            shelf,
+            live,
+            noted_end,
+            current: None,
+            reader,
+            recycler,
+            observer: None,
+            _lock: lock,
+        })
+    }
+
+    /// Calls `observer` after each sync, with its duration.
+    #[must_use]
+    pub fn observed_by(self, observer: impl Fn(Duration) + Send + 'static) -> Self {
+        Self { observer: Some(SyncObserver(Box::new(observer))), ..self }
+    }
+
+    /// Returns a reader that any thread can use.
+    #[must_use]
+    pub fn reader(&self) -> Reader {
+        self.reader.clone()
+    }
+
+    fn release(&mut self, generation: Generation, may_reuse: bool) -> Result<(), StorageError> {
+        self.recycler.check()?;
+        self.live.remove(&generation);
+        self.reader.close(|other| other == generation);
+        Ok(self.recycler.order(Order::Retire(generation, may_reuse))?)
+    }
+
+    /// Opens the file of a segment for writing.
+    fn file(&mut self, generation: Generation) -> Result<&mut Writer, DiskError> {
+        let file = match self.current.take() {
+            Some((current, file)) if current == generation => file,
+            Some(_) | None => {
+                let (Extent::Whole(end) | Extent::Cut(end)) = self.reader.extent(generation)?;
+                let path = &path_of(&self.shelf.dir, generation);
+                Writer::open(path, end, self.shelf.route).map_err(DiskError::io("open", path))?
+            }
+        };
+        Ok(&mut self.current.insert((generation, file)).1)
+    }
+}
+
+impl Storage for Segments {
+    fn segments(&self) -> Vec<Generation> {
+        self.live.iter().copied().collect()
+    }
+
+    fn segment_bytes(&self) -> u64 {
+        self.shelf.segment_bytes
+    }
+
+    fn extent(&self, generation: Generation) -> Result<Extent, StorageError> {
+        Ok(self.reader.extent(generation)?)
+    }
+
+    fn read(
+        &self,
+        generation: Generation,
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes, StorageError> {
+        Ok(self.reader.bytes(generation, offset, length)?)
+    }
+
+    fn create(&mut self, generation: Generation) -> Result<(), StorageError> {
+        self.recycler.check()?;
+        let spare = self.shelf.take_spare()?;
+        let path = path_of(&self.shelf.dir, generation);
+        fs::rename(&spare, &path).map_err(DiskError::io("rename", &spare))?;
+        sync_directory(&self.shelf.dir)?;
+        self.live.insert(generation);
+        self.note_end(Position { generation, offset: 0 });
+        self.recycler.order(Order::Prepare)?;
+        Ok(())
+    }
+
+    fn write(
+        &mut self,
+        generation: Generation,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<(), StorageError> {
+        let count = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        let file = self.file(generation)?;
+        Ok(file.write(offset, bytes).map_err(DiskError::writing("write", file.path(), count))?)
+    }
+
+    fn sync(&mut self, generation: Generation) -> Result<(), StorageError> {
+        let file = self.file(generation)?;
+        let started = Instant::now();
+        file.sync().map_err(DiskError::io("sync", file.path()))?;
+        if let Some(SyncObserver(observer)) = &self.observer {
+            observer(started.elapsed());
+        }
+        Ok(())
+    }
+
+    fn retire(&mut self, generation: Generation) -> Result<(), StorageError> {
+        self.release(generation, true)
+    }
+
+    fn discard(&mut self, generation: Generation) -> Result<(), StorageError> {
+        self.release(generation, false)
+    }
+
+    fn reserve(&mut self, segments: usize) -> bool {
+        // The commit that needs the segment reports any other error.
+        !matches!(self.shelf.prepare(segments), Err(DiskError::Full { .. }))
+    }
+
+    fn note_end(&mut self, end: Position) {
+        self.recycler.note_end(end);
+    }
+
+    fn noted_end(&self) -> Option<Position> {
+        self.noted_end
+    }
+
+    fn draw_salt(&mut self) -> Option<u64> {
+        let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+        Some(high ^ low)
+    }
+}
+
+/// Whether the directory `parent` contains segments.
+pub(super) fn holds_segments(parent: &Path) -> Result<bool, DiskError> {
+    Ok(!list(&parent.join(DIRECTORY))?.is_empty())
+}
+
+pub(super) fn path_of(dir: &Path, generation: Generation) -> PathBuf {
+    dir.join(format!("{:020}.seg", generation.get()))
+}
+
+/// The names in `dir`. A missing directory has none.
+pub(super) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(DiskError::io("list", dir))?,
+    };
+    entries
+        .map(|entry| Ok(entry.map_err(DiskError::io("list", dir))?.file_name()))
+        .filter_map(|name| name.map(|name| name.into_string().ok()).transpose())
+        .collect()
+}
+
+/// The segments in `dir`.
+pub(super) fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
+    let names = names(dir)?;
+    let numbers = names.iter().filter_map(|name| name.strip_suffix(".seg"));
+    let numbers = numbers.filter(|digits| digits.len() == 20);
+    Ok(numbers.filter_map(|digits| digits.parse().ok()).map(Generation::new).collect())
+}
+
+/// Removes these segments from the page cache, so that they are read from the disk. The cache can
+/// be older than direct writes. It can also contain data that never reached the disk: after a
+/// failed sync, the kernel treats it as written, so the next sync succeeds without writing it.
+///
+/// Writes the segment `unsynced` first. Older ones were synced before it began.
+pub(super) fn forget_cached(
+    dir: &Path,
+    live: &BTreeSet<Generation>,
+    unsynced: Option<&Generation>,
+) -> Result<(), DiskError> {
+    for &generation in live {
+        let path = path_of(dir, generation);
+        let file = File::open(&path).map_err(DiskError::io("open", &path))?;
+        if Some(&generation) == unsynced {
+            file.sync_data().map_err(DiskError::io("sync", &path))?;
+        }
+        fadvise(&file, 0, None, Advice::DontNeed)
+            .map_err(DiskError::io("clear the cache of", &path))?;
+    }
+    Ok(())
+}
+
+/// The bytes that can still be written into `dir`. If that is not known, there is no limit.
+pub(crate) fn free_bytes(dir: &Path) -> u64 {
+    let found = rustix::fs::statvfs(dir).ok().filter(|found| found.f_blocks > 0);
+    found.map_or(u64::MAX, |found| found.f_bavail.saturating_mul(found.f_frsize))
+}
+
+/// Fails unless `dir` has space for `bytes`. An attempt would take the last bytes from others.
+pub(super) fn check_space(dir: &Path, bytes: u64) -> Result<(), DiskError> {
+    let full = || DiskError::writing("reserve", dir, bytes)(rustix::io::Errno::NOSPC);
+    (free_bytes(dir) >= bytes).then_some(()).ok_or_else(full)
+}
+
+/// The size of the segment in `file`, and whether it is complete.
+pub(super) fn extent(file: &File) -> io::Result<Extent> {
+    let length = file.metadata()?.len();
+    let Some(bytes) = length.checked_sub(END_BYTES) else { return Ok(Extent::Cut(length)) };
+    let mut end = [0; END.len()];
+    file.read_exact_at(&mut end, bytes)?;
+    Ok(if end == END { Extent::Whole(bytes) } else { Extent::Cut(length) })
+}
