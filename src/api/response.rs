@@ -7,12 +7,16 @@ use hyper::{Response, StatusCode};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
+use tokio::task::spawn_blocking;
 
 use crate::http::body::{BodyError, BodySender};
 use crate::http::{Body, Problem};
 
 /// The header with the name of the learner that served a read.
 const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");
+
+/// An answer with more keys or leases than this is built on another thread.
+const SHORT_ITEMS_MAX: usize = 1024;
 
 /// What a handler returns.
 pub(super) type HttpResult = Result<Response<Body>, Problem>;
@@ -41,6 +45,18 @@ impl Fields {
         self.0.insert(name.to_owned(), value);
         self
     }
+}
+
+/// Builds the answer about so many keys or leases. A long one is built on another thread, because
+/// this one may also send heartbeats. Returns `None` if the node stops.
+pub(super) async fn answer_with(
+    items: usize,
+    build: impl FnOnce() -> Response<Body> + Send + 'static,
+) -> Option<Response<Body>> {
+    if items <= SHORT_ITEMS_MAX {
+        return Some(build());
+    }
+    spawn_blocking(build).await.ok()
 }
 
 /// Adds the header that names the learner.

@@ -48,6 +48,32 @@ fn the_thread_of_the_heartbeats_does_not_list_the_keys_of_a_large_lease() {
 }
 
 #[test]
+fn the_thread_of_the_heartbeats_does_not_list_many_leases() {
+    let (cluster, writers, each) = (one_machine(None), 60, 400);
+    thread::scope(|scope| {
+        for _ in 0..writers {
+            let client = cluster.client(1);
+            scope.spawn(move || {
+                for _ in 0..each {
+                    let granted = client.post("/leases", &json!({ "ttl": 900 })).unwrap();
+                    assert!(granted.json["id"].is_number(), "{}", granted.json);
+                }
+            });
+        }
+    });
+    let client = cluster.client(1);
+    let calls = [(Method::GET, "/leases", "", 100), (Method::POST, "/v3/lease/leases", "{}", 30)];
+    for (method, path, body, times) in calls {
+        assert_aside(&cluster, || {
+            for _ in 0..times {
+                let told = client.call(method.clone(), path, &[], body).unwrap();
+                assert_eq!(told.json["leases"].as_array().unwrap().len(), writers * each, "{path}");
+            }
+        });
+    }
+}
+
+#[test]
 fn the_thread_of_the_heartbeats_does_not_read_a_large_revision_for_a_watch() {
     let cluster = one_machine(None);
     fill(&cluster, 150_000, &json!(0));

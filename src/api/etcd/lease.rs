@@ -8,10 +8,10 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::Response;
-use tokio::task::spawn_blocking;
 
 use super::format::{Answers, Format, Requests, json_stream};
 use super::{Etcd, unexpected};
+use crate::api::response::answer_with;
 use crate::etcd::Error;
 use crate::etcd::messages::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -28,9 +28,6 @@ const TTL_MIN: i64 = 2;
 
 /// Leases of one stream that are renewed at the same time.
 const RENEWALS_MAX: usize = 64;
-
-/// An answer with more keys or leases than this is built on another thread.
-const SHORT_ITEMS_MAX: usize = 1024;
 
 impl Etcd {
     pub(super) async fn grant(
@@ -168,6 +165,7 @@ impl Etcd {
             })
         })
         .await
+        .ok_or_else(stopped)
     }
 
     pub(super) async fn leases(&self, format: Format) -> Result<Response<Body>, Error> {
@@ -179,19 +177,8 @@ impl Etcd {
             format.answer(&LeaseLeasesResponse { header, leases })
         })
         .await
+        .ok_or_else(stopped)
     }
-}
-
-/// Builds the answer about so many keys or leases. A long one is built on another thread, because
-/// this one may also send heartbeats.
-async fn answer_with(
-    items: usize,
-    build: impl FnOnce() -> Response<Body> + Send + 'static,
-) -> Result<Response<Body>, Error> {
-    if items <= SHORT_ITEMS_MAX {
-        return Ok(build());
-    }
-    spawn_blocking(build).await.map_err(|_| stopped())
 }
 
 type Renewal = BoxFuture<'static, Result<LeaseKeepAliveResponse, Error>>;

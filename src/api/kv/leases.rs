@@ -12,7 +12,7 @@ use super::KvService;
 use super::json::name;
 use crate::api::problem::{RETRY, stopping};
 use crate::api::request::{is_linearizable, json_body, timeout_of};
-use crate::api::response::HttpResult;
+use crate::api::response::{HttpResult, answer_with};
 use crate::config::Unit;
 use crate::http::access::Admission;
 use crate::http::body::{json as json_answer, parse_json};
@@ -92,9 +92,11 @@ impl KvService {
         let lease = lease_in(id)?;
         let found = self.look_at(caller, &Lookup::Lease(lease), request).await?;
         let LookupContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
-        // It may have millions of keys.
-        let answer = move || json_answer(StatusCode::OK, &described(lease, &status));
-        tokio::task::spawn_blocking(answer).await.map_err(|_| stopping())
+        answer_with(status.keys.len(), move || {
+            json_answer(StatusCode::OK, &described(lease, &status))
+        })
+        .await
+        .ok_or_else(stopping)
     }
 
     /// Lists the ids of all leases.
@@ -105,8 +107,12 @@ impl KvService {
     ) -> HttpResult {
         let found = self.look_at(caller, &Lookup::Leases, request).await?;
         let ids = if let LookupContent::Leases(ids) = found { ids } else { Vec::new() };
-        let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
-        Ok(json_answer(StatusCode::OK, &json!({ "leases": ids })))
+        answer_with(ids.len(), move || {
+            let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
+            json_answer(StatusCode::OK, &json!({ "leases": ids }))
+        })
+        .await
+        .ok_or_else(stopping)
     }
 
     /// Ends a lease, and deletes its keys.
