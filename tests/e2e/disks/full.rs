@@ -126,7 +126,8 @@ fn a_lower_retention_frees_the_disk_while_nobody_writes() {
 #[ignore = "needs root, to mount a small disk"]
 fn a_restore_fills_a_mount_point_and_no_node_starts_before_it_has_finished() {
     let mut cluster = Cluster::ten_with(small);
-    let last = fill_volumes(&cluster, &LEARNERS[..2]);
+    // The values alone exceed the disk. The sizes of the keys and the spare files vary.
+    let last = append(&cluster, fill_volumes(&cluster, &LEARNERS[..2]), 70);
     done(&cluster, "backup file");
     cluster.kill9_all();
     for node in ["acceptor1", "acceptor2", "acceptor3", "learner1", "learner2"] {
