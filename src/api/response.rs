@@ -15,8 +15,11 @@ use crate::http::{Body, Problem};
 /// The header with the name of the learner that served a read.
 const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");
 
-/// An answer with more keys or leases than this is built on another thread.
+/// The most keys or leases in a short answer.
 const SHORT_ITEMS_MAX: usize = 1024;
+
+/// The most bytes of keys in a short answer.
+const SHORT_BYTES_MAX: usize = 64 << 10;
 
 /// What a handler returns.
 pub(super) type HttpResult = Result<Response<Body>, Problem>;
@@ -47,13 +50,18 @@ impl Fields {
     }
 }
 
-/// Builds the answer about so many keys or leases. A long one is built on another thread, because
-/// this one may also send heartbeats. Returns `None` if the node stops.
+/// Whether an answer that lists keys or leases of these `lengths`, in bytes, is quick to build.
+pub(super) fn is_short(lengths: impl ExactSizeIterator<Item = usize>) -> bool {
+    lengths.len() <= SHORT_ITEMS_MAX && lengths.sum::<usize>() <= SHORT_BYTES_MAX
+}
+
+/// Builds an answer. A long answer is built on another thread, because this thread may also send
+/// heartbeats. Returns `None` if the node stops.
 pub(super) async fn answer_with(
-    items: usize,
+    is_short: bool,
     build: impl FnOnce() -> Response<Body> + Send + 'static,
 ) -> Option<Response<Body>> {
-    if items <= SHORT_ITEMS_MAX {
+    if is_short {
         return Some(build());
     }
     spawn_blocking(build).await.ok()

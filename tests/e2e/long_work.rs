@@ -48,6 +48,29 @@ fn the_thread_of_the_heartbeats_does_not_list_the_keys_of_a_large_lease() {
 }
 
 #[test]
+fn the_thread_of_the_heartbeats_does_not_list_few_long_keys_of_a_lease() {
+    let (cluster, keys) = (one_machine(None), 200);
+    let client = cluster.client(1);
+    let lease = client.post("/leases", &json!({ "ttl": 900 })).unwrap().json["id"].clone();
+    for number in 0..keys {
+        let put = json!({ "key": format!("{number:050000}"), "value": "1", "lease": lease });
+        assert_eq!(client.post("/txn", &json!({ "then": [{ "put": put }] })).unwrap().status, 200);
+    }
+    let (own, asked) =
+        (format!("/leases/{lease}"), json!({ "ID": lease, "keys": true }).to_string());
+    for (method, path, body) in
+        [(Method::GET, &*own, ""), (Method::POST, "/v3/lease/timetolive", &*asked)]
+    {
+        assert_aside(&cluster, || {
+            for _ in 0..20 {
+                let told = client.call(method.clone(), path, &[], body).unwrap();
+                assert_eq!(told.json["keys"].as_array().unwrap().len(), keys, "{path}");
+            }
+        });
+    }
+}
+
+#[test]
 fn the_thread_of_the_heartbeats_does_not_list_many_leases() {
     let (cluster, writers, each) = (one_machine(None), 60, 400);
     thread::scope(|scope| {

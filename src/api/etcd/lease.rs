@@ -11,7 +11,7 @@ use hyper::Response;
 
 use super::format::{Answers, Format, Requests, json_stream};
 use super::{Etcd, unexpected};
-use crate::api::response::answer_with;
+use crate::api::response::{answer_with, is_short};
 use crate::etcd::Error;
 use crate::etcd::messages::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -153,7 +153,7 @@ impl Etcd {
             return Ok(format.answer(&ended));
         };
         let wants_keys = request.keys;
-        answer_with(status.keys.len(), move || {
+        answer_with(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
             let seconds = |seconds| i64::try_from(seconds).unwrap_or(i64::MAX);
             let keys = status.keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes()));
             format.answer(&LeaseTimeToLiveResponse {
@@ -172,7 +172,7 @@ impl Etcd {
         let found = self.look_up(Lookup::Leases, true).await?;
         let LookupContent::Leases(leases) = found.content else { return Err(unexpected()) };
         let header = self.member().header(found.revision);
-        answer_with(leases.len(), move || {
+        answer_with(is_short(leases.iter().map(size_of_val)), move || {
             let leases = leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
             format.answer(&LeaseLeasesResponse { header, leases })
         })

@@ -12,7 +12,7 @@ use super::KvService;
 use super::json::name;
 use crate::api::problem::{RETRY, stopping};
 use crate::api::request::{is_linearizable, json_body, timeout_of};
-use crate::api::response::{HttpResult, answer_with};
+use crate::api::response::{HttpResult, answer_with, is_short};
 use crate::config::Unit;
 use crate::http::access::Admission;
 use crate::http::body::{json as json_answer, parse_json};
@@ -92,7 +92,7 @@ impl KvService {
         let lease = lease_in(id)?;
         let found = self.look_at(caller, &Lookup::Lease(lease), request).await?;
         let LookupContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
-        answer_with(status.keys.len(), move || {
+        answer_with(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
             json_answer(StatusCode::OK, &described(lease, &status))
         })
         .await
@@ -107,7 +107,7 @@ impl KvService {
     ) -> HttpResult {
         let found = self.look_at(caller, &Lookup::Leases, request).await?;
         let ids = if let LookupContent::Leases(ids) = found { ids } else { Vec::new() };
-        answer_with(ids.len(), move || {
+        answer_with(is_short(ids.iter().map(size_of_val)), move || {
             let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
             json_answer(StatusCode::OK, &json!({ "leases": ids }))
         })
