@@ -163,7 +163,7 @@ directory=paxosd-0.2.0-linux-x86_64
 if [[ -z $archive ]]; then
     # Only scripts/long.sh builds it. The commands that install it also work with the other program.
     mkdir "$work/$directory"
-    cp "$work"/next/usr/{bin/paxosd,lib/systemd/system/paxosd{,-host}@.service} \
+    cp "$work"/next/usr/{bin/paxosd,lib/systemd/system/*.service} \
         "$work/next/etc/paxosd/cluster.yaml" "$work/$directory/"
     tar -C "$work" -czf "$work/archive" "$directory"
 fi
@@ -175,6 +175,7 @@ while IFS= read -r -d $'\036' block <&4; do
 done 4< <(blocks docs/operate/install.md)
 expect 'paxosd run' "$(on machine3 'paxosd --version; systemctl cat paxosd@acceptor3')"
 expect '--host' "$(on machine3 'systemctl cat paxosd-host@10.0.0.3')"
+expect 'archive run' "$(on machine3 'systemctl cat paxosd-archive')"
 say "installed from an archive"
 
 if [[ -n $archive ]]; then
