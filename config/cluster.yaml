@@ -95,7 +95,7 @@ learner:
   window_slots: 4096            # count votes up to this far ahead; fetch later slots afterwards
   gap_ms: 20                    # time to wait for a missing slot before fetching it
   fill_after_ms: 300            # time to wait before asking the leader to decide a missing slot
-  checkpoint_slots: 10000       # slots between checkpoints, at which learners compare their states
+  checkpoint_slots: 10000       # slots between checkpoints
   page_values_max: 10000        # maximum number of values in one page of an answer
   read_waiters_max: 16384       # reads that can wait at the same time; more get status 429
   # Learners keep all values, unless you set one of these limits. What exceeds any of them is deleted.

@@ -33,7 +33,7 @@ pub struct Budgets {
 
     /// Clients: lines of NDJSON requests, until their outcome is known.
     pub lines: MemoryBudget,
-    /// Clients: long writes of etcd's API that are in flight. The longest request fits.
+    /// Clients: long writes of etcd's API that are in flight. An empty budget admits any size.
     pub etcd_writes: MemoryBudget,
     /// Clients: streams of watches, and the keys that they watch.
     pub watches: MemoryBudget,
