@@ -32,10 +32,10 @@ pub(super) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
     let (mut damaged, mut unchecked) = (Vec::new(), Vec::new());
     for node in chosen(&nodes, &args.names)? {
         let text = match check(&nodes, node).await {
-            Ok(files) => {
+            Ok((first, files)) => {
                 damaged.extend((!files.is_sound()).then_some(&*node.name));
                 unchecked.extend(files.scrub.error.is_some().then_some(&*node.name));
-                outcome(&files)
+                outcome(&first, &files)
             }
             Err(failure) if matches!(failure.status(), Some(401 | 403)) => return Err(failure),
             Err(failure) => {
@@ -84,9 +84,10 @@ fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failu
         .collect())
 }
 
-/// Waits for a pass of `node`, and then for its repairs.
-async fn check(nodes: &Nodes, node: &Node) -> Result<FileReport, Failure> {
-    let mut files = call(nodes, node, Method::POST).await?;
+/// Waits for a pass of `node`, and then for its repairs. Returns its first and its last report.
+async fn check(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileReport), Failure> {
+    let first = call(nodes, node, Method::POST).await?;
+    let mut files = first.clone();
     let (wanted, mut printed, mut changed) = (files.scrub.wanted, Instant::now(), Instant::now());
     while files.scrub.ended < wanted || !files.is_sound() && changed.elapsed() < REPAIR_TIMEOUT {
         sleep(POLL_INTERVAL).await;
@@ -103,7 +104,7 @@ async fn check(nodes: &Nodes, node: &Node) -> Result<FileReport, Failure> {
             }
         }
     }
-    Ok(files)
+    Ok((first, files))
 }
 
 async fn call(nodes: &Nodes, node: &Node, method: Method) -> Result<FileReport, Failure> {
@@ -118,14 +119,29 @@ async fn call(nodes: &Nodes, node: &Node, method: Method) -> Result<FileReport, 
         .map_err(|error| Failure::new(Exit::Error, format!("its answer cannot be read: {error}")))
 }
 
-fn outcome(files: &FileReport) -> String {
+/// What to say about a node that reported `first` before its pass, and `files` at the end.
+fn outcome(first: &FileReport, files: &FileReport) -> String {
     let ScrubReport { files: count, found, error, .. } = &files.scrub;
     let count = counted(u64::try_from(*count).unwrap_or(u64::MAX), "file");
     let repair = if files.is_sound() { "repaired" } else { "not repaired yet" };
     match (error, &found[..]) {
         (Some(error), _) => format!("not checked: {error}"),
-        (None, []) if files.is_sound() => format!("{count} checked, no damage"),
+        (None, []) if first.is_sound() && files.is_sound() => format!("{count} checked, no damage"),
         (None, []) => format!("{count} checked; earlier damage is {repair}"),
         (None, found) => format!("{count} checked; damage in {}; {repair}", found.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repair_that_ends_during_the_command_is_reported() {
+        let sound = FileReport::default();
+        let damaged = FileReport { has_aside: true, ..FileReport::default() };
+        assert!(outcome(&sound, &sound).ends_with("no damage"));
+        assert!(outcome(&damaged, &sound).ends_with("earlier damage is repaired"));
+        assert!(outcome(&damaged, &damaged).ends_with("earlier damage is not repaired yet"));
     }
 }
