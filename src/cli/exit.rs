@@ -53,7 +53,7 @@ impl From<Exit> for ExitCode {
 
 /// The hint where no node could be reached.
 pub(super) const IS_IT_RUNNING: &str =
-    "is the cluster running? `paxosd dev` starts one on this machine";
+    "is the cluster running? `paxosd dev` starts one here; --url or PAXOSD_ENDPOINTS names another";
 
 /// Why a verb failed.
 #[derive(Debug)]

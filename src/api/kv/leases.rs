@@ -182,7 +182,7 @@ fn lease_in(id: &str) -> Result<LeaseId, Problem> {
 
 fn no_lease(lease: LeaseId) -> Problem {
     Problem::not_found(&format!("lease {lease}"))
-        .hint("it has ended, and its keys are deleted: create another one with POST /leases")
+        .hint("it never existed, or has ended with its keys: create another one with POST /leases")
 }
 
 fn described(lease: LeaseId, LeaseStatus { ttl, left, keys }: &LeaseStatus) -> Value {
