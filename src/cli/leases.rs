@@ -35,12 +35,6 @@ struct Lease {
     keys: Vec<KeyFields>,
 }
 
-#[derive(Deserialize)]
-struct LeasesPage {
-    leases: Vec<Lease>,
-    has_more: bool,
-}
-
 /// Does what `args` say.
 pub(super) async fn leases(args: LeasesArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
@@ -108,13 +102,12 @@ async fn show(args: &LeaseArgs, env: &Env) -> Result<(), Failure> {
 }
 
 async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
-    let reply = overview("/store/leases", args, env).await;
+    let path = "/store/leases";
     if args.gateways.output == Format::Json {
-        return output::raw(reply);
+        return output::raw(overview::first_page(path, args, env).await);
     }
-    let LeasesPage { leases, has_more } = read(&reply?)?;
     let mut table = Table::new([("ID", 0), ("LEFT", 0), ("TTL", 2), ("KEYS", 1), ("FIRST KEY", 0)]);
-    for Lease { id, ttl, left, key_count, keys } in leases {
+    let add_row = |Lease { id, ttl, left, key_count, keys }| {
         let first = keys.first().map(KeyFields::bytes_of_key).transpose()?;
         table.row([
             id.to_string().into(),
@@ -123,7 +116,9 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
             Cell::number(Some(key_count)),
             first.map_or_else(|| NOTHING.to_owned(), |key| shown(&key)).into(),
         ]);
-    }
+        Ok(id.to_string().into_bytes())
+    };
+    let has_more = overview::for_each(path, args, env, add_row).await?;
     output::line(&table.render(output::takes_colour(env), output::width()))?;
     if has_more {
         output::complain("there are more leases; name a prefix, or see --limit");

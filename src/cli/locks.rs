@@ -4,15 +4,9 @@ use serde::Deserialize;
 
 use super::args::{Format, OverviewArgs};
 use super::exit::Failure;
-use super::keys::{KeyFields, bytes_of, overview, read, shown};
+use super::keys::{KeyFields, bytes_of, overview, shown};
 use super::output::{self, Cell, NOTHING, Table};
 use crate::config::Env;
-
-#[derive(Deserialize)]
-struct LocksPage {
-    locks: Vec<Lock>,
-    has_more: bool,
-}
 
 #[derive(Deserialize)]
 struct Lock {
@@ -25,22 +19,24 @@ struct Lock {
 
 /// Prints one row for each lock.
 pub(super) async fn locks(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
-    let reply = overview("/store/locks", args, env).await;
+    let path = "/store/locks";
     if args.gateways.output == Format::Json {
-        return output::raw(reply);
+        return output::raw(overview::first_page(path, args, env).await);
     }
-    let LocksPage { locks, has_more } = read(&reply?)?;
     let mut table =
         Table::new([("NAME", 0), ("HOLDER", 0), ("LEASE", 2), ("WAITING", 1), ("NEXT", 3)]);
-    for Lock { name, name_base64, holder, waiters, waiter_count } in locks {
+    let add_row = |Lock { name, name_base64, holder, waiters, waiter_count }| {
+        let name = bytes_of(name.as_deref(), name_base64.as_deref())?;
         table.row([
-            shown(&bytes_of(name.as_deref(), name_base64.as_deref())?).into(),
+            shown(&name).into(),
             owner(&holder).into(),
             holder.lease.unwrap_or_default().to_string().into(),
             Cell::number(Some(waiter_count)),
             waiters.first().map_or_else(|| NOTHING.to_owned(), owner).into(),
         ]);
-    }
+        Ok(name)
+    };
+    let has_more = overview::for_each(path, args, env, add_row).await?;
     output::line(&table.render(output::takes_colour(env), output::width()))?;
     if has_more {
         output::complain("there are more locks; name a prefix, or see --limit");

@@ -14,6 +14,10 @@ use crate::http::Reply;
 /// Spaces between two columns.
 const GAP: &str = "  ";
 
+/// Cells are padded to at most this many characters, so that one huge name does not make all rows
+/// huge.
+const PADDED_WIDTH_MAX: usize = 512;
+
 /// What a table shows where there is no value.
 pub(super) const NOTHING: &str = "-";
 
@@ -314,7 +318,7 @@ fn laid_out(row: &[Cell], widths: &[Option<usize>], colour: bool) -> String {
         // Spaces are not coloured, and a line does not end with them.
         line.extend(std::iter::repeat_n(' ', spaces));
         line.push_str(&cell.tone.paint(&text, colour));
-        spaces = width - text.chars().count() + GAP.len();
+        spaces = PADDED_WIDTH_MAX.min(*width).saturating_sub(text.chars().count()) + GAP.len();
     }
     line
 }
@@ -348,6 +352,14 @@ mod tests {
              proposer1  1   leader\n\
              é          -   down"
         );
+    }
+
+    #[test]
+    fn a_huge_cell_stays_whole_and_makes_no_other_row_huge() {
+        let mut table = Table::new([("NAME", 0), ("ID", 0)]);
+        table.row(["n".repeat(100_000).into(), Cell::number(Some(1))]);
+        let lengths: Vec<usize> = table.render(false, None).lines().map(str::len).collect();
+        assert_eq!(lengths, [PADDED_WIDTH_MAX + 4, 100_003]);
     }
 
     #[test]

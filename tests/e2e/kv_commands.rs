@@ -1,10 +1,11 @@
 //! The commands for the key-value store: conditions, revisions, leases and locks.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
 use paxosd::config::Config;
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::http::TOKEN;
 use testkit::process::Process;
 
@@ -96,6 +97,29 @@ fn locks_are_listed_with_their_holder_and_their_waiters() {
     assert!(holder.0.wait().unwrap().success());
     let json: Value = serde_json::from_str(&ok(&cluster, "locks -o json")).unwrap();
     assert!(is_of(json["locks"][0]["holder"]["value"].as_str().unwrap(), &waiter), "{json}");
+}
+
+#[test]
+fn long_keys_do_not_end_a_list_of_leases_or_locks() {
+    let cluster = start();
+    let client = cluster.client(1);
+    // 5 MB of keys are more than one page holds.
+    for _ in 0..100 {
+        let id = client.post("/leases", &json!({ "ttl": 900 })).unwrap().json["id"].clone();
+        let id = id.as_u64().unwrap();
+        let key = |number| format!("{id}&{number:05000}/{id:x}");
+        let put = |number| json!({ "put": { "key": key(number), "value": "", "lease": id } });
+        let puts: Vec<_> = (0..10).map(put).collect();
+        assert_eq!(client.post("/txn", &json!({ "then": puts })).unwrap().status, 200);
+    }
+    for (line, path, count) in [("leases list", "leases", 100), ("locks", "locks", 1000)] {
+        let page = client.get(&format!("/store/{path}?limit=1000")).unwrap().json;
+        assert_eq!(page["has_more"], true, "{path}");
+        let names: BTreeSet<_> =
+            rows(&ok(&cluster, line)).iter().map(|row| row[0].clone()).collect();
+        assert_eq!(names.len(), count, "{line}");
+        assert_eq!(rows(&ok(&cluster, &format!("{line} --limit {}", count - 1))).len(), count - 1);
+    }
 }
 
 /// A command that is killed at the end of the test.

@@ -3,6 +3,7 @@
 pub(super) mod change;
 mod export;
 mod import;
+pub(super) mod overview;
 mod usage;
 pub(super) mod watch;
 
@@ -18,7 +19,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_
 use serde::Deserialize;
 
 use self::change::Change;
-use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysCommand, OverviewArgs};
+use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysCommand};
 use crate::cli::ask::{Failover, hints};
 use crate::cli::endpoint::Call;
 use crate::cli::exit::{Exit, Failure};
@@ -181,13 +182,6 @@ pub(super) fn shown(bytes: &[u8]) -> String {
         format!("{}{}", output::printable(chunk.valid()), chunk.invalid().escape_ascii())
     };
     bytes.utf8_chunks().map(chunk).collect()
-}
-
-/// Reads the leases or the locks that `args` ask for from `path`.
-pub(super) async fn overview(path: &str, args: &OverviewArgs, env: &Env) -> Result<Reply, Failure> {
-    let prefix = utf8_percent_encode(&args.prefix, SPECIAL);
-    let path = format!("{path}?limit={}&prefix={prefix}", args.limit);
-    look_up(&mut nodes(&args.gateways, env).await?, &path, args.stale).await
 }
 
 fn path(key: &str) -> String {

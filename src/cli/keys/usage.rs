@@ -27,7 +27,7 @@ struct Share {
 
 /// Prints one row for each folder or key, and the total.
 pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
-    let reply = overview("/store/usage", args, env).await;
+    let reply = overview::first_page("/store/usage", args, env).await;
     if args.gateways.output == Format::Json {
         return output::raw(reply);
     }
