@@ -235,7 +235,7 @@ section! {
         gap_ms: u64 = 20, [1..=60_000], now;
         /// Milliseconds to wait for a missing slot before asking the leader to decide it.
         fill_after_ms: u64 = 300, [1..=600_000], now;
-        /// Slots between two checkpoints. Before format 8, learners compare their states only there.
+        /// Slots between two checkpoints. Before format 8, learners compare their states there.
         checkpoint_slots: u64 = 10_000, [1..=100_000_000], now;
         /// Maximum number of values in one page of an answer.
         page_values_max: usize = 10_000, [1..=1_000_000], now;
