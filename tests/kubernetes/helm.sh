@@ -94,7 +94,9 @@ try_a_plain_cluster() {
     expect_members trial 3
     upgrade trial --set machines=1 --wait
     expect_members trial 1
-    helm uninstall trial --wait --cascade foreground
+    # With --wait, Helm 4 sometimes fails at once because the StatefulSet is still terminating.
+    helm uninstall trial
+    kubectl wait --for=delete pod/trial-1 --timeout=120s
     helm install trial k8s/chart --set machines=1 --wait
     soon blue kubectl exec trial-1 -- paxosd keys get colour
     helm uninstall trial
