@@ -12,7 +12,8 @@ use super::args::{Format, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
 use super::ask::Effect;
 use super::exit::{Exit, Failure};
 use super::keys::change::{Change, Changed};
-use super::keys::{KeyFields, nodes, overview, read, shown};
+use super::keys::overview::{self, Overview};
+use super::keys::{KeyFields, nodes, read, shown};
 use super::output::{self, Cell, NOTHING, Table};
 use crate::config::Env;
 
@@ -118,7 +119,8 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
         ]);
         Ok(id.to_string().into_bytes())
     };
-    let has_more = overview::for_each(path, args, env, add_row).await?;
+    let mut nodes = nodes(&args.gateways, env).await?;
+    let has_more = Overview::new(path, args).for_each(&mut nodes, add_row).await?;
     output::line(&table.render(output::takes_colour(env), output::width()))?;
     if has_more {
         output::complain("there are more leases; name a prefix, or see --limit");

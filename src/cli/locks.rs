@@ -4,7 +4,8 @@ use serde::Deserialize;
 
 use super::args::{Format, OverviewArgs};
 use super::exit::Failure;
-use super::keys::{KeyFields, bytes_of, overview, shown};
+use super::keys::overview::{self, Overview};
+use super::keys::{KeyFields, bytes_of, nodes, shown};
 use super::output::{self, Cell, NOTHING, Table};
 use crate::config::Env;
 
@@ -36,7 +37,8 @@ pub(super) async fn locks(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
         ]);
         Ok(name)
     };
-    let has_more = overview::for_each(path, args, env, add_row).await?;
+    let mut nodes = nodes(&args.gateways, env).await?;
+    let has_more = Overview::new(path, args).for_each(&mut nodes, add_row).await?;
     output::line(&table.render(output::takes_colour(env), output::width()))?;
     if has_more {
         output::complain("there are more locks; name a prefix, or see --limit");

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use percent_encoding::utf8_percent_encode;
 use serde::{Deserialize, Serialize};
 
-use super::{Listing, PAGE_KEYS_MAX, SPECIAL, bytes_of, look_up, read, with_option};
+use super::overview::Overview;
+use super::{Listing, PAGE_KEYS_MAX, bytes_of, look_up, read};
 use crate::cli::ask::Failover;
 use crate::cli::exit::Failure;
 use crate::cli::output;
@@ -40,12 +40,6 @@ struct KeysPage {
     keys: Vec<KeyLine>,
     has_more: bool,
     revision: u64,
-}
-
-#[derive(Deserialize)]
-struct LeasesPage {
-    leases: Vec<Lease>,
-    has_more: bool,
 }
 
 #[derive(Deserialize)]
@@ -90,16 +84,12 @@ async fn lease_ttls(
     prefix: &str,
     is_stale: bool,
 ) -> Result<BTreeMap<i64, i64>, Failure> {
-    let prefix = utf8_percent_encode(prefix, SPECIAL);
-    let path = format!("/store/leases?limit={PAGE_KEYS_MAX}&prefix={prefix}");
-    let (mut ttls, mut after) = (BTreeMap::new(), None);
-    loop {
-        let path = with_option(path.clone(), "after", after);
-        let page: LeasesPage = read(&look_up(nodes, &path, is_stale).await?)?;
-        ttls.extend(page.leases.iter().map(|lease| (lease.id, lease.ttl)));
-        after = page.leases.last().map(|lease| lease.id);
-        if !page.has_more || after.is_none() {
-            return Ok(ttls);
-        }
-    }
+    let mut ttls = BTreeMap::new();
+    let note = |Lease { id, ttl }| {
+        ttls.insert(id, ttl);
+        Ok(id.to_string().into_bytes())
+    };
+    let leases = Overview { path: "/store/leases", prefix, limit: u64::MAX, is_stale };
+    leases.for_each(nodes, note).await?;
+    Ok(ttls)
 }
