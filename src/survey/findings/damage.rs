@@ -114,9 +114,24 @@ impl Picture<'_> {
     }
 }
 
-/// `from index 5 to 9 and 12 to 20`.
+/// `from index 5 to 9 and 12 to 20`, or `at index 4 and 7` for single values.
 fn indices(ranges: &[[u64; 2]]) -> String {
-    let ranges: Vec<String> =
-        ranges.iter().map(|[first, last]| format!("{first} to {last}")).collect();
-    format!("from index {}", list(&ranges, "and"))
+    let word =
+        if ranges.first().is_some_and(|[first, last]| first == last) { "at" } else { "from" };
+    let text = |[first, last]: &[u64; 2]| {
+        if first == last { first.to_string() } else { format!("{first} to {last}") }
+    };
+    let ranges: Vec<String> = ranges.iter().map(text).collect();
+    format!("{word} index {}", list(&ranges, "and"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_single_value_is_not_shown_as_a_range() {
+        assert_eq!(indices(&[[4, 4]]), "at index 4");
+        assert_eq!(indices(&[[5, 9], [12, 12]]), "from index 5 to 9 and 12");
+    }
 }
