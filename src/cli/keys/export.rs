@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::listing::{Listing, Page};
 use super::overview::Overview;
-use super::{Listing, PAGE_KEYS_MAX, bytes_of, look_up, read};
+use super::{PAGE_KEYS_MAX, bytes_of};
 use crate::cli::ask::Failover;
 use crate::cli::exit::Failure;
 use crate::cli::output;
@@ -36,33 +37,21 @@ pub(super) struct KeyLine {
 }
 
 #[derive(Deserialize)]
-struct KeysPage {
-    keys: Vec<KeyLine>,
-    has_more: bool,
-    revision: u64,
-}
-
-#[derive(Deserialize)]
 struct Lease {
     id: i64,
     ttl: i64,
 }
 
 /// Prints all keys of `listing`. Each page has the revision of the first.
-pub(super) async fn export(
-    nodes: &mut Failover,
-    mut listing: Listing,
-    is_stale: bool,
-) -> Result<(), Failure> {
+pub(super) async fn export(nodes: &mut Failover, mut listing: Listing) -> Result<(), Failure> {
     let (mut after, mut ttls) = (Vec::new(), None);
     loop {
-        let reply = look_up(nodes, &listing.page(&after, PAGE_KEYS_MAX), is_stale).await;
         let is_first = after.is_empty();
         let cut = |it: Failure| if is_first { it } else { it.about("the export is not complete") };
-        let page: KeysPage = read(&reply.map_err(cut)?)?;
-        listing.revision = Some(page.revision);
+        let page: Page<KeyLine> = listing.page(nodes, &after, PAGE_KEYS_MAX).await.map_err(cut)?;
+        listing.revision.get_or_insert(page.revision);
         if ttls.is_none() && page.keys.iter().any(|line| line.lease.is_some()) {
-            ttls = Some(lease_ttls(nodes, &listing.prefix, is_stale).await.map_err(cut)?);
+            ttls = Some(lease_ttls(nodes, &listing.prefix, listing.is_stale).await.map_err(cut)?);
         }
         let mut text = String::new();
         for mut line in page.keys {

@@ -3,6 +3,7 @@
 pub(super) mod change;
 mod export;
 mod import;
+mod listing;
 pub(super) mod overview;
 mod usage;
 pub(super) mod watch;
@@ -15,10 +16,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Method;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use self::change::Change;
+use self::listing::{Listing, Page};
 use crate::cli::args::{Format, GatewayArgs, KeysArgs, KeysCommand};
 use crate::cli::ask::{Failover, hints};
 use crate::cli::endpoint::Call;
@@ -37,6 +39,9 @@ pub(in crate::cli) const SPECIAL: &AsciiSet =
 
 /// The most keys of one answer.
 const PAGE_KEYS_MAX: u64 = 10_000;
+
+/// The longest key or name that goes into the URL of the next page, in encoded bytes.
+const AFTER_BYTES_MAX: usize = 32 << 10;
 
 /// The fields of a key that are used.
 #[derive(Debug, Deserialize)]
@@ -59,19 +64,6 @@ impl KeyFields {
     fn bytes_of_value(&self) -> Result<Vec<u8>, Failure> {
         bytes_of(self.value.as_deref(), self.value_base64.as_deref())
     }
-}
-
-#[derive(Deserialize)]
-struct KeysPage {
-    keys: Vec<KeyFields>,
-    has_more: bool,
-}
-
-/// Which keys `keys list` prints, and how.
-struct Listing {
-    prefix: String,
-    with_values: bool,
-    revision: Option<u64>,
 }
 
 /// Does what `args` say.
@@ -108,18 +100,18 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
         }
         KeysCommand::List { prefix, limit, values, revision, stale, gateways } => {
             let mut nodes = nodes(&gateways, env).await?;
-            let listing = Listing { prefix, with_values: values, revision };
+            let listing = Listing { prefix, with_values: values, revision, is_stale: stale };
             if gateways.output == Format::Json {
-                return output::raw(look_up(&mut nodes, &listing.page(b"", limit), stale).await);
+                return output::raw(look_up(&mut nodes, &listing.path(b"", limit), stale).await);
             }
-            list(&mut nodes, &listing, limit, stale).await
+            list(&mut nodes, &listing, limit).await
         }
         KeysCommand::Watch { prefix, from, gateways } => {
             watch::watch(&prefix, from, &gateways, env).await
         }
         KeysCommand::Export { prefix, revision, stale, gateways } => {
-            let listing = Listing { prefix, with_values: true, revision };
-            export::export(&mut nodes(&gateways, env).await?, listing, stale).await
+            let listing = Listing { prefix, with_values: true, revision, is_stale: stale };
+            export::export(&mut nodes(&gateways, env).await?, listing).await
         }
         KeysCommand::Usage(args) => usage::usage(&args, env).await,
         KeysCommand::Import(args) => import::import(&args, env).await,
@@ -127,16 +119,10 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
 }
 
 /// Prints at most `limit` keys, page by page.
-async fn list(
-    nodes: &mut Failover,
-    listing: &Listing,
-    limit: u64,
-    is_stale: bool,
-) -> Result<(), Failure> {
+async fn list(nodes: &mut Failover, listing: &Listing, limit: u64) -> Result<(), Failure> {
     let (mut left, mut after) = (limit, Vec::new());
     loop {
-        let path = listing.page(&after, left.min(PAGE_KEYS_MAX));
-        let found: KeysPage = read(&look_up(nodes, &path, is_stale).await?)?;
+        let found: Page<KeyFields> = listing.page(nodes, &after, left.min(PAGE_KEYS_MAX)).await?;
         let mut lines = String::new();
         for found in &found.keys {
             after = found.bytes_of_key()?;
@@ -156,16 +142,6 @@ async fn list(
             output::complain(&format!("there are more than {limit} keys; see --limit"));
             return Ok(());
         }
-    }
-}
-
-impl Listing {
-    /// The path for the next keys after `after`.
-    fn page(&self, after: &[u8], limit: u64) -> String {
-        let prefix = utf8_percent_encode(&self.prefix, SPECIAL);
-        let (after, values) = (percent_encode(after, SPECIAL), self.with_values);
-        let path = format!("/keys?values={values}&limit={limit}&prefix={prefix}&after={after}");
-        with_option(path, "revision", self.revision)
     }
 }
 
@@ -199,18 +175,18 @@ async fn look_up(nodes: &mut Failover, path: &str, is_stale: bool) -> Result<Rep
 }
 
 pub(super) fn read<'r, T: Deserialize<'r>>(reply: &'r Reply) -> Result<T, Failure> {
-    serde_json::from_slice(&reply.body).map_err(|error| {
-        Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
-    })
+    serde_json::from_slice(&reply.body).map_err(not_understood)
+}
+
+fn not_understood(error: impl Display) -> Failure {
+    Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
 }
 
 /// The bytes that an answer has as text or in base64.
 pub(super) fn bytes_of(text: Option<&str>, base64: Option<&str>) -> Result<Vec<u8>, Failure> {
     match (text, base64) {
         (Some(text), _) => Ok(text.as_bytes().to_vec()),
-        (None, coded) => STANDARD.decode(coded.unwrap_or_default()).map_err(|error| {
-            Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
-        }),
+        (None, coded) => STANDARD.decode(coded.unwrap_or_default()).map_err(not_understood),
     }
 }
 

@@ -4,15 +4,12 @@ use percent_encoding::{percent_encode, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{PAGE_KEYS_MAX, SPECIAL, look_up, nodes, read, with_option};
+use super::{AFTER_BYTES_MAX, PAGE_KEYS_MAX, SPECIAL, look_up, nodes, read, with_option};
 use crate::cli::args::OverviewArgs;
 use crate::cli::ask::Failover;
 use crate::cli::exit::Failure;
 use crate::config::Env;
 use crate::http::Reply;
-
-/// The longest name after which a list goes on, in encoded bytes. The name must fit into a URL.
-const AFTER_BYTES_MAX: usize = 32 << 10;
 
 #[derive(Deserialize)]
 struct Page<T> {

@@ -59,8 +59,9 @@ pub(super) async fn watch(
 ) -> Result<(), Failure> {
     let mut nodes = nodes(args, env).await?;
     // Also with `from`, so that a cluster that does not run is an error.
-    let listing = Listing { prefix: prefix.to_owned(), with_values: false, revision: None };
-    let now: Now = read(&nodes.get(&listing.page(b"", 1)).await?)?;
+    let listing =
+        Listing { prefix: prefix.to_owned(), with_values: false, revision: None, is_stale: false };
+    let now: Now = read(&nodes.get(&listing.path(b"", 1)).await?)?;
     let mut next = from.unwrap_or(now.revision + 1);
     let prefix = utf8_percent_encode(prefix, SPECIAL);
     let mut is_away = false;

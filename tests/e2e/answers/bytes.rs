@@ -11,7 +11,7 @@ use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::http::Caller;
 
 use super::{grant, put};
@@ -87,6 +87,51 @@ fn random_values_pass_pipes_and_an_export_and_import_unchanged() {
 }
 
 #[test]
+fn keys_that_are_too_long_for_a_url_are_listed_and_exported() {
+    let cluster = start();
+    let client = cluster.client(1);
+    let lease = grant(&client);
+    // They differ only at their ends, and fill more than one page. Some are not UTF-8.
+    let write = |last: u8| {
+        let key = [b"a/", &*vec![b'k'; 200_000], &[last]].concat();
+        let put = json!({
+            "key_base64": STANDARD.encode(key),
+            "value_base64": STANDARD.encode([last]),
+            "lease": last.is_multiple_of(2).then_some(&lease),
+        });
+        let answer = client.post("/txn", &json!({ "then": [{ "put": put }] })).unwrap();
+        answer.json["revision"].as_u64().unwrap()
+    };
+    let written: Vec<_> = (100..140).map(|last| (last, write(last), write(last))).collect();
+    put(&client, "b", "x");
+    assert_eq!(client.get("/keys?values=false").unwrap().json["has_more"], true);
+    for (line, count) in [("list", 41), ("list a/", 40), ("list --limit 35", 35), ("export", 41)] {
+        assert_eq!(ok(&cluster, &format!("keys {line}")).lines().count(), count, "{line}");
+    }
+
+    let before = write(139) - 1;
+    let exported = ok(&cluster, &format!("keys export a/ --revision {before}"));
+    assert_eq!(exported.lines().count(), written.len());
+    for (line, (last, created, revision)) in exported.lines().zip(written) {
+        let line: Value = serde_json::from_str(line).unwrap();
+        assert_eq!((field(&line, "key").pop(), field(&line, "value")), (Some(last), vec![last]));
+        assert_eq!(
+            ["created_revision", "revision", "version", "ttl"].map(|name| line[name].as_u64()),
+            [Some(created), Some(revision), Some(2), last.is_multiple_of(2).then_some(900)]
+        );
+    }
+}
+
+#[test]
+fn an_import_warns_of_a_prefix_that_no_key_has() {
+    let line = br#"{"key":"orders/1","value":""}"#;
+    let said = piped(&start(), "keys import - --prefix orders/ --prefix o --prefix oders/", line);
+    let warnings = String::from_utf8_lossy(&said.stderr);
+    assert!(said.status.success() && warnings.lines().count() == 1, "{said:?}");
+    assert!(warnings.contains("no key of the file begins with `oders/`"), "{warnings}");
+}
+
+#[test]
 fn a_file_of_lines_is_imported_whole_or_not_at_all() {
     let cluster = start();
     let file = cluster.data_dir().join("keys.jsonl");
@@ -118,7 +163,7 @@ fn an_import_also_replaces_the_lease_of_a_key_with_the_same_value() {
         let lease = grant(&client);
         put(&client, &format!("a?lease={lease}"), &value);
         let earlier = format!(r#"{{"key":"a","value":"earlier","lease":{lease}}}"#);
-        let line = format!("{earlier}\n{}", serde_json::json!({ "key": "a", "value": value }));
+        let line = format!("{earlier}\n{}", json!({ "key": "a", "value": value }));
         let said = piped(&cluster, "keys import - --overwrite", line.as_bytes());
         assert!(String::from_utf8_lossy(&said.stdout).contains("was replaced"), "{said:?}");
         assert_eq!(client.get("/keys/a").unwrap().json["lease"], Value::Null);

@@ -21,7 +21,7 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
     import.leases = store.leases().filter_map(|id| Some((id.get(), ttl(id)?))).collect();
     let all = KeyRange::prefix(Bytes::new());
     for entry in store.entries(&all, None).into_iter().flatten() {
-        if import.wants(entry.key().as_bytes()) {
+        if import.selects(entry.key().as_bytes()) {
             import.take(entry.into()).await?;
         }
     }

@@ -61,6 +61,8 @@ struct Import<'a> {
     waiting_bytes: usize,
     /// Keys with leases. They come last, because their time begins then.
     leased: BTreeMap<Bytes, KeyValue>,
+    /// The prefixes with which no key has begun so far.
+    unmatched: Vec<&'a String>,
     summary: Summary,
 }
 
@@ -94,7 +96,7 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
         if let Some(ttl) = ttl {
             import.leases.insert(key.lease, ttl);
         }
-        if !import.wants(&key.key) {
+        if !import.selects(&key.key) {
             continue;
         }
         if import.has_lease(key.lease).await.map_err(|failure| import.stopped(failure))? {
@@ -117,7 +119,7 @@ async fn import_snapshot(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
     }
     for key in saved.keys().map_err(broken)? {
         let key = key.map_err(broken)?;
-        if import.wants(&key.key) {
+        if import.selects(&key.key) {
             import.take(key).await?;
         }
     }
@@ -166,11 +168,14 @@ impl<'a> Import<'a> {
             waiting: Vec::new(),
             waiting_bytes: 0,
             leased: BTreeMap::new(),
+            unmatched: args.prefixes.iter().collect(),
             summary: Summary::default(),
         })
     }
 
-    fn wants(&self, key: &[u8]) -> bool {
+    /// Whether `--prefix` selects this key. Notes which prefixes it has.
+    fn selects(&mut self, key: &[u8]) -> bool {
+        self.unmatched.retain(|prefix| !key.starts_with(prefix.as_bytes()));
         let prefixes = &self.args.prefixes;
         prefixes.is_empty() || prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
@@ -405,6 +410,10 @@ impl<'a> Import<'a> {
         match self.args.gateways.output {
             Format::Json => output::line(&json!(self.summary).to_string())?,
             Format::Text => output::line(&self.summary.text(self.args.dry_run))?,
+        }
+        for prefix in &self.unmatched {
+            let prefix = output::printable(prefix);
+            output::complain(&format!("warning: no key of the file begins with `{prefix}`"));
         }
         let Some((keys, hint)) = self.summary.too_large() else { return Ok(()) };
         if self.args.dry_run {

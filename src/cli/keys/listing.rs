@@ -1,0 +1,100 @@
+//! Reads the keys with a prefix page by page, for `keys list` and `keys export`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use hyper::Method;
+use percent_encoding::{percent_encode, utf8_percent_encode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::{AFTER_BYTES_MAX, SPECIAL, look_up, not_understood, read, with_option};
+use crate::cli::ask::{Effect, Failover};
+use crate::cli::exit::Failure;
+use crate::etcd::messages::{KeyValue, RangeRequest, RangeResponse};
+use crate::kv::KeyRange;
+
+/// The most keys of a page from etcd's API. They are few, because it does not limit their bytes.
+const RANGE_KEYS_MAX: u64 = 8;
+
+/// Which keys to read, and how.
+pub(super) struct Listing {
+    pub(super) prefix: String,
+    pub(super) with_values: bool,
+    pub(super) revision: Option<u64>,
+    pub(super) is_stale: bool,
+}
+
+/// An answer of `GET /keys`.
+#[derive(Deserialize)]
+pub(super) struct Page<T> {
+    pub(super) keys: Vec<T>,
+    pub(super) has_more: bool,
+    pub(super) revision: u64,
+}
+
+impl Listing {
+    /// The path for the next keys after `after`.
+    pub(super) fn path(&self, after: &[u8], limit: u64) -> String {
+        let prefix = utf8_percent_encode(&self.prefix, SPECIAL);
+        let (after, values) = (percent_encode(after, SPECIAL), self.with_values);
+        let path = format!("/keys?values={values}&limit={limit}&prefix={prefix}&after={after}");
+        with_option(path, "revision", self.revision)
+    }
+
+    /// Reads the next keys after `after`.
+    pub(super) async fn page<T: DeserializeOwned>(
+        &self,
+        nodes: &mut Failover,
+        after: &[u8],
+        limit: u64,
+    ) -> Result<Page<T>, Failure> {
+        let path = self.path(after, limit);
+        if after.is_empty() || path.len() <= AFTER_BYTES_MAX {
+            return read(&look_up(nodes, &path, self.is_stale).await?);
+        }
+        // The key is too long for a URL. etcd's API takes it in the body.
+        let body = json!(self.range(after, limit)).to_string().into();
+        let reply = nodes.call(Effect::None, Method::POST, "/v3/kv/range", body).await?;
+        let RangeResponse { header, kvs, more, .. } = read(&reply)?;
+        let keys = kvs.iter().map(|key| T::deserialize(fields_of(key)).map_err(not_understood));
+        Ok(Page {
+            keys: keys.collect::<Result<_, _>>()?,
+            has_more: more,
+            revision: header.map_or(0, |header| header.revision.unsigned_abs()),
+        })
+    }
+
+    fn range(&self, after: &[u8], limit: u64) -> RangeRequest {
+        let range_end = match KeyRange::prefix(self.prefix.clone().into()) {
+            KeyRange::Between(_, end) => end,
+            KeyRange::From(_) | KeyRange::One(_) => Bytes::from_static(b"\0"),
+        };
+        RangeRequest {
+            key: [after, b"\0"].concat().into(),
+            range_end,
+            limit: limit.min(RANGE_KEYS_MAX).cast_signed(),
+            revision: self.revision.unwrap_or(0).cast_signed(),
+            serializable: self.is_stale,
+            keys_only: !self.with_values,
+            ..RangeRequest::default()
+        }
+    }
+}
+
+/// A key of etcd's API, with the fields of `GET /keys`.
+fn fields_of(key: &KeyValue) -> Value {
+    let text = |bytes| str::from_utf8(bytes).ok();
+    let base64 = |bytes| text(bytes).is_none().then(|| STANDARD.encode(bytes));
+    json!({
+        "key": text(&key.key),
+        "key_base64": base64(&key.key),
+        "value": text(&key.value),
+        "value_base64": base64(&key.value),
+        "revision": key.mod_revision,
+        "created_revision": key.create_revision,
+        "version": key.version,
+        "lease": (key.lease != 0).then_some(key.lease),
+    })
+}
