@@ -41,6 +41,11 @@ fn an_acceptor_that_is_killed_forgets_nothing() {
     cluster.kill9("acceptor1");
     load.wait_for(&cluster, 100);
     cluster.start_node("acceptor1");
+    // The writes go on without it, so they do not show that it is back before the next one fails.
+    let [_, at_start, ..] = memory(&cluster, "acceptor1");
+    cluster.poll("acceptor1 votes again", || {
+        (cluster.number("acceptor1", "durable_slot") > at_start.as_u64()).then_some(())
+    });
     load.wait_for(&cluster, 50);
     let books = load.finish();
     books.check(&cluster.agreed_values(&LEARNERS));
