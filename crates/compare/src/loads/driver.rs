@@ -143,10 +143,10 @@ pub(crate) async fn run(
     let window = Window { from, end: from + counted };
     let tally = RefCell::new(Tally::new(window));
     let load = Rc::new(Load { next: Rc::clone(next), tally });
-    let stood_still = Rc::new(Cell::new(Duration::ZERO));
+    let pauses = Rc::new(Pauses { due: Cell::new(Instant::now()), longest: Cell::default() });
     // Dropped at the end, and the watch with it.
     let mut watches = JoinSet::new();
-    watches.spawn_local(watch(Rc::clone(&stood_still)));
+    watches.spawn_local(Rc::clone(&pauses).watch());
     let mut tasks = JoinSet::new();
     for caller in callers {
         tasks.spawn_local(call(Rc::clone(&load), caller));
@@ -161,7 +161,7 @@ pub(crate) async fn run(
         seen: load.tally.into_inner().close(),
         cpu: after.0.saturating_sub(before.0),
         load_cpu: after.1.saturating_sub(before.1),
-        stood_still: stood_still.get(),
+        stood_still: pauses.longest(),
     })
 }
 
@@ -188,11 +188,23 @@ pub(crate) async fn during<T>(
 
 /// Notes the longest time by which a timer was late: so long this process did not run. A system
 /// under load cannot do that for long; a virtual machine that is paused can.
-async fn watch(longest: Rc<Cell<Duration>>) {
-    loop {
-        let due = Instant::now() + LOOK;
-        sleep_until(due).await;
-        longest.set(longest.get().max(due.elapsed()));
+struct Pauses {
+    due: Cell<Instant>,
+    longest: Cell<Duration>,
+}
+
+impl Pauses {
+    async fn watch(self: Rc<Self>) {
+        loop {
+            self.longest.set(self.longest());
+            self.due.set(Instant::now() + LOOK);
+            sleep_until(self.due.get()).await;
+        }
+    }
+
+    /// Includes the timer that is late now: after a pause, the load may end before the watch runs.
+    fn longest(&self) -> Duration {
+        self.longest.get().max(self.due.get().elapsed())
     }
 }
 
@@ -229,16 +241,25 @@ mod tests {
 
     #[tokio::test]
     async fn a_process_that_stood_still_is_noticed() {
-        let pause = Duration::from_millis(80);
+        check_pause(Duration::from_millis(80)).await;
+    }
+
+    #[tokio::test]
+    async fn a_pause_that_outlasts_the_load_is_noticed() {
+        check_pause(Duration::from_millis(200)).await;
+    }
+
+    async fn check_pause(pause: Duration) {
         let run = async {
             let counted = Duration::from_millis(100);
             let next = Rc::new(Cell::new(0));
+            let from = Instant::now() + WARM_UP;
             let standing_still = async {
-                sleep_until(Instant::now() + WARM_UP).await;
+                sleep_until(from).await;
                 std::thread::sleep(pause);
             };
             let load = run(Vec::<Caller>::new(), &next, counted, || Ok(Duration::ZERO));
-            let (result, ()) = tokio::join!(load, standing_still);
+            let ((), result) = tokio::join!(biased; standing_still, load);
             result.unwrap()
         };
         let result = LocalSet::new().run_until(run).await;
