@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use testkit::http::Caller;
 
 use super::backup::{done, paxosd};
-use super::disks::wait_repaired;
+use super::disks::{files, wait_repaired};
 use super::segment::with_segments_of;
 use crate::Cluster;
 
@@ -67,10 +67,12 @@ fn old_writes_of_keys_leave_the_disk_and_a_wiped_learner_still_gets_all_values()
     let said = done(&paxosd(&cluster, "backup", &file, &["--name", "learner2"]));
     assert!(said.contains(&format!("{0} values, from index 1 to {0}", values.len())), "{said}");
 
-    // A learner that lacks a volume gets its values from the other one.
+    // A learner that lacks its volumes gets their values from the other one. The kill can interrupt
+    // a rewrite, and leave a file that does not count. So one damaged file would not be enough.
     cluster.kill9("learner2");
-    let volume = fs::read_dir(cluster.data_dir().join("learner2/values")).unwrap().next();
-    fs::write(volume.unwrap().unwrap().path(), "").unwrap();
+    for volume in files(&cluster, "learner2", "values", ".vol") {
+        fs::write(volume, "").unwrap();
+    }
     cluster.start_node("learner2");
     wait_repaired(&cluster, "learner2");
     assert_eq!(caught_up_values(&cluster), values);
