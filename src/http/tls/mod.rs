@@ -1,17 +1,18 @@
 //! TLS: the certificate that this process shows, and whom it trusts.
 //!
 //! - `certificate` finds out whose certificate a peer has shown.
+//! - `current` has the certificates that count now.
 //! - `expiry` finds out when a chain stops working.
-//! - [`pem`] explains what is wrong with a file.
+//! - [`pem`] explains what is wrong with a file, and `refusal` why a handshake has failed.
 
 mod certificate;
+mod current;
 mod expiry;
 pub mod pem;
+mod refusal;
 
 use std::collections::BTreeMap;
-use std::error::Error as StdError;
 use std::fmt;
-use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -25,19 +26,20 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
-use rustls::{AlertDescription, CertificateError, ClientConfig, ServerConfig};
+use rustls::{CertificateError, ClientConfig, ServerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
-use tokio::time::sleep;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::certificate::roots;
 pub use self::certificate::{Certificate, Issuers, ListedNode};
+pub use self::current::{Outdated, Tls};
 pub(crate) use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
+pub use self::refusal::why_refused;
+use self::refusal::{cause, fault, is_about_time};
 use super::http2::PROTOCOLS;
 use super::stream::{Socket, Stream};
 
@@ -99,9 +101,6 @@ pub struct Secured {
 /// and then the connection ends. So nobody loses a request when TLS becomes required.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenedPlain;
-
-/// No connection is open for longer.
-const LONG: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// How long a refused caller may take to read why.
 const FAREWELL: Duration = Duration::from_secs(1);
@@ -425,216 +424,4 @@ fn certificates(file: &'static str, text: &str) -> Result<Vec<CertificateDer<'st
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.map_err(|error| TlsError::Damaged(file, error.to_string()))?;
     if found.is_empty() { Err(TlsError::Empty(file)) } else { Ok(found) }
-}
-
-/// Why a connection must end, although nobody has closed it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Outdated {
-    /// The certificate of the other side is no longer valid.
-    #[error("the peer's certificate has ended")]
-    Ended,
-    /// Its authority was removed.
-    #[error("this node no longer trusts the CA of the peer's certificate")]
-    Distrusted,
-    /// It has no TLS.
-    #[error("it is not encrypted, and TLS is required now")]
-    Plain,
-}
-
-/// The certificates that count now, if there are any. Clones share them.
-#[derive(Debug, Clone, Default)]
-pub struct Tls {
-    certificates: Arc<watch::Sender<Option<Arc<Certificates>>>>,
-    /// An address, and the host whose certificate is expected there.
-    alias: Arc<Mutex<Option<(String, String)>>>,
-}
-
-impl Tls {
-    /// Uses `certificates` for new connections from now on.
-    pub fn set(&self, certificates: Option<Arc<Certificates>>) {
-        self.certificates.send_replace(certificates);
-    }
-
-    /// The certificates that count now.
-    #[must_use]
-    pub fn now(&self) -> Option<Arc<Certificates>> {
-        self.certificates.borrow().clone()
-    }
-
-    /// Expects the certificate of a host at another address, where that node listens.
-    pub(crate) fn set_alias(&self, address_and_host: Option<(String, String)>) {
-        *self.alias.lock().unwrap_or_else(PoisonError::into_inner) = address_and_host;
-    }
-
-    /// Completes when a connection must end because of what is known about the other side.
-    pub(super) async fn outdates(&self, secured: Option<&Secured>) -> Outdated {
-        let shown = secured.and_then(|secured| secured.certificate.as_deref());
-        let is_outdated = |now: &Option<Arc<Certificates>>| {
-            now.as_ref().is_some_and(|now| match (secured, shown) {
-                (None, _) => now.mode() == TlsMode::Required,
-                (Some(_), None) => false,
-                (Some(_), Some(shown)) => !now.trusts(shown),
-            })
-        };
-        let mut changes = self.certificates.subscribe();
-        tokio::select! {
-            () = end_of(shown) => Outdated::Ended,
-            // This process has a sender as long as it has the connection.
-            Ok(_) = changes.wait_for(is_outdated) => match secured {
-                Some(_) => Outdated::Distrusted,
-                None => Outdated::Plain,
-            },
-        }
-    }
-
-    /// Connects with `dial`, and encrypts the connection if there are certificates. That of the
-    /// other side must be valid for `name`.
-    ///
-    /// # Errors
-    /// When there is no connection, or a certificate is refused. If TLS is optional, a node that
-    /// does not speak it is called without.
-    pub async fn connect<F: Future<Output = io::Result<TcpStream>>>(
-        &self,
-        name: &str,
-        dial: impl Fn() -> F,
-    ) -> io::Result<Stream> {
-        let Some(certificates) = self.now() else { return dial().await.map(Stream::Plain) };
-        let alias = self.alias.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let name = alias.as_ref().filter(|(address, _)| address == name).map_or(name, |it| &it.1);
-        match certificates.connect(dial().await?, name).await {
-            Err(error) if certificates.mode() == TlsMode::Optional && is_no_tls(&error) => {
-                dial().await.map(Stream::Plain)
-            }
-            connected => connected,
-        }
-    }
-}
-
-/// Completes when `certificate` ends, if there is one.
-async fn end_of(certificate: Option<&Certificate>) {
-    match certificate {
-        // No timer runs for longer than two years.
-        Some(certificate) => sleep(certificate.left().min(LONG)).await,
-        None => pending().await,
-    }
-}
-
-/// Whether a certificate is only refused for the time of day.
-fn is_about_time(wrong: &CertificateError) -> bool {
-    matches!(
-        wrong,
-        CertificateError::Expired
-            | CertificateError::ExpiredContext { .. }
-            | CertificateError::NotValidYet
-            | CertificateError::NotValidYetContext { .. }
-    )
-}
-
-/// Whether the other side does not know TLS, so that it did not understand the first message.
-fn is_no_tls(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
-        || matches!(cause(error), Some(rustls::Error::InvalidMessage(_)))
-}
-
-/// The error of TLS that is behind `error`.
-fn cause<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e rustls::Error> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if let Some(found) = error.downcast_ref() {
-            return Some(found);
-        }
-        // An I/O error is no source of the one that it wraps.
-        let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        next = match wrapped {
-            Some(wrapped) => Some(wrapped),
-            None => error.source(),
-        };
-    }
-    None
-}
-
-/// Says in words which certificate was refused and why, if that is what `error` is about.
-#[must_use]
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other errors are not about certificates")]
-pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
-    let text = match cause(error)? {
-        rustls::Error::InvalidCertificate(wrong) => {
-            return Some(format!("its certificate {}", fault(wrong)));
-        }
-        rustls::Error::AlertReceived(alert) => match alert {
-            AlertDescription::CertificateExpired => {
-                "it says that our certificate has expired, or is not valid yet"
-            }
-            AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-                "it does not trust the CA of our certificate (its tls.ca_file)"
-            }
-            AlertDescription::BadCertificate => {
-                "it refuses our certificate, which is not valid for the name that it called"
-            }
-            AlertDescription::UnsupportedCertificate
-            | AlertDescription::CertificateRevoked
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::AccessDenied => "it refuses our certificate",
-            _ => return None,
-        },
-        rustls::Error::InvalidMessage(_) => "it does not speak TLS",
-        _ => return None,
-    };
-    Some(text.to_owned())
-}
-
-/// Faults that the library tells only by their names, and the words for them.
-const OTHER_FAULTS: [(&str, &str); 7] = [
-    (
-        "CaUsedAsEndEntity",
-        "is self-signed or that of a CA; let a trusted CA (tls.ca_file) sign one with `CA:FALSE`",
-    ),
-    (
-        "UnsupportedCertVersion",
-        "is not of X.509 version 3; sign it again with an extension: give `openssl x509` an \
-         -extfile with the line `basicConstraints=CA:FALSE`",
-    ),
-    (
-        "UnsupportedSignatureAlgorithm",
-        "has a signature that this node does not take, such as SHA-1; sign it again with SHA-256",
-    ),
-    ("CriticalExtension", "has an unknown critical extension; sign it again without that"),
-    ("EndEntityUsedAsCa", "is signed by a certificate without `CA:TRUE`; let a CA sign it"),
-    ("ConstraintViolat", "has a name or a chain that its CA forbids; let another CA sign it"),
-    ("BadEncoding", "is malformed; create a new one"),
-];
-
-/// What is wrong with a certificate, as the end of a sentence.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the library describes the others")]
-fn fault(wrong: &CertificateError) -> String {
-    let text = match wrong {
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired",
-        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "is not valid yet; compare the clocks"
-        }
-        // Two authorities may have the same name.
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is not from a CA that this node trusts (tls.ca_file)"
-        }
-        CertificateError::NotValidForNameContext { expected, presented } => {
-            let expected = expected.to_str();
-            // Each is written as `DnsName("node1")` or `IpAddress(10.0.0.1)`.
-            let name = |text: &String| {
-                let name = text.split_once('(').map_or(&**text, |(_, name)| name);
-                name.trim_end_matches(')').trim_matches('"').to_owned()
-            };
-            let presented: Vec<String> = presented.iter().map(name).collect();
-            return format!("is not valid for {expected}, but for {}", presented.join(", "));
-        }
-        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "is not made for both servers and clients (extended key usage)"
-        }
-        other => {
-            let name = format!("{other:?}");
-            let known = OTHER_FAULTS.iter().find(|(part, _)| name.contains(part));
-            let Some((_, text)) = known else { return format!("cannot be used: {other}") };
-            text
-        }
-    };
-    text.to_owned()
 }

@@ -1,0 +1,126 @@
+//! Finds out why a handshake has failed, and says it in words.
+
+use std::error::Error as StdError;
+use std::io;
+
+use rustls::{AlertDescription, CertificateError};
+
+/// Whether a certificate is only refused for the time of day.
+pub(super) fn is_about_time(wrong: &CertificateError) -> bool {
+    matches!(
+        wrong,
+        CertificateError::Expired
+            | CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYet
+            | CertificateError::NotValidYetContext { .. }
+    )
+}
+
+/// Whether the other side does not know TLS, so that it did not understand the first message.
+pub(super) fn is_no_tls(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+        || matches!(cause(error), Some(rustls::Error::InvalidMessage(_)))
+}
+
+/// The error of TLS that is behind `error`.
+pub(super) fn cause<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e rustls::Error> {
+    let mut next = Some(error);
+    while let Some(error) = next {
+        if let Some(found) = error.downcast_ref() {
+            return Some(found);
+        }
+        // An I/O error is no source of the one that it wraps.
+        let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        next = match wrapped {
+            Some(wrapped) => Some(wrapped),
+            None => error.source(),
+        };
+    }
+    None
+}
+
+/// Says in words which certificate was refused and why, if that is what `error` is about.
+#[must_use]
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other errors are not about certificates")]
+pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
+    let text = match cause(error)? {
+        rustls::Error::InvalidCertificate(wrong) => {
+            return Some(format!("its certificate {}", fault(wrong)));
+        }
+        rustls::Error::AlertReceived(alert) => match alert {
+            AlertDescription::CertificateExpired => {
+                "it says that our certificate has expired, or is not valid yet"
+            }
+            AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+                "it does not trust the CA of our certificate (its tls.ca_file)"
+            }
+            AlertDescription::BadCertificate => {
+                "it refuses our certificate, which is not valid for the name that it called"
+            }
+            AlertDescription::UnsupportedCertificate
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::AccessDenied => "it refuses our certificate",
+            _ => return None,
+        },
+        rustls::Error::InvalidMessage(_) => "it does not speak TLS",
+        _ => return None,
+    };
+    Some(text.to_owned())
+}
+
+/// Faults that the library tells only by their names, and the words for them.
+const OTHER_FAULTS: [(&str, &str); 7] = [
+    (
+        "CaUsedAsEndEntity",
+        "is self-signed or that of a CA; let a trusted CA (tls.ca_file) sign one with `CA:FALSE`",
+    ),
+    (
+        "UnsupportedCertVersion",
+        "is not of X.509 version 3; sign it again with an extension: give `openssl x509` an \
+         -extfile with the line `basicConstraints=CA:FALSE`",
+    ),
+    (
+        "UnsupportedSignatureAlgorithm",
+        "has a signature that this node does not take, such as SHA-1; sign it again with SHA-256",
+    ),
+    ("CriticalExtension", "has an unknown critical extension; sign it again without that"),
+    ("EndEntityUsedAsCa", "is signed by a certificate without `CA:TRUE`; let a CA sign it"),
+    ("ConstraintViolat", "has a name or a chain that its CA forbids; let another CA sign it"),
+    ("BadEncoding", "is malformed; create a new one"),
+];
+
+/// What is wrong with a certificate, as the end of a sentence.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the library describes the others")]
+pub(super) fn fault(wrong: &CertificateError) -> String {
+    let text = match wrong {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired",
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "is not valid yet; compare the clocks"
+        }
+        // Two authorities may have the same name.
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "is not from a CA that this node trusts (tls.ca_file)"
+        }
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let expected = expected.to_str();
+            // Each is written as `DnsName("node1")` or `IpAddress(10.0.0.1)`.
+            let name = |text: &String| {
+                let name = text.split_once('(').map_or(&**text, |(_, name)| name);
+                name.trim_end_matches(')').trim_matches('"').to_owned()
+            };
+            let presented: Vec<String> = presented.iter().map(name).collect();
+            return format!("is not valid for {expected}, but for {}", presented.join(", "));
+        }
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "is not made for both servers and clients (extended key usage)"
+        }
+        other => {
+            let name = format!("{other:?}");
+            let known = OTHER_FAULTS.iter().find(|(part, _)| name.contains(part));
+            let Some((_, text)) = known else { return format!("cannot be used: {other}") };
+            text
+        }
+    };
+    text.to_owned()
+}
