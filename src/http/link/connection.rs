@@ -11,9 +11,10 @@ use tokio::sync::Notify;
 use tracing::debug;
 
 use super::LENGTH_BYTES;
-use super::outbound::{End, SendError};
+use super::outbound::SendError;
 use super::socket::LinkSocket;
 use crate::budget::{MemoryBudget, OwnedPermit};
+use crate::http::tls::Outdated;
 use crate::types::{FormatVersion, NodeId};
 
 /// The most frames in one write.
@@ -31,6 +32,23 @@ const COPY_BYTES_MAX: usize = 32 * 1024;
 
 /// A write ends once it has this many copied bytes.
 const WRITE_BYTES: usize = 256 * 1024;
+
+/// Why a link ended.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum End {
+    #[error("the peer closed it")]
+    Closed,
+    #[error("the peer sent data over a link on which it must only read")]
+    SentData,
+    #[error(transparent)]
+    Broken(#[from] io::Error),
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
+    #[error("another process calls as the peer, and the linked one is not at its address any more")]
+    Moved,
+    #[error("this node closed it")]
+    Stopped,
+}
 
 /// A connection, and the frames that wait for it. Only one thread writes at a time: the link's
 /// task, or one whose frames must not wait for that task.

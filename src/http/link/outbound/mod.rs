@@ -1,0 +1,261 @@
+//! The dialling side of links: a queue of frames for each peer.
+//!
+//! `dialler` keeps the connection to one peer and writes its queue. `upgrade` opens a connection.
+
+mod dialler;
+mod upgrade;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+use tracing::Instrument as _;
+
+use self::dialler::Dialler;
+#[cfg(test)]
+pub(super) use self::upgrade::dial;
+use super::connection::Connection;
+use super::twins::Twins;
+use super::{Identity, LinkEvent, Listed, NodeNames};
+use crate::budget::{Budgets, MemoryBudget};
+use crate::http::access::Bearer;
+use crate::http::address::Address;
+use crate::http::tls::Tls;
+use crate::types::{FormatVersion, NodeId};
+
+/// The configuration of outbound links.
+#[derive(Debug, Clone)]
+pub struct LinksConfig {
+    /// This node.
+    pub me: Identity,
+    /// What this node shows to be let in.
+    pub bearer: Bearer,
+    /// Its certificates, if there is TLS.
+    pub tls: Tls,
+    /// Whose certificates must have which names.
+    pub listed: Listed,
+    /// How the log calls the peers.
+    pub names: NodeNames,
+    /// Frames that may wait for each peer.
+    pub queue_frames_max: usize,
+    /// Bytes of the longest frame.
+    pub frame_bytes_max: usize,
+    /// How long resolving, connecting and upgrading may take together.
+    pub connect_timeout: Duration,
+    /// The shortest pause before a peer is dialled again.
+    pub retry_min: Duration,
+    /// The longest pause. Pauses double until they reach it.
+    pub retry_max: Duration,
+    /// The seed for the random part of the pauses.
+    pub seed: u64,
+}
+
+/// Why a frame was not sent. No part of it was.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SendError {
+    /// Too many frames or bytes wait for the node.
+    #[error("the queue to node {0} is full")]
+    Full(NodeId),
+    /// There is no connection to the node now.
+    #[error("the link to node {0} is down")]
+    Down(NodeId),
+    /// The node has no address.
+    #[error("node {0} is not known")]
+    Unknown(NodeId),
+    /// The frame is longer than allowed.
+    #[error("a frame of {bytes} bytes exceeds the limit of {bytes_max}")]
+    TooLarge {
+        /// Its length.
+        bytes: usize,
+        /// The limit.
+        bytes_max: usize,
+    },
+}
+
+/// The outbound links of a node. Dropping them ends them.
+pub struct Links {
+    config: Arc<LinksConfig>,
+    events: mpsc::Sender<LinkEvent>,
+    tracker: TaskTracker,
+    stop: CancellationToken,
+    _stop_on_drop: DropGuard,
+    /// Locked only to look something up, never while waiting.
+    peers: RwLock<BTreeMap<NodeId, Peer>>,
+    /// The budget for the frames that wait for all peers together.
+    budget: Arc<MemoryBudget>,
+    /// Links to programs that do not read the newest format version.
+    old_peers: Arc<AtomicUsize>,
+    twins: Twins,
+}
+
+struct Peer {
+    address: watch::Sender<Address>,
+    queue: Queue,
+    stop: CancellationToken,
+}
+
+/// The current connection, if there is one. Each connection has its own frames, so that no frame is
+/// sent over a later one.
+#[derive(Clone, Default)]
+struct Queue(Arc<RwLock<Option<Arc<Connection>>>>);
+
+impl Queue {
+    fn set(&self, connection: Option<Arc<Connection>>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = connection;
+    }
+
+    fn get(&self) -> Option<Arc<Connection>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn is_open(&self) -> bool {
+        self.get().is_some_and(|connection| !connection.is_closed())
+    }
+}
+
+impl Links {
+    /// Starts without links; [`Links::set_address`] adds them. Changes are reported to `events`. At
+    /// `shutdown`, links send what waits and end. Their tasks belong to `tracker`.
+    #[must_use]
+    pub fn new(
+        config: LinksConfig,
+        events: mpsc::Sender<LinkEvent>,
+        shutdown: &CancellationToken,
+        tracker: TaskTracker,
+    ) -> Self {
+        let stop = shutdown.child_token();
+        Self {
+            twins: Twins::new(&config.me, config.listed.clone()),
+            config: Arc::new(config),
+            events,
+            tracker,
+            _stop_on_drop: stop.clone().drop_guard(),
+            stop,
+            peers: RwLock::new(BTreeMap::new()),
+            budget: Budgets::of_process().outbound_frames.create(),
+            old_peers: Arc::default(),
+        }
+    }
+
+    /// Sets the address of `node`, and keeps a link to it from now on. If the node is being
+    /// dialled, that starts over with the new address. A link that is up stays, until another
+    /// process calls as `node`. Must run inside a tokio runtime.
+    pub fn set_address(&self, node: NodeId, address: Address) {
+        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(peer) = peers.get(&node) {
+            peer.address.send_if_modified(|current| {
+                let is_new = *current != address;
+                *current = address;
+                is_new
+            });
+            return;
+        }
+        let (sender, receiver) = watch::channel(address);
+        let peer = Peer { address: sender, queue: Queue::default(), stop: self.stop.child_token() };
+        let dialler = Dialler {
+            node,
+            config: Arc::clone(&self.config),
+            events: self.events.clone(),
+            address: receiver,
+            queue: peer.queue.clone(),
+            budget: self.budget.clone(),
+            old_peers: self.old_peers.clone(),
+            twins: self.twins.clone(),
+            stop: peer.stop.clone(),
+            rng: ChaCha8Rng::seed_from_u64(
+                self.config.seed.wrapping_mul(100).wrapping_add(u64::from(node.get())),
+            ),
+            last_failure: None,
+        };
+        self.tracker.spawn(dialler.run().in_current_span());
+        peers.insert(node, peer);
+    }
+
+    /// Ends the link to `node`, and does not dial it again.
+    pub fn remove(&self, node: NodeId) {
+        let removed = self.peers.write().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        if let Some(peer) = removed {
+            peer.queue.set(None);
+            peer.stop.cancel();
+        }
+    }
+
+    /// Queues `frame` for `node`. Never waits. A frame that was queued can still be lost with the
+    /// connection.
+    ///
+    /// # Errors
+    /// When the frame was not queued: it was certainly not sent.
+    pub fn send(&self, node: NodeId, frame: Bytes) -> Result<(), SendError> {
+        self.measure(&frame)?;
+        self.connection(node)?.push(node, frame)
+    }
+
+    /// Queues frames for `node`, and writes them before it returns if the peer reads fast enough.
+    /// For a thread outside the runtime, this avoids waking the link's task. Never waits. Returns
+    /// an error for each frame that was certainly not sent.
+    pub fn send_now(&self, node: NodeId, mut frames: Vec<Bytes>) -> Vec<SendError> {
+        let mut refused = Vec::new();
+        frames.retain(|frame| match self.measure(frame) {
+            Ok(()) => true,
+            Err(error) => {
+                refused.push(error);
+                false
+            }
+        });
+        match self.connection(node) {
+            Ok(connection) => refused.extend(connection.push_now(node, frames)),
+            Err(error) => refused.extend(frames.iter().map(|_| error)),
+        }
+        refused
+    }
+
+    fn measure(&self, frame: &Bytes) -> Result<(), SendError> {
+        let (bytes, bytes_max) = (frame.len(), self.config.frame_bytes_max);
+        if bytes > bytes_max { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
+    }
+
+    fn connection(&self, node: NodeId) -> Result<Arc<Connection>, SendError> {
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peer = peers.get(&node).ok_or(SendError::Unknown(node))?;
+        peer.queue.get().ok_or(SendError::Down(node))
+    }
+
+    /// The processes that use each id, as these links find them.
+    #[must_use]
+    pub const fn twins(&self) -> &Twins {
+        &self.twins
+    }
+
+    /// Whether there is a link to a program that does not read the newest format version.
+    #[must_use]
+    pub fn has_old_peers(&self) -> bool {
+        self.old_peers.load(Ordering::Relaxed) > 0
+    }
+
+    /// The highest format version that `node` reads, if there is a link to it.
+    #[must_use]
+    pub fn format_of(&self, node: NodeId) -> Option<FormatVersion> {
+        self.connection(node).ok().map(|connection| connection.format)
+    }
+
+    /// Whether there is a link to `node` that takes frames.
+    #[must_use]
+    pub fn is_up(&self, node: NodeId) -> bool {
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        peers.get(&node).is_some_and(|peer| peer.queue.is_open())
+    }
+}
+
+impl fmt::Debug for Links {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Links").field("config", &self.config).finish_non_exhaustive()
+    }
+}

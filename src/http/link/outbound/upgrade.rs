@@ -1,0 +1,199 @@
+//! Opens a link with an HTTP upgrade, and checks who answers.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Empty;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
+use hyper::{Request, Response, StatusCode, Version};
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+
+use super::LinksConfig;
+use crate::http::address::Address;
+use crate::http::body::collect;
+use crate::http::link::connection::End;
+use crate::http::link::twins::{IS_TWIN, KNOWS_TWINS, Twins};
+use crate::http::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence};
+use crate::http::stream::Stream;
+use crate::http::tls::why_refused;
+use crate::types::NodeId;
+
+/// How much of a refusal is read.
+const REFUSAL_BYTES_MAX: usize = 16 * 1024;
+
+/// Why there is no link.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::http::link) enum DialError {
+    #[error("{0}")]
+    Connect(#[from] io::Error),
+    #[error("the connection broke during the upgrade: {0}")]
+    Http(hyper::Error),
+    #[error("{0}")]
+    Certificate(String),
+    #[error("the request cannot be built: {0}")]
+    Request(#[from] hyper::http::Error),
+    #[error("no answer within {} ms", .0.as_millis())]
+    Timeout(Duration),
+    #[error("it refuses the link: {status} {detail}")]
+    Refused { status: StatusCode, detail: String },
+    #[error("it refuses the link: {detail}")]
+    Twin { detail: String, real_runs: bool },
+    #[error("another process runs as this node, and this peer is too old to tell the two apart")]
+    LeftAlone,
+    #[error("its answer does not identify it: {0}")]
+    NoIdentity(#[from] IdentityError),
+    #[error("node {found} of cluster `{cluster}` answers at this address")]
+    WrongNode { found: NodeId, cluster: String },
+}
+
+impl DialError {
+    /// Whether somebody must correct the configuration. Other errors go away when the peer starts.
+    pub(super) fn is_misconfiguration(&self) -> bool {
+        match self {
+            Self::Refused { status, .. } => *status != StatusCode::SERVICE_UNAVAILABLE,
+            Self::Twin { .. }
+            | Self::LeftAlone
+            | Self::Request(_)
+            | Self::Certificate(_)
+            | Self::NoIdentity(_)
+            | Self::WrongNode { .. } => true,
+            Self::Connect(_) | Self::Http(_) | Self::Timeout(_) => false,
+        }
+    }
+}
+
+impl From<hyper::Error> for DialError {
+    fn from(error: hyper::Error) -> Self {
+        // The peer looks at our certificate when we think that all is well already.
+        why_refused(&error).map_or(Self::Http(error), Self::Certificate)
+    }
+}
+
+/// Opens a link to `address`, and checks that `node` answers there.
+pub(in crate::http::link) async fn dial(
+    node: NodeId,
+    address: &Address,
+    config: &LinksConfig,
+    twins: &Twins,
+) -> Result<(Stream, Identity), DialError> {
+    if twins.is_twin_itself() && who_is_at(node, address, config).await?.format < KNOWS_TWINS {
+        return Err(DialError::LeftAlone);
+    }
+    let mut request = request(address, config)?;
+    twins.write_address(request.headers_mut());
+    request.headers_mut().insert(CALLED, HeaderValue::from(u16::from(node.get())));
+    call(node, address, config, |mut sender| async move {
+        let answer = sender.send_request(request).await?;
+        if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(refusal(answer).await);
+        }
+        let peer = identify(node, &answer, config)?;
+        let (stream, early) = bare(hyper::upgrade::on(answer).await?, TokioIo::into_inner)?;
+        if !early.is_empty() {
+            return Err(DialError::Connect(io::Error::other(End::SentData)));
+        }
+        Ok((stream, peer))
+    })
+    .await
+}
+
+/// Asks which process of `node` is at `address`. It is the request for a link in HTTP/1.0, which
+/// has no upgrades. So an older program answers too, and keeps the link that it has.
+pub(super) async fn who_is_at(
+    node: NodeId,
+    address: &Address,
+    config: &LinksConfig,
+) -> Result<Identity, DialError> {
+    let mut request = request(address, config)?;
+    *request.version_mut() = Version::HTTP_10;
+    call(node, address, config, |mut sender| async move {
+        let answer = sender.send_request(request).await?;
+        if !matches!(answer.status(), StatusCode::OK | StatusCode::SWITCHING_PROTOCOLS) {
+            return Err(refusal(answer).await);
+        }
+        identify(node, &answer, config)
+    })
+    .await
+}
+
+/// Connects to `node` at `address`, and runs `exchange` over the connection.
+async fn call<T, F: Future<Output = Result<T, DialError>>>(
+    node: NodeId,
+    address: &Address,
+    config: &LinksConfig,
+    exchange: impl FnOnce(SendRequest<Empty<Bytes>>) -> F,
+) -> Result<T, DialError> {
+    let after = config.connect_timeout;
+    let call = async {
+        let stream = connect(node, address, config).await?;
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        // Both must run together, because the connection moves the bytes that the exchange waits
+        // for. The connection's own error adds nothing to that of the exchange.
+        tokio::join!(connection.with_upgrades(), exchange(sender)).1
+    };
+    timeout(after, Box::pin(call)).await.unwrap_or(Err(DialError::Timeout(after)))
+}
+
+async fn connect(
+    node: NodeId,
+    address: &Address,
+    config: &LinksConfig,
+) -> Result<Stream, DialError> {
+    let (address, _) = config.listed.locate(address);
+    let dial = async || {
+        let stream = address.connect(config.connect_timeout).await?;
+        stream.set_nodelay(true)?;
+        notice_silence(&stream)?;
+        Ok(stream)
+    };
+    let listed = config.listed.now();
+    let name = listed.get(&node).unwrap_or(&address.host);
+    let stream = config.tls.connect(name, dial).await;
+    stream.map_err(|error| match why_refused(&error) {
+        Some(why) => DialError::Certificate(why),
+        None => DialError::Connect(error),
+    })
+}
+
+/// The request for a link.
+fn request(address: &Address, config: &LinksConfig) -> Result<Request<Empty<Bytes>>, DialError> {
+    let (address, path) = config.listed.locate(address);
+    let mut request = Request::builder()
+        .uri(path)
+        .header(HOST, address.to_string())
+        .header(CONNECTION, HeaderValue::from_static("upgrade"))
+        .header(UPGRADE, PROTOCOL)
+        .body(Empty::new())?;
+    config.me.write(request.headers_mut())?;
+    config.bearer.write(request.headers_mut());
+    Ok(request)
+}
+
+/// The sender of `answer`, which must be `node`.
+fn identify(
+    node: NodeId,
+    answer: &Response<Incoming>,
+    config: &LinksConfig,
+) -> Result<Identity, DialError> {
+    let peer = Identity::read(answer.headers())?;
+    if peer.node != node || peer.cluster != config.me.cluster {
+        return Err(DialError::WrongNode { found: peer.node, cluster: peer.cluster });
+    }
+    Ok(peer)
+}
+
+/// The reason in the peer's refusal, or only its status if it gives none.
+async fn refusal(answer: Response<Incoming>) -> DialError {
+    let status = answer.status();
+    let text = collect(&mut answer.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();
+    let problem: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+    let detail = problem.get("detail").and_then(serde_json::Value::as_str).unwrap_or_default();
+    if let Some(real_runs) = problem.get(IS_TWIN).and_then(serde_json::Value::as_bool) {
+        return DialError::Twin { detail: detail.to_owned(), real_runs };
+    }
+    DialError::Refused { status, detail: detail.to_owned() }
+}
