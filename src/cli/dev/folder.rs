@@ -22,6 +22,9 @@ pub(super) const TLS: &str = "tls";
 /// How long a process may take to end after its last answer.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How many lines of its log are shown when a node ends unexpectedly.
+pub(super) const LAST_WORDS: usize = 5;
+
 /// How much of the end of a log is searched for its last lines, in bytes.
 const TAIL_BYTES: u64 = 8 << 10;
 

@@ -14,7 +14,8 @@
 //!
 //! - `folder`: the directory and its lock. `ports`: are they free. `process`: who runs which nodes.
 //!   `child`: a process that runs.
-//! - `supervisor`: starts, watches and stops them. `control`: orders from other terminals.
+//! - `supervisor`: starts and watches them. `readiness`: waits until they serve. `stopping`: stops
+//!   them in order. `control`: orders from other terminals.
 
 mod child;
 mod control;
@@ -22,6 +23,8 @@ mod folder;
 mod page;
 mod ports;
 mod process;
+mod readiness;
+mod stopping;
 mod supervisor;
 
 use std::collections::BTreeSet;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rustix::process::Signal;
-use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -15,53 +14,27 @@ use tokio_util::task::TaskTracker;
 
 use super::child::{Child, Ended};
 use super::control::{self, Asked, Reply, Request};
-use super::folder::{self, Folder};
+use super::folder::{self, Folder, LAST_WORDS};
 use super::page::{self, Paused};
 use super::ports;
 use super::process::{self, Process};
+use super::readiness::{first_health, first_service, rejoined};
+use super::stopping::{STOP_TIMEOUT, Signals, ask_to_stop, stop_in_order};
 use crate::cli::certs;
 use crate::cli::endpoint::{no_such_node, shipped_dev};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
-use crate::cli::survey::{headline, survey, table};
+use crate::cli::survey::{headline, table};
 use crate::config::{Config, Env};
 use crate::http::{Address, HttpClient};
-use crate::survey::{Cluster, Kind, health_problem};
+use crate::survey::Cluster;
 use crate::types::Role;
 
-/// How often a starting cluster is checked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// How long to wait for the last nodes once the cluster serves.
-const STRAGGLERS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long a cluster may take to serve. After that its state is shown as it is.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// How long one node may take to become healthy after its start.
-const NODE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long the other nodes may then take to work with it.
+/// How long the other nodes may take to work with one that has become healthy.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What is found for a moment after a node's start, until links are up and a leader is elected.
-const REJOINING: [Kind; 4] = [Kind::NoLeader, Kind::CutOff, Kind::ClientCutOff, Kind::Detour];
-
-/// How long all nodes may take to stop cleanly.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long the nodes of one role may take to stop before the next role is stopped.
-const STAGE_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// How long the kernel may take to end a killed process.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Nodes that accept requests stop first and those that store values last, so that requests in
-/// progress can finish.
-const STOP_ORDER: [Role; 4] = [Role::Client, Role::Proposer, Role::Learner, Role::Acceptor];
-
-/// How many lines of its log are shown when a node ends unexpectedly.
-const LAST_WORDS: usize = 5;
 
 /// How many ended nodes may wait to be reported: all of them at once.
 const ENDS_MAX: usize = 99;
@@ -495,125 +468,7 @@ impl Supervisor {
     }
 }
 
-/// Tells a node to stop. The second signal wakes one that was frozen.
-fn ask_to_stop(child: &Child) {
-    child.signal(Signal::TERM);
-    child.signal(Signal::CONT);
-}
-
-/// Stops the nodes, one role after the other, and waits for them.
-async fn stop_in_order(running: &[Child], processes: &[Process]) {
-    let deadline = Instant::now() + STOP_TIMEOUT;
-    for role in STOP_ORDER {
-        let is_of_role = |child: &&Child| {
-            let process = process::find(processes, &child.name);
-            process.is_some_and(|process| process.nodes.iter().any(|node| node.role == role))
-        };
-        let stage: Vec<&Child> = running.iter().filter(is_of_role).collect();
-        for child in &stage {
-            ask_to_stop(child);
-        }
-        let until = (Instant::now() + STAGE_TIMEOUT).min(deadline);
-        for child in stage {
-            // A slow node does not delay the next role any longer. It is waited for at the end.
-            drop(timeout_at(until, child.end()).await);
-        }
-    }
-    for child in running {
-        drop(timeout_at(deadline, child.end()).await);
-    }
-}
-
-/// Waits until the cluster serves and the `started` nodes are healthy, or until the time is up, and
-/// returns the state.
-async fn first_service(client: &HttpClient, config: &Config, started: usize) -> Cluster {
-    let deadline = Instant::now() + START_TIMEOUT;
-    let mut last_call = deadline;
-    loop {
-        // All nodes of a local cluster are at 127.0.0.1, whatever the environment says.
-        let survey = survey(client, config, &Env::new()).await;
-        let now = Instant::now();
-        if survey.serves() {
-            last_call = last_call.min(now + STRAGGLERS_TIMEOUT);
-        }
-        if now >= last_call || (survey.serves() && survey.healthy() >= started) {
-            return survey;
-        }
-        sleep(LOOK_INTERVAL).await;
-    }
-}
-
-/// Waits until all nodes of `process` are healthy. It runs as `child`.
-async fn first_health(
-    client: &HttpClient,
-    process: &Process,
-    child: &Child,
-    folder: &Folder,
-) -> Reply {
-    let well = async {
-        for node in &process.nodes {
-            let monitor = Address::new(&node.host, node.monitor_port);
-            let is_well = async || {
-                let reply = client.get(&monitor, "/health", NODE_TIMEOUT).await;
-                reply.is_ok_and(|reply| health_problem(&reply).is_none())
-            };
-            while !is_well().await {
-                sleep(LOOK_INTERVAL).await;
-            }
-        }
-    };
-    let said = format!("{} (pid {})", child.name, child.pid);
-    tokio::select! {
-        () = well => Reply::done(format!("{said} is running")),
-        _ = child.end() => {
-            let mut text = format!("{said} ended right after the start");
-            for line in folder.last_words(&child.name, LAST_WORDS) {
-                text = format!("{text}\n    {line}");
-            }
-            Reply::refused(text)
-        }
-        () = sleep(NODE_TIMEOUT) => Reply::done(format!("{said} is running, but not ready yet")),
-    }
-}
-
-/// Waits until the nodes that run work together. Without a quorum, client nodes refuse writes at
-/// once, and they go on so until the next election: a script's next write would fail.
-async fn rejoined(client: &HttpClient, config: &Config) {
-    loop {
-        let findings = survey(client, config, &Env::new()).await.findings;
-        if !findings.iter().any(|found| REJOINING.iter().any(|kind| kind.word() == found.kind)) {
-            return;
-        }
-        sleep(LOOK_INTERVAL).await;
-    }
-}
-
 /// Prints `text`. The cluster continues even if nobody can read it.
 fn say(text: &str) {
     drop(output::line(&output::wrapped(text, output::width())));
-}
-
-/// The two signals that stop the cluster.
-struct Signals {
-    interrupt: unix::Signal,
-    terminate: unix::Signal,
-}
-
-impl Signals {
-    fn new() -> Result<Self, Failure> {
-        let listen =
-            |kind| unix::signal(kind).map_err(|error| Failure::io("listen for signals", &error));
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
-
-    /// Waits for the next signal.
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
 }
