@@ -116,6 +116,19 @@ impl From<&Entry> for KeyValue {
     }
 }
 
+impl KeyValue {
+    /// Its revisions, version and lease. A negative number becomes 0, which no key has.
+    pub(crate) fn head(&self) -> Head {
+        let number = |number: i64| u64::try_from(number).unwrap_or(0);
+        Head {
+            created: Revision::new(number(self.create_revision)),
+            modified: Revision::new(number(self.mod_revision)),
+            version: number(self.version),
+            lease: LeaseId::new(self.lease),
+        }
+    }
+}
+
 /// An event of a watch.
 #[must_use]
 pub fn event(event: &kv::Event) -> Event {

@@ -14,6 +14,7 @@ use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
 use super::field::{self, Field, Json, OfJson, Part};
 use super::messages::ResponseHeader;
+use super::requests::range_end;
 use super::schema::{enumerations, messages};
 use crate::kv::{KeyRange, users};
 
@@ -72,11 +73,7 @@ impl From<&users::Permission> for Permission {
             (true, false) => PermissionType::Read,
             (false, _) => PermissionType::Write,
         };
-        let range_end = match &permission.keys {
-            KeyRange::One(_) => Bytes::new(),
-            KeyRange::Between(_, end) => end.clone(),
-            KeyRange::From(_) => Bytes::from_static(&[0]),
-        };
-        Self { permType, key: permission.keys.first().clone(), range_end }
+        let keys = &permission.keys;
+        Self { permType, key: keys.first().clone(), range_end: range_end(keys) }
     }
 }

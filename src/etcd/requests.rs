@@ -167,6 +167,15 @@ pub fn watch(request: &WatchCreateRequest) -> Result<Watch, &'static str> {
     })
 }
 
+/// The field `range_end` of a message that means `keys`.
+pub(crate) fn range_end(keys: &KeyRange) -> Bytes {
+    match keys {
+        KeyRange::One(_) => Bytes::new(),
+        KeyRange::Between(_, end) => end.clone(),
+        KeyRange::From(_) => Bytes::from_static(&[0]),
+    }
+}
+
 /// A revision that is negative comes before all others.
 fn revision(number: i64) -> Revision {
     Revision::new(u64::try_from(number).unwrap_or(0))

@@ -68,7 +68,7 @@ pub(super) fn raw_value(key: &[u8], found: &RangeAnswer) -> HttpResult {
 }
 
 /// A key as an object: with `value` if it is text, else with `value_base64`.
-pub(in crate::api) fn describe(entry: &Entry, with_value: bool) -> Value {
+pub(crate) fn describe(entry: &Entry, with_value: bool) -> Value {
     let Head { created, modified, version, lease } = *entry.head();
     let mut body = Map::new();
     put_bytes(&mut body, "key", entry.key().as_bytes());

@@ -18,6 +18,7 @@ mod txn;
 mod writes;
 
 pub(super) use self::caller::{caller, prefixes_of};
+pub(crate) use self::json::describe;
 pub(super) use self::json::key_in;
 pub(super) use self::overview::Overview;
 use crate::http::access::out_of_scope;

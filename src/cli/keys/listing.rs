@@ -1,19 +1,18 @@
 //! Reads the keys with a prefix page by page, for `keys list` and `keys export`.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use hyper::Method;
 use percent_encoding::{percent_encode, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{AFTER_BYTES_MAX, SPECIAL, look_up, not_understood, read, with_option};
+use crate::api::describe_key;
 use crate::cli::ask::{Effect, Failover};
 use crate::cli::exit::Failure;
-use crate::etcd::messages::{KeyValue, RangeRequest, RangeResponse};
-use crate::kv::KeyRange;
+use crate::etcd::messages::{RangeRequest, RangeResponse};
+use crate::etcd::range_end;
+use crate::kv::{Entry, Key, KeyRange};
 
 /// The most keys of a page from etcd's API. They are few, because it does not limit their bytes.
 const RANGE_KEYS_MAX: u64 = 8;
@@ -58,22 +57,19 @@ impl Listing {
         let body = json!(self.range(after, limit)).to_string().into();
         let reply = nodes.call(Effect::None, Method::POST, "/v3/kv/range", body).await?;
         let RangeResponse { header, kvs, more, .. } = read(&reply)?;
-        let keys = kvs.iter().map(|key| T::deserialize(fields_of(key)).map_err(not_understood));
+        let entries = kvs.iter().map(|it| Entry::new(Key::new(&it.key), it.head(), &it.value));
+        let keys = entries.map(|entry| T::deserialize(describe_key(&entry, self.with_values)));
         Ok(Page {
-            keys: keys.collect::<Result<_, _>>()?,
+            keys: keys.collect::<Result<_, _>>().map_err(not_understood)?,
             has_more: more,
             revision: header.map_or(0, |header| header.revision.unsigned_abs()),
         })
     }
 
     fn range(&self, after: &[u8], limit: u64) -> RangeRequest {
-        let range_end = match KeyRange::prefix(self.prefix.clone().into()) {
-            KeyRange::Between(_, end) => end,
-            KeyRange::From(_) | KeyRange::One(_) => Bytes::from_static(b"\0"),
-        };
         RangeRequest {
             key: [after, b"\0"].concat().into(),
-            range_end,
+            range_end: range_end(&KeyRange::prefix(self.prefix.clone().into())),
             limit: limit.min(RANGE_KEYS_MAX).cast_signed(),
             revision: self.revision.unwrap_or(0).cast_signed(),
             serializable: self.is_stale,
@@ -81,20 +77,4 @@ impl Listing {
             ..RangeRequest::default()
         }
     }
-}
-
-/// A key of etcd's API, with the fields of `GET /keys`.
-fn fields_of(key: &KeyValue) -> Value {
-    let text = |bytes| str::from_utf8(bytes).ok();
-    let base64 = |bytes| text(bytes).is_none().then(|| STANDARD.encode(bytes));
-    json!({
-        "key": text(&key.key),
-        "key_base64": base64(&key.key),
-        "value": text(&key.value),
-        "value_base64": base64(&key.value),
-        "revision": key.mod_revision,
-        "created_revision": key.create_revision,
-        "version": key.version,
-        "lease": (key.lease != 0).then_some(key.lease),
-    })
 }

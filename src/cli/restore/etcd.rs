@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::etcd::messages::KeyValue;
 use crate::etcd::{Saved, SavedError};
 use crate::kv::users::Table;
-use crate::kv::{Adoption, AdoptionError, Grant, Head, LeaseId, NamedQuota, Quota, Store};
+use crate::kv::{Adoption, AdoptionError, Grant, LeaseId, NamedQuota, Quota, Store};
 use crate::types::{FormatVersion, Index, Revision};
 
 /// Whether `file` begins like a database of etcd. A pipe is not read, because that would use it up.
@@ -68,7 +68,7 @@ fn read(file: &Path, config: &Config) -> Result<Store, Failure> {
     for key in saved.keys().map_err(damaged)? {
         let key = key.map_err(damaged)?;
         check_length(file, &key, config.limits.request_bytes)?;
-        adoption.add(&key.key, head_of(&key), &key.value).map_err(refused)?;
+        adoption.add(&key.key, key.head(), &key.value).map_err(refused)?;
     }
     let history_ms = config.keys.history_minutes.map(|minutes| minutes * 60_000);
     let quota = NamedQuota { max_bytes: config.keys.max_bytes, history_ms };
@@ -99,17 +99,6 @@ fn check_length(file: &Path, key: &KeyValue, bytes_max: usize) -> Result<(), Fai
     let message = format!("{file} cannot be restored: its key \"{name}\" has {bytes} bytes");
     Err(Failure::new(Exit::Refused, message)
         .hint(format!("raise limits.request_bytes, which is {bytes_max}")))
-}
-
-/// A negative number becomes 0, which no key has.
-fn head_of(key: &KeyValue) -> Head {
-    let number = |number: i64| u64::try_from(number).unwrap_or(0);
-    Head {
-        created: Revision::new(number(key.create_revision)),
-        modified: Revision::new(number(key.mod_revision)),
-        version: number(key.version),
-        lease: LeaseId::new(key.lease),
-    }
 }
 
 fn refusal(file: &Path, error: &AdoptionError) -> Failure {
