@@ -10,6 +10,7 @@ use testkit::procfs::own_cpu;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::pauses::{Pauses, STILL};
 use super::tally::{Summary, Tally, Window};
 use crate::plan::cell;
 use crate::plan::system::System;
@@ -22,13 +23,6 @@ pub(crate) const WARM_UP: Duration = Duration::from_secs(1);
 
 /// How long a caller waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// This program gets its turn sooner whatever the load is. If it does not, then the machine did not
-/// run, as a virtual one does not while its host copies it, and nothing on it was measured.
-const STILL: Duration = Duration::from_millis(500);
-
-/// How often the load looks whether it gets its turns.
-const LOOK: Duration = Duration::from_millis(10);
 
 /// How long a caller rests whose request failed, so that a system that is down is not hammered.
 const REST: Duration = Duration::from_millis(10);
@@ -55,7 +49,6 @@ impl LoadResult {
     pub(crate) fn into_sample(
         self,
         (round, system, cell): (u32, System, cell::Cell),
-
         seconds: u64,
         peak_bytes: u64,
     ) -> Sample {
@@ -84,13 +77,6 @@ impl LoadResult {
         self.seen.failed.values().sum()
     }
 }
-
-/// How often one load is tried on a machine that stands still meanwhile.
-pub(crate) const TRIES_MAX: u32 = 5;
-
-/// What to say where it stands still too often.
-pub(crate) const UNSOUND: &str = "the machine stands still too often to measure anything on it; \
-                                  try again on one that others do not use, or later";
 
 /// One caller of a load.
 pub(crate) trait Asks: 'static {
@@ -143,10 +129,7 @@ pub(crate) async fn run(
     let window = Window { from, end: from + counted };
     let tally = RefCell::new(Tally::new(window));
     let load = Rc::new(Load { next: Rc::clone(next), tally });
-    let pauses = Rc::new(Pauses { due: Cell::new(Instant::now()), longest: Cell::default() });
-    // Dropped at the end, and the watch with it.
-    let mut watches = JoinSet::new();
-    watches.spawn_local(Rc::clone(&pauses).watch());
+    let pauses = Pauses::watch();
     let mut tasks = JoinSet::new();
     for caller in callers {
         tasks.spawn_local(call(Rc::clone(&load), caller));
@@ -186,28 +169,6 @@ pub(crate) async fn during<T>(
     Ok((done, load.tally.into_inner().close()))
 }
 
-/// Notes the longest time by which a timer was late: so long this process did not run. A system
-/// under load cannot do that for long; a virtual machine that is paused can.
-struct Pauses {
-    due: Cell<Instant>,
-    longest: Cell<Duration>,
-}
-
-impl Pauses {
-    async fn watch(self: Rc<Self>) {
-        loop {
-            self.longest.set(self.longest());
-            self.due.set(Instant::now() + LOOK);
-            sleep_until(self.due.get()).await;
-        }
-    }
-
-    /// Includes the timer that is late now: after a pause, the load may end before the watch runs.
-    fn longest(&self) -> Duration {
-        self.longest.get().max(self.due.get().elapsed())
-    }
-}
-
 async fn call(load: Rc<Load>, mut caller: impl Asks) {
     loop {
         if load.tally.borrow().has_ended(Instant::now()) {
@@ -237,33 +198,20 @@ async fn call(load: Rc<Load>, mut caller: impl Asks) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::task::LocalSet;
+    use crate::loads::pauses::check_pause;
 
     #[tokio::test]
     async fn a_process_that_stood_still_is_noticed() {
-        check_pause(Duration::from_millis(80)).await;
+        check_pause(Duration::from_millis(80), idle_load()).await;
     }
 
     #[tokio::test]
     async fn a_pause_that_outlasts_the_load_is_noticed() {
-        check_pause(Duration::from_millis(200)).await;
+        check_pause(Duration::from_millis(200), idle_load()).await;
     }
 
-    async fn check_pause(pause: Duration) {
-        let run = async {
-            let counted = Duration::from_millis(100);
-            let next = Rc::new(Cell::new(0));
-            let from = Instant::now() + WARM_UP;
-            let standing_still = async {
-                sleep_until(from).await;
-                std::thread::sleep(pause);
-            };
-            let load = run(Vec::<Caller>::new(), &next, counted, || Ok(Duration::ZERO));
-            let ((), result) = tokio::join!(biased; standing_still, load);
-            result.unwrap()
-        };
-        let result = LocalSet::new().run_until(run).await;
-        assert!(result.stood_still + LOOK >= pause, "{:?}", result.stood_still);
-        assert_eq!(result.seen.granted, 0);
+    async fn idle_load() -> Result<LoadResult> {
+        let counted = Duration::from_millis(100);
+        run(Vec::<Caller>::new(), &Rc::default(), counted, || Ok(Duration::ZERO)).await
     }
 }

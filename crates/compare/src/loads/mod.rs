@@ -1,10 +1,12 @@
 //! The loads: callers that ask a running cluster, and check its answers.
 //!
 //! - `driver`: runs callers for some time. `tally`: counts what they see.
+//! - `pauses`: notices when the machine stands still.
 //! - `targets`, `watch`, `writes`, `kubernetes`: the callers. `series`: their keys.
 
 pub(crate) mod driver;
 pub(crate) mod kubernetes;
+pub(crate) mod pauses;
 pub(crate) mod series;
 pub(crate) mod tally;
 pub(crate) mod targets;

@@ -11,10 +11,10 @@ use testkit::procfs::own_cpu;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::driver::{LoadResult, WARM_UP};
+use super::driver::{Asks, LoadResult, WARM_UP};
+use super::pauses::Pauses;
 use super::tally::{Tally, Window};
 use crate::plan::value::{key, number_in, value};
-use crate::wire::Caller;
 use crate::wire::etcd::{Client, Watch};
 use crate::wire::messages::CreateRequest;
 
@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// `counted`. `next` is the number of the next change.
 pub(crate) async fn run(
     (watchers, doors): (u32, &[SocketAddr]),
-    mut writer: Caller,
+    mut writer: impl Asks,
     next: &Rc<Cell<u64>>,
     counted: Duration,
     system_cpu: impl Fn() -> Result<Duration>,
@@ -50,6 +50,7 @@ pub(crate) async fn run(
         Ok::<_, anyhow::Error>(watching)
     };
     let watching = timeout(TIMEOUT, all).await.context("not all watches have begun")??;
+    let pauses = Pauses::watch();
     let from = Instant::now() + WARM_UP;
     let window = Window { from, end: from + counted };
     // When each change was asked for.
@@ -89,7 +90,7 @@ pub(crate) async fn run(
         seen: tally.close(),
         cpu: after.0.saturating_sub(cpu.0),
         load_cpu: after.1.saturating_sub(cpu.1),
-        stood_still: Duration::ZERO,
+        stood_still: pauses.longest(),
     })
 }
 
@@ -127,5 +128,27 @@ impl Watcher {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::loads::pauses::check_pause;
+    use crate::wire::Setback;
+
+    struct InstantWriter;
+
+    impl Asks for InstantWriter {
+        async fn ask(&mut self, _: u64) -> Result<(), Setback> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pause_during_the_watches_is_noticed() {
+        let (next, counted) = (Rc::default(), Duration::from_millis(100));
+        let load = run((0, &[]), InstantWriter, &next, counted, || Ok(Duration::ZERO));
+        check_pause(Duration::from_millis(80), load).await;
     }
 }

@@ -10,7 +10,8 @@ use tokio::time::sleep;
 
 use super::setup::{Setup, carry_out};
 use crate::loads;
-use crate::loads::driver::{TRIES_MAX, UNSOUND, WARM_UP};
+use crate::loads::driver::WARM_UP;
+use crate::loads::pauses::until_sound;
 use crate::options::Options;
 use crate::plan::failover::{EVENTS, Event, LOAD, SYSTEMS};
 use crate::plan::system::System;
@@ -42,16 +43,14 @@ async fn measure_all(
     for run in 1..=runs {
         for &event in events {
             for system in setup.systems.iter().copied() {
-                let mut tries = 1..=TRIES_MAX;
-                let sample = loop {
-                    let number = tries.next().context(UNSOUND)?;
+                let sample = until_sound(async |number| {
                     let dir = format!("{}-{}-{run}-{number}", system.id(), event.id());
                     let dir = setup.dir.join(dir);
-                    match measure_one(setup, (run, system, event), &dir).await? {
-                        Some(sample) => break sample,
-                        None => failovers.set_aside += 1,
-                    }
-                };
+                    let sample = measure_one(setup, (run, system, event), &dir).await?;
+                    failovers.set_aside += u32::from(sample.is_none());
+                    Ok(sample)
+                })
+                .await?;
                 println!("{}", progress(&sample));
                 failovers.samples.push(sample);
                 setup.save(failovers)?;

@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep};
 use super::setup::{Setup, carry_out};
 use crate::host::disk::bytes_in;
 use crate::loads;
-use crate::loads::driver::{LoadResult, TRIES_MAX, UNSOUND, WARM_UP};
+use crate::loads::driver::{LoadResult, WARM_UP};
+use crate::loads::pauses::until_sound;
 use crate::options::Options;
 use crate::plan::cell::{BULK_VALUES, Cell, Work};
 use crate::plan::growth::{CELLS, COUNTED, FILL, FILL_TIME, NEAR_VALUES, ROUNDS, WRITERS};
@@ -104,16 +105,14 @@ impl Measuring {
         cell: Cell,
         counted: Duration,
     ) -> Result<LoadResult> {
-        for _ in 0..TRIES_MAX {
+        until_sound(async |_| {
             let result = loads::apply(cluster, cell, counted).await?;
             cluster.check()?;
             self.growth.failed += result.failures();
-            if result.is_sound() {
-                return Ok(result);
-            }
-            self.growth.set_aside += 1;
-        }
-        bail!(UNSOUND)
+            self.growth.set_aside += u32::from(!result.is_sound());
+            Ok(result.is_sound().then_some(result))
+        })
+        .await
     }
 
     async fn latencies(&mut self, cluster: &mut Cluster) -> Result<Vec<Sample>> {

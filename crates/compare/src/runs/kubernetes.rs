@@ -11,8 +11,8 @@ use testkit::procfs;
 use tokio::time::Instant;
 
 use super::setup::{Setup, carry_out};
-use crate::loads::driver::LoadResult;
 use crate::loads::kubernetes;
+use crate::loads::pauses::until_sound;
 use crate::options::Options;
 use crate::plan::kubernetes::{LOADS, Load};
 use crate::plan::system::System;
@@ -44,15 +44,23 @@ pub(crate) fn measure(options: &Options, program: &Path) -> Result<Measured> {
     carry_out(async {
         for round in 1..=options.rounds {
             for system in setup.systems.iter().copied() {
-                let dir = setup.dir.join(format!("round-{round}")).join(system.id());
-                let cluster = Cluster::start(system, &setup.programs, &dir).await?;
-                let server = ApiServer::start(&program, &dir, cluster.doors()).await?;
-                let pids = cluster.pids();
-                measure_one((round, system), server, &pids, &mut measured).await.with_context(
-                    || format!("measure {}; the logs are in {}", system.title(), dir.display()),
-                )?;
+                // The loads leave objects behind, so each try needs a new store.
+                let samples = until_sound(async |number| {
+                    let dir = setup.dir.join(format!("{}-{round}-{number}", system.id()));
+                    let cluster = Cluster::start(system, &setup.programs, &dir).await?;
+                    let server = ApiServer::start(&program, &dir, cluster.doors()).await?;
+                    let pids = cluster.pids();
+                    let samples =
+                        measure_one((round, system), server, &pids, options.seconds).await;
+                    let samples = samples.with_context(|| {
+                        format!("measure {}; the logs are in {}", system.title(), dir.display())
+                    })?;
+                    cluster.stop().await?;
+                    Ok(samples)
+                })
+                .await?;
+                measured.samples.extend(samples);
                 setup.save(&measured)?;
-                cluster.stop().await?;
             }
         }
         Ok(())
@@ -60,16 +68,18 @@ pub(crate) fn measure(options: &Options, program: &Path) -> Result<Measured> {
     Ok(measured)
 }
 
-/// Runs all loads. `pids` are the processes of the store.
+/// Runs all loads. `pids` are the processes of the store. Returns `None` if the machine stood still
+/// during a load.
 async fn measure_one(
     (round, system): (u32, System),
     mut server: ApiServer,
     pids: &[u32],
-    measured: &mut Measured,
-) -> Result<()> {
+    seconds: u64,
+) -> Result<Option<Vec<Sample>>> {
     let cpu = || procfs::cpu(pids);
-    let (next, counted) = (Rc::new(Counter::new(1)), Duration::from_secs(measured.seconds));
+    let (next, counted) = (Rc::new(Counter::new(1)), Duration::from_secs(seconds));
     kubernetes::fill(&server.client().await?).await?;
+    let mut samples = Vec::new();
     for load in LOADS {
         let (operations, (p50_us, p99_us), cpu, failed) = if load == Load::Restart {
             let before = cpu()?;
@@ -77,16 +87,23 @@ async fn measure_one(
             (RESTARTS, times, cpu()?.saturating_sub(before), BTreeMap::new())
         } else {
             let client = server.client().await?;
-            let LoadResult { seen, cpu, .. } =
-                kubernetes::run(load, &client, &next, counted, cpu).await?;
-            (seen.granted, (seen.p50_us, seen.p99_us), cpu, seen.failed)
+            let result = kubernetes::run(load, &client, &next, counted, cpu).await?;
+            if !result.is_sound() {
+                println!(
+                    "{round:>5}  {:<10}  the machine stood still; measuring again",
+                    system.id()
+                );
+                return server.kill().await.map(|()| None);
+            }
+            let seen = result.seen;
+            (seen.granted, (seen.p50_us, seen.p99_us), result.cpu, seen.failed)
         };
         let cpu_us = as_f64(micros(cpu)) / as_f64(operations.max(1));
         let sample = Sample { round, system, load, operations, p50_us, p99_us, cpu_us, failed };
         println!("{}", progress(&sample));
-        measured.samples.push(sample);
+        samples.push(sample);
     }
-    server.kill().await
+    server.kill().await.map(|()| Some(samples))
 }
 
 /// The median time from a start of the API server until it is ready, and the 99th percentile, in

@@ -4,12 +4,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use tokio::time::sleep;
 
 use super::setup::{Setup, carry_out};
 use crate::loads;
-use crate::loads::driver::{TRIES_MAX, UNSOUND, WARM_UP};
+use crate::loads::driver::WARM_UP;
+use crate::loads::pauses::until_sound;
 use crate::options::Options;
 use crate::plan::members::{CHANGES, Change, LOAD, SYSTEMS};
 use crate::plan::system::System;
@@ -32,14 +33,11 @@ pub(crate) fn measure(options: &Options, runs: u32) -> Result<Changes> {
 async fn measure_all(setup: &Setup, runs: u32, changes: &mut Changes) -> Result<()> {
     for run in 1..=runs {
         for system in setup.systems.iter().copied() {
-            let mut tries = 1..=TRIES_MAX;
-            let samples = loop {
-                let number = tries.next().context(UNSOUND)?;
+            let samples = until_sound(async |number| {
                 let dir = setup.dir.join(format!("{}-{run}-{number}", system.id()));
-                if let Some(samples) = measure_one(setup, (run, system), &dir).await? {
-                    break samples;
-                }
-            };
+                measure_one(setup, (run, system), &dir).await
+            })
+            .await?;
             for it in samples {
                 let gap = ms(as_f64(it.gap_us));
                 let (system, change) = (system.id(), it.change.title());

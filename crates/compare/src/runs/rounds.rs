@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 
 use super::setup::{Setup, carry_out};
 use crate::loads;
-use crate::loads::driver::UNSOUND;
+use crate::loads::pauses::UNSOUND;
 use crate::options::Options;
 use crate::plan::cell::{CELLS, Cell, Work};
 use crate::plan::system::{SYSTEMS, System};
