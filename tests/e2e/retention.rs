@@ -1,6 +1,8 @@
 //! Learners that delete old values.
 
 use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -12,6 +14,9 @@ const KEPT: u64 = 300;
 
 /// Enough files for four times [`KEPT`], and a spare one. All values would need 15 or more.
 const FILES_MAX: usize = 8;
+
+/// The pause between writes that wait for a deletion. Without it, they outrun a slow checkpoint.
+const PACE: Duration = Duration::from_millis(200);
 
 /// The files of a learner's log.
 fn files(cluster: &Cluster, learner: &str) -> usize {
@@ -35,6 +40,7 @@ fn write_until(cluster: &Cluster, what: &str, holds: impl Fn() -> bool) {
             return Some(());
         }
         write(cluster, 100);
+        sleep(PACE);
         None
     });
 }

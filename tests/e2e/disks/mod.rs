@@ -27,12 +27,17 @@ fn small(config: &mut Config) {
 
 /// Waits until `node` has repaired something, and nothing is left to repair.
 pub(crate) fn wait_repaired(cluster: &Cluster, node: &str) {
+    wait_sound(cluster, node, |report| report["repaired"] != 0);
+}
+
+/// Waits until the report of `node` shows that it `has_looked`, and nothing is left to repair.
+fn wait_sound(cluster: &Cluster, node: &str, has_looked: impl Fn(&Value) -> bool) {
     cluster.poll(&format!("{node} is repaired"), || {
         let files = cluster.node_caller(node).get("/scrub").ok()?.json;
         let is_sound = files["damaged_count"] == 0
             && files["missing_count"] == 0
             && files["has_aside"] == false;
-        (files["repaired"].as_u64()? > 0 && is_sound).then_some(())
+        (is_sound && has_looked(&files)).then_some(())
     });
     cluster.wait_healthy(node);
 }

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::{
-    LEARNERS, append, assert_has_all, done, files, fill_volumes, flip, overwrite, put, restart,
-    small, value_at, wait_repaired,
+    LEARNERS, append, assert_has_all, done, files, fill_volumes, flip, metric, overwrite, put,
+    restart, small, value_at, wait_sound,
 };
 use crate::Cluster;
 
@@ -55,45 +55,64 @@ fn a_machine_repairs_each_kind_of_file_after_each_kind_of_damage() {
     }
 }
 
-/// A running machine finds the damage in a scrub, which stands for its daily one.
+/// A node may delete or replace a damaged file in its usual work, before it has read the file. Then
+/// nothing needs a repair, and the row is played again, so often in all.
+const TRIES: usize = 3;
+
 fn play(rows: impl Iterator<Item = (Kind, Harm)>, restarts: bool) {
     let mut cluster = Cluster::machines_with(small);
     let mut last = fill_volumes(&cluster, &LEARNERS);
-    for (kind @ (node, folder, part, is_newest), harm) in rows {
-        eprintln!("{kind:?}, {harm:?}, restart: {restarts}");
-        cluster.deadline = Instant::now() + Duration::from_secs(55);
-        last = append(&cluster, last, 15);
-        write_behind_first_sector(&cluster, node);
-        let damage = |cluster: &Cluster| {
-            let all = files(cluster, node, folder, part);
-            harm.to(if is_newest { all.last().unwrap() } else { &all[0] });
+    for (kind @ (_, _, part, _), harm) in rows {
+        // A checkpoint has the start too, so nothing may miss that file.
+        let is_needless = (part, harm) == ("start", Harm::Missing);
+        let mut play_once = || {
+            eprintln!("{kind:?}, {harm:?}, restart: {restarts}");
+            cluster.deadline = Instant::now() + Duration::from_secs(55);
+            last = append(&cluster, last, 15);
+            let is_repaired = play_row(&mut cluster, kind, harm, restarts);
+            assert_has_all(&cluster, &LEARNERS, last);
+            is_repaired || is_needless
         };
-        if restarts {
-            restart(&mut cluster, node, damage);
-        } else {
-            damage(&cluster);
-        }
-        while_reading(&cluster, || {
-            if !restarts {
-                done(&cluster, &format!("scrub {node}"));
-            }
-            put(&cluster, "meanwhile", "1");
-            // A checkpoint has the start too, so nothing may miss that file.
-            if (part, harm) == ("start", Harm::Missing) {
-                cluster.wait_healthy(node);
-            } else {
-                wait_repaired(&cluster, node);
-            }
-        });
-        cluster.wait_serving();
-        done(&cluster, &format!("scrub {node}"));
-        assert!(done(&cluster, &format!("scrub {node}")).contains("no damage"));
-        assert!(!cluster.data_dir().join(node).join("damaged").exists());
-        assert_has_all(&cluster, &LEARNERS, last);
+        assert!((0..TRIES).any(|_| play_once()), "{kind:?}, {harm:?} was never repaired");
     }
     restart(&mut cluster, "learner2", |_| {});
     cluster.wait_serving();
     assert_eq!(cluster.node_caller("learner2").get("/keys/first").unwrap().json["value"], "1");
+}
+
+/// Damages one file, and waits until all files are sound. Returns whether that took a repair.
+///
+/// A running machine finds the damage in a scrub, which stands for its daily one.
+fn play_row(cluster: &mut Cluster, kind: Kind, harm: Harm, restarts: bool) -> bool {
+    let (node, folder, part, is_newest) = kind;
+    let scrub = |cluster: &Cluster| done(cluster, &format!("scrub {node}"));
+    write_behind_first_sector(cluster, node);
+    let before = if restarts { 0 } else { metric(cluster, node, "files_repaired") };
+    let damage = |cluster: &Cluster| {
+        let all = files(cluster, node, folder, part);
+        harm.to(if is_newest { all.last().unwrap() } else { &all[0] });
+    };
+    if restarts {
+        restart(cluster, node, damage);
+    } else {
+        damage(cluster);
+    }
+    while_reading(cluster, || {
+        if !restarts {
+            scrub(cluster);
+        }
+        put(cluster, "meanwhile", "1");
+        wait_sound(cluster, node, |report| {
+            report["repaired"] != 0 || report["scrub"]["ended"] != 0
+        });
+    });
+    let is_repaired = metric(cluster, node, "files_repaired") > before;
+    cluster.wait_serving();
+    let said = scrub(cluster);
+    assert!(is_repaired || said.contains("no damage"), "the first check missed it: {said}");
+    assert!(scrub(cluster).contains("no damage"));
+    assert!(!cluster.data_dir().join(node).join("damaged").exists());
+    is_repaired
 }
 
 /// Damage to the very last batch looks like a torn write, so another one must follow.
