@@ -123,6 +123,31 @@ fn keys_that_are_too_long_for_a_url_are_listed_and_exported() {
 }
 
 #[test]
+fn keys_that_are_too_long_for_a_range_request_are_listed_and_exported() {
+    let cluster = start();
+    let client = cluster.client(1);
+    // They differ only at their ends, and a page has only one of them.
+    let long = ["1", "2", "3", "4"].map(|last| "k".repeat(2_500_000) + last);
+    for key in &long {
+        let put = json!({ "then": [{ "put": { "key": key, "value": "long" } }] });
+        assert_eq!(client.post("/txn", &put).unwrap().status, 200);
+    }
+    put(&client, "z", "short");
+    let ends = |line| -> Vec<String> {
+        let short = |line: &str| line.trim_start_matches('k').to_owned();
+        ok(&cluster, line).lines().map(short).collect()
+    };
+    assert_eq!(ends("keys list --limit 3"), ["1", "2", "3"]);
+    assert_eq!(
+        ends("keys list --values --stale"),
+        ["1\tlong", "2\tlong", "3\tlong", "4\tlong", "z\tshort"]
+    );
+    let key_of = |line| field(&serde_json::from_str(line).unwrap(), "key");
+    let exported: Vec<_> = ok(&cluster, "keys export k").lines().map(key_of).collect();
+    assert!(exported == long.map(String::into_bytes), "the export has other keys");
+}
+
+#[test]
 fn an_import_warns_of_a_prefix_that_no_key_has() {
     let line = br#"{"key":"orders/1","value":""}"#;
     let said = piped(&start(), "keys import - --prefix orders/ --prefix o --prefix oders/", line);
