@@ -26,6 +26,8 @@ const IDENTITY: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NODES"];
 pub(super) struct Child {
     pub(super) name: String,
     pub(super) pid: u32,
+    /// How long its log was before it started, in bytes.
+    pub(super) log_start: u64,
     signals: mpsc::Sender<Signal>,
     end: watch::Receiver<Option<ExitStatus>>,
 }
@@ -35,6 +37,7 @@ pub(super) struct Child {
 pub(super) struct Ended {
     pub(super) name: String,
     pub(super) pid: u32,
+    pub(super) log_start: u64,
     pub(super) status: ExitStatus,
 }
 
@@ -51,6 +54,7 @@ impl Child {
     ) -> io::Result<Self> {
         let Process { name, .. } = process;
         let log = File::options().create(true).append(true).open(folder.log_file(name))?;
+        let log_start = log.metadata()?.len();
         let mut command = Command::new(program()?);
         command
             .arg("run")
@@ -78,7 +82,7 @@ impl Child {
         fs::write(folder.pid_file(name), format!("{pid}\n"))?;
         let (signals, mut to_send) = mpsc::channel(SIGNALS_MAX);
         let (tell, end) = watch::channel(None);
-        let child = Self { name: name.clone(), pid, signals, end };
+        let child = Self { name: name.clone(), pid, log_start, signals, end };
         let name = child.name.clone();
         tasks.spawn(async move {
             let status = loop {
@@ -91,7 +95,7 @@ impl Child {
             if let Ok(status) = status {
                 tell.send_replace(Some(status));
                 // While the whole cluster stops, nobody receives this.
-                drop(ended.send(Ended { name, pid, status }).await);
+                drop(ended.send(Ended { name, pid, log_start, status }).await);
             }
         });
         Ok(child)

@@ -23,7 +23,7 @@ pub(super) const TLS: &str = "tls";
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many lines of its log are shown when a node ends unexpectedly.
-pub(super) const LAST_WORDS: usize = 5;
+const LAST_WORDS: usize = 5;
 
 /// How much of the end of a log is searched for its last lines, in bytes.
 const TAIL_BYTES: u64 = 8 << 10;
@@ -202,19 +202,21 @@ impl Folder {
             .map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))
     }
 
-    /// The last `count` lines in the log of `node`; none if there is no log.
-    pub(super) fn last_words(&self, node: &str, count: usize) -> Vec<String> {
+    /// The last lines in the log of `node`, from the offset `start` on; none if there is no log.
+    pub(super) fn last_words(&self, node: &str, start: u64) -> Vec<String> {
         let tail = || {
             let mut file = File::open(self.log_file(node)).ok()?;
             let length = file.metadata().ok()?.len();
-            file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES))).ok()?;
+            // Somebody may have emptied the log meanwhile.
+            let start = if start <= length { start } else { 0 };
+            file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES).max(start))).ok()?;
             let mut bytes = Vec::new();
             file.take(TAIL_BYTES).read_to_end(&mut bytes).ok()?;
             Some(String::from_utf8_lossy(&bytes).into_owned())
         };
         let tail = tail().unwrap_or_default();
         let lines: Vec<&str> = tail.lines().collect();
-        let from = lines.len().saturating_sub(count);
+        let from = lines.len().saturating_sub(LAST_WORDS);
         lines.into_iter().skip(from).map(str::to_owned).collect()
     }
 }
@@ -248,10 +250,12 @@ mod tests {
     fn the_last_words_are_the_last_lines_of_the_log() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::at(dir.path()).unwrap();
-        assert!(folder.last_words("a", 2).is_empty());
+        assert!(folder.last_words("a", 0).is_empty());
         drop(folder.claim().unwrap());
-        let long = format!("{}\ntwo\nthree\n", "x".repeat(10_000));
+        let long = format!("{}\n1\n2\n3\n4\n5\n", "x".repeat(10_000));
         fs::write(folder.log_file("a"), long).unwrap();
-        assert_eq!(folder.last_words("a", 2), ["two", "three"]);
+        assert_eq!(folder.last_words("a", 0), ["1", "2", "3", "4", "5"]);
+        assert_eq!(folder.last_words("a", 10_007), ["4", "5"], "not those of an earlier run");
+        assert_eq!(folder.last_words("a", 20_000), folder.last_words("a", 0));
     }
 }

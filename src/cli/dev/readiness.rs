@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::child::Child;
 use super::control::Reply;
-use super::folder::{Folder, LAST_WORDS};
+use super::folder::Folder;
 use super::process::Process;
 use crate::cli::survey::survey;
 use crate::config::{Config, Env};
@@ -71,7 +71,7 @@ pub(super) async fn first_health(
         () = well => Reply::done(format!("{said} is running")),
         _ = child.end() => {
             let mut text = format!("{said} ended right after the start");
-            for line in folder.last_words(&child.name, LAST_WORDS) {
+            for line in folder.last_words(&child.name, child.log_start) {
                 text = format!("{text}\n    {line}");
             }
             Reply::refused(text)

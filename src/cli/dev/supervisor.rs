@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use super::child::{Child, Ended};
 use super::control::{self, Asked, Reply, Request};
-use super::folder::{self, Folder, LAST_WORDS};
+use super::folder::{self, Folder};
 use super::page::{self, Paused};
 use super::ports;
 use super::process::{self, Process};
@@ -212,7 +212,7 @@ impl Supervisor {
     }
 
     fn on_end(&mut self, end: &Ended) {
-        let Ended { name, pid, status } = end;
+        let Ended { name, pid, log_start, status } = end;
         // The node may have been started again in the meantime.
         if self.children.get(name).is_some_and(|child| child.pid == *pid) {
             self.children.remove(name);
@@ -224,7 +224,7 @@ impl Supervisor {
             return say(&format!("{name} (pid {pid}) has ended, as requested: {status}"));
         }
         let mut text = format!("{name} (pid {pid}) has ended unexpectedly: {status}");
-        for line in self.folder.last_words(name, LAST_WORDS) {
+        for line in self.folder.last_words(name, *log_start) {
             text = format!("{text}\n    {line}");
         }
         let flag = self.folder.flag();
