@@ -50,7 +50,7 @@ impl Picture<'_> {
         } else if files.missing.is_empty() {
             format!("{name} has found damage, and keeps its old files in the folder `damaged`.")
         } else {
-            format!("{name} has lost the values {} to damage.", indices(&files.missing))
+            format!("{name} has lost {} to damage.", values(&files.missing))
         };
         let advice = if files.is_full {
             "Free space on its disk. It then repairs itself.".to_owned()
@@ -95,9 +95,9 @@ impl Picture<'_> {
         gone.dedup();
         let &[_, last] = gone.last()?;
         let text = format!(
-            "No learner that answers has a sound copy of the values {}. Reads of them and backups \
-             fail. Other values and the keys work.",
-            indices(&gone)
+            "No learner that answers has a sound copy of {}. Reads of these indices and \
+             backups fail. Other values and the keys work.",
+            values(&gone)
         );
         let advice = if silent.is_empty() {
             let later = states().filter_map(|it| it.delivered_index).min()?.saturating_sub(last);
@@ -114,15 +114,19 @@ impl Picture<'_> {
     }
 }
 
-/// `from index 5 to 9 and 12 to 20`, or `at index 4 and 7` for single values.
-fn indices(ranges: &[[u64; 2]]) -> String {
-    let word =
-        if ranges.first().is_some_and(|[first, last]| first == last) { "at" } else { "from" };
+/// `the values from index 5 to 9 and 12 to 20`, or `the value at index 4`.
+fn values(ranges: &[[u64; 2]]) -> String {
+    let is_single = |[first, last]: &[u64; 2]| first == last;
+    let words = match ranges {
+        [only] if is_single(only) => "value at",
+        _ if ranges.iter().all(is_single) => "values at",
+        _ => "values from",
+    };
     let text = |[first, last]: &[u64; 2]| {
         if first == last { first.to_string() } else { format!("{first} to {last}") }
     };
     let ranges: Vec<String> = ranges.iter().map(text).collect();
-    format!("{word} index {}", list(&ranges, "and"))
+    format!("the {words} index {}", list(&ranges, "and"))
 }
 
 #[cfg(test)]
@@ -131,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_single_value_is_not_shown_as_a_range() {
-        assert_eq!(indices(&[[4, 4]]), "at index 4");
-        assert_eq!(indices(&[[5, 9], [12, 12]]), "from index 5 to 9 and 12");
+        assert_eq!(values(&[[4, 4]]), "the value at index 4");
+        assert_eq!(values(&[[4, 4], [7, 7]]), "the values at index 4 and 7");
+        assert_eq!(values(&[[4, 4], [7, 9]]), "the values from index 4 and 7 to 9");
     }
 }
