@@ -37,7 +37,7 @@ pub(crate) async fn until_sound<T>(
 }
 
 /// Notes the longest time by which a timer was late: so long this process did not run.
-pub(super) struct Pauses {
+pub(crate) struct Pauses {
     timer: Rc<Timer>,
     /// Dropping it ends the task of the timer.
     _task: JoinSet<()>,
@@ -50,7 +50,7 @@ struct Timer {
 
 impl Pauses {
     /// Begins to watch. To be called within a [`tokio::task::LocalSet`].
-    pub(super) fn watch() -> Self {
+    pub(crate) fn watch() -> Self {
         let timer = Rc::new(Timer { due: Cell::new(Instant::now()), longest: Cell::default() });
         let mut task = JoinSet::new();
         task.spawn_local(Rc::clone(&timer).run());
@@ -60,6 +60,11 @@ impl Pauses {
     /// The longest pause so far.
     pub(super) fn longest(&self) -> Duration {
         self.timer.longest()
+    }
+
+    /// Whether the machine has stood still.
+    pub(crate) fn has_stood_still(&self) -> bool {
+        self.longest() >= STILL
     }
 }
 

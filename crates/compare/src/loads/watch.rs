@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use testkit::procfs::own_cpu;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -73,7 +73,10 @@ pub(crate) async fn run(
         }
         asked.insert(number, Instant::now());
         if let Err(setback) = writer.ask(number).await {
-            bail!("a change failed: {}", setback.why());
+            ensure!(pauses.has_stood_still(), "a change failed: {}", setback.why());
+            // The load is measured again, and the watchers would wait for the last change.
+            listening.shutdown().await;
+            break;
         }
     }
     sleep_until(window.end).await;
@@ -133,22 +136,34 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
+    use tokio::task::LocalSet;
+
     use super::*;
     use crate::loads::pauses::check_pause;
     use crate::wire::Setback;
 
-    struct InstantWriter;
+    /// Its changes fail from this number on.
+    struct FailsAt(u64);
 
-    impl Asks for InstantWriter {
-        async fn ask(&mut self, _: u64) -> Result<(), Setback> {
-            Ok(())
+    impl Asks for FailsAt {
+        async fn ask(&mut self, number: u64) -> Result<(), Setback> {
+            Setback::unless(number < self.0, "no leader")
         }
     }
 
     #[tokio::test]
     async fn a_pause_during_the_watches_is_noticed() {
-        let (next, counted) = (Rc::default(), Duration::from_millis(100));
-        let load = run((0, &[]), InstantWriter, &next, counted, || Ok(Duration::ZERO));
-        check_pause(Duration::from_millis(80), load).await;
+        check_pause(Duration::from_millis(80), load(FailsAt(u64::MAX))).await;
+    }
+
+    #[tokio::test]
+    async fn a_change_may_fail_only_after_a_pause() {
+        check_pause(Duration::from_millis(600), load(FailsAt(12))).await;
+        let failed = LocalSet::new().run_until(load(FailsAt(0))).await.unwrap_err();
+        assert!(failed.to_string().starts_with("a change failed"), "{failed}");
+    }
+
+    async fn load(writer: FailsAt) -> Result<LoadResult> {
+        run((0, &[]), writer, &Rc::default(), Duration::from_secs(1), || Ok(Duration::ZERO)).await
     }
 }

@@ -11,8 +11,9 @@ use testkit::procfs;
 use tokio::time::Instant;
 
 use super::setup::{Setup, carry_out};
+use crate::loads::driver::LoadResult;
 use crate::loads::kubernetes;
-use crate::loads::pauses::until_sound;
+use crate::loads::pauses::{Pauses, until_sound};
 use crate::options::Options;
 use crate::plan::kubernetes::{LOADS, Load};
 use crate::plan::system::System;
@@ -81,23 +82,21 @@ async fn measure_one(
     kubernetes::fill(&server.client().await?).await?;
     let mut samples = Vec::new();
     for load in LOADS {
+        let pauses = Pauses::watch();
         let (operations, (p50_us, p99_us), cpu, failed) = if load == Load::Restart {
             let before = cpu()?;
             let times = restart(&mut server).await?;
             (RESTARTS, times, cpu()?.saturating_sub(before), BTreeMap::new())
         } else {
             let client = server.client().await?;
-            let result = kubernetes::run(load, &client, &next, counted, cpu).await?;
-            if !result.is_sound() {
-                println!(
-                    "{round:>5}  {:<10}  the machine stood still; measuring again",
-                    system.id()
-                );
-                return server.kill().await.map(|()| None);
-            }
-            let seen = result.seen;
-            (seen.granted, (seen.p50_us, seen.p99_us), result.cpu, seen.failed)
+            let LoadResult { seen, cpu, .. } =
+                kubernetes::run(load, &client, &next, counted, cpu).await?;
+            (seen.granted, (seen.p50_us, seen.p99_us), cpu, seen.failed)
         };
+        if pauses.has_stood_still() {
+            println!("{round:>5}  {:<10}  the machine stood still; measuring again", system.id());
+            return server.kill().await.map(|()| None);
+        }
         let cpu_us = as_f64(micros(cpu)) / as_f64(operations.max(1));
         let sample = Sample { round, system, load, operations, p50_us, p99_us, cpu_us, failed };
         println!("{}", progress(&sample));
