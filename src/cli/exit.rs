@@ -55,6 +55,10 @@ impl From<Exit> for ExitCode {
 pub(super) const IS_IT_RUNNING: &str =
     "is the cluster running? `paxosd dev` starts one here; --url or PAXOSD_ENDPOINTS names another";
 
+/// The hint where a certificate was refused.
+pub(super) const WRONG_CERTIFICATE: &str = "PAXOSD_CA_FILE, or tls.ca_file in the configuration, \
+    must name the certificate of the nodes' CA; `paxosd certs DIR` renews those of the nodes";
+
 /// Why a verb failed.
 #[derive(Debug)]
 pub(super) struct Failure {

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use super::{Effect, hints};
 use crate::cli::endpoint::Endpoint;
-use crate::cli::exit::{Exit, Failure, IS_IT_RUNNING};
+use crate::cli::exit::{Exit, Failure, IS_IT_RUNNING, WRONG_CERTIFICATE};
 use crate::http::{Address, ClientError, Reply};
 
 /// The longest path that a request can have, in bytes, give or take its host.
@@ -101,6 +101,9 @@ impl Setbacks {
             None if is_too_large => {
                 Failure::new(Exit::Unavailable, silence).hint("ask for less at once")
             }
+            None if silence.contains("certificate") => {
+                Failure::new(Exit::Unavailable, silence).hint(WRONG_CERTIFICATE)
+            }
             None => Failure::new(Exit::Unavailable, silence).hint(if has_reached {
                 "`paxosd status` shows which nodes are down"
             } else {
@@ -133,7 +136,11 @@ pub(in crate::cli) fn why(name: Option<&str>, error: &ClientError) -> String {
     // The causes are joined by colons; the last one is what went wrong.
     let reason = |cause: &str| {
         let last = cause.rsplit(": ").next().unwrap_or(cause);
-        last.split(" (os error").next().unwrap_or(last).to_lowercase()
+        let mut reason = last.split(" (os error").next().unwrap_or(last).to_owned();
+        if let Some(first) = reason.get_mut(..1) {
+            first.make_ascii_lowercase();
+        }
+        reason
     };
     match error {
         ClientError::NotSent { to, cause } => {
@@ -249,6 +256,17 @@ mod tests {
         assert!(said(&[leader, follower]).starts_with("The members have not changed"));
         assert!(said(&[follower, leader]).starts_with("The members have not changed"));
         assert!(said(&[follower]).ends_with("hint: `paxosd why` says what to do"));
+    }
+
+    #[test]
+    fn a_refused_certificate_does_not_look_like_a_stopped_cluster() {
+        let cause = "its certificate is not from a CA that this node trusts (tls.ca_file)";
+        let error = ClientError::NotSent { to: Address::new("a", 1), cause: cause.to_owned() };
+        let mut setbacks = Setbacks::new(Effect::None);
+        setbacks.on_error(&"a:1".parse().unwrap(), error);
+        let Failure { message, hint, .. } = setbacks.sum_up();
+        assert!(message.ends_with(cause), "{message}");
+        assert_eq!(hint.as_deref(), Some(WRONG_CERTIFICATE));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Endpoint;
 use crate::cli::ask::why;
-use crate::cli::exit::{Exit, Failure};
+use crate::cli::exit::{Exit, Failure, WRONG_CERTIFICATE};
 use crate::cli::output::printable;
 use crate::http::{ClientError, HttpClient, Reply};
 use crate::node::client::reason;
@@ -68,10 +68,8 @@ impl Answers {
             Err(error) => {
                 let reason = why(endpoint.name.as_deref(), &error);
                 if reason.contains("certificate") {
-                    let hint = "PAXOSD_CA_FILE, or tls.ca_file in the configuration, must name the \
-                                certificate of the nodes' CA; `paxosd certs DIR` renews those of \
-                                the nodes";
-                    self.refusal = Some(Failure::new(Exit::Unavailable, &reason).hint(hint));
+                    self.refusal =
+                        Some(Failure::new(Exit::Unavailable, &reason).hint(WRONG_CERTIFICATE));
                 }
                 return self.reasons.push(reason);
             }
