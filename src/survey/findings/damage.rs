@@ -138,5 +138,6 @@ mod tests {
         assert_eq!(values(&[[4, 4]]), "the value at index 4");
         assert_eq!(values(&[[4, 4], [7, 7]]), "the values at index 4 and 7");
         assert_eq!(values(&[[4, 4], [7, 9]]), "the values from index 4 and 7 to 9");
+        assert_eq!(values(&[[5, 9], [12, 12]]), "the values from index 5 to 9 and 12");
     }
 }

@@ -56,7 +56,7 @@ fn a_machine_repairs_each_kind_of_file_after_each_kind_of_damage() {
 }
 
 /// A node may delete or replace a damaged file in its usual work, before it has read the file. Then
-/// nothing needs a repair, and the row is played again, so often in all.
+/// nothing needs a repair, and the test plays the row again. This is the limit of its tries.
 const TRIES: usize = 3;
 
 fn play(rows: impl Iterator<Item = (Kind, Harm)>, restarts: bool) {
