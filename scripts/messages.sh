@@ -517,7 +517,7 @@ after a change: it updates the nodes that are ready last, one by one.
 
 Examples:
   ./deploy-paxos-k8s.sh
-  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.2.0 \
+  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.3.0 \
       --overlay production
 
 Needs docker and kubectl, and minikube unless --registry is given.' \
@@ -542,7 +542,7 @@ novo após uma mudança: os nós prontos são atualizados por último, um a um.
 
 Exemplos:
   ./deploy-paxos-k8s.sh
-  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.2.0 \
+  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.3.0 \
       --overlay production
 
 Precisa de docker e kubectl, e de minikube se não houver --registry.'

@@ -178,7 +178,7 @@ stop_quickly
     expect '"ok":true'
     remove_everything
 
-    shown './deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.2.0 --overlay production'
+    shown './deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.3.0 --overlay production'
     all_well
     output=$(kubectl get pods -n paxos -l role=acceptor -o 'jsonpath={.items[*].spec.nodeName}')
     [[ $(tr ' ' '\n' <<<"$output" | sort -u | wc -l) == 3 ]] || fail "acceptors share machines: $output"
@@ -189,8 +189,8 @@ stop_quickly
     ! output=$($block 2>&1) || fail 'somebody knows a ServiceMonitor'
     [[ $(grep -c 'no matches for kind' <<<"$output") == 2 ]] || fail "$output"
     expect 'deployment.apps/client2 unchanged'
-    docker tag paxos-node:latest paxos-node:0.2.0
-    minikube image load paxos-node:0.2.0
+    docker tag paxos-node:latest paxos-node:0.3.0
+    minikube image load paxos-node:0.3.0
     roll_out_without_the_leader 'for node in $(kubectl get deployments -n paxos -o name); do'
     all_well
 }
