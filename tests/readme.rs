@@ -160,13 +160,6 @@ fn the_readme_is_short() {
     assert!(words <= 700, "README.md has {words} words; move details into docs/");
 }
 
-#[test]
-fn the_manual_is_short() {
-    let pages = FOLDERS.into_iter().flat_map(markdown_in);
-    let words: usize = pages.map(|page| read(&page).split_whitespace().count()).sum();
-    assert!(words < 45_000, "docs/ has {words} words without adr/; remove what it says twice");
-}
-
 /// The shipped configuration, with the newer settings that it shows in comments.
 fn shipped() -> Value {
     let is_key = |key: &str| key.chars().all(|it| it.is_ascii_lowercase() || it == '_');

@@ -1,5 +1,5 @@
-//! Compares the manual's tables of errors and alerts with the code. Unit tests beside the code do
-//! the same for metrics, rights and settings.
+//! Compares the manual's tables of errors, alerts, commands and exit codes with the code. Unit
+//! tests beside the code do the same for metrics, rights and settings.
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the answer, in its helpers too")]
 
@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use hyper::StatusCode;
+use paxosd::cli::args::Cli;
 use serde_yaml::Value;
 use testkit::documents::{assert_same, codes, path, read, rows};
 
@@ -72,9 +73,37 @@ fn the_manual_lists_every_alert_with_its_severity() {
     });
 
     let page = read(PAGE);
-    let rows = rows(&page, &["alert", "severity"]);
+    let rows = rows(&page, &["alert", "severity", "it fires when"]);
+    for row in &rows {
+        assert!(row.get(2).is_some_and(|it| !it.is_empty()), "{PAGE} does not explain {row:?}");
+    }
     let in_table =
         rows.iter().filter_map(|row| Some((row.first()?.trim_matches('`'), row.get(1).copied())));
+    assert_same(PAGE, &in_code.collect(), &in_table.collect());
+}
+
+#[test]
+fn the_manual_lists_every_command() {
+    const PAGE: &str = "docs/reference/cli.md";
+    let cli = Cli::definition();
+    let in_code = cli.get_subcommands().filter(|it| !it.is_hide_set()).map(clap::Command::get_name);
+
+    let page = read(PAGE);
+    let rows = rows(&page, &["command", "what it does", "frequent options"]);
+    let in_table = rows.iter().filter_map(|row| row.first()?.trim_matches('`').split(' ').nth(1));
+    assert_same(PAGE, &in_code.collect(), &in_table.collect());
+}
+
+#[test]
+fn the_manual_lists_every_exit_code() {
+    const PAGE: &str = "docs/reference/cli.md";
+    let number = |text: &str| text.split_whitespace().next()?.parse::<u8>().ok();
+    let help = Cli::definition().get_after_long_help().unwrap().to_string();
+    let in_code = help.split_once("Exit codes:").unwrap().1.lines().filter_map(number);
+
+    let page = read(PAGE);
+    let rows = rows(&page, &["code", "meaning"]);
+    let in_table = rows.iter().filter_map(|row| number(row.first()?));
     assert_same(PAGE, &in_code.collect(), &in_table.collect());
 }
 
