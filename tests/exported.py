@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that both crates still export all that the last release did, with cargo-semver-checks.
 
-An exported type may gain a field or a variant if the newest section of the changelog names it, as
+An exported type may gain a field or a variant if the newest section of exported.md names it, as
 `Type::name`. The position of a variant is no promise. Any other change fails.
 """
 
@@ -14,7 +14,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-RELEASE = "29557ec"
+RELEASE = "30bc9f6"
 CRATES = ["paxosd-core", "paxosd"]
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "paxosd"
@@ -54,7 +54,7 @@ def released(crate: str) -> Path:
     return file
 
 
-def breaks(crate: str, changelog: str) -> list[str]:
+def breaks(crate: str, additions: str) -> list[str]:
     """The changes of a crate that the rule does not allow."""
     before, now = released(crate), ROOT / "target" / "exported" / f"{crate}.json"
     describe(ROOT, crate, now)
@@ -70,7 +70,7 @@ def breaks(crate: str, changelog: str) -> list[str]:
         for line in lines.splitlines():
             words = re.sub(r"(\w+) of variant (\S+)", r"\2::\1", line).split()
             item = re.sub(r"[.:]+", "::", words[1])
-            if lint not in POSITIONS and not (lint in ADDITIONS and f"`{item}`" in changelog):
+            if lint not in POSITIONS and not (lint in ADDITIONS and f"`{item}`" in additions):
                 found.add(f"{crate}: {lint}:{line}")
     return sorted(found)
 
@@ -81,8 +81,8 @@ def main() -> None:
         install = ["cargo", "install", "--locked", "--debug", "--config", "profile.dev.debug=false"]
         install += ["--root", str(TOOL.parents[1]), f"cargo-semver-checks@{TOOL_VERSION}"]
         subprocess.run(install, check=True)
-    changelog = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
-    if found := [line for crate in CRATES for line in breaks(crate, changelog)]:
+    additions = (ROOT / "tests" / "exported.md").read_text().split("\n## ")[1]
+    if found := [line for crate in CRATES for line in breaks(crate, additions)]:
         sys.exit("\n".join(found))
     print(f"Both crates export all that {RELEASE} did.")
 

@@ -15,6 +15,9 @@ pub(crate) const SECOND: &str = "d7d1685";
 /// The third release. It has format 7.
 pub(crate) const THIRD: &str = "29557ec";
 
+/// The fourth release, version 0.2.0. It has format 8.
+pub(crate) const FOURTH: &str = "30bc9f6";
+
 /// The program of a release. Mark each test that calls this with
 /// `#[ignore = "needs the older releases: tests/released.sh"]`, or "the last release".
 pub(crate) fn program(commit: &str) -> PathBuf {

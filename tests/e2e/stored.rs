@@ -1,8 +1,8 @@
 //! Data that the released versions stored: every later version opens it, whole.
 //!
-//! `stored.tar.gz` is from the first release, `format-6.tar.gz` from the second, and
-//! `format-7.tar.gz` from the third. Each has the directories of acceptors and learners, and
-//! `answers.json`: what their cluster answered. To make them again:
+//! `stored.tar.gz` is from the first release, `format-6.tar.gz` from the second, and so on. Each
+//! has the directories of acceptors and learners, and `answers.json`: what their cluster answered.
+//! `machines/stored.rs` has the data of `paxosd etcd`. To make them again:
 //! `tests/released.sh && cargo test --test e2e -- --ignored make_the_stored_data`
 
 use std::fs;
@@ -36,7 +36,7 @@ const ANSWERS: &str = "answers.json";
 /// The file in an archive with a backup.
 const BACKUP: &str = "old.backup";
 
-fn archive(name: &str) -> String {
+pub(crate) fn archive(name: &str) -> String {
     format!("{}/tests/e2e/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -47,7 +47,7 @@ fn configure(config: &mut Config) {
     config.learner.checkpoint_slots = 20;
 }
 
-fn tar(arguments: &[&str], dir: &Path) {
+pub(crate) fn tar(arguments: &[&str], dir: &Path) {
     let status = Command::new("tar").args(arguments).current_dir(dir).status().unwrap();
     assert!(status.success(), "tar {arguments:?}: {status}");
 }
@@ -218,6 +218,12 @@ fn make_the_stored_data_of_the_third_release() {
     make_data_with_keys(released::THIRD, 7);
 }
 
+#[test]
+#[ignore = "it writes the data that another test reads"]
+fn make_the_stored_data_of_the_fourth_release() {
+    make_data_with_keys(released::FOURTH, 8);
+}
+
 fn make_data_with_keys(release: &str, format: u64) {
     let program = released::program(release);
     let mut cluster = Cluster::prepare(|config| {
@@ -273,6 +279,11 @@ fn what_the_third_release_stored_opens_whole() {
     opens_whole(7);
 }
 
+#[test]
+fn what_the_fourth_release_stored_opens_whole() {
+    opens_whole(8);
+}
+
 fn opens_whole(format: u64) {
     let mut cluster = Cluster::prepare(|config| configure_format(config, format));
     let expected = unpack(&cluster, &format!("format-{format}"));
@@ -290,6 +301,11 @@ fn a_backup_of_the_second_release_is_restored_whole() {
 #[test]
 fn a_backup_of_the_third_release_is_restored_whole() {
     is_restored_whole(7);
+}
+
+#[test]
+fn a_backup_of_the_fourth_release_is_restored_whole() {
+    is_restored_whole(8);
 }
 
 fn is_restored_whole(format: u64) {

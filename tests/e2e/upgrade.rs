@@ -47,9 +47,10 @@ struct Rollout {
 impl Rollout {
     fn start(release: &'static str) -> Self {
         let mut cluster = Cluster::prepare(|config| {
-            if release == released::THIRD {
+            if matches!(release, released::THIRD | released::FOURTH) {
                 ask_for_tokens(config);
             }
+            config.api.users = release == released::FOURTH;
         });
         cluster.deadline = Instant::now() + Duration::from_secs(300);
         let (failed, sent) = (Vec::new(), Vec::new());
@@ -167,7 +168,8 @@ impl Rollout {
         match self.release {
             released::FIRST => 1,
             released::SECOND => 6,
-            _ => 7,
+            released::THIRD => 7,
+            _ => 8,
         }
     }
 
@@ -217,9 +219,15 @@ fn a_cluster_is_upgraded_from_the_second_release_while_its_keys_are_in_use() {
 }
 
 #[test]
-#[ignore = "needs the last release: tests/released.sh"]
+#[ignore = "needs the older releases: tests/released.sh"]
 fn a_cluster_is_upgraded_from_the_third_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::THIRD);
+}
+
+#[test]
+#[ignore = "needs the last release: tests/released.sh"]
+fn a_cluster_is_upgraded_from_the_fourth_release_while_its_keys_are_in_use() {
+    upgrade_and_go_back(released::FOURTH);
 }
 
 fn upgrade_and_go_back(release: &'static str) {
@@ -246,6 +254,9 @@ fn upgrade_and_go_back(release: &'static str) {
     let values = rollout.cluster.agreed_values(&["learner1", "learner2"]);
     testkit::load::Books(std::mem::take(&mut rollout.sent)).check(&values);
 
+    if rollout.released_format() == u64::from(FormatVersion::NEWEST.get()) {
+        return;
+    }
     // From here on there is no way back: the released program refuses the directories.
     for name in ["learner2", "acceptor3"] {
         rollout.cluster.terminate(name);

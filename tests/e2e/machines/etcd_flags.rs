@@ -1,7 +1,6 @@
 //! Machines on one host that start with the command lines of etcd.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
@@ -9,9 +8,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::etcd::server::Server;
 use testkit::http::Http;
 
+use super::member::Member;
 use super::site::{Site, text};
 use crate::backup::done;
 use crate::rights::users_of_etcd::compare_users;
@@ -23,77 +22,6 @@ const CERTIFY: &str = "for port in client peer; do
     $new -subj /CN=$port -keyout $port.key -out $port.crt -CA $port-ca.crt -CAkey $port-ca.key \
         -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1
 done";
-
-const TLS_FLAGS: &str = "--cert-file client.crt --key-file client.key --peer-cert-file peer.crt \
-    --peer-key-file peer.key --peer-trusted-ca-file peer-ca.crt --peer-client-cert-auth";
-
-/// A member of a cluster, with its command line.
-struct Member {
-    name: String,
-    port: u16,
-    peer_port: u16,
-    flags: String,
-}
-
-impl Member {
-    /// The members of one cluster. Their names begin with `prefix`.
-    fn all<const N: usize>(site: &mut Site, prefix: &str, scheme: &str) -> [Self; N] {
-        let url = |port| format!("{scheme}://127.0.0.1:{port}");
-        let places: [_; N] = std::array::from_fn(|at| {
-            (format!("{prefix}{}", at + 1), site.reserved.take(), site.reserved.take())
-        });
-        let cluster =
-            places.clone().map(|(name, _, peer)| format!("{name}={}", url(peer))).join(",");
-        let tls = if scheme == "https" { TLS_FLAGS } else { "" };
-        places.map(|(name, port, peer_port)| {
-            let (client, peer) = (url(port), url(peer_port));
-            let flags = format!(
-                "--name {name} --listen-client-urls {client} --advertise-client-urls {client} \
-                 --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
-                 --initial-cluster {cluster} --initial-cluster-token secret {tls}"
-            );
-            Self { name, port, peer_port, flags }
-        })
-    }
-
-    /// Starts paxosd under the name `etcd`.
-    fn start(&self, site: &mut Site, more: &str) {
-        let link = site.path("etcd");
-        if !link.exists() {
-            symlink(env!("CARGO_BIN_EXE_paxosd"), &link).unwrap();
-        }
-        self.start_program(site, &link, more);
-    }
-
-    fn start_program(&self, site: &mut Site, program: &Path, more: &str) {
-        let mut command = Command::new(program);
-        command.args(self.flags.split_whitespace()).args(more.split_whitespace());
-        command.env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH).current_dir(site.path(""));
-        site.spawn(&self.name, command.env("NOTIFY_SOCKET", site.path("systemd")));
-    }
-
-    /// Its server, once that answers without a login.
-    fn serving(&self, site: &Site) -> Server {
-        let ca_file = self.flags.contains("https").then(|| site.path("client-ca.crt"));
-        let server = Server::trusting(self.port, ca_file);
-        site.wait(&format!("{} serves", self.name), || server.is_serving());
-        server
-    }
-
-    fn status_of(&self, path: &str) -> Option<u16> {
-        Http::default().to(self.port).get(path).ok().map(|answer| answer.status)
-    }
-
-    fn put(&self, site: &Site) {
-        let put = self.serving(site).ask("/v3/kv/put", &json!({ "key": "YQ==", "value": "Yg==" }));
-        assert!(put["error"].is_null(), "{put}");
-    }
-
-    fn assert_has_key(&self, site: &Site) {
-        let found = self.serving(site).ask("/v3/kv/range", &json!({ "key": "YQ==" }));
-        assert_eq!(found["kvs"][0]["value"], "Yg==", "{found}");
-    }
-}
 
 fn shell(site: &Site, script: &str) -> String {
     done(&Command::new("sh").args(["-ec", script]).current_dir(site.path("")).output().unwrap())

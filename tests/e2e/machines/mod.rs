@@ -4,10 +4,12 @@ mod archive;
 mod busy;
 mod certificates;
 mod etcd_flags;
+mod member;
 mod moving;
 mod names;
 mod replacing;
 mod site;
+mod stored;
 mod tokens;
 
 use std::fs;

@@ -1,0 +1,82 @@
+//! A machine that starts with the command line of etcd.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::json;
+use testkit::etcd::server::Server;
+use testkit::http::Http;
+
+use super::site::Site;
+
+const TLS_FLAGS: &str = "--cert-file client.crt --key-file client.key --peer-cert-file peer.crt \
+    --peer-key-file peer.key --peer-trusted-ca-file peer-ca.crt --peer-client-cert-auth";
+
+/// A member of a cluster, with its command line.
+pub(super) struct Member {
+    name: String,
+    pub(super) port: u16,
+    pub(super) peer_port: u16,
+    pub(super) flags: String,
+}
+
+impl Member {
+    /// The members of one cluster. Their names begin with `prefix`.
+    pub(super) fn all<const N: usize>(site: &mut Site, prefix: &str, scheme: &str) -> [Self; N] {
+        let url = |port| format!("{scheme}://127.0.0.1:{port}");
+        let places: [_; N] = std::array::from_fn(|at| {
+            (format!("{prefix}{}", at + 1), site.reserved.take(), site.reserved.take())
+        });
+        let cluster =
+            places.clone().map(|(name, _, peer)| format!("{name}={}", url(peer))).join(",");
+        let tls = if scheme == "https" { TLS_FLAGS } else { "" };
+        places.map(|(name, port, peer_port)| {
+            let (client, peer) = (url(port), url(peer_port));
+            let flags = format!(
+                "--name {name} --listen-client-urls {client} --advertise-client-urls {client} \
+                 --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
+                 --initial-cluster {cluster} --initial-cluster-token secret {tls}"
+            );
+            Self { name, port, peer_port, flags }
+        })
+    }
+
+    /// Starts paxosd under the name `etcd`.
+    pub(super) fn start(&self, site: &mut Site, more: &str) {
+        let link = site.path("etcd");
+        if !link.exists() {
+            symlink(env!("CARGO_BIN_EXE_paxosd"), &link).unwrap();
+        }
+        self.start_program(site, &link, more);
+    }
+
+    pub(super) fn start_program(&self, site: &mut Site, program: &Path, more: &str) {
+        let mut command = Command::new(program);
+        command.args(self.flags.split_whitespace()).args(more.split_whitespace());
+        command.env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH).current_dir(site.path(""));
+        site.spawn(&self.name, command.env("NOTIFY_SOCKET", site.path("systemd")));
+    }
+
+    /// Its server, once that answers without a login.
+    pub(super) fn serving(&self, site: &Site) -> Server {
+        let ca_file = self.flags.contains("https").then(|| site.path("client-ca.crt"));
+        let server = Server::trusting(self.port, ca_file);
+        site.wait(&format!("{} serves", self.name), || server.is_serving());
+        server
+    }
+
+    pub(super) fn status_of(&self, path: &str) -> Option<u16> {
+        Http::default().to(self.port).get(path).ok().map(|answer| answer.status)
+    }
+
+    pub(super) fn put(&self, site: &Site) {
+        let put = self.serving(site).ask("/v3/kv/put", &json!({ "key": "YQ==", "value": "Yg==" }));
+        assert!(put["error"].is_null(), "{put}");
+    }
+
+    pub(super) fn assert_has_key(&self, site: &Site) {
+        let found = self.serving(site).ask("/v3/kv/range", &json!({ "key": "YQ==" }));
+        assert_eq!(found["kvs"][0]["value"], "Yg==", "{found}");
+    }
+}
