@@ -35,6 +35,16 @@ pub(crate) enum Word {
     Answers(u64, Option<Box<GossipReply>>),
 }
 
+impl Word {
+    fn body_bytes(&self) -> usize {
+        let body = match self {
+            Self::Asks(_, message) => serde_json::to_vec(message),
+            Self::Answers(_, reply) => serde_json::to_vec(reply),
+        };
+        body.expect("gossip is JSON").len()
+    }
+}
+
 impl World {
     /// Whether the one configuration file lists a node. The others join.
     fn is_listed(&self, id: NodeId) -> bool {
@@ -142,6 +152,9 @@ impl World {
     /// Sends a word on its way. One that is lost, like an answer of nobody, is the end of its time
     /// for who waits.
     fn say(&mut self, route: Route, word: Word) {
+        if !matches!(word, Word::Answers(_, None)) {
+            self.count_message(route, || word.body_bytes());
+        }
         let mut rng = self.gossip_rng(route.from);
         let is_lost = self.network.is_blocked(route) || rng.random_bool(self.options.loss);
         let latency = rng.random_range(self.options.latency.clone());

@@ -26,7 +26,9 @@
 //! - [`story`]: shows a run as a page.
 //! - [`museum`]: planted bugs, and how many seeds it takes to notice each.
 //! - [`model`]: a model checker: the same code in every state within small bounds.
+//! - [`costs`]: what fixed scenarios send and write.
 
+pub mod costs;
 mod detours;
 pub mod disk;
 mod faults;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use paxosd_core::paxos::codec::frame;
 use paxosd_core::paxos::message::{Envelope, Message, Outbound, ToLearner, ToProposer};
 use paxosd_core::types::{EpochId, FormatVersion, NodeId, Role};
 use rand::RngExt;
@@ -49,6 +50,7 @@ impl World {
             }
         }
         let route = Route { from, to };
+        self.count_message(route, || frame::encode(&envelope).len());
         let told = self.trace.keeps_moments().then(|| envelope.message.clone());
         let (id, fate, flights) = self.network.send(self.now, route, envelope, &self.options);
         if fate.is_unruly()
@@ -65,6 +67,20 @@ impl World {
     pub(crate) fn launch(&mut self, flights: Vec<Flight>) {
         for flight in flights {
             self.schedule_at(flight.at, Happening::Arrive(Box::new(flight)));
+        }
+    }
+
+    /// Lets each node try to connect to all that it speaks to.
+    pub(crate) fn plan_connections(&mut self) {
+        let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
+        for &from in &ids {
+            for &to in &ids {
+                if from != to && speaks_to(role_of(from), role_of(to)) {
+                    let route = Route { from, to };
+                    let after = self.network.rng(route).millis(0..=800);
+                    self.schedule(after, Happening::Connect(route));
+                }
+            }
         }
     }
 

@@ -131,6 +131,8 @@ pub(crate) struct Options {
     pub(crate) batch_bytes_max: usize,
     pub(crate) batch_commands_max: usize,
     pub(crate) queue_commands_max: usize,
+    /// By this factor, commands, messages and the leader's queue may be larger than usual.
+    pub(crate) size_factor: usize,
     pub(crate) page_bytes: usize,
     pub(crate) accept_window_slots: u64,
     pub(crate) trim_slots: u64,
@@ -189,7 +191,7 @@ impl Options {
 
     /// The longest command that a leader takes. With much padding, some writes are longer.
     pub(crate) const fn command_bytes_max(&self) -> usize {
-        if self.padding_max > 400 { 1_600 } else { 3_000 }
+        self.size_factor * if self.padding_max > 400 { 1_600 } else { 3_000 }
     }
 
     /// Draws a mix.
@@ -234,6 +236,7 @@ impl Options {
             batch_bytes_max: rng.random_range(64..=2048),
             batch_commands_max: rng.random_range(1..=16),
             queue_commands_max: rng.random_range(4..=64),
+            size_factor: 1,
             page_bytes: rng.random_range(1..=8192),
             accept_window_slots: rng.random_range(32..=512),
             trim_slots: rng.random_range(1..=64),

@@ -20,6 +20,11 @@ impl Queue {
         self.events.push(Reverse(Queued { at, number: self.pushed, happening }));
     }
 
+    /// When the next event happens.
+    pub(crate) fn next_at(&self) -> Option<Instant> {
+        self.events.peek().map(|Reverse(queued)| queued.at)
+    }
+
     /// Takes the next event.
     pub(crate) fn pop(&mut self) -> Option<(Instant, Happening)> {
         self.events.pop().map(|Reverse(queued)| (queued.at, queued.happening))

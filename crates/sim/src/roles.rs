@@ -45,7 +45,7 @@ impl World {
                 batch_bytes_max: options.batch_bytes_max,
                 batch_commands_max: options.batch_commands_max,
                 queue_commands_max: options.queue_commands_max,
-                queue_bytes_max: 16 << 10,
+                queue_bytes_max: options.size_factor * (16 << 10),
                 fill_slots_max: 1_000,
                 replace_after: options.replace_after,
                 format_max: self.programs.get(&me.node()).copied().unwrap_or_default(),
@@ -135,7 +135,7 @@ impl World {
             settings: GatewaySettings {
                 retry: self.options.resend * 2,
                 in_flight_max: 64,
-                message_bytes_max: 1024,
+                message_bytes_max: self.options.size_factor * 1024,
             },
         };
         let mut seed = [0; 32];

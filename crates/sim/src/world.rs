@@ -18,13 +18,13 @@ use paxosd_core::types::{
 };
 use rand::RngExt;
 
+use crate::costs::Counts;
 use crate::disk::{Disk, Full};
 use crate::faults::Budget;
 use crate::formats::Formats;
 pub(crate) use crate::happening::Happening;
 use crate::host::{Arrival, Host, Output, SharedDisk, ids};
 use crate::kv::KvCallers;
-use crate::links::speaks_to;
 use crate::machines::shares_processes;
 use crate::member_file::MemberFiles;
 use crate::network::{Flight, Network, Route};
@@ -108,6 +108,8 @@ pub(crate) struct World {
     pub(crate) keys: Option<KvCallers>,
     pub(crate) budget: Budget,
     pub(crate) counters: Counters,
+    /// What the nodes have sent, if this run counts it.
+    pub(crate) traffic: Option<Counts>,
     pub(crate) is_healed: bool,
     pub(crate) split: Option<Split>,
     pub(crate) files: MemberFiles,
@@ -128,10 +130,19 @@ pub(crate) struct World {
 impl World {
     /// The world that `plan` determines, before anything has started.
     pub(crate) fn new(plan: &Plan, keeps: Keeps) -> Self {
+        Self::with_options(plan, keeps, |options| plan.reduce(options))
+    }
+
+    /// Likewise, after `change` has changed what the seed has drawn.
+    pub(crate) fn with_options(
+        plan: &Plan,
+        keeps: Keeps,
+        change: impl FnOnce(&mut Options),
+    ) -> Self {
         let source = Source::new(plan.seed, &plan.schedule);
         let rngs = Rngs::new(source.clone());
         let mut options = Options::draw(&mut rngs.of(Of::Options), shares_processes(plan.seed));
-        plan.reduce(&mut options);
+        change(&mut options);
         let acceptors = usize::try_from(options.acceptors).unwrap_or(usize::MAX);
         let counted = listed_learners(&options);
         let oracle = Oracle::new(acceptors, counted, options.limits);
@@ -145,6 +156,7 @@ impl World {
             keys: KvCallers::of(plan.seed, options.limits),
             budget: Budget::new(&options),
             counters: Counters::default(),
+            traffic: None,
             is_healed: false,
             split: None,
             files: MemberFiles::default(),
@@ -186,6 +198,18 @@ impl World {
                 return;
             }
         }
+    }
+
+    /// Lets `span` pass.
+    pub(crate) fn run_for(&mut self, span: Duration) {
+        let end = self.now + span;
+        while self.queue.next_at().is_some_and(|at| at <= end)
+            && let Some((at, happening)) = self.queue.pop()
+        {
+            self.now = at;
+            self.happen(happening);
+        }
+        self.now = end;
     }
 
     /// What became of it.
@@ -290,15 +314,7 @@ impl World {
             }
         }
         self.begin_with_backup();
-        for &(from, role) in &roles {
-            for &(to, other) in &roles {
-                if from != to && speaks_to(role, other) {
-                    let route = Route { from, to };
-                    let after = self.network.rng(route).millis(0..=800);
-                    self.schedule(after, Happening::Connect(route));
-                }
-            }
-        }
+        self.plan_connections();
         let after = self.options.fault_pause;
         self.schedule(after, Happening::Strike);
         self.schedule(after, Happening::CompareFiles);
@@ -720,6 +736,18 @@ impl World {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.liveness = Liveness::Lost;
         }
+    }
+
+    /// Starts the nodes again that were gone for good.
+    pub(crate) fn bring_back_lost(&mut self) {
+        let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
+        for node in self.nodes.values_mut().filter(|node| node.liveness == Liveness::Lost) {
+            node.liveness = Liveness::Down;
+        }
+        for id in ids {
+            self.start(id);
+        }
+        self.plan_connections();
     }
 
     pub(crate) fn pause(&mut self, id: NodeId, span: Duration) {

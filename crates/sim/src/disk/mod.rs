@@ -19,6 +19,7 @@ use paxosd_core::types::{Index, StorageId};
 use rand::RngExt;
 
 pub(crate) use self::damage::{Harm, journal_piece};
+use crate::costs::Counts;
 use crate::rng::SimRng;
 
 /// What a crash tears: a disk keeps or loses a sector as a whole.
@@ -94,6 +95,8 @@ pub struct Disk {
     pub is_failing: bool,
     /// No new file can be written, except in the place of a spare segment.
     pub is_full: bool,
+    /// What was written and synced. A whole file counts as one sync.
+    pub(crate) counts: Counts,
     segment_bytes: usize,
     segments: BTreeMap<Generation, Vec<u8>>,
     spares: Vec<Vec<u8>>,
@@ -126,6 +129,7 @@ impl Disk {
             is_catching_up: false,
             is_failing: false,
             is_full: false,
+            counts: Counts::default(),
             segment_bytes,
             segments: BTreeMap::new(),
             spares: Vec::new(),
@@ -199,6 +203,11 @@ impl Disk {
     /// What the real program would measure.
     pub(crate) const fn free_bytes(&self) -> u64 {
         if self.is_full { 0 } else { u64::MAX }
+    }
+
+    const fn count_file(&mut self, bytes: &[u8]) {
+        self.counts.syncs += 1;
+        self.counts.bytes_written += bytes.len();
     }
 
     fn check_space(&self) -> Result<(), StorageError> {
@@ -368,6 +377,7 @@ impl Files for SimStorage {
     fn finish_checkpoint(&mut self, cut: Option<Cut>) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
         let new = Bytes::from(std::mem::take(&mut disk.draft));
+        disk.count_file(&new);
         if let Some(cut) = cut {
             disk.unsettled.push(Change::Snapshots(disk.snapshots.clone()));
             disk.snapshots.insert(cut, new.clone());
@@ -390,6 +400,7 @@ impl Files for SimStorage {
         let disk = &mut *self.0.borrow_mut();
         disk.check_space()?;
         disk.unsettled.push(Change::Volumes(disk.volumes.clone()));
+        disk.count_file(bytes);
         disk.volume_bytes.insert(number, u64::try_from(bytes.len()).unwrap_or(u64::MAX));
         disk.volumes.insert(number, Bytes::copy_from_slice(bytes));
         Ok(())
@@ -407,6 +418,7 @@ impl Files for SimStorage {
     fn write_start(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
         disk.check_space()?;
+        disk.count_file(bytes);
         let old = disk.start.replace(Bytes::copy_from_slice(bytes));
         disk.unsettled.push(Change::Start(old));
         Ok(())
@@ -527,6 +539,7 @@ impl Storage for SimStorage {
         }
         disk.unsettled.push(Change::Written { generation, offset, old, newest });
         disk.unsynced.insert(generation);
+        disk.counts.bytes_written += bytes.len();
         Ok(())
     }
 
@@ -536,6 +549,7 @@ impl Storage for SimStorage {
             return Err(StorageError::new("the simulated disk failed to sync"));
         }
         disk.unsynced.remove(&generation);
+        disk.counts.syncs += 1;
         Ok(())
     }
 

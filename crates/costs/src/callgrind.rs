@@ -1,0 +1,58 @@
+//! Runs a binary under callgrind, and counts its instructions while it runs.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+
+const WRAPPER: &str = r#"#!/bin/sh
+exec valgrind --tool=callgrind --callgrind-out-file="$0.out.%p" --vgdb-prefix="$0.pipe" \
+    "$0.binary" "$@"
+"#;
+
+/// A script that takes the arguments of a binary, and runs it under callgrind.
+#[derive(Debug)]
+pub(crate) struct Callgrind {
+    pub(crate) script: PathBuf,
+}
+
+impl Callgrind {
+    pub(crate) fn check_installed() -> Result<()> {
+        let version = output_of(Command::new("valgrind").arg("--version"));
+        version.map(drop).context("install valgrind, or run only `cargo costs simulator`")
+    }
+
+    /// Writes the script for `binary` into `dir`.
+    pub(crate) fn around(binary: &Path, dir: &Path) -> Result<Self> {
+        let script = dir.join("callgrind");
+        symlink(binary, script.with_extension("binary"))?;
+        fs::write(&script, WRAPPER)?;
+        fs::set_permissions(&script, Permissions::from_mode(0o755))?;
+        Ok(Self { script })
+    }
+
+    /// The instructions that all threads of the process `pid` have run since the last call.
+    pub(crate) fn take_count(&self, pid: u32) -> Result<u64> {
+        let pipe = format!("--vgdb-prefix={}.pipe", self.script.display());
+        let words = [&pipe, &format!("--pid={pid}"), "--max-invoke-ms=10", "dump"];
+        output_of(Command::new("vgdb").args(words))?;
+        let files = fs::read_dir(self.script.parent().context("the script has no folder")?)?;
+        let stem = self.script.with_extension(format!("out.{pid}"));
+        let dump = files.flatten().map(|it| it.path()).find(|it| it.with_extension("") == stem);
+        let dump = dump.context("callgrind has written no profile")?;
+        let text = fs::read_to_string(&dump)?;
+        fs::remove_file(&dump)?;
+        let total = text.lines().rev().find_map(|line| line.strip_prefix("totals:"));
+        Ok(total.context("the profile has no total")?.trim().parse()?)
+    }
+}
+
+/// What `command` prints, if it succeeds.
+pub(crate) fn output_of(command: &mut Command) -> Result<String> {
+    let name = command.get_program().display().to_string();
+    let output = command.output().with_context(|| format!("run {name}"))?;
+    ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}

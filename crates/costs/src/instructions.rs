@@ -1,0 +1,198 @@
+//! Counts the instructions that three real machines together run for one call.
+//!
+//! One caller calls the leader's machine, and pauses after each call. So no two calls share a batch
+//! or a wakeup, however busy the computer is.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use prost::Message;
+use serde_json::{Value, json};
+use testkit::grpc::blocking::{Call, Connection, Status};
+use testkit::http::{CallError, HttpResponse};
+use testkit::{documents, layout};
+
+use crate::callgrind::{Callgrind, output_of};
+use crate::table::Table;
+
+/// The median of so many rounds counts.
+const ROUNDS: usize = 3;
+
+/// The length of a round. Most timers of a node ring equally often in each.
+const ROUND: Duration = Duration::from_secs(10);
+
+/// All machines finish the work of a write in this time, and that of a read in that.
+const WRITE_PAUSE: Duration = Duration::from_millis(30);
+const READ_PAUSE: Duration = Duration::from_millis(8);
+
+/// Connections that watch the key.
+const WATCHERS: u64 = 30;
+
+/// etcd's `PutRequest`. Without a value, it is also a `RangeRequest` and a `WatchCreateRequest`.
+#[derive(Clone, Message)]
+struct KeyRequest {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(string, tag = "2")]
+    value: String,
+}
+
+#[derive(Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create: Option<KeyRequest>,
+}
+
+/// Machines that run under callgrind.
+struct Machines {
+    cluster: testkit::cluster::Cluster<Value>,
+    callgrind: Callgrind,
+    idle_per_ms: u64,
+}
+
+/// What all machines have done in one round.
+struct Round {
+    instructions: u64,
+    ms: u64,
+    calls: u64,
+}
+
+/// Measures `binary`, or else a new release build.
+pub(crate) fn measure(binary: Option<&Path>) -> Result<Table> {
+    Callgrind::check_installed()?;
+    let find = |it: &Path| it.canonicalize().with_context(|| format!("find {}", it.display()));
+    let binary = binary.map_or_else(build, find)?;
+    let version = output_of(Command::new(&binary).arg("--version"))?;
+    ensure!(version.starts_with("paxosd"), "{} is not paxosd", binary.display());
+    eprintln!("Counting instructions. This takes about four minutes.");
+    let machines = Machines::start(&binary)?;
+    let leader = machines.cluster.leader();
+    let table = count_calls(&machines, &leader.replace("proposer", "client"))?;
+    ensure!(machines.cluster.leader() == leader, "the leader has changed: run this again");
+    Ok(table)
+}
+
+fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
+    let compiler = output_of(Command::new("rustc").arg("--version"))?;
+    let (compiler, cpu) = (compiler.split(" (").next().unwrap_or_default(), std::env::consts::ARCH);
+    let mut table =
+        Table::new(&format!("From `cargo costs instructions`, with {compiler} on {cpu}."));
+    let connect = || Connection::to(&machines.cluster, client);
+    let (grpc, http) = (connect(), machines.cluster.node_caller(client));
+    let key = KeyRequest { key: "key".to_owned(), value: String::new() };
+    let pair = KeyRequest { value: "x".repeat(100), ..key.clone() };
+    let put = || grpc_ok(grpc.call("/etcdserverpb.KV/Put", &pair).whole());
+    let get = || grpc_ok(grpc.call("/etcdserverpb.KV/Range", &key).whole());
+    let http_put = || http_ok(http.call("PUT".parse()?, "/keys/key", &[], &pair.value));
+
+    let per_put = machines.per_call(WRITE_PAUSE, put)?;
+    table.add("put with gRPC", per_put);
+    table.add("put with HTTP", machines.per_call(WRITE_PAUSE, http_put)?);
+    table.add("get with gRPC", machines.per_call(READ_PAUSE, get)?);
+    table.add("get with HTTP", machines.per_call(READ_PAUSE, || http_ok(http.get("/keys/key")))?);
+    table.add("/send", machines.per_call(WRITE_PAUSE, || http_ok(http.send(&pair.value)))?);
+
+    let create = WatchRequest { create: Some(key.clone()) };
+    let watch = |_| connect().stream("/etcdserverpb.Watch/Watch", &create);
+    let mut watches: Vec<Call> = (0..WATCHERS).map(watch).collect();
+    let mut receive = || watches.iter_mut().try_for_each(|watch| grpc_ok(watch.next()));
+    receive()?;
+    let per_watched_put = machines.per_call(WRITE_PAUSE, || put().and_then(|()| receive()))?;
+    table.add("event with gRPC", per_watched_put.saturating_sub(per_put) / WATCHERS);
+    Ok(table)
+}
+
+impl Machines {
+    fn start(binary: &Path) -> Result<Self> {
+        // Slow timers keep the leader in office, and the idle work small. Without a delay, the
+        // spare acceptor gets each slot alone.
+        let settings = [
+            ("election", json!({ "heartbeat_ms": 1000, "timeout_ms": 6000 })),
+            ("gossip", json!({ "interval_ms": 60_000, "suspect_ms": 600_000, "dead_ms": 900_000 })),
+            ("proposer", json!({ "spare_delay_ms": 0 })),
+            ("learner", json!({ "gap_ms": 1000, "fill_after_ms": 6000 })),
+            ("client", json!({ "retry_ms": 5000, "timeout_ms": 30_000 })),
+            ("journal", json!({ "scrub_hours": 0 })),
+            ("limits", json!({ "threads": 1 })),
+        ];
+        let mut cluster = testkit::cluster::Cluster::prepare_machines(|config: &mut Value| {
+            let sections = config.as_object_mut().expect("the shipped file has sections");
+            sections.extend(settings.map(|(name, section)| (name.to_owned(), section)));
+        });
+        cluster.deadline += Duration::from_secs(900);
+        let callgrind = Callgrind::around(binary, cluster.data_dir())?;
+        let names = layout::machines(cluster.names());
+        cluster.programs.extend(names.iter().map(|name| (name.clone(), callgrind.script.clone())));
+        cluster.start_processes(&names);
+        cluster.wait_for_format();
+        let mut machines = Self { cluster, callgrind, idle_per_ms: 0 };
+        sleep(ROUND);
+        machines.idle_per_ms = median(|| {
+            machines.round(WRITE_PAUSE, || Ok(())).map(|round| round.instructions / round.ms)
+        })?;
+        Ok(machines)
+    }
+
+    /// The instructions of one `call`, without the idle work.
+    fn per_call(&self, pause: Duration, mut call: impl FnMut() -> Result<()>) -> Result<u64> {
+        median(|| {
+            let Round { instructions, ms, calls } = self.round(pause, &mut call)?;
+            let idle = self.idle_per_ms * ms;
+            ensure!(instructions > 2 * idle, "idle work hides the calls; is the computer busy?");
+            Ok((instructions - idle) / calls)
+        })
+    }
+
+    fn round(&self, pause: Duration, mut call: impl FnMut() -> Result<()>) -> Result<Round> {
+        let processes = || self.cluster.running.values();
+        let take = || processes().map(|it| self.callgrind.take_count(it.id())).sum::<Result<u64>>();
+        let (began, mut calls) = (Instant::now(), 0);
+        take()?;
+        while began.elapsed() < ROUND {
+            call()?;
+            calls += 1;
+            sleep(pause);
+        }
+        let ms = began.elapsed().as_millis().try_into()?;
+        Ok(Round { instructions: take()?, ms, calls })
+    }
+}
+
+fn median(mut measure: impl FnMut() -> Result<u64>) -> Result<u64> {
+    let mut counts = [0; ROUNDS];
+    for count in &mut counts {
+        *count = measure()?;
+    }
+    counts.sort_unstable();
+    Ok(counts[ROUNDS / 2])
+}
+
+/// Builds the binary as the README does, and returns its path.
+fn build() -> Result<PathBuf> {
+    let mut cargo = Command::new("cargo");
+    cargo.args(["build", "--release", "--bin=paxosd", "--message-format=json-render-diagnostics"]);
+    // `cargo run` has set these for this tool. Build scripts that watch them would run again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
+        {
+            cargo.env_remove(name);
+        }
+    }
+    let messages = output_of(cargo.current_dir(documents::path("")).stderr(Stdio::inherit()))?;
+    let mut messages = messages.lines().filter_map(|line| line.parse::<Value>().ok());
+    let binary = messages.find_map(|it| Some(it.get("executable")?.as_str()?.into()));
+    binary.context("Cargo names no binary")
+}
+
+fn grpc_ok(result: Result<(), Status>) -> Result<()> {
+    result.map_err(|(code, text)| anyhow!("a call got the gRPC status {code}: {text}"))
+}
+
+fn http_ok(result: Result<HttpResponse, CallError>) -> Result<()> {
+    let HttpResponse { status, json, .. } = result?;
+    ensure!(status == 200, "a call got the status {status}: {json}");
+    Ok(())
+}
