@@ -66,6 +66,11 @@ use crate::types::{AcceptorId, NodeId, Quorum, Role};
 const DEV_MONITOR_BASE: u16 = 8000;
 
 impl Config {
+    /// The proposers and members that the file lists.
+    pub(crate) fn listing(&self) -> crate::types::Listing {
+        self.nodes.iter().map(|node| (node.id, node.role)).collect()
+    }
+
     /// Reads the file at `path`, applies the variables in `env`, and checks every rule.
     ///
     /// # Errors

@@ -100,11 +100,19 @@ impl Watcher {
     async fn judge_again(&mut self, found: FileText, known: Option<String>) {
         self.judged.clone_from(&found);
         self.waits_for = None;
-        match found.and_then(|text| self.reloads.origin.parse(text)) {
+        let parsed = found.and_then(|text| self.reloads.origin.parse(text));
+        let removing = parsed.as_ref().ok().filter(|new| self.is_removed_by(new));
+        self.shared.removing_file.send_replace(removing.map(Config::listing));
+        match parsed {
             Ok(new) => self.follow(&new, known).await,
             Err(errors) => self.refuse("invalid", &lines(&errors)),
         }
         self.shared.access.refuse_next(self.waits_for.clone());
+    }
+
+    fn is_removed_by(&self, new: &Config) -> bool {
+        new.cluster.name == self.shared.config().cluster.name
+            && new.nodes.iter().all(|node| node.id != self.shared.me.id)
     }
 
     async fn follow(&mut self, new: &Config, known: Option<String>) {

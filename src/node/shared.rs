@@ -75,6 +75,8 @@ pub struct Shared {
     pub(crate) ports: Ports,
     /// The file that has told a learner to join a cluster, and to form no empty one.
     pub(crate) join_marker: OnceLock<PathBuf>,
+    /// What the file on disk lists, if this node has refused it because it removes the node.
+    pub(super) removing_file: watch::Sender<Option<crate::types::Listing>>,
     /// The names of nodes that the configuration may not list.
     pub(super) names: KnownNames,
     /// Delivers messages from this node to itself.

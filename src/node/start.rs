@@ -131,6 +131,7 @@ impl PreparedNode {
             disk: Disk::default(),
             ports: Ports::default(),
             join_marker: OnceLock::new(),
+            removing_file: watch::Sender::new(None),
             names: known_names,
             local: OnceLock::new(),
             leader: watch::Sender::new(None),

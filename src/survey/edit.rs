@@ -17,6 +17,9 @@ pub(crate) struct PendingEdit {
 impl PendingEdit {
     /// For example `adds acceptor4 and removes acceptor1`.
     pub(crate) fn described(&self) -> String {
+        if self.adds.is_empty() && self.removes.is_empty() {
+            return "lists other nodes than before".to_owned();
+        }
         let parts = [("adds", &self.adds), ("removes", &self.removes)].into_iter();
         let parts = parts.filter(|(_, names)| !names.is_empty());
         let parts = parts.map(|(verb, names)| format!("{verb} {}", names.join(", ")));

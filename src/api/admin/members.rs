@@ -150,13 +150,21 @@ impl MembersService {
                 return Err(self.refused(&ChangeRefusal::NotLeader));
             }
             let plan = file::plan(&self.shared, &self.proposer, &self.gossip, &epoch).await;
-            let Some(plan) = plan.filter(|plan| plan.edit.next != Members::of(&epoch)) else {
+            let present = Members::of(&epoch);
+            let plan = plan.filter(|it| it.edit.next != present || !it.unconfirmed_by.is_empty());
+            let Some(plan) = plan else {
                 return self.members().await;
             };
             let Edit { next, waits_for } = plan.edit.clone();
-            let is_under_way = status.change.is_some_and(|it| !it.is_over && it.members == next);
+            let is_under_way = status.change.is_some_and(|it| !it.is_over && it.members == next)
+                && next != present;
             let begun = self.proposer.follow_file(plan.confirmed()).await.ok_or_else(stopping)?;
             let Some(refusal) = begun.err().filter(|_| !is_under_way) else {
+                if next == present {
+                    // No seal follows. The plan is gone once the log has the record.
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
                 return self.until_changed(epoch.number(), &next, deadline).await;
             };
             // The other proposers report their files once a second.

@@ -16,7 +16,7 @@ pub use crate::paxos::edits::Edits;
 use crate::paxos::edits::{FilePlan, OtherNodes, RECORD_KEY, REPORT_KEY};
 use crate::paxos::proposer::{ChangeRefusal, Members};
 use crate::survey::PendingEdit;
-use crate::types::{Ballot, Epoch, LearnerId, Listing, NodeId, ProposerId, Role};
+use crate::types::{Ballot, Epoch, LearnerId, NodeId, ProposerId, Role};
 
 /// The key under which a proposer publishes the ballot of a leader that its file removes.
 const REMOVED_LEADER_KEY: &str = "file_removes";
@@ -30,11 +30,6 @@ pub(super) fn listed(config: &Config) -> Members {
         acceptors: config.acceptors(),
         learners: config.with_role(Role::Learner).map(|node| LearnerId(node.id)).collect(),
     }
-}
-
-/// The proposers and members that the file lists.
-pub(super) fn listing(config: &Config) -> Listing {
-    config.nodes.iter().map(|node| (node.id, node.role)).collect()
 }
 
 /// What the file asks for and the cluster does not have, by what this node knows now.
@@ -55,10 +50,11 @@ pub(crate) async fn plan(
     file.plan(epoch, edits.pending(epoch, &others), &others, &view.published(RECORD_KEY))
 }
 
-/// The `plan` as people and programs get it. `None` if it changes no member.
+/// The `plan` as people and programs get it. `None` if it changes no member, and needs no person.
 pub(crate) fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingEdit> {
     let (added, removed) = plan.edit.against(epoch);
-    (!added.is_empty() || !removed.is_empty()).then(|| PendingEdit {
+    let is_shown = !added.is_empty() || !removed.is_empty() || !plan.unconfirmed_by.is_empty();
+    is_shown.then(|| PendingEdit {
         adds: names(shared, &added),
         removes: names(shared, &removed),
         waits_for: names(shared, &plan.edit.waits_for),
@@ -99,6 +95,7 @@ async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandl
             plan.as_ref().is_some_and(|plan| plan.needs_successor_of(leader.proposer.node()))
         };
         let removed = status.leader.filter(is_removed).map_or(0, Ballot::proposal_number);
+        let file = shared.removing_file.borrow().map_or(file, |it| file.with_listing(it));
         let reports = vec![
             (REPORT_KEY, edits.report(&epoch)),
             (RECORD_KEY, file.report()),
@@ -127,7 +124,7 @@ async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandl
     }
 }
 
-/// A leader never gets the file that removes it. So it gives way to a proposer that has this file.
+/// A leader cannot run with the file that removes it. So it gives way to a proposer that does.
 async fn hand_over_if_removed(
     shared: &Shared,
     proposer: &ProposerHandle,

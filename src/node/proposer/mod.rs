@@ -141,7 +141,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
     };
     let mut proposer = Proposer::new(proposer_config, now, shared.random_seed())
         .with_command_bytes_max(config.command_bytes_max());
-    proposer.set_file(file::listing(&config));
+    proposer.set_file(config.listing());
     let task = Task {
         shared: shared.clone(),
         proposer,
@@ -253,7 +253,7 @@ impl Task {
 
     fn set_settings(&mut self, config: &Config) {
         self.edits.follow(file::listed(config), self.proposer.formed());
-        self.proposer.set_file(file::listing(config));
+        self.proposer.set_file(config.listing());
         let input = proposer::Input::Settings(settings_of(config));
         self.proposer.step(self.shared.clock.now(), input, &mut self.out);
         self.set_quota(config);

@@ -79,13 +79,15 @@ impl Picture<'_> {
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
         let leader = &leader.unwrap_or(seen).target.name;
         if !edit.waits_for.is_empty() {
-            let waited = list(&edit.waits_for, "and");
+            let lacking = edit.unconfirmed_by.iter().filter(|it| !edit.waits_for.contains(it));
+            let waited: Vec<String> = edit.waits_for.iter().chain(lacking).cloned().collect();
+            let waited = list(&waited, "and");
             let advice = format!(
                 "Give all nodes the same file, and start those that it lists. If {name} has an old \
                  file, give it the new one."
             );
             // A leader that the file removes hands over by itself, unless its program is older.
-            let advice = if edit.waits_for == [leader.clone()] {
+            let advice = if edit.waits_for == [leader.clone()] && edit.unconfirmed_by.is_empty() {
                 format!("{advice} If that does not help, restart {leader}.")
             } else {
                 advice

@@ -413,6 +413,8 @@ bugs! {
     LargeTxnBeforeFormat,
     /// An upgrade changes the cluster id that callers have seen.
     ChangeClusterId,
+    /// An edit that a running proposer has seen needs no majority of the recorded proposers.
+    TrustSeenEdit,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

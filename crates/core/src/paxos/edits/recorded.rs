@@ -47,6 +47,14 @@ impl KnownFile {
         self.listed
     }
 
+    /// The same knowledge with another file. A proposer cannot run with a file that removes it, but
+    /// it reports that file.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_listing(self, listed: Listing) -> Self {
+        Self { listed, ..self }
+    }
+
     /// What this proposer tells the others. It names the record, because gossip can be late: what a
     /// proposer listed before the last edit must not count as the next edit.
     #[must_use]
@@ -78,14 +86,17 @@ impl KnownFile {
         let waits_for = others.proposers.iter().copied().filter(lacks);
         let waits_for = waits_for.chain(new.filter(|it| !others.up.contains(it)));
         let waits_for = waits_for.chain(others.unlisted_leader).collect();
-        // Proposers that start with an old file must not take the members back to it.
-        let proposers = recorded.with_role(Role::Proposer);
+        // A few proposers with an old or wrong file must change nothing, not even the proposers:
+        // their next edit would need only themselves.
+        let proposers = confirming_proposers(recorded, &present);
         let mut unconfirmed_by: BTreeSet<NodeId> =
             proposers.iter().copied().filter(lacks).collect();
         let has_majority = 2 * unconfirmed_by.len() < proposers.len();
-        if has_majority || next == after_seen || planted(Bug::FollowWithoutMajority) {
+        let is_trusted = next == after_seen && planted(Bug::TrustSeenEdit);
+        if has_majority || is_trusted || planted(Bug::FollowWithoutMajority) {
             unconfirmed_by.clear();
         }
+        let of_seen = of_seen.filter(|_| unconfirmed_by.is_empty());
         let edit = Edit { next, waits_for };
         let (record, epoch) = (Some(self.listed), epoch.number());
         let whole = FilePlan { edit, unconfirmed_by, record, epoch, basis: *self };
@@ -163,6 +174,21 @@ impl FilePlan {
     pub fn confirmed(self) -> Self {
         Self { unconfirmed_by: BTreeSet::new(), ..self }
     }
+}
+
+/// The proposers of whom most must have an edit: the recorded ones, running or not. A machine does
+/// not count once a command has removed both its members, because a person has decided that.
+fn confirming_proposers(recorded: Listing, present: &Members) -> BTreeSet<NodeId> {
+    let is_removed = |id: u8, role| {
+        NodeId::new(id.into())
+            .is_ok_and(|node| recorded.role_of(node) == Some(role) && !is_member(present, node))
+    };
+    // The four nodes of a machine have consecutive ids, and its proposer has the first.
+    let has_left =
+        |id| id % 4 == 1 && is_removed(id + 1, Role::Acceptor) && is_removed(id + 2, Role::Learner);
+    let all = recorded.with_role(Role::Proposer);
+    let staying: BTreeSet<NodeId> = all.iter().copied().filter(|it| !has_left(it.get())).collect();
+    if staying.is_empty() { all } else { staying }
 }
 
 fn is_member(members: &Members, node: NodeId) -> bool {
@@ -255,22 +281,29 @@ mod tests {
     }
 
     #[test]
-    fn without_most_recorded_proposers_a_person_must_confirm_what_changes_members() {
+    fn without_most_recorded_proposers_a_person_must_confirm_any_edit() {
         let recorded = file(&[1, 2, 3], &[4, 5, 6]);
         assert!(plan((recorded, file(&[1, 2], &[4])), &[2], None).unwrap().is_ready());
         let alone = plan((recorded, file(&[1], &[4])), &[], None).unwrap();
         assert_eq!(alone.unconfirmed_by, [node(2), node(3)].into());
         assert!(!alone.is_ready() && alone.confirmed().is_ready());
-        assert!(plan((recorded, file(&[1], &[4, 5, 6])), &[], None).unwrap().is_ready());
+        assert!(!plan((recorded, file(&[1], &[4, 5, 6])), &[], None).unwrap().is_ready());
     }
 
     #[test]
-    fn an_edit_that_a_running_proposer_has_seen_needs_no_majority() {
-        let (recorded, listed) = (file(&[1, 2, 3], &[4, 5, 6]), file(&[1], &[4]));
-        let all = plan((recorded, listed), &[], Some(&[4])).unwrap();
-        assert!(all.is_ready() && all.record == Some(listed));
-        let part = plan((recorded, listed), &[], Some(&[4, 5])).unwrap();
-        assert!(part.is_ready());
-        assert_eq!((acceptors(&part), part.record), (vec![4, 5], Some(file(&[1, 2, 3], &[4, 5]))));
+    fn a_seen_edit_needs_a_majority_too_and_removed_proposers_count() {
+        let files = (file(&[1, 2, 3], &[4, 5, 6]), file(&[1], &[4]));
+        for seen in [&[4][..], &[4, 5]] {
+            assert!(!plan(files, &[], Some(seen)).unwrap().is_ready());
+            assert!(plan(files, &[3], Some(seen)).unwrap().is_ready());
+        }
+    }
+
+    #[test]
+    fn a_machine_that_a_command_has_removed_need_not_confirm() {
+        let (mut recorded, listed) = (file(&[1, 13], &[4, 5, 6, 14]), file(&[1], &[4, 5, 6]));
+        assert!(!plan((recorded, listed), &[], None).unwrap().is_ready());
+        recorded.set(node(15), Some(Role::Learner));
+        assert!(plan((recorded, listed), &[], None).unwrap().is_ready());
     }
 }
