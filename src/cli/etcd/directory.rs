@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf, absolute};
 
 use base64::Engine as _;
@@ -12,13 +12,16 @@ use serde_yaml::Value;
 use super::{Flags, Members};
 use crate::cli::backup::Replacement;
 use crate::cli::exit::{Exit, Failure};
-use crate::config::Config;
+use crate::config::{Config, Env, MachineConfig, variable};
 use crate::http::access::hash;
 
 /// etcd's default of `--initial-cluster-token`.
 pub(super) const TOKEN: &str = "etcd-cluster";
 
 const MEMBERS: &str = "members.yaml";
+
+/// The image sets this variable.
+const DATA_DIR: &str = "PAXOSD__DATA_DIR";
 
 const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
     etcdctl snapshot save etcd.db
@@ -51,6 +54,53 @@ impl DataDir {
             }
             None => Ok(Self(path)),
         }
+    }
+
+    /// Takes the image's directory out of `env` if a flag names this one. Version 0.2.0 obeyed the
+    /// variable, so it stays while only its directory has data of the machine `own`.
+    pub(super) fn win_over_variable(
+        &self,
+        env: &mut Env,
+        flags: &mut Flags,
+        config: &Config,
+        own: &str,
+    ) -> Result<(), Failure> {
+        let place = |dir: &Path| fs::metadata(dir).ok().map(|it| (it.dev(), it.ino()));
+        let is_same =
+            |dir: &Path| dir == self.0 || place(dir).is_some_and(|it| Some(it) == place(&self.0));
+        let other = variable(env, DATA_DIR).map(PathBuf::from).filter(|it| !is_same(it));
+        let Some(other) = other.filter(|_| flags.path("data-dir").is_some()) else { return Ok(()) };
+        let nodes = config.machine(own).map(MachineConfig::node_names);
+        let stored_in = |dir: &Path| {
+            let has_data = |node: &&String| dir.join(node).try_exists().unwrap_or(true);
+            nodes.iter().flatten().filter(has_data).cloned().collect::<Vec<_>>().join(" and ")
+        };
+        let (folders, here, there) = (stored_in(&other), self.0.display(), other.display());
+        match (stored_in(&self.0).is_empty(), folders.is_empty()) {
+            (false, false) => {
+                let message =
+                    format!("both {here} (--data-dir) and {there} ({DATA_DIR}) have data");
+                let hint = format!("keep the data that ran last in {here}, and move the rest away");
+                return Err(Failure::new(Exit::Refused, message).hint(hint));
+            }
+            (true, false) => {
+                flags.warn(format!(
+                    "the data is in {there} ({DATA_DIR}), and is lost with a container unless \
+                     that is a volume; stop this member, and move {folders} to {here}"
+                ));
+                return Ok(());
+            }
+            (true, true) if !self.is_new() => flags.warn(format!(
+                "this member has run before, but starts without data; version 0.2.0 kept that in \
+                 {there} ({DATA_DIR})"
+            )),
+            (_, true) => {}
+        }
+        if flags.is_on("print-config") {
+            flags.warn(format!("unset {DATA_DIR} when you use this file, or it replaces data_dir"));
+        }
+        env.remove(DATA_DIR);
+        Ok(())
     }
 
     pub(super) fn path(&self) -> &Path {

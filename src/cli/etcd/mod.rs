@@ -37,6 +37,7 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     let members = Members::of(&mut flags, &dir)?;
     let text = translate(&mut flags, &members, &dir)?;
     let config = Config::parse("(made from the flags)".to_owned(), text.clone(), &env)?;
+    dir.win_over_variable(&mut env, &mut flags, &config, &members.own_machine())?;
     if flags.is_on("print-config") {
         for warning in &flags.warnings {
             output::complain(&format!("warning: {warning}"));

@@ -83,6 +83,28 @@ fn members_keep_their_first_list_and_a_wiped_one_joins_again() {
 }
 
 #[test]
+fn the_flag_for_the_data_wins_over_the_image_but_passes_over_no_data() {
+    let mut site = Site::new();
+    let [member] = Member::all(&mut site, "m", "http");
+    let line = format!("etcd {} --data-dir volume", member.flags);
+    let in_image = |site: &Site| site.command("export PAXOSD__DATA_DIR=image", &line);
+    site.spawn("m1", &mut in_image(&site));
+    member.put(&site);
+    site.kill("m1");
+    assert!(!site.path("image").exists());
+
+    shell(&site, "mkdir image; mv volume/acceptor1 volume/learner1 image");
+    site.spawn("m1", &mut in_image(&site));
+    member.assert_has_key(&site);
+    site.wait("it warns", || site.log("m1").contains("move acceptor1 and learner1 to"));
+    site.kill("m1");
+
+    shell(&site, "cp -r image/learner1 volume");
+    let refused = in_image(&site).output().unwrap();
+    assert!(!refused.status.success() && text(&refused).contains("have data"), "{refused:?}");
+}
+
+#[test]
 fn the_state_existing_forms_no_cluster() {
     let mut site = Site::new();
     let members: [_; 3] = Member::all(&mut site, "m", "http");
