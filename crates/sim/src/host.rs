@@ -499,7 +499,7 @@ impl ClientHost {
         (now, timeout): (Instant, Duration),
         seed: [u8; 32],
     ) -> Self {
-        let mut gateway = Gateway::new(config, now, seed);
+        let mut gateway = Gateway::new(config, now, seed).with_tags();
         gateway.step(now, gateway::Input::ElectionTimeout(timeout), &mut Vec::new());
         gateway.step(now, gateway::Input::Proposers(known.proposers), &mut Vec::new());
         Self { gateway }

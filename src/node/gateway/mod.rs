@@ -222,7 +222,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
     let task = Task {
         shared: shared.clone(),
         config: shared.config(),
-        gateway: Gateway::new(config, now, shared.random_seed()),
+        gateway: Gateway::new(config, now, shared.random_seed()).with_tags(),
         out: Vec::new(),
         open: BTreeMap::new(),
         open_bytes: 0,

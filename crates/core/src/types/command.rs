@@ -71,6 +71,11 @@ impl SessionId {
         Self(Uuid::from_u128(self.0.as_u128() + 1))
     }
 
+    /// An id that no command has. With it, a proposer names the gateway that it speaks to.
+    pub(crate) fn probe(self) -> CommandId {
+        CommandId { session: self.life(), sequence: Sequence(u64::MAX) }
+    }
+
     /// The last session that the gateway can open before it must restart.
     #[must_use]
     pub fn last(self) -> Self {
@@ -78,7 +83,8 @@ impl SessionId {
     }
 }
 
-/// The position of a command in its session: 1, 2, 3, … The command that opens the session has 0.
+/// The number of a command in its session. The numbers rise, and may have gaps.
+/// The command that opens the session has 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Sequence(pub u64);
 

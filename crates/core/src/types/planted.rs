@@ -415,6 +415,12 @@ bugs! {
     ChangeClusterId,
     /// An edit that a running proposer has seen needs no majority of the recorded proposers.
     TrustSeenEdit,
+    /// A gateway that goes back in time gives new commands the ids of old ones.
+    CountWithoutTags,
+    /// A gateway that goes back in time keeps sending messages that the leader drops as old.
+    StayMuteAfterRollback,
+    /// A gateway that goes back in time takes a forgotten command for one that was never applied.
+    ResendAfterRollback,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

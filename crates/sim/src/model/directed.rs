@@ -146,6 +146,14 @@ pub const CASES: &[Case] = &[
         bug: Bug::ForgetJumpedTime,
         play: archive::revisions_rise_with_each_restore_and_stay_short,
     },
+    Case {
+        bug: Bug::StayMuteAfterRollback,
+        play: rollbacks::a_gateway_is_heard_after_many_lost_messages,
+    },
+    Case {
+        bug: Bug::ResendAfterRollback,
+        play: rollbacks::a_write_in_the_snapshot_is_not_applied_again,
+    },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -1,7 +1,9 @@
 //! The gateway: sends the callers' commands to the leader, and finds out their outcome. It repeats
 //! a command with the same id until the outcome is known. It says "not applied" only if that is
-//! certain. `silence` decides when the gateway is cut off from every leader.
+//! certain. `silence` decides when the gateway is cut off from every leader, and `rollback`
+//! what it does when its machine returns to a snapshot.
 
+mod rollback;
 mod silence;
 #[cfg(test)]
 mod tests;
@@ -139,7 +141,7 @@ enum Purpose {
     },
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Request {
     /// The session in which the command is sent. It changes if the first session is replaced or
     /// evicted.
@@ -163,12 +165,14 @@ enum Session {
 }
 
 /// The gateway of a client or proposer.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Gateway {
     config: GatewayConfig,
     session: SessionId,
     state: Session,
     next_sequence: Sequence,
+    /// Whether sequence numbers follow the clock.
+    has_tags: bool,
     next_message: u64,
     epoch: Option<EpochId>,
     proposers: BTreeSet<ProposerId>,
@@ -237,6 +241,7 @@ impl Gateway {
             session: SessionId::first_of(life),
             state: Session::Opening,
             next_sequence: Sequence(1),
+            has_tags: false,
             next_message: 1,
             epoch: None,
             proposers: BTreeSet::new(),
@@ -307,7 +312,7 @@ impl Gateway {
         deadline: Instant,
     ) -> Result<CommandId, InFlightError> {
         if self.refuses_writes() && !matches!(operation, Operation::Cancel { .. }) {
-            return Ok(self.refuse());
+            return Ok(self.refuse(now));
         }
         if self.open.len() >= self.config.settings.in_flight_max {
             return Err(InFlightError(self.config.settings.in_flight_max));
@@ -530,6 +535,9 @@ impl Gateway {
                     }
                 }
             }
+            ToGateway::Abandoned { number, ids, .. } if ids == [self.session.probe()] => {
+                self.on_newest_message(now, number, out);
+            }
             ToGateway::Abandoned { proposer, ids, reason, .. } => {
                 self.on_returned(now, proposer, reason);
                 for id in ids {
@@ -618,6 +626,10 @@ impl Gateway {
                 self.on_evicted(now, sequence, out);
                 return false;
             }
+            Outcome::Forgotten => {
+                self.on_rollback(now, out);
+                return false;
+            }
             Outcome::Opened => {
                 self.state = Session::Open;
                 self.close(sequence);
@@ -636,8 +648,7 @@ impl Gateway {
             | Outcome::TargetNotApplied
             | Outcome::TargetForgotten
             | Outcome::Pending
-            | Outcome::Unknown
-            | Outcome::Forgotten => {}
+            | Outcome::Unknown => {}
         }
         if let Purpose::Resolve { unknown } = request.purpose
             && notice.outcome.is_of_target()
@@ -733,8 +744,7 @@ impl Gateway {
     }
 
     fn add(&mut self, now: Instant, operation: Operation, purpose: Purpose) -> CommandId {
-        let sequence = self.next_sequence;
-        self.next_sequence = Sequence(sequence.0 + 1);
+        let sequence = self.take_sequence(now);
         self.insert(now, sequence, operation, purpose)
     }
 

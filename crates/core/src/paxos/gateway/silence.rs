@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{Effect, Gateway, Outcome, WriteResult};
 use crate::paxos::message::{Outbound, RejectReason, ToProposer};
-use crate::types::{Bug, CommandId, Instant, NodeId, Sequence, planted};
+use crate::types::{Bug, CommandId, Instant, NodeId, planted};
 
 /// A gateway is cut off after this many election timeouts without a leader. A failover takes less.
 const TIMEOUTS: u32 = 3;
@@ -24,7 +24,7 @@ const CHECKS: u32 = 6;
 const FIRST_CHECKS: u32 = 20;
 
 /// How long the gateway has been without a leader.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Silence {
     /// The time between two checks.
     interval: Duration,
@@ -117,9 +117,9 @@ impl Gateway {
     }
 
     /// Gives a write an id, but never sends it.
-    pub(super) fn refuse(&mut self) -> CommandId {
-        let id = CommandId { session: self.session, sequence: self.next_sequence }.request_id();
-        self.next_sequence = Sequence(self.next_sequence.0 + 1);
+    pub(super) fn refuse(&mut self, now: Instant) -> CommandId {
+        let id =
+            CommandId { session: self.session, sequence: self.take_sequence(now) }.request_id();
         self.silence.refused.push(id);
         id
     }

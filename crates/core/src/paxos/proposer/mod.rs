@@ -321,6 +321,9 @@ pub struct Current {
     pub votes: usize,
 }
 
+/// A gateway that is fewer messages behind its newest one gets past that by its retries.
+const RETRIES_BEHIND: u64 = 8;
+
 impl Proposer {
     /// A proposer that has just started.
     ///
@@ -485,7 +488,7 @@ impl Proposer {
             // of its cluster.
             let is_ours = epoch
                 .is_none_or(|theirs| self.epoch().is_some_and(|ours| ours.shares_cluster(&theirs)));
-            if !is_ours || !self.is_new(from, session, number) {
+            if !is_ours || !self.is_new(from, session, number, out) {
                 return;
             }
             if session.is_by_hand() {
@@ -667,7 +670,13 @@ impl Proposer {
 
     /// Whether a gateway's message is newer than all earlier ones. A proposer never accepts a
     /// message twice. So when it refuses commands, no copy of that message can have been proposed.
-    fn is_new(&mut self, gateway: NodeId, session: SessionId, number: u64) -> bool {
+    fn is_new(
+        &mut self,
+        gateway: NodeId,
+        session: SessionId,
+        number: u64,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         let is_new = self
             .submitted
             .get(&gateway)
@@ -675,6 +684,15 @@ impl Proposer {
             || planted(Bug::TakeMessageTwice);
         if is_new {
             self.submitted.insert(gateway, (session, number));
+        } else if let Some(&(_, newest)) = self.submitted.get(&gateway)
+            && newest - number >= RETRIES_BEHIND
+            && !session.is_by_hand()
+        {
+            // The gateway may have gone back in time. It knows whether it has sent so many.
+            let (proposer, ids, reason) =
+                (self.config.me, vec![session.probe()], RejectReason::Busy);
+            let told = ToGateway::Abandoned { proposer, number: newest, ids, reason };
+            out.push(Effect::Send(Outbound::Gateway(gateway, told)));
         }
         is_new
     }

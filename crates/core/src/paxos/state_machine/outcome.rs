@@ -6,7 +6,7 @@ use crate::types::{Index, Revision};
 /// What became of a command, as far as it is known.
 ///
 /// Learners report the outcomes from `Opened` to `TargetForgotten` for commands that they have
-/// delivered. The others describe a command that was not delivered, or that was forgotten.
+/// delivered, and `Forgotten` for a late copy. The others describe an undelivered command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// The command opened its session.
@@ -41,8 +41,8 @@ pub enum Outcome {
     /// The command was not applied and never will be. This is certain: it was never proposed, or it
     /// was cancelled first.
     NotApplied,
-    /// The session is not open, or the outcome of this sequence was already known and forgotten.
-    /// This delivery applied nothing.
+    /// The session is not open. This delivery applied nothing. Older learners also say this in
+    /// place of [`Outcome::Forgotten`].
     Refused,
     /// The command was a cancellation. Its target was already applied, at these indices.
     TargetApplied {

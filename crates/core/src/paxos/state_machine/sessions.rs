@@ -93,7 +93,9 @@ impl Sessions {
             return Some(outcome);
         }
         if sequence < session.lowest_open {
-            return Some(Outcome::Refused);
+            // Its gateway has had the outcome. If it still waits, it has gone back in time.
+            let is_told = !planted(Bug::ResendAfterRollback);
+            return Some(if is_told { Outcome::Forgotten } else { Outcome::Refused });
         }
         session.lowest_open = session.lowest_open.max(command.lowest_open.min(sequence));
         if session.settled.keys().next().is_some_and(|first| *first < session.lowest_open) {

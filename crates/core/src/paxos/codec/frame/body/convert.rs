@@ -432,11 +432,17 @@ impl From<SnapshotPart> for message::SnapshotPart {
 
 impl From<&message::Notice> for Notice {
     fn from(notice: &message::Notice) -> Self {
+        let is_forgotten = notice.outcome == state_machine::Outcome::Forgotten;
         Self {
             name: Some((&notice.id).into()),
             slot: notice.slot.get(),
             ballot: Some((&notice.ballot).into()),
-            outcome: Outcome::of(notice.outcome),
+            outcome: if is_forgotten {
+                Some(Outcome::Refused(()))
+            } else {
+                Outcome::of(notice.outcome)
+            },
+            is_forgotten,
             keys: length(notice.keys.len()),
         }
     }
@@ -446,9 +452,10 @@ impl TryFrom<Notice> for message::Notice {
     type Error = WireError;
 
     fn try_from(notice: Notice) -> Result<Self, WireError> {
+        let outcome = notice.outcome.ok_or(WireError::Missing("outcome"))?.try_into()?;
         Ok(Self {
             id: present(notice.name, "name")?,
-            outcome: notice.outcome.ok_or(WireError::Missing("outcome"))?.try_into()?,
+            outcome: if notice.is_forgotten { state_machine::Outcome::Forgotten } else { outcome },
             slot: Slot::new(notice.slot),
             ballot: present(notice.ballot, "ballot")?,
             // The reader takes them from the payload.

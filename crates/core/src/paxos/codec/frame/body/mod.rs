@@ -529,6 +529,9 @@ pub(super) struct Notice {
     /// The length of the answer of the keys, which is in the payload.
     #[prost(uint32, tag = "16")]
     pub(super) keys: u32,
+    /// The command was refused because its outcome is forgotten. Older programs ignore this.
+    #[prost(bool, tag = "17")]
+    is_forgotten: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Oneof)]
