@@ -421,6 +421,8 @@ bugs! {
     StayMuteAfterRollback,
     /// A gateway that goes back in time takes a forgotten command for one that was never applied.
     ResendAfterRollback,
+    /// Learners that differ without a majority still confirm writes.
+    ConfirmInDispute,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -154,6 +154,7 @@ pub const CASES: &[Case] = &[
         bug: Bug::ResendAfterRollback,
         play: rollbacks::a_write_in_the_snapshot_is_not_applied_again,
     },
+    Case { bug: Bug::ConfirmInDispute, play: repairs::learners_in_a_dispute_confirm_nothing },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -116,6 +116,16 @@ pub(super) fn only_the_learner_that_differs_begins_again() {
     assert!(three.outvoted == [first].into(), "one learner outvotes two");
 }
 
+pub(super) fn learners_in_a_dispute_confirm_nothing() {
+    let [first, second, _] = learners();
+    let mut three = Three::new(&[first, second]);
+    three.choose(|id| value(if id == first { "b" } else { "a" }));
+    three.wait();
+    assert!(std::mem::take(&mut three.notices) > 0);
+    three.choose(|_| value("a"));
+    assert!(three.notices == 0, "a disputed learner confirms a write");
+}
+
 /// Three learners, with a leader that tells them what is chosen.
 struct Three {
     now: Instant,
@@ -127,6 +137,8 @@ struct Three {
     /// What each has told the acceptors.
     reported: BTreeMap<NodeId, Slot>,
     outvoted: BTreeSet<NodeId>,
+    /// How many messages the gateway has got.
+    notices: usize,
 }
 
 impl Three {
@@ -146,6 +158,7 @@ impl Three {
             running: BTreeMap::new(),
             reported: BTreeMap::new(),
             outvoted: BTreeSet::new(),
+            notices: 0,
         };
         for id in running {
             three.start(*id);
@@ -266,6 +279,7 @@ impl Three {
             Output::Send(_, Outbound::Acceptor(_, ToAcceptor::Durable { slot, .. })) => {
                 self.reported.insert(id, slot);
             }
+            Output::Send(_, Outbound::Gateway(..)) => self.notices += 1,
             Output::Outvoted => drop(self.outvoted.insert(id)),
             Output::ValuesLost => panic!("a learner leaves out sound values"),
             Output::Failed(_) | Output::FalseDamage(_) => panic!("{output:?}"),

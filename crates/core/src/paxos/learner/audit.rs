@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Duty, Effect, Event, Learner, StateMachine};
+use super::{Duty, Effect, Event, Learner, NodeId, Notice, StateMachine, tell};
 use crate::paxos::message::Repair;
 use crate::types::{Bug, FormatVersion, Index, Instant, LearnerId, Slot, planted};
 
@@ -64,6 +64,13 @@ impl Learner {
     /// Whether the state may be wrong.
     pub(super) const fn is_faulty(&self) -> bool {
         self.diverged || self.audit.is_disputed()
+    }
+
+    /// Tells the gateways their outcomes, unless these come from a state that may be wrong.
+    pub(super) fn confirm(&self, notices: BTreeMap<NodeId, Vec<Notice>>, out: &mut Vec<Effect>) {
+        if !self.is_faulty() || planted(Bug::ConfirmInDispute) {
+            tell(self.config.me, notices, out);
+        }
     }
 
     /// Whether all learners know these rounds.

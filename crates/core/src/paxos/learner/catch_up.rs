@@ -9,7 +9,6 @@ use crate::types::{AcceptorId, Bug, Index, Instant, LearnerId, Slot, planted};
 
 use super::{
     Accepted, Effect, Event, Learner, LearnerSettings, Outbound, ToAcceptor, ToLearner, ToProposer,
-    tell,
 };
 use crate::paxos::message::Vote;
 
@@ -400,7 +399,7 @@ impl Learner {
         // For old slots, the gateways need no notice: the other learner has notified them, or they
         // have asked again.
         if delivered_slot.beyond(after) <= self.config.settings.window_slots {
-            tell(self.config.me, notices, out);
+            self.confirm(notices, out);
         }
         // This learner still has the slots, so no snapshot is needed.
         out.extend(self.arriving.take().map(|_| Effect::DropParts));

@@ -765,7 +765,7 @@ impl Learner {
         if !advanced {
             return;
         }
-        tell(self.config.me, notices, out);
+        self.confirm(notices, out);
         self.catch_up.on_progress(now);
         self.reads.release(self.delivered_slot(), self.delivered_index(), out);
         self.share_checkpoints(out);
