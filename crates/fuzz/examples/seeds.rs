@@ -404,7 +404,7 @@ fn to_others() -> Vec<Message> {
         ToLearner::Snapshot { learner, part, length: 3, bytes: Bytes::from_static(b"abc") },
         ToLearner::Entries { learner, entries: accepted(), delivered_slot: slot },
         ToLearner::Checkpoint { learner, index: Index::new(4), requests: 0, hash: 99 },
-        ToLearner::AwaitStored { nonce: 8, slot },
+        ToLearner::AwaitStored { nonce: 8, slot, leaving: [].into() },
         ToLearner::AskEpoch,
         ToLearner::Epoch(Some(later())),
         ToLearner::Questions { gateway: node(9), questions },

@@ -197,6 +197,8 @@ impl LogThread {
             }
         }
         let log = restored?;
+        // The learner must know of holes before it reports the slot as stored.
+        self.report(&log);
         self.progress.update(|kept| {
             kept.slot = log.slot();
             kept.marks.clear();

@@ -523,6 +523,9 @@ pub enum ToLearner {
         nonce: u64,
         /// The last slot that it must have.
         slot: Slot,
+        /// The reachable learners that the change removes. The receiver first takes from them the
+        /// values that it has lost. Older programs ignore this.
+        leaving: BTreeSet<LearnerId>,
     },
     /// Asks for the epoch that the learner is in.
     AskEpoch,

@@ -423,6 +423,8 @@ bugs! {
     ResendAfterRollback,
     /// Learners that differ without a majority still confirm writes.
     ConfirmInDispute,
+    /// A learner with holes lets a change remove the only learner that can fill them.
+    StoredWithHoles,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -155,6 +155,10 @@ pub const CASES: &[Case] = &[
         play: rollbacks::a_write_in_the_snapshot_is_not_applied_again,
     },
     Case { bug: Bug::ConfirmInDispute, play: repairs::learners_in_a_dispute_confirm_nothing },
+    Case {
+        bug: Bug::StoredWithHoles,
+        play: repairs::holes_delay_only_the_removal_of_a_learner_that_can_fill_them,
+    },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use paxosd_core::kv::Request;
 use paxosd_core::paxos::learner::LearnerConfig;
 use paxosd_core::paxos::log_file::{LogFile, LogReader as _, Retention};
-use paxosd_core::paxos::message::{Accepted, Envelope, Message, Outbound, ToAcceptor, ToLearner};
+use paxosd_core::paxos::message::{
+    Accepted, Envelope, Message, Outbound, ToAcceptor, ToLearner, ToProposer,
+};
 use paxosd_core::paxos::scrub::FileId;
 use paxosd_core::types::{
     Batch, Command, CommandId, Epoch, FormatVersion, Instant, LearnerId, NodeId, Operation,
@@ -126,6 +128,24 @@ pub(super) fn learners_in_a_dispute_confirm_nothing() {
     assert!(three.notices == 0, "a disputed learner confirms a write");
 }
 
+/// Two learners have lost the same volume, and the third one has not sent it yet.
+pub(super) fn holes_delay_only_the_removal_of_a_learner_that_can_fill_them() {
+    let ([first, second, third], mut three) = (learners(), Three::with_volumes(&learners()));
+    three.running.remove(&third);
+    for files in [first, second].map(|id| three.files(id)) {
+        let [_, volumes, ..] = files.files_by_kind();
+        volumes.first().and_then(|it| files.harm(*it, Harm::Missing, |_| 0)).expect("it has one");
+        files.0.borrow_mut().is_scrub_due = true;
+    }
+    three.wait();
+    assert!(three.lets_go(first, &[]), "holes delay a readmission");
+    assert!(three.lets_go(first, &[second]), "a removal waits in vain");
+    assert!(!three.lets_go(first, &[third]), "a removal drops the last copy");
+    three.start(third);
+    three.assert_repaired();
+    assert!(three.lets_go(first, &[third]));
+}
+
 /// Three learners, with a leader that tells them what is chosen.
 struct Three {
     now: Instant,
@@ -213,6 +233,17 @@ impl Three {
             let chosen = Accepted { slot, ballot: ballot(1), batch: Batch::of(&[command]) };
             arrival(ballot(1).proposer.node(), ToLearner::Chosen(chosen))
         });
+    }
+
+    /// Whether the learner `id` agrees to a change that removes the `leaving` ones.
+    fn lets_go(&mut self, id: NodeId, leaving: &[NodeId]) -> bool {
+        let leaving = leaving.iter().copied().map(LearnerId).collect();
+        let ask = ToLearner::AwaitStored { nonce: 1, slot: self.slot, leaving };
+        let host = self.running.get_mut(&id).expect("it runs");
+        let out = host.turn(self.now, vec![arrival(ballot(1).proposer.node(), ask)]);
+        out.iter().any(|it| {
+            matches!(it, Output::Send(_, Outbound::Proposer(_, ToProposer::Stored { .. })))
+        })
     }
 
     /// Lets a minute pass.

@@ -236,8 +236,8 @@ pub struct Learner {
     /// Whether a message of an epoch has come before this learner knew one.
     has_heard_of_epoch: bool,
     herald: Herald,
-    /// The requests of leaders to say when a slot is on disk, with their nonces.
-    awaited: BTreeMap<ProposerId, (u64, Slot)>,
+    /// The requests of leaders to say when a slot is on disk: nonce, slot and leaving learners.
+    awaited: BTreeMap<ProposerId, (u64, Slot, BTreeSet<LearnerId>)>,
     /// The log. Absent until the epoch is known, because the epoch limits its memory.
     log: Option<StateMachine>,
     /// What was restored from a backup, until this learner knows the first epoch: that epoch,
@@ -589,9 +589,9 @@ impl Learner {
             | ToLearner::Epoch(_)
             | ToLearner::AskEpoch
             | ToLearner::Questions { .. } => {}
-            ToLearner::AwaitStored { nonce, slot } => {
+            ToLearner::AwaitStored { nonce, slot, leaving } => {
                 self.catch_up.aim(slot);
-                self.awaited.insert(ProposerId(from), (nonce, slot));
+                self.awaited.insert(ProposerId(from), (nonce, slot, leaving));
                 self.report_stored(out);
             }
             ToLearner::Vote(vote) => {

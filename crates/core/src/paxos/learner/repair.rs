@@ -1,11 +1,12 @@
 //! The learner's part in the repair of logs: it fetches lost values from the other learners by
 //! their indices, reports a damaged snapshot to its sender, and pauses while its disk is full.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Accepted, Arrived, Effect, Learner, Outbound, ToLearner};
 use crate::paxos::log_file::{Condition, StoredEntry, Supply};
 use crate::paxos::message::Repair;
+use crate::paxos::scrub::FileId;
 use crate::types::{Bug, Index, Instant, LearnerId, planted};
 
 /// So many bytes of fetched values go into one volume.
@@ -47,6 +48,8 @@ pub(super) struct Mending {
     gathered: Vec<StoredEntry>,
     /// Through which index each learner has deleted its values.
     deleted: BTreeMap<LearnerId, Index>,
+    /// The learners that have no value for a hole, with the first index of that hole.
+    lacking: BTreeSet<(LearnerId, Index)>,
     /// Until when the snapshots of some learners are ignored.
     shunned: BTreeMap<LearnerId, Instant>,
 }
@@ -54,6 +57,16 @@ pub(super) struct Mending {
 impl Mending {
     pub(super) fn shuns(&self, now: Instant, learner: LearnerId) -> bool {
         self.is_paused || self.shunned.get(&learner).is_some_and(|until| now < *until)
+    }
+
+    /// Whether `learner` may have values that this one has lost.
+    pub(super) fn needs(&self, learner: LearnerId) -> bool {
+        let Condition { damaged, holes, .. } = &self.condition;
+        let mut firsts = holes.iter().map(|hole| *hole.start());
+        // A damaged file becomes a hole only with its repair.
+        let may_help = damaged.iter().any(|file| matches!(file, FileId::Log(_)))
+            || firsts.any(|first| !self.lacking.contains(&(learner, first)));
+        may_help && !planted(Bug::StoredWithHoles)
     }
 
     fn hand_over(&mut self) {
@@ -72,6 +85,8 @@ impl Repair {
 impl Learner {
     /// The state of the files has changed.
     pub fn on_condition(&mut self, condition: Condition) {
+        let is_open = |first: &Index| condition.holes.iter().any(|hole| hole.start() == first);
+        self.mending.lacking.retain(|(_, first)| is_open(first));
         self.mending.condition = condition;
     }
 
@@ -128,7 +143,10 @@ impl Learner {
         match repair {
             Repair::AskHash(slot) => self.audit.on_question(from, slot),
             Repair::Hash(slot, hash) => self.on_hash(from, slot, hash, out),
-            Repair::FetchValues(..) if self.is_faulty() => {}
+            Repair::FetchValues(first, _) if self.is_faulty() => {
+                let (deleted, entries) = (Index::ZERO, Vec::new());
+                out.push(Repair::Values { from: first, deleted, entries }.to(from));
+            }
             Repair::FetchValues(first, last) => {
                 self.mending.duties.push(Duty::SendValues(from, first, last));
             }
@@ -186,8 +204,12 @@ impl Learner {
         entries: Vec<StoredEntry>,
         out: &mut Vec<Effect>,
     ) {
-        let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else { return };
         let mending = &mut self.mending;
+        let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else {
+            mending.lacking.insert(answered);
+            return;
+        };
+        mending.lacking.remove(&answered);
         let Some((learner, _, last)) =
             mending.asked.take_if(|(to, from, _)| (*to, *from) == answered)
         else {

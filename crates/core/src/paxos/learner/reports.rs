@@ -16,12 +16,13 @@ impl Learner {
     /// Tells the leaders that asked for it that a slot is on disk.
     pub(super) fn report_stored(&mut self, out: &mut Vec<Effect>) {
         let (learner, durable) = (self.config.me, self.safe_slot());
-        self.awaited.retain(|&proposer, &mut (nonce, slot)| {
-            if slot <= durable {
+        self.awaited.retain(|&proposer, &mut (nonce, slot, ref leaving)| {
+            let is_stored = slot <= durable && !leaving.iter().any(|it| self.mending.needs(*it));
+            if is_stored {
                 let stored = ToProposer::Stored { learner, nonce };
                 out.push(Effect::Send(Outbound::Proposer(proposer, stored)));
             }
-            slot > durable
+            !is_stored
         });
     }
 

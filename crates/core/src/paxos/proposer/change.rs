@@ -271,8 +271,12 @@ impl Proposer {
             let identify = ToAcceptor::Identify { nonce };
             out.push(Effect::Send(Outbound::Acceptor(acceptor, identify)));
         }
+        let present = self.membership.iter().flat_map(|it| &it.epoch().learners).copied();
+        let leaving: BTreeSet<LearnerId> = present
+            .filter(|it| !change.members.learners.contains(it) && self.up.contains(&it.node()))
+            .collect();
         for &learner in &change.members.learners {
-            let wait = ToLearner::AwaitStored { nonce, slot };
+            let wait = ToLearner::AwaitStored { nonce, slot, leaving: leaving.clone() };
             out.push(Effect::Send(Outbound::Learner(learner, wait)));
         }
     }

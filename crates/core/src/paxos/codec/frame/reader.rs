@@ -357,10 +357,7 @@ impl Reader {
                     questions: questions.into_iter().map(Into::into).collect(),
                 }
             }
-            kind::AWAIT_STORED => {
-                let body::AwaitStored { nonce, slot } = self.body()?;
-                ToLearner::AwaitStored { nonce, slot: Slot::new(slot) }
-            }
+            kind::AWAIT_STORED => self.body::<body::AwaitStored>()?.message()?,
             kind::LEARNER_ASK_EPOCH => {
                 self.body::<()>()?;
                 ToLearner::AskEpoch

@@ -651,7 +651,8 @@ fn to_learner() -> impl Strategy<Value = ToLearner> {
         (acceptor(), any::<u64>(), slot())
             .prop_map(|(acceptor, nonce, slot)| ToLearner::HighestVote { acceptor, nonce, slot }),
         identity().prop_map(ToLearner::Identity),
-        (any::<u64>(), slot()).prop_map(|(nonce, slot)| ToLearner::AwaitStored { nonce, slot }),
+        (any::<u64>(), slot(), btree_set(learner(), 0..3))
+            .prop_map(|(nonce, slot, leaving)| ToLearner::AwaitStored { nonce, slot, leaving }),
         Just(ToLearner::AskEpoch),
         repair().prop_map(ToLearner::Repair),
         option::of(epoch()).prop_map(ToLearner::Epoch),

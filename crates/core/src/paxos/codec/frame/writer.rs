@@ -298,8 +298,8 @@ impl Writer<'_> {
                 };
                 self.frame(kind::CHECKPOINT, &body)
             }
-            ToLearner::AwaitStored { nonce, slot } => {
-                let body = body::AwaitStored { nonce: *nonce, slot: slot.get() };
+            ToLearner::AwaitStored { nonce, slot, leaving } => {
+                let body = body::AwaitStored::of(*nonce, *slot, leaving);
                 self.frame(kind::AWAIT_STORED, &body)
             }
             ToLearner::Repair(repair) => self.frame(kind::REPAIR, &RepairBody::from(repair)),

@@ -464,6 +464,21 @@ impl TryFrom<Notice> for message::Notice {
     }
 }
 
+impl super::AwaitStored {
+    pub(in crate::paxos::codec::frame) fn of(
+        nonce: u64,
+        slot: Slot,
+        leaving: &BTreeSet<LearnerId>,
+    ) -> Self {
+        Self { nonce, slot: slot.get(), leaving: learner_numbers(leaving) }
+    }
+
+    pub(in crate::paxos::codec::frame) fn message(self) -> Result<message::ToLearner, WireError> {
+        let (slot, leaving) = (Slot::new(self.slot), learners(&self.leaving)?);
+        Ok(message::ToLearner::AwaitStored { nonce: self.nonce, slot, leaving })
+    }
+}
+
 impl Returned {
     /// These commands, which `proposer` returns to their gateway.
     pub(in crate::paxos::codec::frame) fn of(

@@ -328,12 +328,14 @@ pub(super) struct Stored {
     pub(super) nonce: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(super) struct AwaitStored {
     #[prost(fixed64, tag = "1")]
-    pub(super) nonce: u64,
+    nonce: u64,
     #[prost(uint64, tag = "2")]
-    pub(super) slot: u64,
+    slot: u64,
+    #[prost(uint32, repeated, tag = "3")]
+    leaving: Vec<u32>,
 }
 
 /// A proposal, chosen or not. Its value is the payload.
