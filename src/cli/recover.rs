@@ -5,15 +5,13 @@ use std::error::Error;
 use std::io;
 use std::iter;
 
-use rustix::io::Errno;
-
 use super::args::RecoverArgs;
 use super::backup::keys_in;
 use super::exit::{Exit, Failure};
 use super::output;
 use super::restore::Founder;
 use crate::config::Env;
-use crate::paxos::journal::Torn;
+use crate::paxos::journal::{StorageError, Torn};
 use crate::storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError};
 use crate::types::{AcceptorId, Index, Role};
 
@@ -173,12 +171,16 @@ fn is_of_system(error: &SurvivorsError) -> bool {
     let mut causes = iter::successors(Some(error), |&error| error.source());
     causes.any(|cause| {
         let code = cause.downcast_ref().and_then(io::Error::raw_os_error);
-        code.is_some_and(|code| code != Errno::IO.raw_os_error())
+        code.is_some_and(|code| {
+            !StorageError::new(io::Error::from_raw_os_error(code)).is_bad_sector()
+        })
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+
     use super::*;
     use crate::paxos::journal::{Generation, JournalError, Position, StorageError};
 

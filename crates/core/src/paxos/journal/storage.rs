@@ -7,9 +7,18 @@ use bytes::Bytes;
 
 use super::{Generation, Position};
 
-/// The errors with which Linux reports bad sectors and wrong checksums: `EIO`, `EBADMSG` and
-/// `EUCLEAN`.
-const BAD_SECTOR: [i32; 3] = [5, 74, 117];
+/// The errors with which Linux says that bytes are lost.
+///
+/// The block layer's other errors concern the device or the way to it, and are no damage:
+/// `ETIMEDOUT`, `ENOLINK`, `EREMOTEIO`, `EBADE`, `EREMCHG` and `ENODEV`. Nor are its refusals, such
+/// as `ENOSPC`, `ENOMEM`, `EBUSY`, `EAGAIN`, `EOPNOTSUPP` and those of zoned devices.
+const BAD_SECTOR: [i32; 5] = [
+    5,   // EIO: any failed read through the page cache, and a wrong checksum of btrfs
+    61,  // ENODATA: a medium error in a direct read
+    74,  // EBADMSG: a wrong checksum in the metadata of ext4 or XFS
+    84,  // EILSEQ: the device's protection information does not match
+    117, // EUCLEAN: inconsistent metadata of a file system
+];
 
 /// An error of the storage. Its text names the file.
 #[derive(Debug, thiserror::Error)]
@@ -131,5 +140,17 @@ pub trait Storage: fmt::Debug {
     /// A random number that no caller can know. Without one, the journal has no salt.
     fn draw_salt(&mut self) -> Option<u64> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_medium_error_is_damage_and_a_timeout_is_not() {
+        let is_damage =
+            |code| StorageError::new(io::Error::from_raw_os_error(code)).is_bad_sector();
+        assert_eq!([61, 84, 110, 67].map(is_damage), [true, true, false, false]);
     }
 }
