@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, StatFs, fadvise};
 
 use self::recycler::{Order, Recycler};
 use self::shelf::Shelf;
@@ -38,6 +38,12 @@ pub(super) const SPARE: &str = "spare-";
 /// Maximum number of spare files. Further old segments are deleted.
 pub(super) const SPARES_MAX: usize = 2;
 
+/// The types of the file systems that copy on write: btrfs, ZFS and bcachefs.
+const COPYING: [u32; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
+
+/// Such a file system keeps this much free, for its metadata and the writes of other programs.
+const COPYING_MARGIN_BYTES: u64 = 8 << 20;
+
 /// The segments of one directory.
 #[derive(Debug)]
 pub struct Segments {
@@ -49,6 +55,7 @@ pub struct Segments {
     current: Option<(Generation, Writer)>,
     reader: Reader,
     recycler: Recycler,
+    copies_on_write: bool,
     observer: Option<SyncObserver>,
     /// This must be the last field, so that the directory stays locked until the recycler has
     /// ended.
@@ -93,6 +100,7 @@ impl Segments {
             current: None,
             reader,
             recycler,
+            copies_on_write: rustix::fs::statfs(parent).is_ok_and(|it| is_copying(&it)),
             observer: None,
             _lock: lock,
         })
@@ -199,6 +207,10 @@ impl Storage for Segments {
         !matches!(self.shelf.prepare(segments), Err(DiskError::Full { .. }))
     }
 
+    fn can_overwrite(&self, bytes: u64) -> bool {
+        !self.copies_on_write || free_bytes(&self.shelf.dir) >= bytes
+    }
+
     fn note_end(&mut self, end: Position) {
         self.recycler.note_end(end);
     }
@@ -264,10 +276,21 @@ pub(super) fn forget_cached(
     Ok(())
 }
 
-/// The bytes that can still be written into `dir`. If that is not known, there is no limit.
+/// The bytes that new files in `dir` can still take. If that is not known, there is no limit.
 pub(crate) fn free_bytes(dir: &Path) -> u64 {
-    let found = rustix::fs::statvfs(dir).ok().filter(|found| found.f_blocks > 0);
-    found.map_or(u64::MAX, |found| found.f_bavail.saturating_mul(found.f_frsize))
+    match rustix::fs::statfs(dir) {
+        Ok(found) if found.f_files > 0 && found.f_ffree == 0 => 0,
+        Ok(found) if found.f_blocks > 0 => {
+            let margin = if is_copying(&found) { COPYING_MARGIN_BYTES } else { 0 };
+            let block = u64::try_from(found.f_frsize).unwrap_or(u64::MAX);
+            found.f_bavail.saturating_mul(block).saturating_sub(margin)
+        }
+        Ok(_) | Err(_) => u64::MAX,
+    }
+}
+
+fn is_copying(file_system: &StatFs) -> bool {
+    u32::try_from(file_system.f_type).is_ok_and(|it| COPYING.contains(&it))
 }
 
 /// Fails unless `dir` has space for `bytes`. An attempt would take the last bytes from others.

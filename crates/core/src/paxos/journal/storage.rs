@@ -129,6 +129,13 @@ pub trait Storage: fmt::Debug {
         true
     }
 
+    /// Whether so many bytes can be written into segments that exist. On a file system that copies
+    /// on write, they need free space.
+    #[doc(hidden)]
+    fn can_overwrite(&self, _bytes: u64) -> bool {
+        true
+    }
+
     /// All before `end` is synced. The storage may keep that apart from the segments, at any time.
     fn note_end(&mut self, _end: Position) {}
 

@@ -46,9 +46,9 @@ impl<S: Storage> Journal<S> {
         let left = self.tail.map_or(0, |tail| free_bytes(self.tail_bytes, tail.offset));
         // Records are not split, so many of them may fill only half of each segment.
         let segments = if bytes <= segment / 4 * 3 { 1 } else { 2 * bytes / segment + 1 };
-        usize::try_from(bytes).is_ok_and(|bytes| bytes <= left)
-            || self.storage.reserve(usize::try_from(segments).unwrap_or(usize::MAX))
-            || planted(Bug::NoReserve)
+        let has_files = usize::try_from(bytes).is_ok_and(|bytes| bytes <= left)
+            || self.storage.reserve(usize::try_from(segments).unwrap_or(usize::MAX));
+        has_files && self.storage.can_overwrite(bytes) || planted(Bug::NoReserve)
     }
 
     /// The same for one record.
@@ -65,7 +65,7 @@ impl<S: Storage> Journal<S> {
 
     /// Whether the disk has space for one more segment.
     pub(crate) fn has_next_segment(&mut self) -> bool {
-        self.storage.reserve(1)
+        self.storage.reserve(1) && self.storage.can_overwrite(self.segment_bytes() / CONTROL_PART)
     }
 
     /// What the journal can take while its disk has less than it should keep free. The spare
