@@ -23,6 +23,10 @@ pub(crate) struct FileReport {
     pub(crate) outvoted: Vec<String>,
     /// Whether only the reserve of its disk is left.
     pub(crate) is_full: bool,
+    /// What the last probe has found wrong with the disk, such as `has no free inodes`.
+    pub(crate) failure: Option<String>,
+    /// How many more free bytes a learner would need to repair its files.
+    pub(crate) repair_lacks_bytes: u64,
     pub(crate) scrub: ScrubReport,
 }
 

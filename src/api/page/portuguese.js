@@ -207,6 +207,14 @@ export const FINDINGS = {
         `${all(nodes)} encontrou arquivos danificados.`,
         "O nó se repara sozinho. Se isto durar, `paxosd why` diz o que fazer.",
     ],
+    disk_failing: (nodes) => [
+        `O disco de ${all(nodes)} falhou em um teste de gravação ou de leitura.`,
+        "Verifique o disco e a montagem. `paxosd why` mostra o erro.",
+    ],
+    no_repair_space: (nodes) => [
+        `O disco de ${all(nodes)} está cheio demais para reparar um arquivo danificado.`,
+        "Aumente o disco, ou libere espaço. `paxosd why` diz quanto falta.",
+    ],
     files_repaired: (nodes, value) => [
         `${all(nodes)} reparou arquivos danificados desde que iniciou: ${value}.`,
         "Se isto acontecer de novo, troque o disco.",

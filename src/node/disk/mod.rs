@@ -1,9 +1,11 @@
 //! What acceptors and learners share for a disk that is damaged or full.
 //!
 //! The core decides what to check and how to repair it. `scrub` runs the checks, and `space` tells
-//! the leader what the disk can take. `glance` notices deleted segments.
+//! the leader what the disk can take. `glance` notices deleted segments, and `probe` a disk that
+//! takes no writes.
 
 mod glance;
+mod probe;
 mod scrub;
 mod space;
 

@@ -63,11 +63,13 @@ pub(in crate::node) fn start_scrubber(
     let (reader, repair_identity) = (directory.reader(), directory.identity_repair());
     let scrubber = Scrubber { shared: shared.clone(), owner, orders, reader, repair_identity };
     let last_pass = directory.is_new().then(Instant::now);
+    let path = directory.path().to_owned();
     shared.tracker.spawn(async move {
         let _guard = scrubber.shared.failed.on_panic("scrubber");
         tokio::select! {
             () = scrubber.shared.stop.cancelled() => {}
             () = scrubber.wake_owner() => {}
+            () = super::probe::watch(&scrubber.shared, &path) => {}
             _ = scrubber.check_suspects() => {}
             _ = scrubber.make_passes(last_pass) => {}
         }

@@ -333,6 +333,7 @@ impl LogThread {
         let (held, keys_bytes) = self.progress.needs();
         log.hold(held);
         self.space.look(&self.shared, log.bytes_in_use(), |free| log.space(free, keys_bytes));
+        self.shared.disk.report().repair_lacks_bytes = log.repair_lacks_bytes();
         let (retention, now_ms) = self.retention_now();
         let mut next = None;
         if self.chores.is_ready() {

@@ -11,12 +11,15 @@ use crate::survey::files::FileReport;
 /// The name and the help of a gauge, and its value.
 type OfReport = (&'static str, &'static str, fn(&FileReport) -> u64);
 
-const OF_REPORT: [OfReport; 4] = [
+const OF_REPORT: [OfReport; 5] = [
     ("files_damaged", "Damaged files that wait for a repair", |it| {
         it.damaged_count.max((!it.is_sound()).into())
     }),
     ("values_missing", "Values that this learner has lost", |it| it.missing_count),
     ("disk_full", "Whether only the reserve of the disk is left", |it| it.is_full.into()),
+    ("disk_failing", "Whether the last probe or scrub of the disk failed", |it| {
+        (it.failure.is_some() || it.scrub.error.is_some()).into()
+    }),
     ("scrub_timestamp_seconds", "When all files were last checked", |it| it.scrub.ended_s),
 ];
 

@@ -13,6 +13,7 @@ impl Picture<'_> {
         for seen in self.nodes {
             let Some(files) = seen.state().map(|state| &state.files) else { continue };
             let name = &seen.target.name;
+            found.certain.extend(failing(seen, files).or_else(|| lacks_repair_space(seen, files)));
             if !files.is_sound() {
                 found.certain.push(self.damaged(seen, files));
             } else if files.repaired > 0 {
@@ -48,15 +49,15 @@ impl Picture<'_> {
         let text = if !files.damaged.is_empty() {
             format!("{name} has found damage in {}.", list(&files.damaged, "and"))
         } else if files.missing.is_empty() {
-            format!("{name} has found damage, and keeps its old files in the folder `damaged`.")
+            format!("{name} has found damage, and keeps its old files.")
         } else {
             format!("{name} has lost {} to damage.", values(&files.missing))
         };
         let advice = if files.is_full {
             "Free space on its disk. It then repairs itself.".to_owned()
         } else if is_acceptor && !self.has_quorum() {
-            "It can vote again only with a majority of the acceptors. If that is lost, `paxosd \
-             recover DIR` reads the damaged files too."
+            "Check its disk: it votes again once it can read its journal, or with a majority of \
+             the acceptors. If both are lost, `paxosd recover DIR` reads the damaged files too."
                 .to_owned()
         } else if is_acceptor {
             format!(
@@ -70,9 +71,7 @@ impl Picture<'_> {
             "It fetches what it lacks from the other nodes. Keep them running, and delete nothing."
                 .to_owned()
         } else {
-            "It repairs itself. That needs format version 8, and as much free space as the list \
-             takes in its folder `segments`."
-                .to_owned()
+            "It repairs itself. That needs format version 8.".to_owned()
         };
         finding(Kind::FilesDamaged, &[seen], text, advice)
     }
@@ -112,6 +111,26 @@ impl Picture<'_> {
         };
         Some(finding(Kind::ValuesLost, &answering, text, advice).with_value(last))
     }
+}
+
+fn failing(seen: &AskedNode, files: &FileReport) -> Option<Finding> {
+    let name = &seen.target.name;
+    let (text, advice) = if let Some(failure) = &files.failure {
+        let advice = "Check the disk and its mount, with `dmesg` and `df -i`. Keep the other nodes \
+                      running, and delete no files of paxosd.";
+        (format!("The disk of {name} {failure}."), advice)
+    } else {
+        let advice = "Check the disk and the permissions of the file. Then run `paxosd scrub`.";
+        (format!("The last scrub of {name} failed: {}.", files.scrub.error.as_ref()?), advice)
+    };
+    Some(finding(Kind::DiskFailing, &[seen], text, advice))
+}
+
+fn lacks_repair_space(seen: &AskedNode, files: &FileReport) -> Option<Finding> {
+    let bytes = Some(files.repair_lacks_bytes).filter(|bytes| *bytes > 0 && !files.is_full)?;
+    let text = format!("The disk of {} is too full to repair a damaged file.", seen.target.name);
+    let advice = format!("Enlarge the disk, or free at least {} MiB.", bytes.div_ceil(1 << 20));
+    Some(finding(Kind::NoRepairSpace, &[seen], text, advice).with_value(bytes))
 }
 
 /// `the values from index 5 to 9 and 12 to 20`, or `the value at index 4`.

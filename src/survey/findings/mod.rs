@@ -152,6 +152,10 @@ kinds! {
     ValuesLost = "values_lost", Error;
     /// A node has damaged files that it has not repaired yet.
     FilesDamaged = "files_damaged", Warning;
+    /// A disk cannot sync or make a file, or its last scrub failed.
+    DiskFailing = "disk_failing", Warning;
+    /// A learner lacks the free space that a repair would need.
+    NoRepairSpace = "no_repair_space", Warning;
     /// A learner keeps a state that most learners have contradicted.
     LearnerOutvoted = "learner_outvoted", Warning;
     /// Several acceptors vote, but only one learner counts.

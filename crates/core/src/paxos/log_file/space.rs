@@ -12,6 +12,9 @@ const ENTRY_BYTES: usize = 128;
 /// Segments in the reserve, for the writes that are on their way.
 const RESERVED_SEGMENTS: u64 = 2;
 
+/// A repair has at most so many segments twice at a time.
+const REPAIR_SEGMENTS: u64 = 4;
+
 /// When space is tight, a new cut is due after this part of the size of a checkpoint.
 const TIGHT_PART: u64 = 4;
 
@@ -24,6 +27,7 @@ pub(super) struct Usage {
     /// What another learner needs in place of deleted slots: the keys and the volumes.
     transfer_bytes: Option<u64>,
     keys_bytes: u64,
+    free_bytes: Option<u64>,
     /// The bytes of the segments, and the free ones.
     room_bytes: Option<u64>,
     /// Whether the reserve will soon be reached.
@@ -39,6 +43,7 @@ impl<S: Storage> LogFile<S> {
             transfer_bytes: Some(keys_bytes + volumes),
             keys_bytes,
             room_bytes: free_bytes.checked_add(self.bytes_in_use()),
+            free_bytes: Some(free_bytes),
             is_tight: false,
         };
         let here = self.here(0).filter(|here| self.advances() && self.is_worth_moving(*here));
@@ -47,6 +52,14 @@ impl<S: Storage> LogFile<S> {
         let reserve = keys_bytes + (moved + RESERVED_SEGMENTS) * self.journal.segment_bytes();
         self.usage.is_tight = free_bytes < 2 * reserve;
         if free_bytes < reserve { self.journal.space_in_reserve() } else { Space::Enough }
+    }
+
+    /// How many free bytes a repair would lack: it writes one more snapshot, and some files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn repair_lacks_bytes(&self) -> u64 {
+        let files = (REPAIR_SEGMENTS + RESERVED_SEGMENTS) * self.journal.segment_bytes();
+        self.usage.free_bytes.map_or(0, |free| (self.usage.keys_bytes + files).saturating_sub(free))
     }
 
     /// Whether the disk has space for `entries`. If not, the host keeps them and tries again later.

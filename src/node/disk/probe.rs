@@ -1,0 +1,65 @@
+//! Gathers evidence that a node's disk works, also while nobody writes: it makes a small file, and
+//! syncs it.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::LOOK_EVERY;
+use crate::node::{Shared, answer};
+use crate::storage::is_full;
+
+/// The time between two probes, and the time that one may take.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// Probes the disk of the node's directory `dir` for ever, and reports a failure.
+pub(super) async fn watch(shared: &Shared, dir: &Path) {
+    loop {
+        let has_failed = shared.disk.report().failure.is_some();
+        sleep(if has_failed { LOOK_EVERY } else { PERIOD }).await;
+        let ((reply, mut result), dir) = (oneshot::channel(), dir.to_owned());
+        // The runtime would wait for a hung thread of its own when the node stops.
+        let thread = std::thread::Builder::new().name("probe".to_owned());
+        if let Err(error) = thread.spawn(move || answer(reply, probe(&dir))) {
+            warn!(%error, "cannot probe the disk");
+        } else if let Ok(found) = timeout(PERIOD, &mut result).await {
+            report(shared, found.ok().flatten());
+        } else {
+            report(shared, Some(format!("has not finished a sync in {} s", PERIOD.as_secs())));
+            drop(result.await);
+        }
+    }
+}
+
+/// What is wrong with the disk, as the end of a sentence about it.
+fn probe(dir: &Path) -> Option<String> {
+    let error = write_file(dir).err()?;
+    if rustix::fs::statvfs(dir).is_ok_and(|it| it.f_files > 0 && it.f_favail == 0) {
+        return Some("has no free inodes".to_owned());
+    }
+    // A lack of bytes has its own report.
+    let is_reported = is_full(&error) && crate::storage::free_bytes(dir) == 0;
+    (!is_reported).then(|| format!("cannot store a file: {error}"))
+}
+
+fn write_file(dir: &Path) -> io::Result<()> {
+    let path = dir.join("probe.tmp");
+    let mut file = File::create(&path)?;
+    fs::remove_file(&path)?;
+    file.write_all(b"\n")?;
+    file.sync_data()
+}
+
+fn report(shared: &Shared, failure: Option<String>) {
+    let before = std::mem::replace(&mut shared.disk.report().failure, failure.clone());
+    match failure {
+        _ if failure == before => {}
+        Some(failure) => warn!("the disk {failure}"),
+        None => info!("the disk works again"),
+    }
+}
