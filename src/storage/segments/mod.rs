@@ -27,6 +27,7 @@ use self::shelf::Shelf;
 use super::checkpoint::sync_directory;
 use super::direct::{Route, Writer};
 use super::newest::Newest;
+use super::whole::is_bad_sector;
 use super::{DiskError, Reader};
 use crate::paxos::journal::{Extent, Generation, Position, Storage, StorageError};
 
@@ -304,6 +305,9 @@ pub(super) fn extent(file: &File) -> io::Result<Extent> {
     let length = file.metadata()?.len();
     let Some(bytes) = length.checked_sub(END_BYTES) else { return Ok(Extent::Cut(length)) };
     let mut end = [0; END.len()];
-    file.read_exact_at(&mut end, bytes)?;
+    match file.read_exact_at(&mut end, bytes) {
+        Err(error) if is_bad_sector(&error) => return Ok(Extent::Cut(length)),
+        read => read?,
+    }
     Ok(if end == END { Extent::Whole(bytes) } else { Extent::Cut(length) })
 }

@@ -40,7 +40,7 @@ impl<S: Storage> Durable<S> {
     pub fn open(config: AcceptorConfig, storage: S) -> Result<(Self, Recovery), JournalError> {
         let mut acceptor = Acceptor::new(config);
         let (mut journal, recovery) =
-            Journal::open(storage, None, |_, record| acceptor.replay(record))?;
+            Journal::open_votes(storage, |_, record| acceptor.replay(record))?;
         journal.note_end();
         Ok((Self { acceptor, journal, damaged: BTreeSet::new(), is_short: false }, recovery))
     }

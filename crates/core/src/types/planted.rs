@@ -425,6 +425,10 @@ bugs! {
     ConfirmInDispute,
     /// A learner with holes lets a change remove the only learner that can fill them.
     StoredWithHoles,
+    /// An acceptor takes an unreadable block after its last good batch for the end of its journal.
+    UnreadableIsEnd,
+    /// An acceptor passes over a closed segment whose votes are not trimmed.
+    SkipUntrimmedSegment,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -159,6 +159,10 @@ pub const CASES: &[Case] = &[
         bug: Bug::StoredWithHoles,
         play: repairs::holes_delay_only_the_removal_of_a_learner_that_can_fill_them,
     },
+    Case {
+        bug: Bug::UnreadableIsEnd,
+        play: journals::a_bad_sector_is_harmless_only_beyond_a_readable_end,
+    },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -12,6 +12,7 @@
 //! torn tail. The journal detects this only before an end that its storage has noted.
 
 mod frame;
+mod harmless;
 #[cfg(test)]
 pub(crate) mod memory;
 mod recovery;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 
 use super::frame::{Behind, Due, Salt, Scanned, Sealed, WINDOW, Window};
+use super::harmless::{self, BadSectors};
 use super::{
     Extent, FIRST_READ, Generation, Journal, JournalError, MEASURE, Position, READ, SegmentInfo,
     Staged, Storage, StorageError,
@@ -51,18 +52,40 @@ impl<S: Storage> Journal<S> {
     /// When a durable batch cannot be read, a segment is missing, `visit` refuses a record, or the
     /// storage fails. Nothing on disk has changed then, except that a torn tail may be overwritten.
     pub fn open(
-        mut storage: S,
+        storage: S,
         from: Option<Generation>,
+        visit: impl FnMut(Position, Record) -> Result<(), String>,
+    ) -> Result<(Self, Recovery), JournalError> {
+        Self::open_with(storage, (from, None), visit)
+    }
+
+    /// The same for an acceptor, which must not lose its identity to [harmless](super::harmless)
+    /// damage.
+    pub(crate) fn open_votes(
+        storage: S,
+        visit: impl FnMut(Position, Record) -> Result<(), String>,
+    ) -> Result<(Self, Recovery), JournalError> {
+        let first_needed = harmless::first_needed(&storage);
+        Self::open_with(storage, (None, Some(first_needed)), visit)
+    }
+
+    /// With `first_needed`, the segments before it are not read, and bad sectors may be harmless.
+    fn open_with(
+        mut storage: S,
+        (from, first_needed): (Option<Generation>, Option<Generation>),
         visit: impl FnMut(Position, Record) -> Result<(), String>,
     ) -> Result<(Self, Recovery), JournalError> {
         let bytes = storage.segment_bytes();
         if !(256..u64::from(u32::MAX)).contains(&bytes) {
             return Err(JournalError::SegmentSize { bytes });
         }
-        let generations = storage.segments();
-        check_contiguous(&generations, from)?;
-        let tail_bytes = check_whole(&storage, &generations)?;
-        let mut replay = Replay { visit, past: Past::default(), found: Recovery::default() };
+        let all = storage.segments();
+        let (spent, generations) = all.split_at(all.partition_point(|it| Some(*it) < first_needed));
+        check_contiguous(generations, from)?;
+        let is_tolerant = first_needed.is_some();
+        let mut tail_bytes = check_whole(&storage, generations, is_tolerant)?;
+        let (past, found) = (Past::default(), Recovery::default());
+        let mut replay = Replay { visit, past, found, is_tolerant, flawed: None };
         let mut tail = None;
         if let Some((last, before)) = generations.split_last() {
             for generation in before {
@@ -74,13 +97,23 @@ impl<S: Storage> Journal<S> {
             }
             tail = Some(replay.read_last(&mut storage, *last)?);
         }
-        let Replay { past, mut found, .. } = replay;
+        let Replay { mut past, mut found, flawed, .. } = replay;
         found.segments = past.segments.len();
         let floor = past.floor.unwrap_or(Generation::FIRST);
-        if generations.first().is_some_and(|first| *first > floor) {
+        let needed = floor.max(first_needed.unwrap_or(floor));
+        if generations.first().is_some_and(|first| *first > needed) {
             // The journal deletes a file only after a durable batch has released it. So this file
             // disappeared for another reason.
-            return Err(JournalError::Missing { segment: floor });
+            return Err(JournalError::Missing { segment: needed });
+        }
+        if let Some((_, SegmentInfo { summary, .. })) = past.segments.first().cloned() {
+            // They stay in the list until a durable batch releases them.
+            past.segments
+                .splice(..0, spent.iter().map(|it| (*it, SegmentInfo::new(summary.clone()))));
+        }
+        if let Some(tail) = tail.filter(|tail| Some(tail.generation) == flawed && tail.offset > 0) {
+            // The segment counts as full, so that no batch goes onto its bad sectors.
+            tail_bytes = tail.offset;
         }
         let mut journal = Self {
             storage,
@@ -88,12 +121,12 @@ impl<S: Storage> Journal<S> {
             tail,
             tail_bytes,
             sequence: past.sequence.unwrap_or(0),
-            needed: floor,
+            needed,
             floor,
             promised: past.promised.max(past.summed),
             salt: past.salt,
             first_batches: past.first_batches,
-            damaged_through: None,
+            damaged_through: flawed.max(spent.last().copied()),
             body: BytesMut::new(),
             opening: BytesMut::new(),
             staged: Vec::new(),
@@ -123,7 +156,11 @@ fn check_contiguous(
 
 /// Refuses a segment that was cut short, even by a few bytes. A crash cannot do this, and nobody
 /// knows what the missing part contained. Returns the size of the last segment.
-fn check_whole<S: Storage>(storage: &S, generations: &[Generation]) -> Result<u64, JournalError> {
+fn check_whole<S: Storage>(
+    storage: &S,
+    generations: &[Generation],
+    is_tolerant: bool,
+) -> Result<u64, JournalError> {
     let mut last = 0;
     for &generation in generations {
         let position = Position { generation, offset: 0 };
@@ -131,6 +168,10 @@ fn check_whole<S: Storage>(storage: &S, generations: &[Generation]) -> Result<u6
             storage.extent(generation).map_err(JournalError::storage(MEASURE, position))?;
         match extent {
             Extent::Whole(bytes) => last = bytes,
+            // Only the mark after the segment is damaged.
+            Extent::Cut(bytes) if is_tolerant && harmless::has_full_length(storage, bytes) => {
+                last = storage.segment_bytes();
+            }
             Extent::Cut(offset) => {
                 let position = Position { generation, offset };
                 return Err(JournalError::damaged(position, "the segment was cut short here"));
@@ -247,6 +288,10 @@ struct Replay<V> {
     visit: V,
     past: Past,
     found: Recovery,
+    /// Whether bad sectors beyond a readable end are harmless.
+    is_tolerant: bool,
+    /// The last segment with such sectors.
+    flawed: Option<Generation>,
 }
 
 impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
@@ -325,7 +370,14 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         generation: Generation,
     ) -> Result<End, JournalError> {
         let mut position = Position { generation, offset: 0 };
-        let mut window = Window::new(reader(storage, generation), WINDOW);
+        let (sectors, is_tolerant) = (BadSectors::default(), self.is_tolerant);
+        let read = |offset, length| match storage.read(generation, offset, length) {
+            Err(error) if is_tolerant && error.is_bad_sector() => {
+                sectors.read_around(storage, Position { generation, offset }, length)
+            }
+            read => read,
+        };
+        let mut window = Window::new(read, WINDOW);
         let bad = loop {
             let found =
                 window.examine(position.offset).map_err(JournalError::storage(READ, position))?;
@@ -347,6 +399,9 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         let (behind, file_end) = window
             .search(position.offset, Due { generation, sequence: expected, salt: self.past.salt })
             .map_err(JournalError::storage(READ, position))?;
+        if sectors.are_harmless(position, bad.is_none())? {
+            self.flawed = Some(generation);
+        }
         if let Some(behind) = behind
             && !planted(Bug::CutTheMiddle)
         {
