@@ -27,19 +27,6 @@ impl Directory {
         Ok(!damaged_folders(self.path())?.is_empty())
     }
 
-    /// Sets the journal of an acceptor aside, and continues with a new storage id.
-    pub(crate) fn set_journal_aside(&mut self) -> Result<(), DiskError> {
-        let (dir, to) = (self.path(), self.path().join(DAMAGED));
-        // Without these two, an earlier attempt has stopped halfway.
-        if to.join(segments::DIRECTORY).exists() && dir.join(IDENTITY).exists() {
-            rename(&to, &unused_folder(dir, DAMAGED))?;
-        }
-        // The old id must never be seen with an empty journal, so it goes first.
-        move_into(dir, &[IDENTITY, segments::DIRECTORY], &to)?;
-        Newest::forget(dir)?;
-        self.renew_identity()
-    }
-
     /// Keeps all that a learner has for the operator, and leaves it empty. Returns where it is.
     pub(crate) fn set_outvoted_aside(&self) -> Result<PathBuf, DiskError> {
         let (dir, to) = (self.path(), unused_folder(self.path(), OUTVOTED));
@@ -151,13 +138,13 @@ fn folders(dir: &Path, kind: &str) -> Result<Vec<PathBuf>, DiskError> {
         .collect())
 }
 
-fn unused_folder(dir: &Path, kind: &str) -> PathBuf {
+pub(super) fn unused_folder(dir: &Path, kind: &str) -> PathBuf {
     let mut all = (1..=u32::MAX).map(|number| dir.join(format!("{kind}-{number}")));
     all.find(|path| !path.exists()).expect("no directory has billions of folders")
 }
 
 /// Moves `from` durably, unless it is missing.
-fn rename(from: &Path, to: &Path) -> Result<(), DiskError> {
+pub(super) fn rename(from: &Path, to: &Path) -> Result<(), DiskError> {
     let Some((old, new)) = from.parent().zip(to.parent()).filter(|_| from.exists()) else {
         return Ok(());
     };

@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
@@ -27,7 +27,9 @@ const LOCK: &str = "lock";
 pub struct Directory {
     path: PathBuf,
     identity: Identity,
-    storage: StorageId,
+    pub(super) storage: StorageId,
+    /// The same id, for the thread that repairs the identity file.
+    repaired_as: Arc<Mutex<StorageId>>,
     is_new: bool,
     reader: Reader,
     /// A checkpoint that is being written.
@@ -71,6 +73,7 @@ impl Directory {
         // Values and keys may be secrets, so other users may not look in.
         DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed())?;
         let lock = Arc::new(lock(path)?);
+        super::standby::finish_adoption(path)?;
         let (storage, is_new) = match read_identity(path, identity) {
             Ok(Some(storage)) => (storage, false),
             Ok(None) => (write_identity(path, identity, new_storage_id())?, true),
@@ -79,24 +82,34 @@ impl Directory {
         // The process that created the directory may have been killed before its name was durable.
         sync_directory(path)?;
         let (identity, reader) = (identity.clone(), Reader::new(path));
-        Ok(Self { path: path.to_owned(), identity, storage, is_new, reader, draft: None, lock })
+        let (path, repaired_as) = (path.to_owned(), Arc::new(Mutex::new(storage)));
+        Ok(Self { path, identity, storage, repaired_as, is_new, reader, draft: None, lock })
     }
 
-    /// Continues with a new storage id.
-    pub(super) fn renew_identity(&mut self) -> Result<(), DiskError> {
-        self.storage = write_identity(&self.path, &self.identity, new_storage_id())?;
-        Ok(())
+    pub(super) const fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Keeps other threads from repairing the identity file, so that the storage id can change.
+    pub(super) fn lock_storage_id(&self) -> MutexGuard<'_, StorageId> {
+        self.repaired_as.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What checks the identity file on another thread, and writes it again if it is not sound. It
     /// returns whether it did.
     pub(crate) fn identity_repair(&self) -> impl Fn() -> Result<bool, DiskError> + Clone + use<> {
-        let (path, identity, storage) = (self.path.clone(), self.identity.clone(), self.storage);
-        move || match read_identity(&path, &identity) {
-            Err(error) if error.is_damage() || matches!(error, DiskError::Unidentified { .. }) => {
-                write_identity(&path, &identity, storage).map(|_| true)
+        let (path, identity, storage) =
+            (self.path.clone(), self.identity.clone(), self.repaired_as.clone());
+        move || {
+            let storage = storage.lock().unwrap_or_else(PoisonError::into_inner);
+            match read_identity(&path, &identity) {
+                Err(error)
+                    if error.is_damage() || matches!(error, DiskError::Unidentified { .. }) =>
+                {
+                    write_identity(&path, &identity, *storage).map(|_| true)
+                }
+                read => read.map(|_| false),
             }
-            read => read.map(|_| false),
         }
     }
 

@@ -170,7 +170,10 @@ pub(super) fn write_identity(
 /// The storage id for the directory of `expected`, whose identity file is lost or damaged: that in
 /// its journal, or else a new one. `None` if the directory may be that of another node or program.
 pub(super) fn lost_storage_id(dir: &Path, expected: &Identity) -> Option<StorageId> {
-    let text = fs::read(dir.join(IDENTITY)).unwrap_or_default();
+    let text = fs::read(dir.join(IDENTITY));
+    // A read error may pass. A new id would overwrite the one that fits the journal.
+    let may_return = text.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
+    let text = text.unwrap_or_default();
     let is_other_format =
         serde_json::from_slice(&text).is_ok_and(|AnyFormat { format }| format != FORMAT);
     let has_flipped =
@@ -185,7 +188,7 @@ pub(super) fn lost_storage_id(dir: &Path, expected: &Identity) -> Option<Storage
                 (Role::Acceptor, storage, epoch.map(|(it, _)| it))
             }
             Some(Summary::Learner { storage, epoch, .. }) => (Role::Learner, storage, epoch),
-            None => return Some(new_storage_id()),
+            None => return (!may_return).then(new_storage_id),
         };
     let is_ours = epoch.is_none_or(|epoch| {
         let mut owners = epoch.acceptors.iter().filter(|(_, its)| **its == storage);

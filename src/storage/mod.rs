@@ -18,6 +18,7 @@ mod restore;
 mod scan;
 mod segments;
 mod snapshots;
+mod standby;
 mod survivors;
 #[cfg(test)]
 mod tests;

@@ -118,7 +118,7 @@ fn a_flipped_bit_in_the_middle_is_refused_with_its_place_and_that_acceptor_does_
         cluster.client(1).post("/send?timeout_ms=1000", &json!({ "value": "x" })).unwrap();
     assert!([503, 504].contains(&refused.status), "{}", refused.json);
     assert!(cluster.terminate("acceptor1").success());
-    assert_eq!(fs::read(segment(&cluster, "acceptor1/damaged")).unwrap(), before, "it is kept");
+    assert_eq!(fs::read(segment(&cluster, "acceptor1")).unwrap(), before, "it is kept");
 }
 
 #[test]

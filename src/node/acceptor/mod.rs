@@ -1,6 +1,7 @@
 //! Starts an acceptor, and tells its state. Requests wait in the `inbox` for the `worker`, a thread
 //! that saves the votes. The `witness` answers heartbeats.
 
+mod identities;
 mod idle;
 mod inbox;
 mod upkeep;
@@ -14,6 +15,7 @@ use anyhow::Context as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{Span, error, info, warn};
 
+use self::identities::Identities;
 use self::idle::Idle;
 pub use self::inbox::{AcceptorInbox, Caller, Overloaded, Turn};
 use self::upkeep::Upkeep;
@@ -124,7 +126,7 @@ impl AcceptorHandle {
 }
 
 /// Opens the directory and starts the thread and the witness. A node with a damaged journal starts
-/// too. It does not vote until a seal lets it, and says why.
+/// too. It does not vote until it can read the journal or a seal lets it, and says why.
 ///
 /// # Errors
 /// When the directory cannot be used: it is locked, belongs to another node, or cannot be read.
@@ -133,12 +135,12 @@ pub fn start(
     witness_inbox: mpsc::Receiver<Input<ToWitness, ()>>,
 ) -> anyhow::Result<AcceptorHandle> {
     let me = AcceptorId(shared.me.id);
-    let mut directory = disk::open_directory(shared)?;
+    let directory = disk::open_directory(shared)?;
     if directory.is_new() {
         info!(storage = %directory.storage_id(), "new directory");
     }
     let (inbox, turns) = AcceptorInbox::new();
-    let (opened, damage) = upkeep::open_journal(shared, &mut directory)?;
+    let (identities, opened) = Identities::open(shared, directory)?;
     let mut kept = None;
     let status = match opened {
         Ok((durable, recovery)) => {
@@ -159,11 +161,19 @@ pub fn start(
             let (sender, status) = watch::channel(status_of(
                 &durable,
                 shared.config().journal.max_bytes,
-                damage.as_ref(),
+                identities.damage.as_ref(),
             ));
-            let (permits, upkeep) = (Vec::new(), Upkeep::start(shared, directory, &inbox, damage));
-            let worker =
-                Worker { shared: shared.clone(), me, turns, permits, status: sender, upkeep };
+            let (permits, upkeep) =
+                (Vec::new(), Upkeep::start(shared, &identities.directory, &inbox));
+            let worker = Worker {
+                shared: shared.clone(),
+                me,
+                turns,
+                permits,
+                status: sender,
+                upkeep,
+                identities,
+            };
             let (failed, span) = (shared.failed.clone(), Span::current());
             std::thread::Builder::new()
                 .name("acceptor".to_owned())
@@ -172,7 +182,7 @@ pub fn start(
                     let _guard = failed.on_panic("acceptor");
                     if let Err(error) = worker.run(durable) {
                         error!(%error, "the acceptor's disk failed");
-                        failed.fail(anyhow::Error::new(error).context("write the journal"));
+                        failed.fail(error.context("write the journal"));
                     }
                 })
                 .context("start the acceptor's thread")?;
@@ -194,7 +204,7 @@ pub fn start(
             );
             error!(%error, "the journal is damaged: this acceptor does not vote");
             shared.ring.note("damaged", None, why.clone());
-            kept = Some(Arc::new(directory));
+            kept = Some(Arc::new(identities.directory));
             watch::channel(AcceptorStatus::damaged(why)).1
         }
     };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tracing::{error, warn};
 
+use super::identities::Identities;
 use super::upkeep::Upkeep;
 use super::{AcceptorStatus, Caller, Turn, state_of, status_of};
 use crate::budget::OwnedPermit;
@@ -13,7 +14,6 @@ use crate::node::Shared;
 use crate::paxos::acceptor::{Reply, Standing};
 use crate::paxos::durable::Durable;
 use crate::paxos::event::Event;
-use crate::paxos::journal::JournalError;
 use crate::paxos::message::{Outbound, ToAcceptor};
 use crate::storage::Segments;
 use crate::types::{AcceptorId, Epoch, NodeId, Slot};
@@ -30,10 +30,11 @@ pub(super) struct Worker {
     pub(super) permits: Vec<OwnedPermit>,
     pub(super) status: watch::Sender<AcceptorStatus>,
     pub(super) upkeep: Upkeep,
+    pub(super) identities: Identities,
 }
 
 impl Worker {
-    pub(super) fn run(mut self, mut durable: Durable<Segments>) -> Result<(), JournalError> {
+    pub(super) fn run(mut self, mut durable: Durable<Segments>) -> anyhow::Result<()> {
         let mut warned = None;
         while let Some((mut turn, permit)) = self.turns.blocking_recv() {
             let config = self.shared.config();
@@ -54,6 +55,8 @@ impl Worker {
             {
                 warn!(%slot, bytes, "{TOO_LARGE}");
             }
+            let was = durable.acceptor().standing();
+            durable = self.identities.before_turn(&self.shared, durable, &mut turn)?;
             durable = self.upkeep.look(&self.shared, durable, config.journal.max_bytes)?;
             if turn.is_empty() {
                 self.permits.clear();
@@ -62,7 +65,6 @@ impl Worker {
             for (_, request) in &turn {
                 self.shared.ring.expect(&request.message);
             }
-            let was = durable.acceptor().standing();
             let started = std::time::Instant::now();
             let answers;
             (durable, answers) = durable.turn(
@@ -77,7 +79,7 @@ impl Worker {
             self.status.send_replace(status_of(
                 &durable,
                 config.journal.max_bytes,
-                self.upkeep.damage.as_ref(),
+                self.identities.damage.as_ref(),
             ));
             self.permits.clear();
             let mut out = Vec::new();
@@ -105,7 +107,7 @@ impl Worker {
                     self.shared.compare_with_file(formed);
                 }
             }
-            Standing::Stranger(_) if self.upkeep.damage.is_some() => {}
+            Standing::Stranger(_) if self.identities.damage.is_some() => {}
             Standing::Stranger(_) | Standing::Outdated(_) => {
                 let state = state_of(standing);
                 let why = state.fault().unwrap_or_default();

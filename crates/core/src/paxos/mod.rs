@@ -39,5 +39,7 @@ pub mod message;
 pub mod proposer;
 mod reminders;
 pub mod scrub;
+#[doc(hidden)]
+pub mod standby;
 pub mod state_machine;
 pub mod witness;

@@ -429,6 +429,12 @@ bugs! {
     UnreadableIsEnd,
     /// An acceptor passes over a closed segment whose votes are not trimmed.
     SkipUntrimmedSegment,
+    /// A node never reads a file again after a read error.
+    NeverReread,
+    /// An acceptor that has resumed its identity ignores an epoch that names its standby.
+    ForgetStandby,
+    /// An acceptor gives up its journal for an epoch that is over.
+    AdoptForOldEpoch,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

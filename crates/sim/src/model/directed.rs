@@ -163,6 +163,11 @@ pub const CASES: &[Case] = &[
         bug: Bug::UnreadableIsEnd,
         play: journals::a_bad_sector_is_harmless_only_beyond_a_readable_end,
     },
+    Case {
+        bug: Bug::ForgetStandby,
+        play: journals::an_acceptor_votes_as_the_identity_that_its_newest_epoch_names,
+    },
+    Case { bug: Bug::AdoptForOldEpoch, play: journals::old_news_costs_no_journal },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

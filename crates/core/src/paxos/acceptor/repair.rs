@@ -1,8 +1,8 @@
 //! What an acceptor does about a damaged journal.
 //!
 //! While it runs, its memory has everything, and it writes that again. At a start it may have
-//! forgotten a promise. Its host then sets the journal aside, and starts it with a new storage
-//! identity, so that only a seal lets it vote again.
+//! forgotten a promise. Its host then starts it with a standby identity, which only a seal lets
+//! vote. `paxos/standby.rs` has the rules.
 
 use super::{Accepted, Acceptor, AcceptorConfig, Record};
 use crate::types::{Bug, planted};

@@ -272,11 +272,11 @@ impl Proposer {
             out.push(Effect::Send(Outbound::Acceptor(acceptor, identify)));
         }
         let present = self.membership.iter().flat_map(|it| &it.epoch().learners).copied();
-        let leaving: BTreeSet<LearnerId> = present
+        let removed: BTreeSet<LearnerId> = present
             .filter(|it| !change.members.learners.contains(it) && self.up.contains(&it.node()))
             .collect();
         for &learner in &change.members.learners {
-            let wait = ToLearner::AwaitStored { nonce, slot, leaving: leaving.clone() };
+            let wait = ToLearner::AwaitStored { nonce, slot, leaving: removed.clone() };
             out.push(Effect::Send(Outbound::Learner(learner, wait)));
         }
     }
@@ -295,7 +295,12 @@ impl Proposer {
         let format = self.formats.readable.get(&identity.acceptor.node());
         let is_too_old =
             change.file.is_some() && format.is_some_and(|it| *it < FormatVersion::RECORDS);
+        // One that has missed its readmission is about to give up the identity that it names.
+        let named = membership.epoch().acceptors.get(&identity.acceptor);
+        let is_replaced = named.is_some_and(|it| *it != identity.storage)
+            && identity.epoch.as_ref().is_some_and(|it| it.number() < membership.id().number);
         if identity.nonce == change.nonce
+            && !is_replaced
             && is_free
             && !is_too_old
             && change.members.acceptors.contains(&identity.acceptor)

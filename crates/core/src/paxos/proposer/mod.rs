@@ -540,6 +540,8 @@ impl Proposer {
             } => {
                 self.hear(acceptor, now);
                 self.memory.note(acceptor, ballot, Slot::ZERO);
+                // Only a member promises, so it has read its journal after all.
+                self.strangers.retain(|id, stranger| *id != acceptor || !stranger.is_wiped);
                 let page =
                     prepare::PromisePage { from_slot, accepted, next_slot, trimmed_slot, led };
                 self.on_promise(now, acceptor, ballot, page, out);
