@@ -91,6 +91,13 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
             lines.push("Callers may have seen other values at these indices.".to_owned());
         }
     }
+    if found.without_quorum > 0 {
+        lines.push(format!(
+            "Slots with fewer votes than a quorum: {}. The old cluster may have chosen other \
+             writes there.",
+            found.without_quorum
+        ));
+    }
     let revisions = founder.revisions(found.keys.revision(), "answer no");
     lines.push(format!("It gets {}. {revisions}", keys_in(&found.keys)));
     lines.push("Newer values are lost, even if they were confirmed.".to_owned());

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use super::aside::damaged_folders;
 use super::directory::{lock_to_read, newest_checkpoint};
 use super::identity::{data_in, stored_identity};
-use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, volumes};
+use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, standby, volumes};
 use crate::paxos::acceptor::{Acceptor, AcceptorConfig};
+use crate::paxos::codec::record::Record;
 use crate::paxos::durable::Durable;
 use crate::paxos::journal::{
     Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
@@ -180,41 +181,52 @@ impl OldLearner {
 pub(super) struct OldAcceptor {
     pub(super) id: AcceptorId,
     pub(super) path: PathBuf,
-    pub(super) storage: StorageId,
-    durable: Durable<OldSegments>,
-    /// What is sound in the damaged journals that it has set aside.
-    salvaged: Vec<Acceptor>,
+    /// Absent if it cannot vote, because its journal is damaged.
+    pub(super) storage: Option<StorageId>,
+    /// Its state, and what is intact in its damaged journals.
+    states: Vec<Acceptor>,
+    /// The intact records of all its journals.
+    pub(super) records: Vec<Record>,
     /// The end of its journal, if that cannot be read.
     pub(super) torn: Option<Torn>,
+    _lock: File,
 }
 
 impl OldAcceptor {
     pub(super) fn open(directory: OldDirectory) -> Result<Self, SurvivorsError> {
         let OldDirectory { path, identity, storage, segments } = directory;
-        let id = AcceptorId(identity.node);
-        let (durable, recovery) =
-            open_votes(identity, storage, segments).map_err(SurvivorsError::unreadable(&path))?;
-        let salvaged =
-            damaged_folders(&path)?.into_iter().filter_map(|it| salvage(&it).transpose());
-        let salvaged = salvaged.collect::<Result<_, _>>()?;
-        Ok(Self { id, path, storage, durable, salvaged, torn: recovery.torn })
+        let (id, lock) = (AcceptorId(identity.node), lock_to_read(&path)?);
+        let (storage, torn) = match open_votes(identity, storage, segments) {
+            Ok((_, recovery)) => (Some(storage), recovery.torn),
+            // The node has met this damage too, so it is no fault of a copy.
+            Err(error) if error.is_damage() && standby::find(&path)?.is_some() => (None, None),
+            Err(error) => return Err(SurvivorsError::unreadable(&path)(error)),
+        };
+        let (mut states, mut records) = (Vec::new(), Vec::new());
+        for folder in damaged_folders(&path)?.iter().chain([&path]) {
+            if let Some((state, its)) = salvage(folder)? {
+                states.push(state);
+                records.extend(its);
+            }
+        }
+        Ok(Self { id, path, storage, states, records, torn, _lock: lock })
     }
 
-    /// Its state, and those in its damaged journals.
     pub(super) fn states(&self) -> impl Iterator<Item = &Acceptor> {
-        self.salvaged.iter().chain([self.durable.acceptor()])
+        self.states.iter()
     }
 }
 
-/// The sound votes in a `folder` with a damaged journal.
-fn salvage(folder: &Path) -> Result<Option<Acceptor>, DiskError> {
+/// The intact records of the journal in `folder`, and the state that they give.
+fn salvage(folder: &Path) -> Result<Option<(Acceptor, Vec<Record>)>, DiskError> {
     let Some((identity, storage)) = stored_identity(folder)? else { return Ok(None) };
     let damaged = |reason| DiskError::Damaged { path: folder.to_owned(), reason };
     let (reader, segments) = Reader::of(folder)?;
     let records =
         sound_records(&reader, &Vec::from_iter(segments)).map_err(|it| damaged(it.to_string()))?;
+    let state = Acceptor::salvaged(config_of(identity, storage), records.clone()).ok();
     // Without the record of their epoch, the votes mean nothing.
-    Ok(Acceptor::salvaged(config_of(identity, storage), records).ok())
+    Ok(state.filter(|it| it.epoch().is_some()).map(|state| (state, records)))
 }
 
 /// Opens the journal of an acceptor.

@@ -15,9 +15,8 @@ use bytes::{Buf, Bytes};
 
 use super::aside::DAMAGED;
 use super::old::{OldAcceptor, OldDirectory, OldLearner};
-use super::{
-    Backup, BackupError, Contents, Continuation, DiskError, PartsLeft, end_part, slots_part,
-};
+use super::{Backup, BackupError, Contents, DiskError, PartsLeft, end_part, slots_part};
+use crate::backup::votes::{OldVotes, Recovered};
 use crate::kv::Store;
 use crate::paxos::acceptor::Acceptor;
 use crate::paxos::journal::{JournalError, Torn};
@@ -112,7 +111,9 @@ pub struct Survivors {
     pub delivered: Index,
     /// How many slots were left out, because earlier ones are lost.
     pub left_out: u64,
-    /// The nodes that have set damaged files aside.
+    /// How many slots are taken from fewer acceptors than a quorum.
+    pub(crate) without_quorum: u64,
+    /// The nodes with damaged files.
     pub(crate) damaged: Vec<String>,
     contents: Contents,
     /// The logs to read, one after the other, each with the last slot that is taken from it.
@@ -148,7 +149,7 @@ impl Survivors {
         // Several copies of an acceptor are one.
         let mut missing = epoch.acceptors.clone();
         missing.retain(|id, storage| {
-            !acceptors.iter().any(|it| (it.id, it.storage) == (*id, *storage))
+            !acceptors.iter().any(|it| (it.id, it.storage) == (*id, Some(*storage)))
         });
         let all = epoch.acceptors.len();
         let here = all - missing.len();
@@ -158,7 +159,11 @@ impl Survivors {
         let is_stranded =
             learners.iter().map(|it| it.log.slot()).max().is_some_and(|it| Some(it) < trimmed);
         let paths = learners.iter().map(|it| &it.path).chain(acceptors.iter().map(|it| &it.path));
-        let damaged = paths.filter(|it| it.join(DAMAGED).exists()).map(|it| name_of(it)).collect();
+        let is_unread = |path| acceptors.iter().any(|it| it.storage.is_none() && &it.path == path);
+        let damaged = paths
+            .filter(|&it| it.join(DAMAGED).exists() || is_unread(it))
+            .map(|it| name_of(it))
+            .collect();
         if here > all / 2 && !is_stranded {
             return Err(SurvivorsError::Majority { here, all });
         }
@@ -173,16 +178,15 @@ impl Survivors {
         if let Some(to) = skip_to.filter(|to| *to <= delivered) {
             return Err(SurvivorsError::Behind { newest: delivered, to });
         }
-        let voters = acceptors.iter().flat_map(OldAcceptor::states);
-        // Nothing that was accepted in an earlier epoch can still be chosen.
-        let voters = voters.filter(|it| it.epoch() == Some(epoch.id()));
-        let voters: Vec<&Acceptor> = voters.collect();
-        let (undelivered, last) = add_votes(&mut log, &voters, skip_to, now_ms)?;
+        let mut votes = OldVotes::of(epoch.clone());
+        for acceptor in &mut acceptors {
+            votes.add(acceptor.id, std::mem::take(&mut acceptor.records));
+        }
+        let Recovered { entries: undelivered, last, without_quorum, left_out } =
+            votes.continue_log(&mut log, skip_to, now_ms)?;
         if last == Slot::ZERO {
             return Err(SurvivorsError::Nothing);
         }
-        let newest = voters.iter().filter_map(|it| it.newest_vote()).map(|vote| vote.slot).max();
-        let left_out = newest.map_or(0, |newest| newest.beyond(last));
         let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
         Ok(Self {
             learners: names,
@@ -193,6 +197,7 @@ impl Survivors {
             keys: log.store().clone(),
             delivered,
             left_out,
+            without_quorum,
             contents: Contents { epoch, slot, index, format, hash },
             logs,
             undelivered,
@@ -310,34 +315,6 @@ fn in_order(mut learners: Vec<OldLearner>) -> Vec<(OldLearner, Slot)> {
     }
     order.reverse();
     order
-}
-
-/// Delivers the slots after `log` that may have been chosen: those with a vote, up to the first
-/// without one. What comes later would get wrong indices. Also returns the last of these slots.
-///
-/// A majority may have chosen other values there. So the indices before `skip_to` are left out
-/// first.
-fn add_votes(
-    log: &mut StateMachine,
-    acceptors: &[&Acceptor],
-    skip_to: Option<Index>,
-    now_ms: u64,
-) -> Result<(Vec<Entry>, Slot), UnreadableSlot> {
-    let mut last = log.slot();
-    // This takes a slot, so the values after it move by one.
-    let skip = Continuation { skip_to, keeps_revisions: true };
-    let mut entries: Vec<Entry> = skip.deliver(log, now_ms).into_iter().collect();
-    loop {
-        let votes = acceptors.iter().filter_map(|it| it.vote_in(last.next()));
-        // The value rule. And nothing above a seal counts, unless the slot has another value.
-        let vote = votes.max_by_key(|vote| vote.ballot);
-        let Some(vote) = vote.filter(|vote| vote.batch.sealed().is_none()) else {
-            return Ok((entries, last));
-        };
-        let delivered = log.deliver(log.slot().next(), vote.ballot, vote.batch.clone())?;
-        entries.push(Entry { delivered, at_ms: now_ms });
-        last = last.next();
-    }
 }
 
 /// An error while the data in `path` was copied, with all its causes.

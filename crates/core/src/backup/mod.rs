@@ -6,6 +6,8 @@
 
 pub mod archive;
 mod restore;
+#[doc(hidden)]
+pub mod votes;
 
 use std::io::{self, Read};
 

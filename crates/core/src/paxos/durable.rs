@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::acceptor::{Acceptor, AcceptorConfig, EpochReply, Request};
 use super::journal::{Journal, JournalError, Recovery, Storage};
 use super::message::{Space, ToAcceptor};
+use super::recall::Recalls;
 use super::scrub::{Check, Expected, FileId};
 use super::witness::Voter;
 
@@ -30,6 +31,7 @@ pub struct Durable<S> {
     damaged: BTreeSet<FileId>,
     /// Whether the disk is short of space.
     is_short: bool,
+    recalls: Recalls,
 }
 
 impl<S: Storage> Durable<S> {
@@ -42,7 +44,8 @@ impl<S: Storage> Durable<S> {
         let (mut journal, recovery) =
             Journal::open_votes(storage, |_, record| acceptor.replay(record))?;
         journal.note_end();
-        Ok((Self { acceptor, journal, damaged: BTreeSet::new(), is_short: false }, recovery))
+        let (damaged, recalls) = (BTreeSet::new(), Recalls::default());
+        Ok((Self { acceptor, journal, damaged, is_short: false, recalls }, recovery))
     }
 
     /// Handles all `requests` together: writes their records, syncs once, and returns all replies
@@ -69,7 +72,7 @@ impl<S: Storage> Durable<S> {
             .into_iter()
             .map(|(companion, request)| {
                 let reply = self.acceptor.step(&request);
-                reply.with((companion, self.acceptor.epoch()))
+                reply.with((companion, request.from, self.acceptor.epoch()))
             })
             .collect();
         // Do this even if nothing new was trimmed: promises alone can fill segments, and the
@@ -80,7 +83,12 @@ impl<S: Storage> Durable<S> {
         journal.note_end();
         let answers = replies
             .into_iter()
-            .map(|((companion, epoch), reply)| (companion, EpochReply { epoch, reply }))
+            .map(|((companion, from, epoch), mut reply)| {
+                if epoch == acceptor.epoch() {
+                    self.recalls.fill(from, &mut reply, (acceptor, &journal));
+                }
+                (companion, EpochReply { epoch, reply })
+            })
             .collect();
         Ok((Self { journal, ..self }, answers))
     }

@@ -37,6 +37,7 @@ pub mod learner;
 pub mod log_file;
 pub mod message;
 pub mod proposer;
+mod recall;
 mod reminders;
 pub mod scrub;
 #[doc(hidden)]

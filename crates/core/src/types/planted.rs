@@ -435,6 +435,10 @@ bugs! {
     ForgetStandby,
     /// An acceptor gives up its journal for an epoch that is over.
     AdoptForOldEpoch,
+    /// An acceptor keeps trimmed votes from a learner that has lost their slots.
+    HideTrimmedVotes,
+    /// A recovery takes the oldest vote of a slot.
+    RecoverLowestBallot,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

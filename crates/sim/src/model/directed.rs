@@ -168,6 +168,7 @@ pub const CASES: &[Case] = &[
         play: journals::an_acceptor_votes_as_the_identity_that_its_newest_epoch_names,
     },
     Case { bug: Bug::AdoptForOldEpoch, play: journals::old_news_costs_no_journal },
+    Case { bug: Bug::HideTrimmedVotes, play: journals::a_stuck_learner_gets_trimmed_votes },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

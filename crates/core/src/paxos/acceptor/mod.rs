@@ -184,6 +184,10 @@ impl Acceptor {
         self.config.accept_window_slots = accept_window_slots;
     }
 
+    pub(super) const fn page_bytes(&self) -> usize {
+        self.config.page_bytes
+    }
+
     /// The highest promised ballot.
     #[must_use]
     pub fn promised(&self) -> Option<Ballot> {
