@@ -12,8 +12,8 @@ use super::checkpoint::{self, duplicate, make_directory, sync_directory};
 use super::identity::IDENTITY;
 use super::newest::Newest;
 use super::segments::{self, list, names};
-use super::whole::path_of;
-use super::{Directory, DiskError, snapshots, volumes};
+use super::whole::{is_complete, path_of};
+use super::{Directory, DiskError, Snapshots, snapshots, volumes};
 use crate::paxos::journal::{Generation, StorageError};
 use crate::paxos::log_file::{Checkpoint, Inventory, LogDirectory, SetAside, Volume};
 use crate::paxos::scrub::FileId;
@@ -65,6 +65,22 @@ impl LogDirectory for Directory {
         }
     }
 
+    fn take_back(&mut self) -> Result<(), StorageError> {
+        if !has_state_aside(self.path()) {
+            return Ok(());
+        }
+        let (dir, aside) = (self.path().to_owned(), self.path().join(DAMAGED));
+        self.set_aside(SetAside::Segments)?;
+        let volumes = volumes::lengths(&aside)?.into_keys().map(Volume::generation_of);
+        let snapshots = Snapshots::of(&aside).all()?.into_iter().rev().map(FileId::Snapshot);
+        // The state comes last, so that the next start continues after a crash.
+        let files = volumes.map(FileId::Log).chain([FileId::Start, FileId::Checkpoint]);
+        for file in files.chain(snapshots) {
+            rename(&path_of(&aside, file), &path_of(&dir, file))?;
+        }
+        Ok(())
+    }
+
     fn set_aside(&mut self, what: SetAside) -> Result<(), StorageError> {
         let (dir, aside, found) = (self.path(), self.path().join(DAMAGED), self.inventory()?);
         let mut files: Vec<FileId> = found.segments.into_iter().map(FileId::Log).collect();
@@ -83,13 +99,31 @@ impl LogDirectory for Directory {
     }
 }
 
+/// Whether the learner in `dir` has no saved state, but can now read one that it has set aside.
+pub(crate) fn has_state_aside(dir: &Path) -> bool {
+    let aside = dir.join(DAMAGED);
+    let snapshots = |dir| Snapshots::of(dir).all().unwrap_or_default();
+    let mut states =
+        snapshots(&aside).into_iter().map(FileId::Snapshot).chain([FileId::Checkpoint]);
+    !checkpoint::has_checkpoint(dir)
+        && snapshots(dir).is_empty()
+        && states.any(|file| is_complete(&aside, file).unwrap_or(false))
+}
+
 /// Gives a segment or a volume in `dir` its second name, unless it is missing.
 pub(super) fn keep(dir: &Path, file: Generation) -> Result<(), DiskError> {
     let (from, to) = (path_of(dir, FileId::Log(file)), path_of(dir, FileId::Aside(file)));
-    let Some(folder) = to.parent().filter(|_| from.exists()) else { return Ok(()) };
+    let exists = from.try_exists().map_err(DiskError::io("find", &from))?;
+    let Some(folder) = to.parent().filter(|_| exists) else { return Ok(()) };
     make_directory(folder)?;
     duplicate(&from, &to).map_err(DiskError::writing("copy", &from, 0))?;
     sync_directory(folder)
+}
+
+/// Deletes a segment or a volume that was set aside in `dir`.
+pub(super) fn release_one(dir: &Path, file: Generation) -> Result<(), DiskError> {
+    let path = path_of(dir, FileId::Aside(file));
+    checkpoint::remove(&path).map_err(DiskError::io("delete", &path))
 }
 
 /// Deletes all that was set aside in `dir` because of damage.
@@ -145,7 +179,8 @@ pub(super) fn unused_folder(dir: &Path, kind: &str) -> PathBuf {
 
 /// Moves `from` durably, unless it is missing.
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), DiskError> {
-    let Some((old, new)) = from.parent().zip(to.parent()).filter(|_| from.exists()) else {
+    let exists = from.try_exists().map_err(DiskError::io("find", from))?;
+    let Some((old, new)) = from.parent().zip(to.parent()).filter(|_| exists) else {
         return Ok(());
     };
     make_directory(new)?;

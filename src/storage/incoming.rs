@@ -1,15 +1,21 @@
 //! The file in which a learner keeps the snapshot of another one, until all of it has arrived.
 
+use std::cell::Cell;
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use rustix::fs::{FallocateFlags, fallocate};
 
 use super::DiskError;
 use super::checkpoint::{SYNC_BYTES, remove};
 
 const NAME: &str = "incoming";
+
+/// Bytes that are freed at once.
+const FREED_BYTES: u64 = 256 << 10;
 
 /// The parts that have arrived. The file has no name, so it disappears with this value or with
 /// the process.
@@ -19,6 +25,10 @@ pub(crate) struct Incoming {
     path: PathBuf,
     bytes: u64,
     unsynced: u64,
+    /// The bytes that need not be kept.
+    pub(crate) needless: Range<u64>,
+    /// The bytes before this offset are freed.
+    freed: Cell<u64>,
 }
 
 impl Incoming {
@@ -28,7 +38,7 @@ impl Incoming {
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let file = file.map_err(DiskError::writing("create", &path, 0))?;
         remove(&path).map_err(DiskError::io("remove", &path))?;
-        Ok(Self { file, path, bytes: 0, unsynced: 0 })
+        Ok(Self { file, path, bytes: 0, unsynced: 0, needless: 0..0, freed: Cell::new(0) })
     }
 
     /// How many bytes have arrived.
@@ -40,7 +50,9 @@ impl Incoming {
     pub(crate) fn add(&mut self, part: &[u8]) -> Result<(), DiskError> {
         let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
         let writing = |act| DiskError::writing(act, &self.path, length);
-        self.file.write_all_at(part, self.bytes).map_err(writing("write"))?;
+        if self.bytes < self.needless.start || self.bytes + length > self.needless.end {
+            self.file.write_all_at(part, self.bytes).map_err(writing("write"))?;
+        }
         self.bytes += length;
         self.unsynced += length;
         // The file need not be durable. But votes would wait if the kernel wrote it all at once.
@@ -49,6 +61,24 @@ impl Incoming {
             self.file.sync_data().map_err(writing("sync"))?;
         }
         Ok(())
+    }
+
+    /// Whether the file system can free a part of the file.
+    pub(crate) fn can_shrink(&self) -> bool {
+        self.free(self.bytes..self.bytes + 1)
+    }
+
+    /// Frees the disk space of the bytes before `offset`, which nobody reads again.
+    pub(crate) fn free_before(&self, offset: u64) {
+        let end = offset - offset % FREED_BYTES;
+        if end > self.freed.get() {
+            self.free(self.freed.replace(end)..end);
+        }
+    }
+
+    fn free(&self, Range { start, end }: Range<u64>) -> bool {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        fallocate(&self.file, flags, start, end - start).is_ok()
     }
 
     /// Reads up to `length` bytes from `offset`, and fewer only at the end.

@@ -214,6 +214,10 @@ impl Files for Directory {
         Ok(aside::keep(self.path(), file)?)
     }
 
+    fn drop_aside(&mut self, file: Generation) -> Result<(), StorageError> {
+        Ok(aside::release_one(self.path(), file)?)
+    }
+
     fn release_aside(&mut self) -> Result<(), StorageError> {
         Ok(aside::release(self.path())?)
     }

@@ -19,9 +19,9 @@ use crate::node::{Shared, answer};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{JournalError, StorageError};
 use crate::paxos::log_file::{
-    Chore, Condition, LogFile, ReadAt, Retention, Transfer, Unpacked, WrongMemory,
+    Chore, Condition, LogFile, ReadAt, Retention, Supply, Transfer, Unpacked, WrongMemory,
 };
-use crate::storage::{Directory, DiskError, Incoming, Segments, free_bytes};
+use crate::storage::{Directory, DiskError, Incoming, Segments, free_bytes, has_state_aside};
 use crate::survey::files::NAMED_MAX;
 use crate::types::Slot;
 
@@ -48,6 +48,8 @@ pub(super) struct LogThread {
     /// The state of the files that the node has reported.
     reported: Condition,
     jumps: Jumps,
+    /// How often a state that is set aside was found readable.
+    found_readable: u32,
 }
 
 impl LogThread {
@@ -73,6 +75,7 @@ impl LogThread {
             incoming: None,
             reported: Condition::default(),
             jumps: Jumps::default(),
+            found_readable: 0,
         }
     }
 
@@ -117,7 +120,7 @@ impl LogThread {
                 (self.checkpoint, self.checkpoints) = (Some(snapshot), (asked + 1, done));
             }
             LogWrite::Part(offset, bytes, permit) => {
-                match self.keep_part(offset, &bytes) {
+                match self.keep_part(&log, offset, &bytes) {
                     Err(DiskError::Full { .. }) => self.incoming = None,
                     kept => kept?,
                 }
@@ -132,6 +135,9 @@ impl LogThread {
             }
             LogWrite::Restore(snapshot) => log = self.restore(log, snapshot, backlog)?,
             LogWrite::Supply(supply, permit) => {
+                if supply == Supply::Stuck && self.should_take_back() {
+                    self.progress.update(|kept| kept.reopening = Some(Reopening::Readable));
+                }
                 log.supply(supply);
                 self.permits.push(permit);
             }
@@ -146,19 +152,38 @@ impl LogThread {
         Ok(log)
     }
 
-    fn keep_part(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    /// Whether to open the log again for a state that it has set aside. That may be of no use, so
+    /// the attempts get rarer.
+    fn should_take_back(&mut self) -> bool {
+        let is_readable = has_state_aside(&self.path);
+        self.found_readable += u32::from(is_readable);
+        is_readable && self.found_readable.is_power_of_two()
+    }
+
+    fn keep_part(&mut self, log: &Log, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         if offset == 0 {
             self.incoming = Some(Incoming::begin(&self.path)?);
         }
-        self.incoming.as_mut().map_or(Ok(()), |incoming| incoming.add(bytes))
+        let Some(incoming) = &mut self.incoming else { return Ok(()) };
+        incoming.add(bytes)?;
+        if offset == 0 {
+            let needless = log.needless_bytes(&read(incoming));
+            incoming.needless = needless.unwrap_or_default();
+        }
+        Ok(())
     }
 
     /// Checks the transfer with the snapshot at `slot`, and drops it unless it can be loaded.
     fn check(&mut self, log: &mut Log, slot: Slot) -> Checked {
         let has_log = self.unwritten.epoch.is_none() && log.has_space_to_restore();
-        let fits = |incoming: &Incoming| has_log && incoming.bytes() < free_bytes(&self.path);
+        let fits = |incoming: &Incoming| {
+            let piece = 2 * self.shared.config().journal.segment_bytes;
+            let twice = if incoming.can_shrink() { piece } else { u64::MAX };
+            has_log && incoming.bytes().min(twice) < free_bytes(&self.path)
+        };
         let Some(incoming) = self.incoming.take().filter(fits) else { return Checked::NoSpace };
-        let Some(transfer) = Transfer::check(slot, &read(&incoming)) else {
+        let Some(transfer) = Transfer::check_without(slot, &read(&incoming), &incoming.needless)
+        else {
             return Checked::Damaged;
         };
         self.incoming = Some(incoming);
@@ -167,7 +192,11 @@ impl LogThread {
 
     fn unpack(&mut self, log: &mut Log, transfer: &Transfer) -> Option<Unpacked> {
         let incoming = self.incoming.take()?;
-        let unpacked = log.unpack(self.chores.directory(), transfer, &read(&incoming));
+        let consume = |offset, length| {
+            incoming.free_before(offset);
+            read(&incoming)(offset, length)
+        };
+        let unpacked = log.unpack(self.chores.directory(), transfer, &consume);
         let unpacked =
             unpacked.inspect_err(|error| warn!(%error, "cannot load the snapshot")).ok()?;
         self.progress.update(|kept| kept.begin_at(&unpacked.start));
@@ -214,7 +243,7 @@ impl LogThread {
     ) -> anyhow::Result<Log> {
         let (shared, directory) = (&self.shared, self.chores.directory());
         match why {
-            Reopening::FailedTransfer => {}
+            Reopening::FailedTransfer | Reopening::Readable => {}
             Reopening::WrongMemory => {
                 disk::note_damage(
                     shared,

@@ -82,6 +82,8 @@ pub(super) enum Reopening {
     WrongMemory,
     /// Most learners have another state, so the files are wrong too.
     Outvoted,
+    /// It can read the state again that it has set aside.
+    Readable,
 }
 
 /// How far the thread has written.

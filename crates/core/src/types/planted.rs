@@ -439,6 +439,12 @@ bugs! {
     HideTrimmedVotes,
     /// A recovery takes the oldest vote of a slot.
     RecoverLowestBallot,
+    /// A learner never returns to a checkpoint that it once could not read.
+    LeaveStateAside,
+    /// A repair deletes an old file before the log has all its slots.
+    DropAsideEarly,
+    /// A repair keeps all old files until it has copied the whole list.
+    CopyWholeList,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -169,6 +169,9 @@ pub const CASES: &[Case] = &[
     },
     Case { bug: Bug::AdoptForOldEpoch, play: journals::old_news_costs_no_journal },
     Case { bug: Bug::HideTrimmedVotes, play: journals::a_stuck_learner_gets_trimmed_votes },
+    Case { bug: Bug::LeaveStateAside, play: repairs::a_lone_learner_outlasts_read_errors },
+    Case { bug: Bug::DropAsideEarly, play: repairs::a_lone_learner_outlasts_read_errors },
+    Case { bug: Bug::CopyWholeList, play: repairs::a_repair_needs_little_space },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -44,6 +44,8 @@ pub(crate) struct Salvaged {
     pub(crate) records: Vec<Record>,
     /// Whether a sound batch has records that this program does not know.
     pub(crate) is_newer: bool,
+    /// Whether damage shows before, between or directly after the records.
+    pub(crate) has_gaps: bool,
     /// The salt of its journal, as far as it is known.
     pub(crate) salt: Option<Salt>,
 }
@@ -86,6 +88,7 @@ impl Salvaged {
                 found.salt = due.salt.or(found.salt);
                 continue;
             }
+            found.has_gaps |= !matches!(window.examine(offset), Ok(Scanned::Blank));
             if let Some(next) = window.step_over(offset, due) {
                 offset = next;
                 continue;
@@ -98,7 +101,7 @@ impl Salvaged {
             let Ok((Some(Behind::Whole { offset: next }), _)) = window.search(after, due) else {
                 return found;
             };
-            offset = next;
+            (offset, found.has_gaps) = (next, true);
         }
     }
 }

@@ -7,6 +7,7 @@ use super::{Accepted, Arrived, Effect, Learner, Outbound, ToLearner};
 use crate::paxos::log_file::{Condition, StoredEntry, Supply};
 use crate::paxos::message::Repair;
 use crate::paxos::scrub::FileId;
+use crate::paxos::standby::Rereads;
 use crate::types::{Bug, Index, Instant, LearnerId, planted};
 
 /// So many bytes of fetched values go into one volume.
@@ -40,6 +41,8 @@ pub(super) struct Mending {
     /// Whether the host cannot keep more slots.
     pub(super) is_paused: bool,
     has_told_caught_up: bool,
+    /// Present while files are set aside, and the log lacks something.
+    rereads: Option<Rereads>,
     /// The learner that was asked last, and for which indices.
     asked: Option<(LearnerId, Index, Index)>,
     ask_at: Instant,
@@ -168,6 +171,7 @@ impl Learner {
 
     /// Asks the next learner for the next hole, unless an answer may still come.
     pub(super) fn tick_repair(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        self.tick_rereads(now);
         if now < self.mending.ask_at {
             return;
         }
@@ -182,6 +186,17 @@ impl Learner {
         let hole = holes.get(*turn / self.learners.len() % holes.len());
         if let (Some(&learner), Some(hole)) = (learner, hole.cloned()) {
             self.ask_values(now, (learner, *hole.start(), *hole.end()), out);
+        }
+    }
+
+    /// Lets the log read its old files again, because their damage may have been a read error.
+    fn tick_rereads(&mut self, now: Instant) {
+        let is_stranded = self.is_stranded();
+        let Mending { condition, rereads, duties, .. } = &mut self.mending;
+        if !condition.has_aside || condition.holes.is_empty() && !is_stranded {
+            *rereads = None;
+        } else if rereads.get_or_insert_with(|| Rereads::after(now)).begins(now) {
+            duties.push(Duty::Supply(Supply::Stuck));
         }
     }
 

@@ -72,7 +72,10 @@ impl<S: Storage> LogFile<S> {
                 && (may_copy && !self.repairs.has_damaged_log()
                     || self.cuts.is_empty_before(**cut, &self.gaps))
         };
-        let cut = self.cuts.all().iter().rev().find(is_due).copied().unwrap_or(old);
+        // A long list moves in several steps, each of which frees its segments.
+        let fits = |cut: &&Cut| self.can_copy_segments(self.segments_with_values(old, **cut).len());
+        let due = || self.cuts.all().iter().filter(is_due);
+        let cut = due().rfind(fits).or_else(|| due().next()).copied().unwrap_or(old);
         if cut == old && volumes.len() == self.cuts.start().volumes.len() {
             return None;
         }

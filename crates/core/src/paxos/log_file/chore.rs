@@ -7,7 +7,7 @@ use super::advance::Advance;
 use super::mend::Mend;
 use super::{Cut, Files, LogFile, LogReader, LogStart, Retention, Saving};
 use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::journal::{Storage, StorageError};
+use crate::paxos::journal::{Generation, Storage, StorageError};
 
 /// Some slow work. Call [`Chore::step`] until it is done, and then [`LogFile::finish_chore`]. A
 /// chore can be dropped at any step, as by a crash; only [`LogFile::restore`] may follow then.
@@ -24,6 +24,8 @@ pub(super) enum Work {
     Start(LogStart),
     /// Deletes what was set aside.
     Release,
+    /// Deletes some of it.
+    Drop(Vec<Generation>),
 }
 
 /// After a chore has failed, the next one copies no values. Otherwise a copy that does not fit
@@ -80,7 +82,8 @@ impl<S: Storage> LogFile<S> {
 
     /// The next chore, if it only deletes files. It need not wait after another one has failed.
     pub fn tidy_chore(&mut self) -> Option<Chore> {
-        self.arrived.is_none().then(|| self.take_untidy())?.map(|needed| Chore(Work::Tidy(needed)))
+        let tidy = self.arrived.is_none().then(|| self.take_untidy())?.map(Work::Tidy);
+        tidy.or_else(|| self.plan_drop()).map(Chore)
     }
 
     /// Takes over the result of a chore that has no step left.
@@ -91,6 +94,7 @@ impl<S: Storage> LogFile<S> {
             Work::Tidy(_) => {}
             Work::Mend(mend) => self.finish_mend(*mend),
             Work::Start(_) => self.repairs.on_start(),
+            Work::Drop(files) => self.repairs.on_dropped(&files),
             Work::Release => self.repairs.on_release(),
         }
         self.forget_repaired();
@@ -129,7 +133,9 @@ impl Chore {
         match &self.0 {
             Work::Save(_) => true,
             Work::Mend(mend) => mend.is_checkpoint(),
-            Work::Advance(_) | Work::Tidy(_) | Work::Start(_) | Work::Release => false,
+            Work::Advance(_) | Work::Tidy(_) | Work::Start(_) | Work::Release | Work::Drop(_) => {
+                false
+            }
         }
     }
 
@@ -148,6 +154,9 @@ impl Chore {
             Work::Tidy(needed) => needed.delete_others(files).map(|()| false),
             Work::Mend(mend) => mend.step(files, reader),
             Work::Start(start) => files.write_start(&start.to_bytes()).map(|()| false),
+            Work::Drop(spent) => {
+                spent.iter().try_for_each(|it| files.drop_aside(*it)).map(|()| false)
+            }
             Work::Release => files.release_aside().map(|()| false),
         }
     }

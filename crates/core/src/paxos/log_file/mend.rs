@@ -20,6 +20,8 @@ use crate::types::{Bug, EpochId, Index, Slot, planted};
 pub(super) enum Source {
     /// A file that this repair replaces, and the indices that it should have.
     Replaced(Generation, RangeInclusive<Index>),
+    /// A file that this repair only sets aside, because the disk has no space for all copies.
+    Deferred(Generation),
     /// A file that was set aside.
     Aside(Generation),
     /// Entries of another learner.
@@ -62,8 +64,28 @@ pub(super) struct Found {
     pub(super) kept: Vec<Generation>,
     /// The files aside that it has read, each with its runs of slots that the log cannot take yet.
     pub(super) read: Vec<(Generation, Vec<RangeInclusive<Slot>>)>,
+    /// The replaced files that it has set aside unread.
+    pub(super) deferred: Vec<Generation>,
+    /// The files aside in which no damage shows.
+    pub(super) intact: Vec<(Generation, Span)>,
     /// The slots with which the log continues.
     pub(super) slots: Vec<StoredEntry>,
+}
+
+/// What a file has, with one more index on each side and one more slot at its end. A lost end can
+/// look like a true one, so the file may have those too.
+#[derive(Debug)]
+pub(super) struct Span {
+    pub(super) indices: RangeInclusive<Index>,
+    pub(super) slot: Slot,
+}
+
+impl Span {
+    fn of(entries: &[StoredEntry]) -> Option<Self> {
+        let (first, last) = entries.first().zip(entries.last())?;
+        let after = last.list_only().map_or(last.first_index, |(_, index)| index.next());
+        Some(Self { indices: first.first_index.previous()..=after, slot: last.slot.next() })
+    }
 }
 
 impl Mend {
@@ -115,6 +137,10 @@ impl Mend {
                     self.found.kept.push(file);
                 }
             }
+            Source::Deferred(file) => {
+                files.keep_aside(file)?;
+                self.found.deferred.push(file);
+            }
             Source::Aside(file) => {
                 let mut entries = self.entries_of(FileId::Aside(file), reader)?;
                 self.fill(files, &entries)?;
@@ -142,7 +168,14 @@ impl Mend {
         {
             return Ok(Vec::new());
         }
-        Ok(found.records.into_iter().filter_map(StoredEntry::from_record).collect())
+        let entries: Vec<_> =
+            found.records.into_iter().filter_map(StoredEntry::from_record).collect();
+        if let FileId::Aside(file) = file
+            && !found.has_gaps
+        {
+            self.found.intact.extend(Span::of(&entries).map(|span| (file, span)));
+        }
+        Ok(entries)
     }
 
     fn note_slots(&mut self, file: Generation, entries: &[StoredEntry]) {

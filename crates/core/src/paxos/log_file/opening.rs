@@ -25,6 +25,13 @@ pub trait LogDirectory: Files {
 
     /// Moves files out of the way: the segments first, from the oldest on.
     fn set_aside(&mut self, files: SetAside) -> Result<(), StorageError>;
+
+    /// Turns [`SetAside::Everything`] into [`SetAside::Segments`], if a checkpoint or snapshot that
+    /// was set aside can be read now, and no newer one exists.
+    #[doc(hidden)]
+    fn take_back(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
 }
 
 /// The files of a learner.
@@ -84,6 +91,9 @@ impl<S: Storage> LogFile<S> {
         segments: impl Fn(&D) -> Result<S, StorageError>,
         now_ms: u64,
     ) -> Result<Opened<S>, StorageError> {
+        if !planted(Bug::LeaveStateAside) {
+            directory.take_back()?;
+        }
         let files = directory.inventory()?;
         let Found { checkpoint, start, damaged } = Found::read(storage, directory, reader, &files)?;
         let has_lost_checkpoint = damaged.contains(&FileId::Checkpoint);
@@ -160,8 +170,9 @@ impl<S: Storage> LogFile<S> {
             Found::read(storage, directory, reader, &directory.inventory()?)?;
         let newest = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
         // An older format has no holes. Such a learner begins empty, like one without a state.
+        let files = directory.inventory()?;
         let state = checkpoint.filter(|it| {
-            it.log.format() >= FormatVersion::REPAIRS
+            (it.log.format() >= FormatVersion::REPAIRS || files.has_salt(reader))
                 && start.as_ref().is_none_or(|start| start.cut.slot <= it.log.slot())
         });
         directory.set_aside(if state.is_some() {
@@ -225,6 +236,16 @@ impl<S: Storage> LogFile<S> {
         if !files.cuts.contains(&cut) {
             self.on_damage(FileId::Snapshot(cut));
         }
+    }
+}
+
+impl Inventory {
+    /// Whether a segment has a salt. Then format version 8 has begun, whatever a checkpoint says.
+    fn has_salt(&self, reader: &impl LogReader) -> bool {
+        let aside = self.aside.range(..Volume::generation_of(0)).copied().map(FileId::Aside);
+        let segments = aside.chain(self.segments.iter().copied().map(FileId::Log));
+        let mut found = segments.rev().filter_map(|file| file.salvage(reader, None).ok());
+        found.any(|it| it.salt.is_some() && !it.records.is_empty())
     }
 }
 

@@ -7,19 +7,20 @@
 //! | a segment, the first snapshot | the log begins again at a new snapshot from memory |
 //! | a volume | its sound batches move into new volumes |
 //!
-//! The last two can leave holes, and so need format version 8.
+//! The last two can leave holes, and so need format version 8. A repair deletes each old file
+//! as soon as the log has all that is in it, so it needs the space of only a few files.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
 use super::chore::Work;
-use super::mend::{Ending, Found, Mend, Source, overlaps};
+use super::mend::{Ending, Found, Mend, Source, Span, overlaps};
 use super::{Cut, Files, LogFile, LogStart, Retention, StoredEntry, Volume};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, JournalError, Salt, Storage, StorageError};
 use crate::paxos::scrub::{Check, Expected, FileId};
-use crate::types::{Epoch, FormatVersion, Index, Slot};
+use crate::types::{Bug, Epoch, FormatVersion, Index, Slot, planted};
 
 /// What is damaged, and what may help.
 #[derive(Debug, Default)]
@@ -32,6 +33,10 @@ pub(super) struct Repairs {
     /// The files that were set aside, each with its runs of slots that the log has not reached.
     /// `None` until the file is read.
     aside: BTreeMap<Generation, Option<Vec<RangeInclusive<Slot>>>>,
+    /// Those of them that were read, and show no damage.
+    intact: BTreeMap<Generation, Span>,
+    /// Those of them that are due to be read again.
+    rereads: BTreeSet<Generation>,
     /// The salt of the file that was read last.
     salt: Option<Salt>,
     /// Slots from these files, for the learner to deliver.
@@ -72,6 +77,8 @@ pub enum Supply {
     Forgotten(Index),
     /// The log has every write that was confirmed before it was opened.
     CaughtUp,
+    /// No other node sends what the log lacks. A read error in its own files may have passed.
+    Stuck,
 }
 
 impl Repairs {
@@ -91,6 +98,25 @@ impl Repairs {
 
     pub(super) fn on_release(&mut self) {
         self.aside.clear();
+        self.intact.clear();
+        self.rereads.clear();
+    }
+
+    pub(super) fn on_dropped(&mut self, files: &[Generation]) {
+        for file in files {
+            self.aside.remove(file);
+            self.intact.remove(file);
+            self.rereads.remove(file);
+        }
+    }
+
+    /// The last index in the intact files that are set aside, if their journal had a salt.
+    pub(super) fn last_index_aside(&self) -> Option<Index> {
+        self.intact
+            .values()
+            .map(|span| span.indices.end().previous())
+            .max()
+            .filter(|_| self.salt.is_some())
     }
 
     /// The newest damaged segment.
@@ -142,6 +168,13 @@ impl<S: Storage> LogFile<S> {
             // The learner asks again for what is dropped here.
             Supply::Values(entries) => self.repairs.fetched = entries,
             Supply::Forgotten(index) => self.repairs.forgotten = index,
+            Supply::Stuck => {
+                let Repairs { aside, intact, .. } = &self.repairs;
+                let may_help =
+                    |span: &Span| span.slot == self.slot.next() || self.touches_hole(span);
+                let files = aside.keys().filter(|file| intact.get(file).is_none_or(may_help));
+                self.repairs.rereads = files.copied().collect();
+            }
             Supply::CaughtUp => self.repairs.has_caught_up = true,
         }
     }
@@ -206,8 +239,15 @@ impl<S: Storage> LogFile<S> {
         let old = self.deleted();
         // The name of the new snapshot must differ from that of the damaged one.
         let cut = Cut::of(log, segment, now_ms.max(old.at_ms + 1));
-        let mut mend =
-            self.mend(self.segment_files(cut).map(|(it, at)| Source::Replaced(it, at)).collect());
+        let fits = self.can_copy_segments(self.segment_files(cut).count());
+        let source = |(file, indices)| {
+            if fits || file == segment {
+                Source::Replaced(file, indices)
+            } else {
+                Source::Deferred(file)
+            }
+        };
+        let mut mend = self.mend(self.segment_files(cut).map(source).collect());
         let hole = Volume::hole((old.slot, old.index), cut.index, now_ms, &self.gaps);
         mend.volumes.extend(hole.map(|hole| mend.packer.numbered(hole)));
         let ending = Ending::Snapshot(Box::new((log.clone(), self.summary())));
@@ -241,16 +281,36 @@ impl<S: Storage> LogFile<S> {
         (!aside.is_empty() && is_whole()).then_some(Work::Release)
     }
 
+    /// The deletion of the files aside that have nothing that the log lacks. The last one goes with
+    /// the end of the repair.
+    pub(super) fn plan_drop(&self) -> Option<Work> {
+        let Repairs { damaged, aside, intact, .. } = &self.repairs;
+        let is_spent = |span: &Span| {
+            (span.slot <= self.slot || planted(Bug::DropAsideEarly)) && !self.touches_hole(span)
+        };
+        let spent = intact.iter().filter(|(_, span)| is_spent(span)).map(|(file, _)| *file);
+        let spent: Vec<Generation> = spent.take(aside.len().saturating_sub(1)).collect();
+        (damaged.is_empty() && !spent.is_empty() && !planted(Bug::CopyWholeList))
+            .then_some(Work::Drop(spent))
+    }
+
+    fn touches_hole(&self, span: &Span) -> bool {
+        self.start().holes().any(|hole| overlaps(hole, &span.indices))
+    }
+
     pub(super) fn finish_mend(&mut self, mend: Mend) {
-        let (start, Found { kept, read, slots }) = (mend.start(), mend.found);
+        let (start, Found { kept, read, deferred, intact, slots }) = (mend.start(), mend.found);
         self.count_volumes(&start.volumes);
         match mend.ending {
             Ending::Saving(saving) => self.finish_save(*saving),
             Ending::Start if mend.has_changed => self.begin_at(start),
             Ending::Start | Ending::Snapshot(_) => {}
         }
+        self.repairs.intact.retain(|file, _| !kept.contains(file));
         let kept = kept.into_iter().map(|file| (file, Vec::new()));
         self.repairs.aside.extend(kept.chain(read).map(|(file, runs)| (file, Some(runs))));
+        self.repairs.intact.extend(intact);
+        self.note_aside(deferred);
         self.repairs.slots.extend(slots);
         self.repairs.salt = mend.salt;
     }
@@ -281,6 +341,7 @@ impl<S: Storage> LogFile<S> {
         let helping: Vec<Generation> = own.filter(helps).map(|(file, _)| file).collect();
         helping.iter().try_for_each(|file| files.keep_aside(*file))?;
         self.repairs.aside.values_mut().for_each(|runs| *runs = None);
+        self.repairs.intact.clear();
         self.note_aside(helping);
         Ok(())
     }
@@ -290,6 +351,7 @@ impl<S: Storage> LogFile<S> {
         for file in files {
             self.next_volume = self.next_volume.max(Volume::number_of(file).map_or(0, |it| it + 1));
             self.repairs.aside.insert(file, None);
+            self.repairs.intact.remove(&file);
         }
     }
 
@@ -356,9 +418,9 @@ impl<S: Storage> LogFile<S> {
             runs.iter().any(|run| run.contains(&self.slot.next()))
         };
         let mut aside = self.repairs.aside.iter();
-        aside
-            .find(|(_, runs)| runs.as_ref().is_none_or(has_next))
-            .map(|(file, _)| Source::Aside(*file))
+        let next =
+            aside.find(|(_, runs)| runs.as_ref().is_none_or(has_next)).map(|(file, _)| *file);
+        next.or_else(|| self.repairs.rereads.pop_first()).map(Source::Aside)
     }
 
     fn mend(&self, sources: VecDeque<Source>) -> Mend {

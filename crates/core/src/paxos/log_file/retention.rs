@@ -105,6 +105,15 @@ pub trait Files {
         Err(StorageError::new("these files cannot be set aside"))
     }
 
+    /// Deletes one segment or volume that was set aside.
+    ///
+    /// # Errors
+    /// When the disk returns an error.
+    #[doc(hidden)]
+    fn drop_aside(&mut self, _file: Generation) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Deletes all files that were set aside because of damage.
     ///
     /// # Errors

@@ -62,6 +62,17 @@ impl<S: Storage> LogFile<S> {
         self.usage.free_bytes.map_or(0, |free| (self.usage.keys_bytes + files).saturating_sub(free))
     }
 
+    /// Whether a copy of so many `bytes` leaves half of the free space, and that of a checkpoint.
+    pub(super) fn can_copy(&self, bytes: u64) -> bool {
+        self.usage
+            .free_bytes
+            .is_none_or(|free| bytes.saturating_add(self.usage.keys_bytes) <= free / 2)
+    }
+
+    pub(super) fn can_copy_segments(&self, count: usize) -> bool {
+        u64::try_from(count).is_ok_and(|count| self.can_copy(count * self.journal.segment_bytes()))
+    }
+
     /// Whether the disk has space for `entries`. If not, the host keeps them and tries again later.
     pub fn has_space_for(&mut self, entries: &[Entry]) -> bool {
         let bytes = |Entry { delivered, .. }: &Entry| {

@@ -3,6 +3,8 @@
 //!
 //! The receiver keeps the bytes on disk. It checks them before it drops its own state.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::start::HEADER_BYTES;
@@ -108,13 +110,16 @@ impl Transfer {
     /// Returns `None` if it is damaged, or if its values are not those of the snapshot's list.
     #[must_use]
     pub fn check(slot: Slot, read: &impl ReadAt) -> Option<Self> {
-        let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0 };
-        if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
-            transfer.snapshot_at = u64::try_from(length).ok()?;
-            for volume in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {
-                transfer.volumes.push((transfer.snapshot_at, *volume));
-                transfer.snapshot_at = transfer.snapshot_at.checked_add(volume.bytes)?;
-            }
+        Self::check_without(slot, read, &(0..0))
+    }
+
+    /// The same if the host has not kept the volumes in the bytes `dropped`. They become holes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_without(slot: Slot, read: &impl ReadAt, dropped: &Range<u64>) -> Option<Self> {
+        let mut transfer = Self::unchecked(read)?;
+        for (_, volume) in transfer.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
+            volume.bytes = 0;
         }
         let log = transfer.snapshot(Decoder::without_keys(), read).ok()?.log;
         let mut values = ListCheck::before(&log);
@@ -127,6 +132,19 @@ impl Transfer {
         });
         // A snapshot of another slot than announced could take the learner back.
         (log.slot() == slot && checked.is_ok() && values.leads_to(&log)).then_some(transfer)
+    }
+
+    /// Reads only where the volumes and the snapshot are.
+    fn unchecked(read: &impl ReadAt) -> Option<Self> {
+        let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0 };
+        if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
+            transfer.snapshot_at = u64::try_from(length).ok()?;
+            for volume in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {
+                transfer.volumes.push((transfer.snapshot_at, *volume));
+                transfer.snapshot_at = transfer.snapshot_at.checked_add(volume.bytes)?;
+            }
+        }
+        Some(transfer)
     }
 
     /// Whether its sender has lost values after `index`.
@@ -173,8 +191,24 @@ impl Transfer {
 }
 
 impl<S: Storage> LogFile<S> {
+    /// The bytes that the host should drop from a transfer that has begun to arrive: volumes with
+    /// values that this learner has, if its disk is too full to have them twice.
+    #[doc(hidden)]
+    pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
+        let Transfer { volumes, snapshot_at } = Transfer::unchecked(read)?;
+        // Holes need format version 8, and so does a salt.
+        let in_log = (self.format >= FormatVersion::REPAIRS).then_some(self.index);
+        let own =
+            self.start().deleted_index().next()..=in_log.max(self.repairs.last_index_aside())?;
+        let known =
+            || volumes.iter().filter(|(_, it)| own.contains(&it.first) && own.contains(&it.last));
+        let ((from, _), (at, last)) = known().next().zip(known().next_back())?;
+        (!self.can_copy(snapshot_at)).then_some(*from..at + last.bytes)
+    }
+
     /// Loads the state in `transfer`, and writes its values into volumes. Nothing of this counts
-    /// until [`LogFile::restore`], which must follow. No chore may be running.
+    /// until [`LogFile::restore`], which must follow. No chore may be running. It never reads
+    /// before an earlier offset, so the host may free those bytes.
     ///
     /// # Errors
     /// When the disk returns an error, or the keys cannot be read.
