@@ -35,7 +35,7 @@ pub(crate) struct Budget {
     /// Learners that may.
     learners: u64,
     /// Nodes whose directory may turn out damaged.
-    rotten: BTreeSet<NodeId>,
+    pub(crate) rotten: BTreeSet<NodeId>,
     /// Whether a leader was ever elected: the cluster is formed for good.
     pub(crate) is_formed: bool,
     /// Whether directories were deleted before: then it may have to be formed anew by hand.
@@ -85,6 +85,7 @@ impl World {
         if self.options.edits_file && number % 4 == 1 {
             self.move_leader(&mut rng.fork(number));
         }
+        self.begin_mishap(&mut rng.fork(number << 32));
         if self.strike(kind, &mut rng) {
             *self.counters.faults.entry(kind.name()).or_default() += 1;
         }
@@ -198,7 +199,7 @@ impl World {
         }
     }
 
-    fn any_up(&self, rng: &mut SimRng, of: impl Fn(Role) -> bool) -> Option<NodeId> {
+    pub(crate) fn any_up(&self, rng: &mut SimRng, of: impl Fn(Role) -> bool) -> Option<NodeId> {
         let up = self.nodes.iter().filter(|(_, it)| it.liveness == Liveness::Up && of(it.role));
         rng.any(up.map(|(&id, _)| id))
     }
@@ -358,6 +359,7 @@ impl World {
         if files.0.borrow().is_busy() || rng.random_bool(0.5) {
             self.crash_and_return(id, rng);
         }
+        self.end_mishap(id);
         let harms: Vec<_> =
             (0..rng.random_range(1..=3)).filter_map(|_| files.harm_any(rng)).collect();
         self.trace.note(self.now, Some(id), (Kind::Rots, &[]), || format!("rots: {harms:?}"));
@@ -406,23 +408,16 @@ impl World {
         self.nodes.get(&id).map_or(Role::Client, |node| node.role)
     }
 
-    /// A node did not start: its disk still fails, or its directory is damaged as it was to be.
+    /// A node did not start: its disk still fails. Damage keeps no node from starting.
     pub(crate) fn on_failed_start(&mut self, id: NodeId, error: &StorageError) {
         self.trace.note(self.now, Some(id), (Kind::DoesNotStart, &[]), || {
             format!("does not start: {error}")
         });
-        let is_damage = error.cause().is_some_and(JournalError::is_damage);
-        // A learner starts in spite of any damage.
-        if is_damage && (self.role(id) == Role::Learner || !self.budget.rotten.remove(&id)) {
+        if error.cause().is_some_and(JournalError::is_damage) {
             self.oracle.accuse("an undamaged directory can be read", format!("node {id}: {error}"));
             return;
         }
-        if is_damage {
-            self.renew_disk(id);
-            self.with_disk(id, |disk| disk.has_old_journal = true);
-        } else {
-            self.crash(id);
-        }
+        self.crash(id);
         let after = self.rngs.node(id).millis(50..=500);
         self.schedule(after, Happening::Start(id));
     }
@@ -438,6 +433,7 @@ impl World {
                 disk.is_failing = false;
             });
             self.set_slowness(id, 1);
+            self.end_mishap(id);
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.doom = None;
             }
@@ -483,6 +479,7 @@ impl World {
             self.oracle.accuse("a stopping proposer ends in time", detail);
         }
         self.is_healed = true;
+        self.check_recovery();
         for id in
             self.nodes.keys().copied().filter(|id| has_disk(self.role(*id))).collect::<Vec<_>>()
         {
@@ -543,6 +540,9 @@ impl World {
             Host::Client(host) => {
                 let open = host.gateway().status().in_flight;
                 (open > 0).then(|| format!("has {open} commands with an unknown outcome"))
+            }
+            Host::Acceptor(host) if host.rereads.is_some() && self.budget.rotten.is_empty() => {
+                Some("does not return to its intact journal".to_owned())
             }
             Host::Acceptor(host) => (!host.is_sound()).then(|| "is not repaired".to_owned()),
             Host::Proposer(_) => None,

@@ -42,6 +42,8 @@ pub(crate) enum Happening {
     Die(NodeId, u64),
     /// A node that has handed over ends.
     Exit(NodeId, u64),
+    /// A mishap of this node ends.
+    MishapEnds(NodeId),
     /// Something goes wrong.
     Strike,
     /// A caller does something at a gateway.

@@ -8,25 +8,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::kv::Store;
-use paxosd_core::paxos::acceptor::{AcceptorConfig, EpochReply, IdleAcceptor, Request, Standing};
-use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::acceptor::EpochReply;
 use paxosd_core::paxos::edits::Edits;
 use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::gateway::{self, Gateway};
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::learner::{self, Verdict};
-use paxosd_core::paxos::message::{
-    Envelope, Message, Outbound, Space, ToAcceptor, ToProposer, ToWitness,
-};
+use paxosd_core::paxos::message::{Envelope, Message, Outbound, Space, ToAcceptor, ToProposer};
 use paxosd_core::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
+use paxosd_core::paxos::standby::Rereads;
 use paxosd_core::paxos::state_machine::{Delivered, UnreadableSlot};
-use paxosd_core::paxos::witness::{Voter, Witness};
 use paxosd_core::types::{
     AcceptorId, Batch, CommandId, Epoch, EpochId, FormatVersion, IdempotencyKey, Index, Instant,
-    LearnerId, Membership, NodeId, ProposerId, Role, Slot,
+    LearnerId, NodeId, ProposerId, Role, Slot, StorageId,
 };
 
-use crate::disk::{Disk, SimStorage};
+use crate::acceptor_host::AcceptorHost;
+use crate::disk::Disk;
 use crate::learner_host::{LearnerHost, Read};
 use crate::oracle::OperationId;
 use crate::report::role_of;
@@ -39,7 +37,7 @@ pub(crate) type SharedDisk = Rc<RefCell<Disk>>;
 pub(crate) struct Known {
     acceptors: BTreeSet<AcceptorId>,
     proposers: BTreeSet<ProposerId>,
-    learners: BTreeSet<LearnerId>,
+    pub(crate) learners: BTreeSet<LearnerId>,
     clients: BTreeSet<NodeId>,
 }
 
@@ -72,7 +70,7 @@ impl Known {
 /// Tells the proposers what a disk can take.
 #[derive(Debug)]
 pub(crate) struct SpaceReports {
-    proposers: BTreeSet<ProposerId>,
+    pub(crate) proposers: BTreeSet<ProposerId>,
     last: (Space, Instant),
 }
 
@@ -171,6 +169,12 @@ pub(crate) enum Output {
     FalseDamage(String),
     /// An acceptor deletes its damaged journal before it votes again.
     DropsJournal,
+    /// An acceptor has read its journal after all.
+    Resumes,
+    /// An acceptor gives up this identity for its standby.
+    Adopts(StorageId),
+    /// A learner must open its log again, because it can read its saved state now.
+    Reopens,
     /// The learner gives up its state for that of a majority.
     Outvoted,
     /// Learners disagree.
@@ -203,7 +207,7 @@ impl Host {
             Self::Proposer(proposer) => proposer.turn(now, arrivals),
             Self::Acceptor(acceptor) => acceptor.turn(now, arrivals),
             Self::Learner(learner) => learner.turn(now, arrivals),
-            Self::Client(client) => client.turn(now, arrivals),
+            Self::Client(client) => client.turn(now - client.behind, arrivals),
         }
     }
 
@@ -211,9 +215,9 @@ impl Host {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match self {
             Self::Proposer(host) => host.proposer.deadline(),
-            Self::Acceptor(_) => None,
+            Self::Acceptor(acceptor) => acceptor.rereads.map(Rereads::deadline),
             Self::Learner(learner) => learner.learner().deadline(),
-            Self::Client(client) => client.gateway.deadline(),
+            Self::Client(client) => client.gateway.deadline().map(|at| at + client.behind),
         }
     }
 
@@ -316,179 +320,11 @@ pub(crate) fn start_proposer(
     Host::Proposer(Box::new(ProposerHost { proposer, edits: Edits::new(file), near, epoch: None }))
 }
 
-/// An acceptor with its journal and its witness.
-#[derive(Debug)]
-pub(crate) struct AcceptorHost {
-    me: AcceptorId,
-    durable: Option<Durable<SimStorage>>,
-    /// What the witness knows of the acceptor.
-    voter: Voter,
-    /// What it answers from while it is idle.
-    idle: IdleAcceptor,
-    witness: Witness,
-    disk: SharedDisk,
-    learners: BTreeSet<LearnerId>,
-    journal_bytes_max: u64,
-    space: SpaceReports,
-    is_writing: bool,
-    /// Replies of the turn whose sync is under way.
-    held: Vec<(NodeId, EpochReply)>,
-}
-
-impl AcceptorHost {
-    /// Replays the journal.
-    pub(crate) fn start(
-        config: AcceptorConfig,
-        disk: SharedDisk,
-        known: Known,
-        journal_bytes_max: u64,
-        (now, timeout): (Instant, Duration),
-    ) -> Result<Self, JournalError> {
-        let me = config.me;
-        let (mut durable, _) = Durable::open(config, SimStorage(Rc::clone(&disk)))?;
-        if disk.borrow().has_old_journal {
-            durable.after_damage();
-        }
-        let witness = Witness::new(now, timeout);
-        let voter = durable.voter(journal_bytes_max);
-        // What recovery cleared and synced is done before the node takes part.
-        disk.borrow_mut().settle();
-        Ok(Self {
-            me,
-            idle: IdleAcceptor::of(durable.acceptor()),
-            durable: Some(durable),
-            voter,
-            witness,
-            disk,
-            space: SpaceReports::to(&known),
-            learners: known.learners,
-            journal_bytes_max,
-            is_writing: false,
-            held: Vec::new(),
-        })
-    }
-
-    /// The acceptor, to look at.
-    pub(crate) fn durable(&self) -> Option<&Durable<SimStorage>> {
-        self.durable.as_ref()
-    }
-
-    /// Whether its journal waits for no check and no repair.
-    pub(crate) fn is_sound(&self) -> bool {
-        !self.disk.borrow().needs_check() && self.durable().is_none_or(|it| it.damaged().is_empty())
-    }
-
-    /// Whether the acceptor votes in `epoch`.
-    pub(crate) fn votes_in(&self, epoch: &Epoch) -> bool {
-        self.voter.votes && self.voter.membership.as_ref().is_some_and(|it| it.id() == epoch.id())
-    }
-
-    /// Answers beside the journal.
-    pub(crate) fn on_witness(
-        &mut self,
-        now: Instant,
-        sender: (NodeId, Option<EpochId>),
-        message: &ToWitness,
-    ) -> Option<Output> {
-        let answer = self.witness.answer(now, (self.me, &self.voter), sender, message)?;
-        Some(Output::Send(self.voter.membership.as_ref().map(Membership::id), answer))
-    }
-
-    fn turn(&mut self, now: Instant, arrivals: Vec<Arrival>) -> Vec<Output> {
-        let mut requests = Vec::new();
-        for arrival in arrivals {
-            match arrival {
-                Arrival::Message(Envelope { from, epoch, message: Message::Acceptor(message) }) => {
-                    requests.push((from, Request { from, epoch, message }));
-                }
-                Arrival::LinkDown(node) => self.witness.on_link_down(node),
-                Arrival::Known(known) => {
-                    (self.space, self.learners) = (SpaceReports::to(&known), known.learners);
-                }
-                Arrival::Message(_)
-                | Arrival::Detour(_)
-                | Arrival::LinkUp(_)
-                | Arrival::Readable(..)
-                | Arrival::Submit { .. }
-                | Arrival::Request { .. }
-                | Arrival::Cancel { .. }
-                | Arrival::Read(_)
-                | Arrival::Forget(_)
-                | Arrival::Leave
-                | Arrival::ChangeMembers(_)
-                | Arrival::HandOver(_)
-                | Arrival::Timer => {}
-            }
-        }
-        let is_sound = self.is_sound();
-        if requests.is_empty() && is_sound {
-            return Vec::new();
-        }
-        if let [(from, request)] = &requests[..]
-            && is_sound
-            && let Some(reply) = self.idle.answer(request)
-        {
-            return self.release(*from, EpochReply { epoch: request.epoch, reply });
-        }
-        let Some(mut durable) = self.durable.take() else { return Vec::new() };
-        for file in SimStorage(Rc::clone(&self.disk)).scrub(|| durable.checks()) {
-            if durable.on_damage(file) && !self.disk.borrow().has_rotted {
-                return vec![Output::FalseDamage(file.to_string())];
-            }
-        }
-        let free_bytes = self.disk.borrow().free_bytes();
-        let reports = self.space.report(now, durable.space(free_bytes, self.journal_bytes_max));
-        match durable.repair().and_then(|durable| durable.turn(requests)) {
-            Err(error) => vec![Output::Failed(error)],
-            Ok((durable, answers)) => {
-                self.durable = Some(durable);
-                self.held = answers;
-                self.is_writing = true;
-                let early = self.disk.borrow().is_dirty().then_some(Output::Early);
-                early.into_iter().chain(reports).chain([Output::DiskStarted]).collect()
-            }
-        }
-    }
-
-    fn on_disk_done(&mut self) -> Vec<Output> {
-        self.disk.borrow_mut().settle();
-        self.is_writing = false;
-        if let Some(durable) = &self.durable {
-            self.voter = durable.voter(self.journal_bytes_max);
-            self.idle = IdleAcceptor::of(durable.acceptor());
-        }
-        let standing = self.durable.as_ref().map(|durable| durable.acceptor().standing());
-        let mut out = Vec::new();
-        if matches!(standing, Some(Standing::Outdated(_))) {
-            out.push(Output::Forgetful);
-        }
-        if self.durable().is_some_and(|it| !it.acceptor().needs_old_journal())
-            && std::mem::take(&mut self.disk.borrow_mut().has_old_journal)
-            && !matches!(standing, Some(Standing::Member(_)))
-        {
-            out.push(Output::DropsJournal);
-        }
-        for (to, answer) in std::mem::take(&mut self.held) {
-            out.extend(self.release(to, answer));
-        }
-        out
-    }
-
-    /// A reply leaves, for the node that asked and for the learners.
-    fn release(&self, to: NodeId, answer: EpochReply) -> Vec<Output> {
-        let mut out = vec![Output::Replied(answer.clone())];
-        let EpochReply { epoch, reply } = answer;
-        let mut sends = Vec::new();
-        reply.tell_learners(|| self.learners.clone(), &mut sends);
-        sends.extend(reply.to_sender(self.me, to, role_of(to)));
-        out.extend(sends.into_iter().map(|outbound| Output::Send(epoch, outbound)));
-        out
-    }
-}
-
 /// A gateway.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ClientHost {
+    /// How far its clock is behind, since its machine returned to a snapshot.
+    pub(crate) behind: Duration,
     gateway: Gateway,
 }
 
@@ -502,7 +338,7 @@ impl ClientHost {
         let mut gateway = Gateway::new(config, now, seed).with_tags();
         gateway.step(now, gateway::Input::ElectionTimeout(timeout), &mut Vec::new());
         gateway.step(now, gateway::Input::Proposers(known.proposers), &mut Vec::new());
-        Self { gateway }
+        Self { behind: Duration::ZERO, gateway }
     }
 
     /// The gateway, to look at.
@@ -523,17 +359,17 @@ impl ClientHost {
                 Arrival::Detour(leader) => gateway::Input::Detour(leader),
                 Arrival::Known(known) => gateway::Input::Proposers(known.proposers),
                 Arrival::Submit { id, values, key, deadline } => {
-                    let named = self.gateway.submit(now, values, key, deadline);
+                    let named = self.gateway.submit(now, values, key, deadline - self.behind);
                     out.push(named.map_or(Output::Turned(id), |name| Output::Named(id, name)));
                     continue;
                 }
                 Arrival::Request { id, request, deadline } => {
-                    let named = self.gateway.request(now, request, deadline);
+                    let named = self.gateway.request(now, request, deadline - self.behind);
                     out.push(named.map_or(Output::Turned(id), |name| Output::Named(id, name)));
                     continue;
                 }
                 Arrival::Cancel { id, target, deadline } => {
-                    let named = self.gateway.cancel(now, target, deadline);
+                    let named = self.gateway.cancel(now, target, deadline - self.behind);
                     out.push(named.map_or(Output::Turned(id), |name| Output::Named(id, name)));
                     continue;
                 }

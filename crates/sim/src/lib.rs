@@ -6,7 +6,7 @@
 //! - `options`: what a seed decides first: sizes, settings and faults.
 //! - [`plan`]: a seed, and what is left out of its run.
 //! - `network`, [`disk`]: the simulated links and disks, with their faults.
-//! - `host`, `learner_host`: run one role.
+//! - `host`, `acceptor_host`, `learner_host`: run one role.
 //! - `roles`: creates the nodes of each role.
 //! - `gossip`: how nodes learn of one another.
 //! - `detours`: how nodes pass messages on for one another.
@@ -14,6 +14,7 @@
 //! - `world`, `happening`, `queue`: the events in their order, and the starts and stops of nodes.
 //! - `machines`: nodes that share a process.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
+//! - `mishaps`: faults that destroy no byte, but mislead a machine.
 //! - `split`: partitions that last, and what must work meanwhile.
 //! - `kv`: the callers that use keys, leases and locks, and the rules for these.
 //! - `reads`: ranges that are read while learners fail.
@@ -28,6 +29,7 @@
 //! - [`model`]: a model checker: the same code in every state within small bounds.
 //! - [`costs`]: what fixed scenarios send and write.
 
+mod acceptor_host;
 pub mod costs;
 mod detours;
 pub mod disk;
@@ -43,6 +45,7 @@ mod links;
 mod machines;
 mod member_file;
 pub mod minimise;
+mod mishaps;
 pub mod model;
 pub mod museum;
 mod network;

@@ -125,7 +125,9 @@ impl World {
         }
         self.schedule(COMPARE_EVERY, Happening::CompareFiles);
         for proposer in ids(PROPOSERS, self.options.proposers, |id| id) {
-            if self.is_up(proposer)
+            if self.mishaps.wrong_file == Some(proposer) {
+                self.compare_wrong_file(proposer);
+            } else if self.is_up(proposer)
                 && let Some((epoch, next)) = self.compare_file(proposer)
             {
                 if next != Members::of(&epoch) {
@@ -168,6 +170,35 @@ impl World {
         let is_change = plan.edit.next != Members::of(&epoch);
         self.files.begun = (has_record && is_change).then(|| (ballot, plan.edit.next.clone()));
         Some((epoch, plan.edit.next))
+    }
+
+    /// The same for a proposer whose file lists only itself, one acceptor and one learner.
+    fn compare_wrong_file(&mut self, id: NodeId) -> Option<()> {
+        let Members { mut acceptors, mut learners } = self.file_of(id);
+        let (acceptor, learner) = acceptors.pop_first().zip(learners.pop_first())?;
+        let node = self.nodes.get_mut(&id)?;
+        let (Some(Host::Proposer(host)), Some(gossip)) = (&node.host, &mut node.gossip) else {
+            return None;
+        };
+        let listed = [
+            (id, Role::Proposer),
+            (acceptor.node(), Role::Acceptor),
+            (learner.node(), Role::Learner),
+        ];
+        let file = host.proposer.file()?.with_listing(listed.into_iter().collect());
+        let (epoch, mut edits) = (host.proposer.formed()?, host.edits.clone());
+        edits.follow(Members { acceptors: [acceptor].into(), learners: [learner].into() }, None);
+        for (key, report) in [(REPORT_KEY, edits.report(epoch)), (RECORD_KEY, file.report())] {
+            gossip.publish(key, &report).expect("a report fits into gossip");
+        }
+        let view = gossip.view(self.now);
+        let others = OtherNodes { up: view.alive(), ..OtherNodes::default() };
+        let plan =
+            file.plan(epoch, edits.pending(epoch, &others), &others, &view.published(RECORD_KEY))?;
+        if plan.is_ready() && file != KnownFile::new(id, file.listed(), None) {
+            self.oracle.accuse("a wrong file on a minority changes nothing", format!("node {id}"));
+        }
+        Some(())
     }
 
     /// Whether all proposers have the newest file, and the log has recorded it.

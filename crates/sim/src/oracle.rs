@@ -325,6 +325,17 @@ impl Oracle {
         }
     }
 
+    /// Whether the newest epoch that has the acceptor of `who` names this directory.
+    pub(crate) fn is_named_last(&self, who: (AcceptorId, StorageId)) -> bool {
+        self.epochs.values().rev().find_map(|begun| begun.acceptors.get(&who.0)) == Some(&who.1)
+    }
+
+    /// A recovery would take `batch` for the value that was chosen in `slot`.
+    pub(crate) fn on_recovered(&mut self, slot: Slot, batch: &Batch) {
+        let is_right = self.chosen.get(&slot).is_none_or(|(_, it)| *it == batch.digest());
+        self.check(is_right, "a recovery takes chosen values", || format!("slot {slot}"));
+    }
+
     /// An acceptor takes part in choosing: its epoch must name its directory.
     fn check_member(&mut self, who: (AcceptorId, StorageId)) {
         let epoch = self.acceptors.get(&who).map_or(1, |said| said.epoch);

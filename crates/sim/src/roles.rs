@@ -10,8 +10,9 @@ use paxosd_core::paxos::proposer::{Proposer, ProposerConfig, ProposerSettings};
 use paxosd_core::types::{AcceptorId, Incarnation, LearnerId, NodeId, ProposerId};
 use rand::{Rng, RngExt};
 
+use crate::acceptor_host::AcceptorHost;
 use crate::gossip::CLOCK_MS;
-use crate::host::{AcceptorHost, ClientHost, Host, SharedDisk, start_proposer};
+use crate::host::{ClientHost, Host, SharedDisk, start_proposer};
 use crate::learner_host::{LearnerHost, hash_of};
 use crate::world::World;
 
@@ -84,7 +85,7 @@ impl World {
         let most = self.options.journal_bytes_max;
         let host =
             AcceptorHost::start(config, disk, known, most, clock).map_err(StorageError::new)?;
-        if let Some(durable) = host.durable() {
+        if let Some(durable) = host.durable().filter(|_| host.rereads.is_none()) {
             self.oracle.on_acceptor_start((me, storage), durable.acceptor());
         }
         Ok(Host::Acceptor(Box::new(host)))

@@ -27,6 +27,7 @@ use crate::host::{Arrival, Host, Output, SharedDisk, ids};
 use crate::kv::KvCallers;
 use crate::machines::shares_processes;
 use crate::member_file::MemberFiles;
+use crate::mishaps::Mishaps;
 use crate::network::{Flight, Network, Route};
 use crate::options::{FaultKind, Options};
 use crate::oracle::{Oracle, Subject};
@@ -113,6 +114,7 @@ pub(crate) struct World {
     pub(crate) is_healed: bool,
     pub(crate) split: Option<Split>,
     pub(crate) files: MemberFiles,
+    pub(crate) mishaps: Mishaps,
     pub(crate) verdicts: Verdicts,
     pub(crate) formats: Formats,
     queue: Queue,
@@ -160,6 +162,7 @@ impl World {
             is_healed: false,
             split: None,
             files: MemberFiles::default(),
+            mishaps: Mishaps::default(),
             verdicts: Verdicts::default(),
             formats: Formats::default(),
             queue: Queue::default(),
@@ -344,6 +347,7 @@ impl World {
             Happening::FastAgain(id) => self.set_slowness(id, 1),
             Happening::Die(id, life) => self.on_die(id, life),
             Happening::Exit(id, life) => self.on_exit(id, life),
+            Happening::MishapEnds(id) => self.end_mishap(id),
             Happening::Strike => self.on_strike(),
             Happening::Think(id) => self.on_think(id),
             Happening::GossipDue(id, life) => self.on_gossip_due(id, life),
@@ -529,6 +533,9 @@ impl World {
                     self.oracle
                         .accuse("a damaged journal stays until a seal", format!("node {id}"));
                 }
+                Output::Resumes => self.on_resumed(id),
+                Output::Adopts(old) => self.on_adopted(id, old),
+                Output::Reopens => return self.restart(id),
                 Output::Outvoted => self.oracle.accuse("learners agree", format!("learner {id}")),
                 Output::Failed(error) => {
                     self.trace
@@ -665,7 +672,7 @@ impl World {
         }
     }
 
-    fn life(&self, id: NodeId) -> u64 {
+    pub(crate) fn life(&self, id: NodeId) -> u64 {
         self.nodes.get(&id).map_or(0, |node| node.life)
     }
 

@@ -1,10 +1,12 @@
 //! The simulated disk of one node. A crash tears the write that it interrupts, and the disk fails
-//! when it is told to. `damage` harms what is durable.
+//! when it is told to. `damage` harms what is durable, and `unreadable` hides it for a while.
 
 mod damage;
+mod unreadable;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -15,6 +17,7 @@ use paxosd_core::paxos::log_file::{
     Checkpoint, Cut, Decoder, Files, Inventory, LogDirectory, LogReader, SetAside, Volume,
 };
 use paxosd_core::paxos::scrub::{Check, FileId};
+use paxosd_core::paxos::standby::Standby;
 use paxosd_core::types::{Index, StorageId};
 use rand::RngExt;
 
@@ -75,6 +78,14 @@ pub struct Disk {
     aside: BTreeMap<Generation, Bytes>,
     /// Whether an acceptor keeps a damaged journal.
     pub(crate) has_old_journal: bool,
+    /// The second identity of an acceptor that could not read its journal.
+    pub(crate) standby: Option<Standby>,
+    /// The checkpoint, the start and the snapshots that a learner has set aside.
+    state_aside: (Option<Bytes>, Option<Bytes>, BTreeMap<Cut, Bytes>),
+    /// Reads of these bytes fail in all files.
+    pub(crate) unreadable: Range<usize>,
+    /// The size of the disk, if it has one. Only directed cases fill it.
+    pub(crate) capacity: Option<usize>,
     /// The newest segment that was lost. The real program knows of it by the name of another file.
     lost: Option<Generation>,
     /// The end that an acceptor has noted, and the one that counts when the disk has settled.
@@ -119,6 +130,10 @@ impl Disk {
             start: None,
             aside: BTreeMap::new(),
             has_old_journal: false,
+            standby: None,
+            state_aside: Default::default(),
+            unreadable: 0..0,
+            capacity: None,
             lost: None,
             noted_end: (None, None),
             volume_bytes: BTreeMap::new(),
@@ -201,8 +216,19 @@ impl Disk {
     }
 
     /// What the real program would measure.
-    pub(crate) const fn free_bytes(&self) -> u64 {
-        if self.is_full { 0 } else { u64::MAX }
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let free =
+            self.capacity.and_then(|all| all.saturating_sub(self.used_bytes()).try_into().ok());
+        if self.is_full { 0 } else { free.unwrap_or(u64::MAX) }
+    }
+
+    /// The bytes of the segments and volumes. A file with two names counts once.
+    pub(crate) fn used_bytes(&self) -> usize {
+        let aside = self.aside.iter().map(|(file, bytes)| (*file, bytes.len()));
+        let segments = self.segments.iter().map(|(file, bytes)| (*file, bytes.len()));
+        let volumes =
+            self.volumes.iter().map(|(it, bytes)| (Volume::generation_of(*it), bytes.len()));
+        aside.chain(segments).chain(volumes).collect::<BTreeMap<_, _>>().values().sum()
     }
 
     const fn count_file(&mut self, bytes: &[u8]) {
@@ -211,7 +237,7 @@ impl Disk {
     }
 
     fn check_space(&self) -> Result<(), StorageError> {
-        if self.is_full { Err(StorageError::new(Full)) } else { Ok(()) }
+        if self.free_bytes() == 0 { Err(StorageError::new(Full)) } else { Ok(()) }
     }
 
     fn file(&self, file: FileId) -> Option<Bytes> {
@@ -344,7 +370,7 @@ impl LogDirectory for SimStorage {
     }
 
     fn load(&self, file: FileId) -> Result<Option<Checkpoint>, StorageError> {
-        Ok(self.0.borrow().file(file).as_deref().and_then(read_checkpoint))
+        Ok(self.read_file(file)?.as_deref().and_then(read_checkpoint))
     }
 
     fn set_aside(&mut self, files: SetAside) -> Result<(), StorageError> {
@@ -357,7 +383,18 @@ impl LogDirectory for SimStorage {
             let volumes = std::mem::take(&mut disk.volumes).into_iter();
             disk.aside
                 .extend(volumes.map(|(number, bytes)| (Volume::generation_of(number), bytes)));
-            (disk.checkpoint, disk.start, disk.snapshots) = (None, None, BTreeMap::new());
+            let (checkpoint, start, snapshots) = &mut disk.state_aside;
+            *checkpoint = disk.checkpoint.take().or(checkpoint.take());
+            *start = disk.start.take().or(start.take());
+            snapshots.append(&mut disk.snapshots);
+        }
+        Ok(())
+    }
+
+    fn take_back(&mut self) -> Result<(), StorageError> {
+        if self.0.borrow().has_state_aside() {
+            self.set_aside(SetAside::Segments)?;
+            self.0.borrow_mut().take_state_back();
         }
         Ok(())
     }
@@ -431,8 +468,16 @@ impl Files for SimStorage {
         Ok(())
     }
 
+    fn drop_aside(&mut self, file: Generation) -> Result<(), StorageError> {
+        let disk = &mut *self.0.borrow_mut();
+        disk.unsettled.push(Change::Aside(disk.aside.clone()));
+        disk.aside.remove(&file);
+        Ok(())
+    }
+
     fn release_aside(&mut self) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
+        disk.state_aside = Default::default();
         disk.unsettled.push(Change::Aside(std::mem::take(&mut disk.aside)));
         Ok(())
     }
@@ -444,7 +489,8 @@ impl LogReader for SimStorage {
     }
 
     fn read_file(&self, file: FileId) -> Result<Option<Bytes>, StorageError> {
-        Ok(self.0.borrow().file(file))
+        let disk = self.0.borrow();
+        Ok(disk.file(file).map(|bytes| disk.readable_part(bytes)))
     }
 
     fn is_complete(&self, file: FileId) -> Result<bool, StorageError> {
@@ -500,6 +546,7 @@ impl Storage for SimStorage {
         length: usize,
     ) -> Result<Bytes, StorageError> {
         let disk = self.0.borrow();
+        disk.check_readable(offset, length)?;
         let bytes = match Volume::number_of(generation) {
             Some(number) => disk.volumes.get(&number).map(Bytes::as_ref),
             None => disk.segments.get(&generation).map(Vec::as_slice),
@@ -563,7 +610,7 @@ impl Storage for SimStorage {
 
     fn reserve(&mut self, segments: usize) -> bool {
         let disk = self.0.borrow();
-        !disk.is_full || disk.spares.len() >= segments
+        disk.free_bytes() > 0 || disk.spares.len() >= segments
     }
 
     fn note_end(&mut self, end: Position) {

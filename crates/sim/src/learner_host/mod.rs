@@ -15,7 +15,7 @@ use paxosd_core::paxos::learner::{
 };
 use paxosd_core::paxos::log_file::{
     CheckpointSchedule, Condition, Entry, LogFile, LogReader as _, LogStart, Mark, Marks, Opened,
-    Retention, Search, StoredEntry, Transfer, TransferSource,
+    Retention, Search, StoredEntry, Supply, Transfer, TransferSource,
 };
 use paxosd_core::paxos::message::{Envelope, Message, Outbound, Repair, SnapshotPart, ToLearner};
 use paxosd_core::paxos::state_machine::{Delivered, ListCheck, StateMachine};
@@ -368,6 +368,9 @@ impl LearnerHost {
                     ));
                 }
                 Duty::Supply(supply) => {
+                    if supply == Supply::Stuck && self.disk.borrow().has_state_aside() {
+                        out.push(Output::Reopens);
+                    }
                     self.backlog.is_look_due = true;
                     if let Some(store) = &mut self.store {
                         store.supply(supply);

@@ -28,7 +28,9 @@ use uuid::Uuid;
 use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
-use super::{addresses, archive, files, renewals, repairs, stalls, upgrades, users};
+use super::{
+    addresses, archive, files, journals, renewals, repairs, rollbacks, stalls, upgrades, users,
+};
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
@@ -44,6 +46,10 @@ pub struct Case {
 
 /// All cases.
 pub const CASES: &[Case] = &[
+    Case {
+        bug: Bug::SkipUntrimmedSegment,
+        play: journals::damage_in_a_closed_segment_is_harmless_only_if_that_is_trimmed,
+    },
     Case { bug: Bug::KeepVoidVotes, play: void_votes_do_not_enter_the_next_epoch },
     Case { bug: Bug::RestoreOldVotes, play: void_votes_do_not_come_back_from_the_journal },
     Case { bug: Bug::VoteOnOldCopy, play: an_old_copy_of_a_directory_does_not_vote },

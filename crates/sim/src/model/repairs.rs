@@ -11,7 +11,7 @@ use paxosd_core::kv::Request;
 use paxosd_core::paxos::learner::LearnerConfig;
 use paxosd_core::paxos::log_file::{LogFile, LogReader as _, Retention};
 use paxosd_core::paxos::message::{
-    Accepted, Envelope, Message, Outbound, ToAcceptor, ToLearner, ToProposer,
+    Accepted, Envelope, Identity, Message, Outbound, ToAcceptor, ToLearner, ToProposer,
 };
 use paxosd_core::paxos::scrub::FileId;
 use paxosd_core::types::{
@@ -146,6 +146,46 @@ pub(super) fn holes_delay_only_the_removal_of_a_learner_that_can_fill_them() {
     assert!(three.lets_go(first, &[third]));
 }
 
+/// Nobody else has a copy, and no byte is damaged.
+pub(super) fn a_lone_learner_outlasts_read_errors() {
+    let [first, ..] = learners();
+    for (unreadable, restarts) in [(0..4096, true), (1024..1536, true), (0..4096, false)] {
+        let mut three = Three::with_volumes(&[first]);
+        for _ in 0..7 {
+            three.choose(|_| value("abcdefgh"));
+        }
+        let SimStorage(disk) = three.files(first);
+        disk.borrow_mut().unreadable = unreadable;
+        disk.borrow_mut().has_rotted = true;
+        if restarts {
+            three.start(first);
+        }
+        disk.borrow_mut().is_scrub_due = true;
+        three.wait();
+        disk.borrow_mut().unreadable = 0..0;
+        three.assert_repaired();
+    }
+}
+
+pub(super) fn a_repair_needs_little_space() {
+    for restarts in [false, true] {
+        let ([first, ..], mut three) = (learners(), Three::new(&learners()));
+        for _ in 0..200 {
+            three.choose(|_| value("abc"));
+        }
+        let files = three.files(first);
+        let ([segments, ..], used) = (files.files_by_kind(), files.0.borrow().used_bytes());
+        files.0.borrow_mut().capacity = Some(used * 10 / 7);
+        let harm = |file: &FileId| files.harm(*file, Harm::FlippedBit, |_| 20);
+        segments.get(3).and_then(harm).expect("it has segments");
+        if restarts {
+            three.start(first);
+        }
+        files.0.borrow_mut().is_scrub_due = true;
+        three.assert_repaired();
+    }
+}
+
 /// Three learners, with a leader that tells them what is chosen.
 struct Three {
     now: Instant,
@@ -261,7 +301,7 @@ impl Three {
                 host.learner().status().durable_slot == self.slot,
                 "a learner never catches up"
             );
-            assert_eq!(host.unrepaired(), None, "a learner stays damaged");
+            assert!(host.unrepaired().is_none(), "a learner stays damaged");
         }
     }
 
@@ -311,6 +351,12 @@ impl Three {
                 self.reported.insert(id, slot);
             }
             Output::Send(_, Outbound::Gateway(..)) => self.notices += 1,
+            Output::Reopens => self.start(id),
+            Output::Send(_, Outbound::Acceptor(acceptor, ToAcceptor::Identify { .. })) => {
+                let mut all = (0..3).map(|place| ground::identity(place, Some(epoch())));
+                let identity = Identity { active: true, ..all.find(|it| it.acceptor == acceptor)? };
+                return Some((id, Some(arrival(acceptor.node(), ToLearner::Identity(identity)))));
+            }
             Output::Outvoted => drop(self.outvoted.insert(id)),
             Output::ValuesLost => panic!("a learner leaves out sound values"),
             Output::Failed(_) | Output::FalseDamage(_) => panic!("{output:?}"),

@@ -1,0 +1,46 @@
+//! Read errors of a simulated disk. They destroy no byte, and pass.
+
+use std::io;
+
+use bytes::Bytes;
+use paxosd_core::paxos::journal::StorageError;
+use paxosd_core::paxos::log_file::Volume;
+
+use super::{Disk, read_checkpoint};
+
+const EIO: i32 = 5;
+
+impl Disk {
+    pub(super) fn check_readable(&self, offset: u64, length: usize) -> Result<(), StorageError> {
+        let from = usize::try_from(offset).map_err(StorageError::new)?;
+        let until = from.saturating_add(length).min(self.segment_bytes);
+        if from < self.unreadable.end && self.unreadable.start < until {
+            return Err(StorageError::new(io::Error::from_raw_os_error(EIO)));
+        }
+        Ok(())
+    }
+
+    /// A whole file as the real program reads it: with zeros for bad sectors.
+    pub(super) fn readable_part(&self, file: Bytes) -> Bytes {
+        if self.unreadable.is_empty() {
+            return file;
+        }
+        let seen = |(at, byte): (usize, &u8)| if self.unreadable.contains(&at) { 0 } else { *byte };
+        file.iter().enumerate().map(seen).collect()
+    }
+
+    /// Whether a learner has no saved state, but can now read one that it has set aside.
+    pub(crate) fn has_state_aside(&self) -> bool {
+        let (checkpoint, _, snapshots) = &self.state_aside;
+        let is_readable = |it: &Bytes| read_checkpoint(&self.readable_part(it.clone())).is_some();
+        self.checkpoint.is_none()
+            && self.snapshots.is_empty()
+            && checkpoint.iter().chain(snapshots.values()).any(is_readable)
+    }
+
+    pub(super) fn take_state_back(&mut self) {
+        (self.checkpoint, self.start, self.snapshots) = std::mem::take(&mut self.state_aside);
+        let volumes = self.aside.split_off(&Volume::generation_of(0)).into_iter();
+        self.volumes.extend(volumes.filter_map(|(file, it)| Some((Volume::number_of(file)?, it))));
+    }
+}
