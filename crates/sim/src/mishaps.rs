@@ -158,3 +158,13 @@ impl World {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::runner;
+
+    #[test]
+    fn a_restored_cluster_heals_although_only_acceptors_know_its_epoch() {
+        assert_eq!(runner::run(400, false).violation, None);
+    }
+}

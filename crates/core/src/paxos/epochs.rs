@@ -66,6 +66,23 @@ impl Discovery {
         Membership::new(found.clone()).ok()
     }
 
+    /// Tells the newest epoch to those of its acceptors that have missed it. It may have no quorum
+    /// without them, and no proposer or learner that knows it may be left.
+    pub(super) fn tell_late_members(&self, cluster: &str) -> Vec<Outbound> {
+        let Some(epoch) = self.heard(cluster).filter(|it| it.number() > 1) else {
+            return Vec::new();
+        };
+        let is_late = |it: &&Identity| match &it.epoch {
+            Some(its) => its.number() < epoch.number(),
+            None => epoch.names(it.acceptor, it.storage),
+        };
+        let members = epoch.acceptors.keys().filter_map(|id| self.identities.get(id));
+        members
+            .filter(is_late)
+            .filter_map(|it| tell(Role::Acceptor, it.acceptor.node(), epoch))
+            .collect()
+    }
+
     fn begun(&self, cluster: &str) -> impl Iterator<Item = &Epoch> {
         let active = self.identities.values().filter(|identity| identity.active);
         active

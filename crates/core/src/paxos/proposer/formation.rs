@@ -100,6 +100,8 @@ impl Proposer {
         out.extend(
             acceptors.chain(learners).filter_map(|(role, it)| ask(role, it)).map(Effect::Send),
         );
+        let late = formation.discovery.tell_late_members(&self.config.cluster);
+        out.extend(late.into_iter().map(Effect::Send));
         formation.rounds += 1;
         // The first answers may still be on their way, so report who is missing only from the third
         // question on.
