@@ -4,6 +4,7 @@ use paxosd::config::NodeConfig;
 use paxosd::types::{NodeId, Role};
 use serde_json::{Value, json};
 use testkit::config::write_config;
+use testkit::layout::machines;
 
 use crate::Cluster;
 use crate::disks::{done, run};
@@ -50,6 +51,43 @@ fn without_most_of_the_earlier_proposers_why_names_a_command_that_works() {
     let applied = done(&cluster, "members apply");
     assert!(applied.contains("vote: acceptor1, acceptor2, acceptor3, acceptor4\n"), "{applied}");
     cluster.poll("all is well", || run(&cluster, "why").1.contains("All is well").then_some(()));
+}
+
+#[test]
+fn a_wrong_file_on_one_machine_changes_nothing_and_the_same_file_on_all_does() {
+    let mut cluster = Cluster::prepare_machines(|_| {});
+    let (machines, own) = (machines(cluster.names()), cluster.data_dir().join("own.yaml"));
+    write_config(&cluster.config, &own);
+    cluster.own_files.insert(machines[2].clone(), own.clone());
+    cluster.start_processes(&machines);
+    done(&cluster, "keys put first x");
+    let mut alone = cluster.config.clone();
+    alone.nodes.retain(|node| node.name.ends_with('3'));
+    write_config(&alone, &own);
+    cluster.poll("the edit waits for the others", || {
+        let members = cluster.node_caller("proposer3").get("/members").ok()?.json;
+        (members["file"]["unconfirmed_by"].as_array()?.len() == 2).then_some(())
+    });
+    assert!(run(&cluster, "why --output json").1.contains("edit_waits"));
+    assert!(done(&cluster, "members").contains("vote: acceptor1, acceptor2, acceptor3\n"));
+
+    write_config(&alone, &cluster.config_file());
+    cluster.config = alone;
+    wait_for(&cluster, "acceptors", &[3]);
+}
+
+#[test]
+fn an_edit_of_the_proposers_alone_needs_a_majority_or_a_person() {
+    let mut cluster = Cluster::ten();
+    done(&cluster, "keys put first x");
+    restart_proposers(&mut cluster, |cluster| {
+        cluster.config.nodes.retain(|it| it.role != Role::Proposer || it.name == "proposer1");
+        write_config(&cluster.config, &cluster.config_file());
+    });
+    let waits = || run(&cluster, "why --output json").1.contains("`paxosd members apply`");
+    cluster.poll("`why` names a command", || waits().then_some(()));
+    done(&cluster, "members apply");
+    assert!(!waits());
 }
 
 #[test]

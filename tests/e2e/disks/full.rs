@@ -147,19 +147,21 @@ fn a_restore_fills_a_mount_point_and_no_node_starts_before_it_has_finished() {
     assert_has_all(&cluster, &LEARNERS[..2], last);
 }
 
+/// Puts the directories of a machine that has not run yet on `disk`.
+pub(super) fn place_on(cluster: &Cluster, machine: u8, disk: &Path) {
+    for role in ["acceptor", "learner"] {
+        let link = cluster.data_dir().join(format!("{role}{machine}"));
+        fs::create_dir(disk.join(role)).unwrap();
+        std::os::unix::fs::symlink(disk.join(role), link).unwrap();
+    }
+}
+
 /// Three machines, each with one disk of so many MiB for its acceptor and its learner.
-fn on_small_disks(mib: u64, change: fn(&mut Config)) -> (Cluster, [SmallDisk; 3]) {
+pub(super) fn on_small_disks(mib: u64, change: fn(&mut Config)) -> (Cluster, [SmallDisk; 3]) {
     let mut cluster = Cluster::prepare_machines(change);
     let disks = [1, 2, 3].map(|number| {
         let disk = SmallDisk::mount(&cluster.data_dir().join(format!("disk{number}")), mib);
-        for role in ["acceptor", "learner"] {
-            fs::create_dir(disk.0.join(role)).unwrap();
-            std::os::unix::fs::symlink(
-                disk.0.join(role),
-                cluster.data_dir().join(format!("{role}{number}")),
-            )
-            .unwrap();
-        }
+        place_on(&cluster, number, &disk.0);
         disk
     });
     cluster.start_processes(&testkit::layout::machines(cluster.names()));
@@ -167,7 +169,7 @@ fn on_small_disks(mib: u64, change: fn(&mut Config)) -> (Cluster, [SmallDisk; 3]
 }
 
 /// A file system with little space, mounted until it is dropped.
-pub(crate) struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(pub(super) PathBuf);
 
 impl SmallDisk {
     pub(crate) fn mount(at: &Path, mib: u64) -> Self {
@@ -179,8 +181,12 @@ impl SmallDisk {
     }
 
     pub(crate) fn enlarge(&self) {
+        self.remount("size=64m");
+    }
+
+    pub(super) fn remount(&self, option: &str) {
         let mut mount = Command::new("mount");
-        mount.args(["-o", "remount,size=64m"]).arg(&self.0);
+        mount.args(["-o", &format!("remount,{option}")]).arg(&self.0);
         assert!(mount.status().unwrap().success());
     }
 

@@ -2,7 +2,10 @@
 
 mod copies;
 mod damage;
+mod failing;
 mod full;
+mod loop_disk;
+mod pieces;
 mod table;
 
 use std::fs::{self, File};
@@ -15,6 +18,7 @@ use paxosd::config::Config;
 use serde_json::{Value, json};
 
 pub(crate) use self::full::SmallDisk;
+pub(crate) use self::loop_disk::LoopDisk;
 use crate::Cluster;
 
 const LEARNERS: [&str; 3] = ["learner1", "learner2", "learner3"];
