@@ -38,10 +38,14 @@ pub(super) enum Chore {
     DeliverLate,
     DeliverToSome,
     RemoveHalf,
+    WrongFile,
+    HungDisk,
+    ReadOnlyDisk,
+    PowerCut,
 }
 
 impl Chore {
-    pub(super) const ALL: [Self; 16] = [
+    pub(super) const ALL: [Self; 20] = [
         Self::Add,
         Self::Replace,
         Self::Remove,
@@ -58,6 +62,10 @@ impl Chore {
         Self::DeliverLate,
         Self::DeliverToSome,
         Self::RemoveHalf,
+        Self::WrongFile,
+        Self::HungDisk,
+        Self::ReadOnlyDisk,
+        Self::PowerCut,
     ];
 }
 
@@ -108,6 +116,10 @@ impl Year {
                     self.hosts.deliver(&name);
                 }
             }
+            Chore::WrongFile => self.give_wrong_file(),
+            Chore::HungDisk => self.hang_disk(member),
+            Chore::ReadOnlyDisk => self.make_disk_read_only(member),
+            Chore::PowerCut => self.cut_power(),
             Chore::RemoveHalf => {
                 let role = *["acceptor", "learner"].choose(&mut self.rng).unwrap();
                 self.command(&format!("members remove {}", member.replace("machine", role)));
@@ -130,7 +142,12 @@ impl Year {
         self.restart_after(names, signal, |_| {});
     }
 
-    fn restart_after(&mut self, names: &[String], signal: Signal, meanwhile: impl FnOnce(&Self)) {
+    pub(super) fn restart_after(
+        &mut self,
+        names: &[String],
+        signal: Signal,
+        meanwhile: impl FnOnce(&Self),
+    ) {
         self.tell(&format!("{} restart after {signal:?}", names.join(", ")));
         for name in names {
             self.hosts.stop(name, signal);
@@ -268,7 +285,7 @@ impl Year {
         self.hosts.desk.ok(line);
     }
 
-    fn layout_kind(&self, role: &'static str) -> &'static str {
+    pub(super) fn layout_kind(&self, role: &'static str) -> &'static str {
         if self.layout == Layout::Machines { "machine" } else { role }
     }
 

@@ -13,6 +13,7 @@ mod callers;
 mod chores;
 mod hosts;
 mod layout;
+mod troubles;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -90,7 +91,7 @@ impl Year {
 
     /// Each chore comes once before any comes again.
     fn live_at_random(mut self) {
-        let steps = testkit::env_number("PAXOSD_YEAR_STEPS", 15).try_into().unwrap();
+        let steps = testkit::env_number("PAXOSD_YEAR_STEPS", 20).try_into().unwrap();
         let mut chores = Vec::new();
         while chores.len() < steps {
             let mut all = Chore::ALL;
