@@ -31,7 +31,8 @@ pub(super) fn path_of(dir: &Path, file: FileId) -> PathBuf {
     }
 }
 
-/// The bytes of `file`, with zeros for bad sectors. `None` if it is missing.
+/// The bytes of `file`, with 0xff for bad sectors: zeros could pass for the end of a segment.
+/// `None` if it is missing.
 pub(super) fn read(dir: &Path, file: FileId) -> Result<Option<Bytes>, DiskError> {
     with_file(dir, file, |open| {
         let mut bytes = Vec::with_capacity(usize::try_from(open.metadata()?.len()).unwrap_or(0));
@@ -112,7 +113,7 @@ fn read_parts(file: &File, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
                 continue;
             }
             Err(_) => {
-                buffer.fill(0);
+                buffer.fill(0xff);
                 usize::try_from(length - offset).map_or(BLOCK, |left| left.min(BLOCK))
             }
         };

@@ -20,12 +20,13 @@ impl Disk {
         Ok(())
     }
 
-    /// A whole file as the real program reads it: with zeros for bad sectors.
+    /// A whole file as the real program reads it: with 0xff for bad sectors.
     pub(super) fn readable_part(&self, file: Bytes) -> Bytes {
         if self.unreadable.is_empty() {
             return file;
         }
-        let seen = |(at, byte): (usize, &u8)| if self.unreadable.contains(&at) { 0 } else { *byte };
+        let seen =
+            |(at, byte): (usize, &u8)| if self.unreadable.contains(&at) { 0xff } else { *byte };
         file.iter().enumerate().map(seen).collect()
     }
 

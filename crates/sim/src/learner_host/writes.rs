@@ -35,7 +35,9 @@ impl LearnerHost {
             Ok((store, marks)) => {
                 let before = std::mem::replace(&mut self.condition, store.condition());
                 // The result of a repair must pass the checks too.
-                self.disk.borrow_mut().is_scrub_due |= self.condition.repaired > before.repaired;
+                let is_readable = self.disk.borrow().unreadable.is_empty();
+                self.disk.borrow_mut().is_scrub_due |=
+                    is_readable && self.condition.repaired > before.repaired;
                 (self.store, self.writing) = (Some(store), Some(marks));
                 Output::DiskStarted
             }

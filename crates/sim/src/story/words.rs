@@ -568,6 +568,18 @@ const RULES: &[(&str, &str)] = &[
     ),
     ("a full disk ends no node", "A node must check for space before it writes. Here it did not."),
     (
+        "a journal stays while its votes count",
+        "Here an acceptor gives up its journal, although the newest epoch names it.",
+    ),
+    (
+        "a recovery takes chosen values",
+        "Here the journals show a quorum, and a recovery would take another value.",
+    ),
+    (
+        "a wrong file on a minority changes nothing",
+        "Here a proposer would apply a file that most recorded proposers do not have.",
+    ),
+    (
         "a damaged journal stays until a seal",
         "A recovery may need the votes in it. Here the acceptor deletes it earlier.",
     ),
@@ -691,6 +703,7 @@ mod tests {
             include_str!("../faults.rs"),
             include_str!("../links.rs"),
             include_str!("../member_file.rs"),
+            include_str!("../mishaps.rs"),
             include_str!("../split.rs"),
             include_str!("../verdicts.rs"),
             include_str!("../workload.rs"),

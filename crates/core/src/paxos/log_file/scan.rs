@@ -15,7 +15,7 @@ pub trait LogReader {
     /// When the batch cannot be read, is damaged, or was deleted.
     fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError>;
 
-    /// Reads a whole file from the disk itself, with zeros for bad sectors. `None` if missing.
+    /// Reads a whole file from the disk itself, with 0xff for bad sectors. `None` if missing.
     ///
     /// # Errors
     /// When it cannot be read for another reason than damage.

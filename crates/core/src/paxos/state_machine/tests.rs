@@ -117,11 +117,11 @@ fn commands_below_the_lowest_open_sequence_are_forgotten_and_refused() {
     assert_eq!(story.log.look_up(command_id(1, 1)), applied(1, 1));
     story.deliver(&[from(3, write(1, 3, &["c"]))]);
     assert_eq!(story.log.look_up(command_id(1, 1)), Outcome::Forgotten);
-    assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [Outcome::Refused]);
+    assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [Outcome::Forgotten]);
     // An old retry has an old lowest open sequence, which does not count.
     assert_eq!(
         story.deliver(&[write(1, 4, &["d"]), write(1, 2, &["b"])]),
-        [applied(4, 4), Outcome::Refused]
+        [applied(4, 4), Outcome::Forgotten]
     );
 }
 
@@ -259,7 +259,7 @@ fn a_new_session_does_not_make_old_commands_look_absent() {
     story.deliver(&[from(2, renamed(next, open(2)))]);
     assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Forgotten);
     let retry = renamed(next, write(2, 1, &["a"]));
-    assert_eq!(story.deliver(&[retry]), [Outcome::Refused]);
+    assert_eq!(story.deliver(&[retry]), [Outcome::Forgotten]);
 }
 
 // Requests to the keys.
