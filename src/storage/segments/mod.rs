@@ -40,7 +40,8 @@ pub(super) const SPARE: &str = "spare-";
 pub(super) const SPARES_MAX: usize = 2;
 
 /// The types of the file systems that copy on write: btrfs, ZFS and bcachefs.
-const COPYING: [u32; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
+const COPYING: [u32; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
+const BTRFS: u32 = 0x9123_683e;
 
 /// Such a file system keeps this much free, for its metadata and the writes of other programs.
 const COPYING_MARGIN_BYTES: u64 = 8 << 20;

@@ -7,9 +7,9 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
 
-use super::{END, END_BYTES, SPARE, SPARES_MAX, check_space, extent, names, path_of};
+use super::{BTRFS, END, END_BYTES, SPARE, SPARES_MAX, check_space, extent, names, path_of};
 use crate::paxos::journal::{Extent, Generation};
 use crate::storage::DiskError;
 use crate::storage::checkpoint::{make_directory, remove, sync_directory};
@@ -77,6 +77,7 @@ impl Shelf {
         // A file with a second name is set aside, or part of somebody's copy.
         let is_spare = may_reuse
             && fs::metadata(&path).is_ok_and(|it| it.nlink() == 1)
+            && !needs_flag(&path)
             && is_whole(&path, self.segment_bytes);
         if self.lock_spares().ready.len() < SPARES_MAX && is_spare {
             let spare = self.dir.join(format!("{SPARE}{}", self.take_number()));
@@ -118,6 +119,9 @@ impl Shelf {
         self.replace_lost_folder()?;
         check_space(&self.dir, bytes)?;
         let file = File::create(path).map_err(DiskError::writing("create", path, bytes))?;
+        // On btrfs, only a file that is overwritten in place reserves its space. Other file systems
+        // refuse or ignore the flag.
+        ioctl_getflags(&file).and_then(|flags| ioctl_setflags(&file, flags | IFlags::NOCOW)).ok();
         let is_reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => true,
             // Some file systems cannot reserve space. Writing the zeros works there too.
@@ -171,6 +175,14 @@ fn tidy_spares(dir: &Path, segment_bytes: u64, usable: bool) -> Result<Spares, D
         }
     }
     Ok(spares)
+}
+
+/// Whether `path` is on btrfs, and an older version has made it so that it reserves no space.
+fn needs_flag(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| {
+        fstatfs(&file).is_ok_and(|it| u32::try_from(it.f_type) == Ok(BTRFS))
+            && ioctl_getflags(&file).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
+    })
 }
 
 /// Whether `path` is a complete segment of this size.
