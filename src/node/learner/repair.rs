@@ -53,8 +53,12 @@ impl Task {
             (self.shared.clone(), self.reader.clone(), self.search(from));
         let (epoch, deleted) = (self.epoch, self.marks.start().deleted_index());
         let bytes_max = self.message_bytes_max();
+        let is_lacking = self.learner.lacks_value(from);
         self.shared.tracker.spawn_blocking(move || {
             let entries = search.values((from, last), bytes_max, &reader);
+            if entries.is_empty() && !is_lacking {
+                return;
+            }
             let message = ToLearner::Repair(Repair::Values { from, deleted, entries });
             shared.send(epoch, Outbound::Learner(to, message));
             drop(permit);

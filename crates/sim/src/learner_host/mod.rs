@@ -357,6 +357,9 @@ impl LearnerHost {
                 Duty::SendValues(to, from, last) => {
                     let search = Search { marks: self.marks.from(from).to_vec(), ..self.search() };
                     let entries = search.values((from, last), self.entries_bytes, &self.files());
+                    if entries.is_empty() && !self.learner.lacks_value(from) {
+                        continue;
+                    }
                     let values = Repair::Values {
                         from,
                         deleted: self.marks.start().deleted_index(),

@@ -98,6 +98,16 @@ impl Learner {
         std::mem::take(&mut self.mending.duties)
     }
 
+    /// Whether this learner certainly lacks the value at `index`. Only then may it answer a request
+    /// for values with none, because such an answer allows its removal. A failed read is no proof.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_value(&self, index: Index) -> bool {
+        let Condition { holes, needs_others, .. } = &self.mending.condition;
+        let is_kept = (self.deleted.1.next()..=self.delivered_index()).contains(&index);
+        *needs_others && (!is_kept || holes.iter().any(|hole| hole.contains(&index)))
+    }
+
     /// Takes no more slots while the disk is full, and too many wait for it.
     pub const fn pause(&mut self, is_paused: bool) {
         self.mending.is_paused = is_paused;
@@ -146,10 +156,7 @@ impl Learner {
         match repair {
             Repair::AskHash(slot) => self.audit.on_question(from, slot),
             Repair::Hash(slot, hash) => self.on_hash(from, slot, hash, out),
-            Repair::FetchValues(first, _) if self.is_faulty() => {
-                let (deleted, entries) = (Index::ZERO, Vec::new());
-                out.push(Repair::Values { from: first, deleted, entries }.to(from));
-            }
+            Repair::FetchValues(..) if self.is_faulty() => {}
             Repair::FetchValues(first, last) => {
                 self.mending.duties.push(Duty::SendValues(from, first, last));
             }
