@@ -17,6 +17,8 @@ pub struct KnownFile {
     pub(in crate::paxos) me: NodeId,
     pub(in crate::paxos) listed: Listing,
     pub(in crate::paxos) record: Option<FileRecord>,
+    /// The file at the start, if it had other proposers. They stand in for those of a record.
+    pub(in crate::paxos) first: Option<Listing>,
 }
 
 /// What the leader has to do for its file.
@@ -38,7 +40,7 @@ impl KnownFile {
     /// The file of the proposer `me`, which has heard of `record`.
     #[must_use]
     pub const fn new(me: NodeId, listed: Listing, record: Option<FileRecord>) -> Self {
-        Self { me, listed, record }
+        Self { me, listed, record, first: None }
     }
 
     /// What the file lists.
@@ -76,24 +78,26 @@ impl KnownFile {
         let present = Members::of(epoch);
         let after_seen = seen.as_ref().map_or(&present, |edit| &edit.next).clone();
         let of_seen = seen.map(|edit| self.plan_of_seen(epoch, edit));
-        let Some(recorded) = self.recorded(&present).filter(|it| *it != self.listed) else {
-            return of_seen;
-        };
-        let next = self.applied(recorded, &after_seen);
         let mine = self.report();
         let lacks = |node: &NodeId| *node != self.me && reports.get(node) != Some(&mine.as_str());
+        let Some(recorded) = self.recorded(&present).filter(|it| *it != self.listed) else {
+            // The edit waits for the listed proposers anyway, and older programs have no report.
+            let lacks = |node: &NodeId| lacks(node) && !others.proposers.contains(node);
+            let first = self.first.filter(|_| self.record.is_none());
+            let unconfirmed_by =
+                first.map(|it| unconfirmed(it, &present, lacks)).unwrap_or_default();
+            return of_seen.map(|plan| FilePlan { unconfirmed_by, ..plan });
+        };
+        let next = self.applied(recorded, &after_seen);
         let new = nodes(&next).into_iter().filter(|it| !is_member(&present, *it));
         let waits_for = others.proposers.iter().copied().filter(lacks);
         let waits_for = waits_for.chain(new.filter(|it| !others.up.contains(it)));
         let waits_for = waits_for.chain(others.unlisted_leader).collect();
         // A few proposers with an old or wrong file must change nothing, not even the proposers:
         // their next edit would need only themselves.
-        let proposers = confirming_proposers(recorded, &present);
-        let mut unconfirmed_by: BTreeSet<NodeId> =
-            proposers.iter().copied().filter(lacks).collect();
-        let has_majority = 2 * unconfirmed_by.len() < proposers.len();
+        let mut unconfirmed_by = unconfirmed(recorded, &present, lacks);
         let is_trusted = next == after_seen && planted(Bug::TrustSeenEdit);
-        if has_majority || is_trusted || planted(Bug::FollowWithoutMajority) {
+        if is_trusted || planted(Bug::FollowWithoutMajority) {
             unconfirmed_by.clear();
         }
         let of_seen = of_seen.filter(|_| unconfirmed_by.is_empty());
@@ -174,6 +178,17 @@ impl FilePlan {
     pub fn confirmed(self) -> Self {
         Self { unconfirmed_by: BTreeSet::new(), ..self }
     }
+}
+
+/// The proposers of the file `before` that lack an edit, unless a majority has it.
+fn unconfirmed(
+    before: Listing,
+    present: &Members,
+    lacks: impl Fn(&NodeId) -> bool,
+) -> BTreeSet<NodeId> {
+    let proposers = confirming_proposers(before, present);
+    let lacking: BTreeSet<NodeId> = proposers.iter().copied().filter(lacks).collect();
+    if 2 * lacking.len() < proposers.len() { BTreeSet::new() } else { lacking }
 }
 
 /// The proposers of whom most must have an edit: the recorded ones, running or not. A machine does
@@ -297,6 +312,16 @@ mod tests {
             assert!(!plan(files, &[], Some(seen)).unwrap().is_ready());
             assert!(plan(files, &[3], Some(seen)).unwrap().is_ready());
         }
+    }
+
+    #[test]
+    fn without_a_record_the_proposers_of_the_first_file_must_confirm() {
+        let first = Some(file(&[1, 2, 3], &[4, 5, 6]));
+        let known = KnownFile { first, ..KnownFile::new(node(1), file(&[1], &[4]), None) };
+        let next = Members { acceptors: [acceptor(4)].into(), ..Members::of(&epoch()) };
+        let seen = Some(Edit { next, waits_for: [].into() });
+        let plan = known.plan(&epoch(), seen, &OtherNodes::default(), &BTreeMap::new()).unwrap();
+        assert_eq!(plan.unconfirmed_by, [node(2), node(3)].into());
     }
 
     #[test]

@@ -15,6 +15,8 @@ const SESSION: u128 = 0x6669_6c65 << 96;
 #[derive(Debug, Default)]
 pub(super) struct Files {
     listed: Option<Listing>,
+    /// The file at the start, and whether it had other proposers than `listed`.
+    first: Option<(Listing, bool)>,
     /// The highest slot that a learner has reported, and the last record there.
     reported: (Slot, Option<FileRecord>),
     /// No later slot has a record, as long as this proposer leads.
@@ -45,6 +47,8 @@ impl Proposer {
     /// The configuration file lists these nodes, at the start or after an edit.
     pub fn set_file(&mut self, listed: Listing) {
         self.files.listed = Some(listed);
+        let (first, differs) = self.files.first.get_or_insert((listed, false));
+        *differs = first.with_role(Role::Proposer) != listed.with_role(Role::Proposer);
     }
 
     /// This proposer's file and the recorded one. Absent until it knows the epoch.
@@ -52,7 +56,8 @@ impl Proposer {
     pub fn file(&self) -> Option<KnownFile> {
         let founded = self.epoch()?.founded;
         let record = self.files.reported.1.filter(|record| record.founded == founded);
-        Some(KnownFile::new(self.config.me.node(), self.files.listed?, record))
+        let first = self.files.first.and_then(|(first, differs)| differs.then_some(first));
+        Some(KnownFile { me: self.config.me.node(), listed: self.files.listed?, record, first })
     }
 
     /// Begins to carry out `plan`. If it changes members, the seal records the file. Otherwise a
@@ -94,11 +99,16 @@ impl Proposer {
     /// A leader records its file if the cluster has no record yet, and changes no member. It waits
     /// for no other proposer, so the record precedes the first write to the keys.
     pub(super) fn record_first_file(&mut self) {
-        let Some(KnownFile { me, listed, record: None }) = self.file() else { return };
+        let Some(KnownFile { me, listed, record: None, .. }) = self.file() else { return };
         let is_due = self.formats.in_force >= Some(FormatVersion::RECORDS)
             && (!self.files.has_proposed_first || self.files.is_current());
         // The file of a proposer that has joined by gossip may list only a part of the cluster.
-        if is_due && listed.role_of(me) == Some(Role::Proposer) && self.propose_record(listed) {
+        // So may a wrong file, whose proposers would then decide alone on all later edits.
+        let acceptors = || self.formed().into_iter().flat_map(|epoch| epoch.acceptors.keys());
+        let known = acceptors().filter(|it| listed.role_of(it.node()).is_some()).count();
+        let is_whole =
+            listed.role_of(me) == Some(Role::Proposer) && 2 * known > acceptors().count();
+        if is_due && is_whole && self.propose_record(listed) {
             self.files.has_proposed_first = true;
         }
     }
