@@ -213,6 +213,22 @@ groups:
             Files that wait for a repair: {{ $value }}. Run `paxosd why` for what the node needs.
             Do not delete its directory: it may have the last copy of other data.
 
+      - alert: PaxosdDiskFailing
+        expr: |-
+          max by (cluster, namespace, name) (
+            paxosd_disk_failing
+              * on (cluster, namespace, job, instance) group_left (name)
+            paxosd_build_info
+          ) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.name }} fails."
+          description: >-
+            It cannot sync or make a file, or its last scrub failed. Run `paxosd why` for the
+            error, and check the disk and its mount.
+
       - alert: PaxosdDiskSlow
         expr: |-
           max by (cluster, namespace, name) (

@@ -108,6 +108,12 @@ const WRONG: &[Wrong] = &[
         value: "3",
     },
     Wrong {
+        alert: "PaxosdDiskFailing",
+        changes: &[("paxosd_disk_failing", "learner2", "0x10 1x50")],
+        name: Some("learner2"),
+        value: "",
+    },
+    Wrong {
         alert: "PaxosdDiskSlow",
         changes: &[("paxosd_disk_sync_duration_seconds_sum", "acceptor3", "0+6x10 60+1500x50")],
         name: Some("acceptor3"),
@@ -232,6 +238,7 @@ impl Series {
             ("keys_full", "", "0x60"),
             ("disk_full", "", "0x60"),
             ("files_damaged", "", "0x60"),
+            ("disk_failing", "", "0x60"),
             ("disk_free_bytes", "", has(has_disk, "210x60")),
             ("disk_size_bytes", "", has(has_disk, "1000x60")),
             ("disk_sync_duration_seconds_sum", "", has(has_disk, "0+6x60")),
