@@ -165,18 +165,25 @@ impl ListClient {
         id: CommandId,
     ) -> Result<(Outcome, Option<(Slot, Ballot)>), CallError> {
         let known = self.gateway.ask(|reply| Call::Request(id, reply)).await;
-        let known =
-            known.ok_or(CallError::Stopping)?.map_err(|NeverSent| CallError::NeverSent(id))?;
-        if let Some(WriteResult { outcome, chosen, .. }) = known {
+        let known = known.ok_or(CallError::Stopping)?;
+        if let Ok(Some(WriteResult { outcome, chosen, .. })) = known {
             return Ok((outcome, chosen));
         }
         let described = match self.learners.get(&format!("/requests/{id}"), SEARCH_TIMEOUT).await {
             Ok(reply) => serde_json::from_slice::<Described>(&reply.body).ok(),
             Err(Unanswered { last: Some(reply), .. }) if reply.status == StatusCode::NOT_FOUND => {
-                return Err(CallError::NotRemembered(id));
+                return Err(match known {
+                    Ok(_) => CallError::NotRemembered(id),
+                    Err(NeverSent) => CallError::NeverSent(id),
+                });
             }
             Err(_) => None,
         };
+        // A gateway that has returned to a snapshot has forgotten what it sent after it. So its
+        // word counts only if the log does not know the request either.
+        if known.is_err() && described.as_ref().is_some_and(|it| it.outcome() == Outcome::Pending) {
+            return Err(CallError::NeverSent(id));
+        }
         let Some(described) = described else { return Ok((Outcome::Unknown, None)) };
         Ok(match described.cancel.as_deref().map(str::parse) {
             Some(Ok(target)) => (self.cancel(target).await?, None),
