@@ -23,7 +23,8 @@ seeds() {
     PAXOSD_CHAOS_SEED=$seed PAXOSD_CHAOS_SECONDS=600 cargo test --release --test chaos
 }
 
-# The test of a whole year: eight new seeds with machines, and two with ten nodes. Needs root and nft.
+# The test of a whole year: eight new seeds with machines, and two with ten nodes. Needs root, nft
+# and loop devices.
 year() {
     local layout
     for layout in machines{,,,,,,,} ten_nodes{,}; do
