@@ -75,7 +75,7 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     let seen = read(&reply)?;
     let mut leader =
         nodes.with_role(Role::Proposer).filter(|it| Some(&it.name) == seen.leader.as_ref());
-    if args.order.is_none()
+    if matches!(args.order, None | Some(MembersCommand::Apply))
         && seen.unused_acceptors.is_none()
         && let Some(leader) = leader.next()
         && let Ok(better) =
@@ -85,6 +85,9 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     }
     if let Some(order) = &args.order {
         let (path, body) = if let MembersCommand::Apply = order {
+            if args.config.is_some() && args.at.urls.is_empty() {
+                check_same_file(&read(&reply)?, &nodes)?;
+            }
             ("/members/apply", json!({}))
         } else if let MembersCommand::Lead { name } = order {
             ("/members/leader", json!({ "leader": name }))
@@ -122,6 +125,17 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
             output::line(&(seen.machines(&machines) + &seen.text()))
         }
     }
+}
+
+/// `members apply` confirms the file of the leader, but the caller means that of `nodes`.
+fn check_same_file(seen: &MembersAnswer, nodes: &Nodes) -> Result<(), Failure> {
+    let is_listed = |name: &String| nodes.all.iter().any(|node| node.name == *name);
+    let Some(edit) = seen.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
+        return Ok(());
+    };
+    let message = format!("the file of the leader {}, but yours does not", edit.described());
+    Err(Failure::new(Exit::Refused, message)
+        .hint("give the leader your file; if its own is right, name that with --config"))
 }
 
 /// The members after `orders`. `paxosd why` may use a name that only other nodes remember, so a
@@ -197,7 +211,14 @@ impl MembersAnswer {
             self.acceptors.contains(acceptor) && self.learners.contains(learner)
         };
         let names: Vec<_> = machines.iter().filter(is_member).map(|it| it.name.clone()).collect();
-        line("machines that are members", &names)
+        // With a file that lacks some, the line would deny that they are members.
+        let is_listed = |name: &String| machines.iter().any(|it| it.nodes.contains(name));
+        let title = if self.acceptors.iter().all(is_listed) {
+            "machines that are members"
+        } else {
+            "of your file, machines that are members"
+        };
+        line(title, &names)
     }
 
     fn text(&self) -> String {

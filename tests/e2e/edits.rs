@@ -77,6 +77,26 @@ fn a_wrong_file_on_one_machine_changes_nothing_and_the_same_file_on_all_does() {
 }
 
 #[test]
+fn a_person_with_the_right_file_does_not_confirm_the_wrong_one_of_the_leader() {
+    let mut cluster = Cluster::prepare_machines(|config| config.api.admin_calls = true);
+    let (machines, own) = (machines(cluster.names()), cluster.data_dir().join("own.yaml"));
+    write_config(&cluster.config, &own);
+    cluster.own_files.insert(machines[2].clone(), own.clone());
+    cluster.start_processes(&machines);
+    done(&cluster, "keys put first x");
+    done(&cluster, "members lead proposer3");
+    let mut alone = cluster.config.clone();
+    alone.nodes.retain(|node| node.name.ends_with('3'));
+    write_config(&alone, &own);
+    let why = cluster.poll("`why` shows the edit", || {
+        Some(run(&cluster, "why --output json").1).filter(|why| why.contains("edit_waits"))
+    });
+    assert!(!why.contains("members apply"), "{why}");
+    assert!(run(&cluster, "members apply").1.contains("yours"));
+    assert!(done(&cluster, "members").contains("vote: acceptor1, acceptor2, acceptor3\n"));
+}
+
+#[test]
 fn an_edit_of_the_proposers_alone_needs_a_majority_or_a_person() {
     let mut cluster = Cluster::ten();
     done(&cluster, "keys put first x");

@@ -78,19 +78,19 @@ impl Picture<'_> {
         let name = &seen.target.name;
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
         let leader = &leader.unwrap_or(seen).target.name;
+        let same_file = format!(
+            "Give all nodes the same file, and start those that it lists. If {name} has an old \
+             file, give it the new one."
+        );
         if !edit.waits_for.is_empty() {
             let lacking = edit.unconfirmed_by.iter().filter(|it| !edit.waits_for.contains(it));
             let waited: Vec<String> = edit.waits_for.iter().chain(lacking).cloned().collect();
             let waited = list(&waited, "and");
-            let advice = format!(
-                "Give all nodes the same file, and start those that it lists. If {name} has an old \
-                 file, give it the new one."
-            );
             // A leader that the file removes hands over by itself, unless its program is older.
             let advice = if edit.waits_for == [leader.clone()] && edit.unconfirmed_by.is_empty() {
-                format!("{advice} If that does not help, restart {leader}.")
+                format!("{same_file} If that does not help, restart {leader}.")
             } else {
-                advice
+                same_file
             };
             return (format!(", but this waits for {waited}"), advice);
         }
@@ -98,6 +98,10 @@ impl Picture<'_> {
             let lacking = list(&edit.unconfirmed_by, "and");
             let why =
                 format!(", but too few proposers of the previous file have it: not {lacking}");
+            let runs = |it: &String| self.named(it).is_some_and(|it| !it.is_silent());
+            if edit.unconfirmed_by.iter().all(runs) {
+                return (why, same_file);
+            }
             let advice = format!(
                 "If this file is right, run `paxosd members apply`. If it is an old one, give \
                  {name} the new one."
