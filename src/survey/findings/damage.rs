@@ -65,7 +65,8 @@ impl Picture<'_> {
                 argument(seen)
             )
         } else if self.values_lost().is_some() || seen.state().is_some_and(|it| it.is_stranded) {
-            "No node that answers has what it lacks. Its other finding names the way out."
+            "Check its disk first: it reads its old files again by itself. No node that answers \
+             has what it lacks. Its other finding names the way out."
                 .to_owned()
         } else if files.damaged.is_empty() {
             "It fetches what it lacks from the other nodes. Keep them running, and delete nothing."
@@ -101,7 +102,8 @@ impl Picture<'_> {
         let advice = if silent.is_empty() {
             let later = states().filter_map(|it| it.delivered_index).min()?.saturating_sub(last);
             format!(
-                "`paxosd restore FILE` brings them back from a backup, in a new cluster. To give \
+                "Check the disks first: if a read error passes, the values return. Otherwise \
+                 `paxosd restore FILE` brings them back from a backup, in a new cluster. To give \
                  up all values through index {last} instead, set `learner.retain_values: {}` until \
                  this finding ends.",
                 later.max(1)

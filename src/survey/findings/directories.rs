@@ -21,19 +21,25 @@ impl Picture<'_> {
         if lost.is_empty() || all - lost.len() >= need || !self.was_formed() {
             return None;
         }
+        let is_unread = |seen: &&AskedNode| seen.state().is_some_and(|it| !it.files.is_sound());
+        let (what, first) = if lost.iter().any(is_unread) {
+            ("cannot read", "Check the disks: if the errors pass, the cluster goes on by itself.")
+        } else {
+            let what = verb(&lost, "has lost", "have lost");
+            (what, "If the old directories still exist, put them back.")
+        };
         let text = format!(
-            "Nothing can be written, and no leader can be elected: {} {} lost {} data, and {need} \
+            "Nothing can be written, and no leader can be elected: {} {what} {} data, and {need} \
              of {all} acceptors must vote.",
             all_of(&lost),
-            verb(&lost, "has", "have"),
             verb(&lost, "its", "their"),
         );
         let learners = self.with_role(Role::Learner).filter(|seen| seen.report().is_some());
         let best = learners.max_by_key(|seen| seen.state().and_then(|it| it.delivered_index));
         let advice = format!(
-            "If the old directories still exist, put them back. If not, stop all nodes and move \
-             the directories that are left into one directory DIR. Then `paxosd recover DIR --name \
-             {}` begins a new cluster with their data.",
+            "{first} If not, stop all nodes and move the directories that are left into one \
+             directory DIR. Then `paxosd recover DIR --name {}` begins a new cluster with their \
+             data.",
             best.map_or("LEARNER", |seen| &seen.target.name)
         );
         Some(finding(Kind::AcceptorsLost, &lost, text, advice))
