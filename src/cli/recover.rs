@@ -140,7 +140,9 @@ fn is_agreed() -> Result<bool, Failure> {
 
 fn refused(error: SurvivorsError) -> Failure {
     let hint = match &error {
-        SurvivorsError::Majority { .. } => "put the directories back, and start the old nodes",
+        SurvivorsError::Majority { .. } => {
+            "put the directories back, and start the old nodes; then ask `paxosd why`"
+        }
         SurvivorsError::NoNode { .. } | SurvivorsError::Nothing => {
             "name the directories of the old acceptors and learners, or one that contains them"
         }
@@ -153,7 +155,8 @@ fn refused(error: SurvivorsError) -> Failure {
             "the data may be good: check the path, the user who runs this, and the mount"
         }
         SurvivorsError::Unreadable { .. } | SurvivorsError::Disk(_) => {
-            "if you cannot repair it, leave this directory out"
+            "if it has the last copy, run its node once: that saves what is sound; otherwise \
+             leave this directory out"
         }
         SurvivorsError::Behind { .. } | SurvivorsError::Newer(_) => "",
     };
@@ -218,6 +221,7 @@ mod tests {
             let failure = refused(error);
             let hint = failure.hint.clone().unwrap();
             assert_eq!(hint.contains("leave this directory out"), is_damage, "{failure}");
+            assert_eq!(hint.contains("run its node once"), is_damage, "{failure}");
             assert_eq!(hint.contains("the mount"), !is_damage, "{failure}");
         }
     }

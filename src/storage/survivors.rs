@@ -64,7 +64,7 @@ pub enum SurvivorsError {
         other: PathBuf,
     },
     /// The old cluster can continue.
-    #[error("{here} of {all} acceptors are here: that is a majority, and nothing is lost")]
+    #[error("{here} of {all} acceptors are here: that is a majority, so they can go on")]
     Majority {
         /// How many acceptors are there.
         here: usize,
