@@ -46,6 +46,7 @@ impl AdminService {
     pub(in crate::api) async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
         let mut checks = self.checks().await;
         checks.extend(self.quorum_check(Query::of(request.uri())).await);
+        checks.extend(self.disk_check());
         let healthy = checks.iter().all(|check| check.ok);
         let mut body = json!({
             "status": if healthy { "healthy" } else { "unhealthy" },
@@ -65,6 +66,13 @@ impl AdminService {
         }
         let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         json_answer(status, &body)
+    }
+
+    /// Fails if the disk hangs or is read-only. The node stays ready, because it may serve reads.
+    fn disk_check(&self) -> Option<Check> {
+        let files = self.shared.disk.report();
+        let failure = files.failure.as_ref().filter(|_| !files.is_full)?;
+        Some(Check::failed("disk", format!("its disk {failure}")))
     }
 
     /// The format version in force.

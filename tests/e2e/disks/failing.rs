@@ -114,6 +114,7 @@ fn why_warns_of_an_idle_disk_that_hangs_or_is_read_only() {
     cluster.wait_for_format();
     disk.set_frozen(true);
     assert!(finding(&cluster, "disk_failing").contains("has not finished a sync"));
+    cluster.poll("it is not healthy", || cluster.health("acceptor3").filter(|it| it.0 == 503));
     disk.set_frozen(false);
     let works = || !run(&cluster, "why --output json").1.contains("disk_failing");
     cluster.poll("the warning ends", || works().then_some(()));
