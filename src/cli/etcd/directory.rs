@@ -23,6 +23,9 @@ const MEMBERS: &str = "members.yaml";
 /// The image sets this variable.
 const DATA_DIR: &str = "PAXOSD__DATA_DIR";
 
+const WITHOUT_DATA: &str =
+    "this member has run before, but starts without data; version 0.2.0 kept that in";
+
 const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
     etcdctl snapshot save etcd.db
   Stop etcd, and move the directory away, on all members. Then, on one of them:
@@ -69,11 +72,21 @@ impl DataDir {
         let is_same =
             |dir: &Path| dir == self.0 || place(dir).is_some_and(|it| Some(it) == place(&self.0));
         let other = variable(env, DATA_DIR).map(PathBuf::from).filter(|it| !is_same(it));
-        let Some(other) = other.filter(|_| flags.path("data-dir").is_some()) else { return Ok(()) };
         let nodes = config.machine(own).map(MachineConfig::node_names);
         let stored_in = |dir: &Path| {
-            let has_data = |node: &&String| dir.join(node).try_exists().unwrap_or(true);
+            // A folder that cannot be listed may have data.
+            let has_data = |node: &&String| {
+                let folder = dir.join(node);
+                fs::read_dir(&folder).map_or(folder.exists(), |mut it| it.next().is_some())
+            };
             nodes.iter().flatten().filter(has_data).cloned().collect::<Vec<_>>().join(" and ")
+        };
+        let Some(other) = other.filter(|_| flags.path("data-dir").is_some()) else {
+            if variable(env, DATA_DIR).is_none() && !self.is_new() && stored_in(&self.0).is_empty()
+            {
+                flags.warn(format!("{WITHOUT_DATA} the directory of {DATA_DIR}, if that was set"));
+            }
+            return Ok(());
         };
         let (folders, here, there) = (stored_in(&other), self.0.display(), other.display());
         match (stored_in(&self.0).is_empty(), folders.is_empty()) {
@@ -90,10 +103,9 @@ impl DataDir {
                 ));
                 return Ok(());
             }
-            (true, true) if !self.is_new() => flags.warn(format!(
-                "this member has run before, but starts without data; version 0.2.0 kept that in \
-                 {there} ({DATA_DIR})"
-            )),
+            (true, true) if !self.is_new() => {
+                flags.warn(format!("{WITHOUT_DATA} {there} ({DATA_DIR})"));
+            }
             (_, true) => {}
         }
         if flags.is_on("print-config") {

@@ -93,7 +93,9 @@ fn the_flag_for_the_data_wins_over_the_image_but_passes_over_no_data() {
     site.kill("m1");
     assert!(!site.path("image").exists());
 
-    shell(&site, "mkdir image; mv volume/acceptor1 volume/learner1 image");
+    shell(&site, "mkdir image; mv volume/acceptor1 volume/learner1 image; mkdir volume/learner1");
+    let unset = site.command("true", &format!("{line} --print-config")).output().unwrap();
+    assert!(text(&unset).contains("starts without data"), "{unset:?}");
     site.spawn("m1", &mut in_image(&site));
     member.assert_has_key(&site);
     site.wait("it warns", || site.log("m1").contains("move acceptor1 and learner1 to"));
