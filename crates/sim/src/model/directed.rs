@@ -169,6 +169,11 @@ pub const CASES: &[Case] = &[
         bug: Bug::UnreadableIsEnd,
         play: journals::a_bad_sector_is_harmless_only_beyond_a_readable_end,
     },
+    Case { bug: Bug::RenameInDoubt, play: rollbacks::a_write_in_doubt_gets_no_second_name },
+    Case {
+        bug: Bug::DropJournalBeforeSeal,
+        play: journals::the_old_journal_stays_until_the_new_one_has_an_epoch,
+    },
     Case {
         bug: Bug::ForgetStandby,
         play: journals::an_acceptor_votes_as_the_identity_that_its_newest_epoch_names,

@@ -50,6 +50,20 @@ pub(super) fn old_news_costs_no_journal() {
     assert!(one.host.votes_in(&third), "an acceptor gives up votes that count");
 }
 
+/// The acceptor stops after it has adopted its standby, but before it has stored the epoch.
+pub(super) fn the_old_journal_stays_until_the_new_one_has_an_epoch() {
+    let mut one = One::with_votes(3, 100);
+    one.restart(0..SEGMENT);
+    let standby = one.standby();
+    one.disk.replace(Disk::new(standby, SEGMENT));
+    one.disk.borrow_mut().has_old_journal = true;
+    one.restart(0..0);
+    one.ask(ToAcceptor::Identify { nonce: 0 });
+    assert!(one.disk.borrow().has_old_journal, "a damaged journal goes before a seal");
+    one.ask(ToAcceptor::Begun { epoch: epoch(2, standby) });
+    assert!(!one.disk.borrow().has_old_journal);
+}
+
 pub(super) fn a_bad_sector_is_harmless_only_beyond_a_readable_end() {
     let mut one = One::with_votes(3, 100);
     one.restart(8192..12_288);

@@ -38,6 +38,18 @@ pub(super) fn a_write_in_the_snapshot_is_not_applied_again() {
     assert_eq!(small.log.count(), 2);
 }
 
+/// Here the log forgets, and not the gateway. Only rare seeds evict a session at that moment.
+pub(super) fn a_write_in_doubt_gets_no_second_name() {
+    let mut small = Small::new();
+    small.submit();
+    small.gateway.flush(small.now, &mut Vec::new());
+    small.log = StateMachine::new(ground::epoch().limits);
+    small.now = small.now + Duration::from_secs(2);
+    let mut out = Vec::new();
+    small.gateway.tick(small.now, &mut out);
+    assert!(small.run_with(out) == [Outcome::Forgotten], "a write may be applied twice");
+}
+
 /// A gateway and a log. The proposer does not lead: the log gets each message that it takes.
 struct Small {
     now: Instant,
@@ -70,9 +82,13 @@ impl Small {
         self.gateway.submit(self.now, vec!["1".into()], None, deadline).expect("it has room");
     }
 
-    /// Passes messages until none is left. Returns what callers are told.
     fn run(&mut self) -> Vec<Outcome> {
-        let (mut out, mut told) = (Vec::new(), Vec::new());
+        self.run_with(Vec::new())
+    }
+
+    /// Passes messages until none is left. Returns what callers are told.
+    fn run_with(&mut self, mut out: Vec<Effect>) -> Vec<Outcome> {
+        let mut told = Vec::new();
         loop {
             self.gateway.flush(self.now, &mut out);
             match out.pop() {
