@@ -114,6 +114,9 @@ fn an_acceptor_whose_journal_has_rotted_says_where_and_keeps_it_while_it_does_no
     load.wait_for(&cluster, 100);
     cluster.kill9("acceptor2");
     rot(&cluster, "acceptor2");
+    let segment = crate::disks::files(&cluster, "acceptor2", "segments", ".seg").remove(0);
+    let journal = || std::fs::read(&segment).unwrap();
+    let rotten = journal();
     cluster.start_node("acceptor2");
     cluster.poll("acceptor2 is unhealthy", || {
         cluster.health("acceptor2").filter(|(status, health)| {
@@ -123,7 +126,7 @@ fn an_acceptor_whose_journal_has_rotted_says_where_and_keeps_it_while_it_does_no
     let state = cluster.view_logs("acceptor2").unwrap();
     assert_eq!(state["voting"], false);
     cluster.wait_logged("acceptor2", "segment 1");
-    assert!(cluster.data_dir().join("acceptor2/damaged/segments").exists());
+    assert!(journal() == rotten, "the journal stays in place");
     load.wait_for(&cluster, 50);
     load.finish().check(&cluster.agreed_values(&LEARNERS));
 }
