@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use prost::Message;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use testkit::grpc::blocking::{Call, Connection, Status};
 use testkit::http::{CallError, HttpResponse};
 use testkit::{documents, layout};
@@ -18,11 +19,14 @@ use testkit::{documents, layout};
 use crate::callgrind::{Callgrind, output_of};
 use crate::table::Table;
 
-/// The median of so many rounds counts.
-const ROUNDS: usize = 3;
+/// The rounds of each scenario.
+const ROUNDS: usize = 4;
 
-/// The length of a round. Most timers of a node ring equally often in each.
-const ROUND: Duration = Duration::from_secs(10);
+/// The length of a round. It has whole seconds, so most timers ring equally often in each.
+const ROUND: Duration = Duration::from_secs(6);
+
+/// No call begins in this last part of a round.
+const REST: Duration = Duration::from_millis(200);
 
 /// All machines finish the work of a write in this time, and that of a read in that.
 const WRITE_PAUSE: Duration = Duration::from_millis(30);
@@ -50,13 +54,15 @@ struct WatchRequest {
 struct Machines {
     cluster: testkit::cluster::Cluster<Value>,
     callgrind: Callgrind,
-    idle_per_ms: u64,
+    _data: TempDir,
 }
+
+/// A call, and the pause after it.
+type Scenario<'s> = (&'s mut dyn FnMut() -> Result<()>, Duration);
 
 /// What all machines have done in one round.
 struct Round {
     instructions: u64,
-    ms: u64,
     calls: u64,
 }
 
@@ -67,12 +73,22 @@ pub(crate) fn measure(binary: Option<&Path>) -> Result<Table> {
     let binary = binary.map_or_else(build, find)?;
     let version = output_of(Command::new(&binary).arg("--version"))?;
     ensure!(version.starts_with("paxosd"), "{} is not paxosd", binary.display());
-    eprintln!("Counting instructions. This takes about four minutes.");
+    eprintln!("Counting instructions. This takes about three minutes.");
+    if let Err(error) = run_in_turn() {
+        eprintln!("warning: without root, the counts vary more: {error:#}");
+    }
     let machines = Machines::start(&binary)?;
     let leader = machines.cluster.leader();
     let table = count_calls(&machines, &leader.replace("proposer", "client"))?;
     ensure!(machines.cluster.leader() == leader, "the leader has changed: run this again");
     Ok(table)
+}
+
+/// Lets this process and its children share one CPU, and never interrupt each other.
+fn run_in_turn() -> Result<()> {
+    let pid = std::process::id().to_string();
+    output_of(Command::new("taskset").args(["--cpu-list", "--pid", "0", &pid]))?;
+    output_of(Command::new("chrt").args(["--fifo", "--pid", "1", &pid])).map(drop)
 }
 
 fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
@@ -85,33 +101,45 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
     let key = KeyRequest { key: "key".to_owned(), value: String::new() };
     let pair = KeyRequest { value: "x".repeat(100), ..key.clone() };
     let put = || grpc_ok(grpc.call("/etcdserverpb.KV/Put", &pair).whole());
-    let get = || grpc_ok(grpc.call("/etcdserverpb.KV/Range", &key).whole());
-    let http_put = || http_ok(http.call("PUT".parse()?, "/keys/key", &[], &pair.value));
 
-    let per_put = machines.per_call(WRITE_PAUSE, put)?;
-    table.add("put with gRPC", per_put);
-    table.add("put with HTTP", machines.per_call(WRITE_PAUSE, http_put)?);
-    table.add("get with gRPC", machines.per_call(READ_PAUSE, get)?);
-    table.add("get with HTTP", machines.per_call(READ_PAUSE, || http_ok(http.get("/keys/key")))?);
-    table.add("/send", machines.per_call(WRITE_PAUSE, || http_ok(http.send(&pair.value)))?);
+    let [puts, http_puts, sends, gets, http_gets, idle] = machines.rounds([
+        (&mut &put, WRITE_PAUSE),
+        (&mut || http_ok(http.call("PUT".parse()?, "/keys/key", &[], &pair.value)), WRITE_PAUSE),
+        (&mut || http_ok(http.send(&pair.value)), WRITE_PAUSE),
+        (&mut || grpc_ok(grpc.call("/etcdserverpb.KV/Range", &key).whole()), READ_PAUSE),
+        (&mut || http_ok(http.get("/keys/key")), READ_PAUSE),
+        (&mut || Ok(()), WRITE_PAUSE),
+    ])?;
+    table.add("put with gRPC", per_call(&puts, &idle));
+    table.add("put with HTTP", per_call(&http_puts, &idle));
+    table.add("get with gRPC", per_call(&gets, &idle));
+    table.add("get with HTTP", per_call(&http_gets, &idle));
+    table.add("/send", per_call(&sends, &idle));
 
     let create = WatchRequest { create: Some(key.clone()) };
     let watch = |_| connect().stream("/etcdserverpb.Watch/Watch", &create);
     let mut watches: Vec<Call> = (0..WATCHERS).map(watch).collect();
     let mut receive = || watches.iter_mut().try_for_each(|watch| grpc_ok(watch.next()));
     receive()?;
-    let per_watched_put = machines.per_call(WRITE_PAUSE, || put().and_then(|()| receive()))?;
-    table.add("event with gRPC", per_watched_put.saturating_sub(per_put) / WATCHERS);
+    let [seen] = machines.rounds([(&mut || put().and_then(|()| receive()), WRITE_PAUSE)])?;
+    let events = per_call(&seen, &idle).saturating_sub(per_call(&puts, &idle));
+    table.add("event with gRPC", events / WATCHERS);
     Ok(table)
 }
 
 impl Machines {
     fn start(binary: &Path) -> Result<Self> {
+        // In memory, a sync takes no time, so it changes no order of events.
+        let data = TempDir::new_in("/dev/shm").context("make a directory in /dev/shm")?;
+        let gossip = json!({
+            "interval_ms": 60_000, "fanout": 1, "suspect_ms": 600_000, "dead_ms": 900_000,
+        });
         // Slow timers keep the leader in office, and the idle work small. Without a delay, the
         // spare acceptor gets each slot alone.
         let settings = [
             ("election", json!({ "heartbeat_ms": 1000, "timeout_ms": 6000 })),
-            ("gossip", json!({ "interval_ms": 60_000, "suspect_ms": 600_000, "dead_ms": 900_000 })),
+            ("gossip", gossip),
+            ("data_dir", json!(data.path())),
             ("proposer", json!({ "spare_delay_ms": 0 })),
             ("learner", json!({ "gap_ms": 1000, "fill_after_ms": 6000 })),
             ("client", json!({ "retry_ms": 5000, "timeout_ms": 30_000 })),
@@ -128,46 +156,38 @@ impl Machines {
         cluster.programs.extend(names.iter().map(|name| (name.clone(), callgrind.script.clone())));
         cluster.start_processes(&names);
         cluster.wait_for_format();
-        let mut machines = Self { cluster, callgrind, idle_per_ms: 0 };
-        sleep(ROUND);
-        machines.idle_per_ms = median(|| {
-            machines.round(WRITE_PAUSE, || Ok(())).map(|round| round.instructions / round.ms)
-        })?;
-        Ok(machines)
+        Ok(Self { cluster, callgrind, _data: data })
     }
 
-    /// The instructions of one `call`, without the idle work.
-    fn per_call(&self, pause: Duration, mut call: impl FnMut() -> Result<()>) -> Result<u64> {
-        median(|| {
-            let Round { instructions, ms, calls } = self.round(pause, &mut call)?;
-            let idle = self.idle_per_ms * ms;
-            ensure!(instructions > 2 * idle, "idle work hides the calls; is the computer busy?");
-            Ok((instructions - idle) / calls)
-        })
-    }
-
-    fn round(&self, pause: Duration, mut call: impl FnMut() -> Result<()>) -> Result<Round> {
+    /// The rounds of each scenario. They take turns, so a time of gossip spoils only a few of each.
+    fn rounds<const N: usize>(&self, mut scenarios: [Scenario<'_>; N]) -> Result<[Vec<Round>; N]> {
         let processes = || self.cluster.running.values();
         let take = || processes().map(|it| self.callgrind.take_count(it.id())).sum::<Result<u64>>();
-        let (began, mut calls) = (Instant::now(), 0);
+        let mut all = [const { Vec::new() }; N];
+        let mut began = Instant::now();
         take()?;
-        while began.elapsed() < ROUND {
-            call()?;
-            calls += 1;
-            sleep(pause);
+        for _ in 0..ROUNDS {
+            for ((call, pause), rounds) in scenarios.iter_mut().zip(&mut all) {
+                let mut calls = 0;
+                while calls == 0 || began.elapsed() + REST < ROUND {
+                    call()?;
+                    calls += 1;
+                    sleep(*pause);
+                }
+                sleep(ROUND.saturating_sub(began.elapsed()));
+                began = Instant::now();
+                rounds.push(Round { instructions: take()?, calls });
+            }
         }
-        let ms = began.elapsed().as_millis().try_into()?;
-        Ok(Round { instructions: take()?, ms, calls })
+        Ok(all)
     }
 }
 
-fn median(mut measure: impl FnMut() -> Result<u64>) -> Result<u64> {
-    let mut counts = [0; ROUNDS];
-    for count in &mut counts {
-        *count = measure()?;
-    }
-    counts.sort_unstable();
-    Ok(counts[ROUNDS / 2])
+/// The instructions of one call. Other work only adds to a round, so the lowest rounds count.
+fn per_call(rounds: &[Round], idle: &[Round]) -> u64 {
+    let idle = idle.iter().map(|round| round.instructions).min().unwrap_or(0);
+    let counts = rounds.iter().map(|round| round.instructions.saturating_sub(idle) / round.calls);
+    counts.min().unwrap_or(0)
 }
 
 /// Builds the binary as the README does, and returns its path.
