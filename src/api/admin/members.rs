@@ -162,6 +162,9 @@ impl MembersService {
             let Some(refusal) = begun.err().filter(|_| !is_under_way) else {
                 if next == present {
                     // No seal follows. The plan is gone once the log has the record.
+                    if Instant::now() >= deadline {
+                        return Err(in_doubt("The log does not have the file yet"));
+                    }
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
