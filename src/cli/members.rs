@@ -216,7 +216,7 @@ impl MembersAnswer {
         let title = if self.acceptors.iter().all(is_listed) {
             "machines that are members"
         } else {
-            "of your file, machines that are members"
+            "machines in your file that are members"
         };
         line(title, &names)
     }
