@@ -11,8 +11,8 @@ use super::exit::{Exit, Failure};
 use super::output;
 use super::restore::Founder;
 use crate::config::Env;
-use crate::paxos::journal::{StorageError, Torn};
-use crate::storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError};
+use crate::paxos::journal::Torn;
+use crate::storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError, is_bad_sector};
 use crate::types::{AcceptorId, Index, Role};
 
 /// Says what is left, asks, and begins the new cluster.
@@ -178,13 +178,9 @@ fn refused(error: SurvivorsError) -> Failure {
 /// Whether the system did not let us read. If the disk cannot read the data, that is damage.
 fn is_of_system(error: &SurvivorsError) -> bool {
     let error: &(dyn Error + 'static) = error;
-    let mut causes = iter::successors(Some(error), |&error| error.source());
-    causes.any(|cause| {
-        let code = cause.downcast_ref().and_then(io::Error::raw_os_error);
-        code.is_some_and(|code| {
-            !StorageError::new(io::Error::from_raw_os_error(code)).is_bad_sector()
-        })
-    })
+    iter::successors(Some(error), |&error| error.source())
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.raw_os_error().is_some() && !is_bad_sector(cause))
 }
 
 #[cfg(test)]

@@ -45,3 +45,4 @@ pub use segments::Segments;
 pub(crate) use segments::free_bytes;
 pub use snapshots::{Snapshot, Snapshots};
 pub use survivors::{Survivors, SurvivorsError};
+pub(crate) use whole::is_bad_sector;

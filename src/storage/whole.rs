@@ -55,7 +55,7 @@ pub(super) fn is_complete(dir: &Path, file: FileId) -> Result<bool, DiskError> {
 }
 
 /// Whether the disk says with `error` that it has lost the bytes.
-pub(super) fn is_bad_sector(error: &io::Error) -> bool {
+pub(crate) fn is_bad_sector(error: &io::Error) -> bool {
     let copy = error.raw_os_error().map(io::Error::from_raw_os_error);
     copy.is_some_and(|error| StorageError::new(error).is_bad_sector())
 }
