@@ -13,7 +13,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Parser, ValueEnum};
 use sim::costs::Layout;
 use testkit::documents;
@@ -59,6 +59,8 @@ fn main() -> ExitCode {
 
 /// Measures one part, and prints its report. Returns whether it passes.
 fn run(part: Part, args: &Args) -> Result<bool> {
+    let is_unused = args.binary.is_some() && matches!(args.part, Some(Part::Simulator));
+    ensure!(!is_unused, "the simulator runs no binary: leave out --binary");
     let (name, measured) = match part {
         Part::Simulator => ("simulator", simulate()?),
         Part::Instructions => ("instructions", instructions::measure(args.binary.as_deref())?),
