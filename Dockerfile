@@ -46,7 +46,7 @@ RUN set -eu; \
                 crates-io 'replace-with = "vendor"' \
                 vendor 'directory = "vendor"' >/dependencies/.cargo/config.toml; \
         fi; \
-        mv src crates config scripts /sources/; \
+        mv src crates scripts /sources/; \
     fi
 
 FROM ${RUST_IMAGE} AS build
@@ -64,7 +64,7 @@ COPY --from=context /sources/ ./
 # new one, Cargo would take the empty program for the real one.
 RUN set -eu; \
     if [ ! -e dist/paxosd ]; then \
-        find src crates/core/src config -type f -exec touch {} +; \
+        find src crates/core/src -type f -exec touch {} +; \
         mkdir dist; \
         if [ "$OPTIMIZE" = no ]; then \
             cargo build --profile dist --locked --bin paxosd; \

@@ -17,6 +17,7 @@ use std::str::FromStr;
 pub(super) use self::ask::{Answers, refusal};
 pub(super) use self::nodes::{Node, Nodes, Source};
 use super::args::GatewayArgs;
+use super::dev::running_config;
 use super::exit::{Exit, Failure};
 use super::token::PAXOSD_CA_FILE;
 use crate::config::{Config, Entrance, Env, MachineConfig, NodeConfig, variable};
@@ -24,7 +25,7 @@ use crate::http::{Address, ClusterId};
 use crate::types::Role;
 
 /// The configuration that is built into this program.
-const SHIPPED: &str = include_str!("../../../config/cluster.yaml");
+const SHIPPED: &str = include_str!("default.yaml");
 
 /// The usual path of the configuration file.
 pub(super) const USUAL_FILE: &str = "config/cluster.yaml";
@@ -157,10 +158,19 @@ pub(super) fn shipped_dev() -> Result<Config, Failure> {
     Ok(Config::parse(USUAL_FILE.to_owned(), SHIPPED.to_owned(), &Env::new())?.for_dev()?)
 }
 
+/// The nodes of the `paxosd dev` that runs in this directory, or else the usual ones.
+fn local_cluster() -> Result<Config, Failure> {
+    let mut config = shipped_dev()?;
+    if let Some(Ok(running)) = running_config().map(|file| Config::load(&file, &Env::new())) {
+        config.nodes = running.nodes;
+    }
+    Ok(config)
+}
+
 /// The cluster to ask: that of `flag`, else of `PAXOSD_CONFIG`, else the installed one, else the
 /// local one.
 pub(super) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
-    let Some(file) = cluster_file(flag, env) else { return shipped_dev() };
+    let Some(file) = cluster_file(flag, env) else { return local_cluster() };
     Config::load(&file, env).map_err(|errors| match named_file(flag, env) {
         Some(_) => errors.into(),
         None => Failure::from(errors).hint(
@@ -327,6 +337,15 @@ fn listed(list: &str) -> Result<Vec<Endpoint>, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_built_in_configuration_has_the_values_of_the_shipped_file() {
+        let values = |text: &str| {
+            let config = Config::parse(String::new(), text.to_owned(), &Env::new());
+            serde_json::to_value(config.unwrap()).unwrap()
+        };
+        assert_eq!(values(SHIPPED), values(include_str!("../../../config/cluster.yaml")));
+    }
     use crate::cli::args::Format;
 
     #[test]
