@@ -8,13 +8,13 @@ use super::args::HealthArgs;
 use super::ask::{anonymous_client, why};
 use super::dev;
 use super::endpoint::{
-    Endpoint, Node, Nodes, Source, USUAL_FILE, check_ca, config_file, has_file, own_host,
-    own_machine, shipped_dev, told_urls,
+    Endpoint, Node, Nodes, Source, USUAL_FILE, check_ca, config_file, has_file, load_running,
+    own_host, own_machine, shipped_dev, told_urls,
 };
 use super::exit::{Exit, Failure};
 use super::output;
 use super::token::trusted;
-use crate::config::{Config, Entrance, Env, NodeConfig, variable};
+use crate::config::{Entrance, Env, NodeConfig, variable};
 use crate::http::{Address, Tls};
 use crate::survey::health_problem;
 
@@ -94,7 +94,7 @@ fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> 
     let config = match &args.name {
         // Without a file, a name can only mean the local cluster.
         Some(_) if has_none => Ok(shipped_dev()?),
-        _ => Config::load(&running.unwrap_or_else(|| config_file(flag, env)), env),
+        _ => load_running(&running.unwrap_or_else(|| config_file(flag, env)), env),
     };
     let found = config.and_then(|config| {
         let machine = own_machine(&config, args.name.as_deref(), env);

@@ -1,6 +1,6 @@
 //! Reads a node's configuration again while the node runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::environment::Env;
 use super::error::ConfigErrors;
@@ -28,6 +28,10 @@ impl Origin {
     pub fn named(mut self, name: Option<String>) -> Self {
         self.name_flag = name;
         self
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Reads the file again.

@@ -15,6 +15,7 @@ pub mod failure;
 pub mod gateway;
 pub mod gossip;
 pub mod inbox;
+pub(crate) mod last_good;
 pub mod learner;
 pub(crate) mod limits;
 pub mod metrics;

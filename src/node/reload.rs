@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::signal::unix::Signal;
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::clock::next_second;
 use super::telemetry::LogControl;
-use super::{Shared, access, gossip};
+use super::{Shared, access, gossip, last_good};
 use crate::config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
 
 /// What a node needs to follow its configuration file.
@@ -42,16 +43,25 @@ struct Watcher {
     /// The file is good, but one that it names cannot be used, for this reason. Then it is tried
     /// again at each look.
     waits_for: Option<String>,
+    /// Why the node refuses the file, if it does.
+    refusal: watch::Sender<Option<String>>,
 }
 
 /// Starts the task.
 pub(crate) fn start(shared: &Arc<Shared>, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let judged = Ok(shared.config().text().to_owned());
-    let watcher = Watcher { shared: shared.clone(), reloads, judged, waits_for: None };
+    let (refusal, refusals) = watch::channel(None);
+    let (origin, me, config) = (reloads.origin.clone(), shared.me.id, shared.settings.subscribe());
+    let serving = async move {
+        if let Err(error) = last_good::serve(origin.path(), me, config, refusals).await {
+            warn!(%error, "commands beside this node will fail if its file gets a mistake");
+        }
+    };
+    let watcher = Watcher { shared: shared.clone(), reloads, judged, waits_for: None, refusal };
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
-        stop.run_until_cancelled(watcher.run()).await;
+        stop.run_until_cancelled(async { tokio::join!(watcher.run(), serving) }).await;
     });
 }
 
@@ -140,6 +150,7 @@ impl Watcher {
 
     fn refuse(&self, result: &'static str, why: &str) {
         self.shared.metrics.config_refused(result);
+        self.refusal.send_replace(Some(why.to_owned()));
         let text = format!("the changed configuration is {result}; the node keeps the old one: ");
         self.warn(if result == "invalid" { INVALID } else { REFUSED }, text + why);
     }
@@ -147,6 +158,7 @@ impl Watcher {
     fn apply(&self, followed: Followed) {
         let Followed { config, taken, waiting, conflict } = followed;
         self.shared.metrics.config_applied(config.digest(), waiting.len());
+        self.refusal.send_replace(None);
         let (shared, log) = (&self.shared, &self.reloads.log);
         if config.log.level != shared.config().log.level && !log.set_level(config.log.level) {
             self.warn(WAITS, "log.level has no effect while RUST_LOG is set".to_owned());

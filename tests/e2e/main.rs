@@ -58,6 +58,7 @@ mod survey;
 mod tls;
 mod together;
 mod twins;
+mod typos;
 mod upgrade;
 mod volumes;
 mod wiped;

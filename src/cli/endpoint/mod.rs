@@ -3,11 +3,13 @@
 //! - `nodes`: all nodes of that cluster. `discover` finds them from a URL.
 //! - `ask`: asks nodes for their report on the whole cluster.
 //! - `installed`: the file of a machine where paxosd is installed.
+//! - `running`: the last good file of the nodes on this machine.
 
 mod ask;
 mod discover;
 mod installed;
 mod nodes;
+mod running;
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,6 +18,7 @@ use std::str::FromStr;
 
 pub(super) use self::ask::{Answers, refusal};
 pub(super) use self::nodes::{Node, Nodes, Source};
+pub(super) use self::running::load_running;
 use super::args::GatewayArgs;
 use super::dev::running_config;
 use super::exit::{Exit, Failure};
@@ -171,7 +174,7 @@ fn local_cluster() -> Result<Config, Failure> {
 /// local one.
 pub(super) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
     let Some(file) = cluster_file(flag, env) else { return local_cluster() };
-    Config::load(&file, env).map_err(|errors| match named_file(flag, env) {
+    load_running(&file, env).map_err(|errors| match named_file(flag, env) {
         Some(_) => errors.into(),
         None => Failure::from(errors).hint(
             "this is the installed file; only root and the user paxosd may read one of init. \

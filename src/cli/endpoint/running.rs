@@ -1,0 +1,35 @@
+//! Reads a configuration file as the nodes on this machine do: they ignore a wrong edit.
+
+use std::path::Path;
+use std::sync::Once;
+
+use crate::cli::output;
+use crate::config::{Config, ConfigErrors, Env, variable};
+use crate::node::last_good::{self, LastGood};
+
+/// Loads `file`. If running nodes refuse it, warns, and returns what they run with.
+pub(in crate::cli) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigErrors> {
+    static WARNING: Once = Once::new();
+    let loaded = Config::load(file, env);
+    // A valid file may still lack this node, or name another cluster.
+    let is_beside_a_node = ["PAXOSD_NAME", "NODE_ID"].iter().any(|it| variable(env, it).is_some());
+    if loaded.is_ok() && !is_beside_a_node {
+        return loaded;
+    }
+    let answers = last_good::ask(file);
+    let all_refuse = answers.iter().all(|it| it.refusal.is_some());
+    let Some(LastGood { text, refusal }) = answers.into_iter().next() else { return loaded };
+    let mistakes = match (&loaded, refusal) {
+        (Err(errors), _) => errors.to_string(),
+        (Ok(_), Some(refusal)) if all_refuse => refusal,
+        (Ok(_), _) => return loaded,
+    };
+    let Ok(running) = Config::parse(file.display().to_string(), text, env) else { return loaded };
+    WARNING.call_once(|| {
+        output::complain(&format!(
+            "warning: the nodes here keep their last good configuration. Correct the file before \
+             they restart:\n{mistakes}"
+        ));
+    });
+    Ok(running)
+}
