@@ -172,7 +172,7 @@ pub(super) fn check_writes(cluster: &Cluster) -> Result<(), Failure> {
         return Ok(());
     }
     if cluster.nodes.iter().all(|node| node.state == "down") {
-        return Err(Failure::new(Exit::Unavailable, "no node answers").hint(IS_IT_RUNNING));
+        return Err(all_down(cluster));
     }
     let failure = Failure::new(Exit::Unavailable, "the cluster cannot take writes now");
     let worst = cluster.findings.iter().find(|finding| finding.severity == Severity::Error);
@@ -180,6 +180,16 @@ pub(super) fn check_writes(cluster: &Cluster) -> Result<(), Failure> {
         Some(finding) => failure.hint(as_hint(&finding.advice)),
         None => failure,
     })
+}
+
+/// The failure if no node of `cluster` answers.
+pub(super) fn all_down(cluster: &Cluster) -> Failure {
+    match cluster.findings.iter().find(|it| it.kind == Kind::HostUnresolved.word()) {
+        Some(finding) => Failure::new(Exit::Unavailable, printable(&finding.text))
+            .about("no node answers")
+            .hint(as_hint(&finding.advice)),
+        None => Failure::new(Exit::Unavailable, "no node answers").hint(IS_IT_RUNNING),
+    }
 }
 
 /// Writes a sentence as a hint: it begins with a small letter and has no full stop.

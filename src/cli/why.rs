@@ -4,9 +4,9 @@ use serde::Serialize;
 
 use super::args::{WhyArgs, WhyFormat};
 use super::endpoint::Nodes;
-use super::exit::{Exit, Failure, IS_IT_RUNNING};
+use super::exit::{Exit, Failure};
 use super::output::{self, Tone, printable};
-use super::survey::{headline, state_of, word};
+use super::survey::{all_down, headline, state_of, word};
 use crate::config::Env;
 use crate::survey::Cluster;
 use crate::survey::cluster::{Finding, Severity};
@@ -29,7 +29,7 @@ pub(super) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
         })?;
         output::line(&json)?;
     } else if cluster.nodes.iter().all(|node| node.state == "down") {
-        return Err(Failure::new(Exit::Unavailable, "no node answers").hint(IS_IT_RUNNING));
+        return Err(all_down(&cluster));
     } else {
         let (colour, width) = (output::takes_colour(env), output::width());
         output::line(&output::wrapped(&sentences(&cluster, colour), width))?;

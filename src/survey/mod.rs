@@ -10,7 +10,8 @@
 //! - [`Surveyor`] makes surveys. [`Plan`] lists the nodes, and [`Cluster`] is the result.
 //! - `ask` asks one node. `measured` reads its metrics, and `progress` compares two surveys.
 //! - `members` finds out which nodes count, and `findings` what is wrong. [`capacity`] has the
-//!   warnings about the store and the disks. `entrances` tries the ports for callers.
+//!   warnings about the store and the disks. `entrances` tries the ports for callers, and `hosts`
+//!   the DNS.
 //! - [`Live`] serves surveys and events to many callers. `events` collects the events, `sample`
 //!   leaves some out if there are too many, and `feed` keeps the newest ones.
 
@@ -25,6 +26,7 @@ pub(crate) mod files;
 mod findings;
 #[cfg(test)]
 mod fixture;
+mod hosts;
 pub(crate) mod limits;
 mod live;
 mod measured;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::Plan;
 use super::ask::{AskedNode, Report, Silence, State, ask};
 use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
 use super::findings::{Findings, Kind, Picture};
 use super::members::{count, mark_members};
 use super::progress::{Progress, rates};
+use super::{Plan, hosts};
 use crate::http::{HttpClient, OtherCluster};
 use crate::types::{NodeId, Role};
 
@@ -44,14 +44,17 @@ impl Surveyor {
     /// Asks all nodes of `plan` at once.
     pub async fn look(&mut self, plan: &Plan) -> Cluster {
         let seen = self.ask_all(plan).await;
-        let (cluster, is_new) = self.judge(plan, seen);
-        if !is_new {
-            return cluster;
+        let unresolved = hosts::unresolved(&seen).await;
+        let (mut cluster, is_new) = self.judge(plan, seen);
+        if is_new {
+            // A node that was busy for a moment is no problem. A second survey shows that.
+            sleep(SECOND_LOOK).await;
+            let seen = self.ask_all(plan).await;
+            cluster = self.judge(plan, seen).0;
         }
-        // A node that was busy for a moment is not a problem. A second survey shows the difference.
-        sleep(SECOND_LOOK).await;
-        let seen = self.ask_all(plan).await;
-        self.judge(plan, seen).0
+        cluster.findings.extend(unresolved);
+        cluster.findings.sort_by_key(|finding| finding.severity);
+        cluster
     }
 
     async fn ask_all(&self, plan: &Plan) -> Vec<AskedNode> {

@@ -36,6 +36,17 @@ fn a_wrong_edit_stops_no_command_beside_a_node() {
     assert_eq!(beside_client1(&file, "check").0, 1);
 }
 
+#[test]
+fn why_names_a_host_that_does_not_resolve() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("cluster.yaml");
+    fs::write(&file, "machines: [{name: store-2, host: store-2.svc.invalid, number: 2}]").unwrap();
+    let (code, said) = beside_client1(&file, "why");
+    assert_eq!(code, 3);
+    assert!(said.contains("The host store-2.svc.invalid does not resolve."), "{said}");
+    assert!(!said.contains("paxosd dev"), "{said}");
+}
+
 /// The exit code and all output of a command in the container of client1.
 fn beside_client1(file: &Path, line: &str) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));

@@ -207,6 +207,10 @@ export const FINDINGS = {
         `${all(nodes)} encontrou arquivos danificados.`,
         "O nó se repara sozinho. Se isto durar, `paxosd why` diz o que fazer.",
     ],
+    host_unresolved: (nodes) => [
+        `O DNS não resolve o endereço de ${all(nodes)}.`,
+        "Verifique `host` na configuração, e o DNS. `paxosd why` mostra o nome.",
+    ],
     disk_failing: (nodes) => [
         `O disco de ${all(nodes)} falhou em um teste de gravação ou de leitura.`,
         "Verifique o disco e a montagem. `paxosd why` mostra o erro.",

@@ -178,6 +178,8 @@ kinds! {
     UsersIgnored = "users_ignored", Error;
     /// The archive was last complete too long ago.
     ArchiveLate = "archive_late", Warning;
+    /// The host of a node does not resolve.
+    HostUnresolved = "host_unresolved", Warning;
 }
 
 /// The findings of a survey.
