@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Writes k8s/base/01-configmap.yaml from config/cluster.yaml, the only place where the cluster is
-# described. Run it after every change there; `cargo test --test manifests` fails until then.
+# Writes k8s/base/01-configmap.yaml from config/cluster.yaml, for `kubectl apply`. That is enough for
+# a changed setting. ./deploy-paxos-k8s.sh also checks the file, and adds and removes nodes.
 set -euo pipefail
 
 if [ "$#" -gt 0 ]; then
@@ -14,8 +14,8 @@ new=$(mktemp)
 trap 'rm -f "$new"' EXIT
 {
     cat <<'YAML'
-# config/cluster.yaml, as all ten nodes see it. Written by k8s/configmap.sh: change that file, run
-# the script and apply this one. The running nodes notice within about two minutes.
+# config/cluster.yaml, as all nodes see it. Edit that file: `paxosd manifests` and k8s/configmap.sh
+# overwrite this one.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,5 +1,5 @@
-# config/cluster.yaml, as all ten nodes see it. Written by k8s/configmap.sh: change that file, run
-# the script and apply this one. The running nodes notice within about two minutes.
+# config/cluster.yaml, as all nodes see it. Edit that file: `paxosd manifests` and k8s/configmap.sh
+# overwrite this one.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,8 +1,8 @@
-# The three proposers: one of them leads, and puts the commands in order. They keep nothing on disk.
-#
-# The comments stand at proposer1; proposer2 and proposer3 differ in name, id and port alone.
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 9fbd4e45
+# The proposers: one of them leads, and puts the commands in order. They keep nothing on disk.
+# Only the first node has comments. The others differ in name, id and ports.
 
-# Any proposer that is ready: it knows the cluster, and passes a value on to the leader.
+# Any proposer that is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -71,8 +71,7 @@ spec:
       # It never asks the Kubernetes API, and variables such as CLIENT1_PORT only confuse people.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # On SIGTERM a leader drains (proposer.drain_ms) and hands over, then callers and tasks get
-      # their time: 17 s at the most.
+      # On SIGTERM, callers and tasks get 10 s. A leader first hands over: 17 s at the most.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -111,7 +110,8 @@ spec:
             preStop:
               exec:
                 command: [/usr/local/bin/paxosd, sleep, "3"]
-          # It has nothing to replay, but a busy machine may start ten nodes at once.
+          # A busy machine may start all nodes at once. One with a volume first replays its log, and
+          # a learner with a damaged checkpoint all of it.
           startupProbe:
             httpGet:
               path: /livez
@@ -262,7 +262,6 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 50m
@@ -384,7 +383,6 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 50m

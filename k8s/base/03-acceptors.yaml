@@ -1,8 +1,8 @@
-# The three acceptors: their votes decide, and their volumes are the memory of the cluster.
-#
-# The comments stand at acceptor1; acceptor2 and acceptor3 differ in name, id and port alone.
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 9b2fef89
+# The acceptors: their votes decide, and their volumes are the memory of the cluster.
+# Only the first node has comments. The others differ in name, id and ports.
 
-# Any acceptor that is ready: it votes.
+# Any acceptor that is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -44,8 +44,8 @@ spec:
       port: 8000
       targetPort: monitor
 ---
-# If this volume is lost, acceptor1 votes again after a few seconds, without its old votes. Never put
-# back an old copy, or copy another's onto it.
+# If this volume is lost, the node joins again with an empty one. Never put back an old copy, or
+# that of another node.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -92,7 +92,7 @@ spec:
       # It never asks the Kubernetes API, and variables such as CLIENT1_PORT only confuse people.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # On SIGTERM callers and tasks get their time: 10 s at the most.
+      # On SIGTERM, callers and tasks get 10 s. A leader first hands over: 17 s at the most.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -139,8 +139,8 @@ spec:
               containerPort: 4001
             - name: monitor
               containerPort: 8000
-          # The journal is replayed before the first answer: a long one on a slow disk gets 10
-          # minutes.
+          # A busy machine may start all nodes at once. One with a volume first replays its log, and
+          # a learner with a damaged checkpoint all of it.
           startupProbe:
             httpGet:
               path: /livez
@@ -148,8 +148,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 300
-          # Nothing has answered for 30 s: only then does a new start help. A slow disk alone is no
-          # reason for one.
+          # The event loop has stood still for 30 s: only then does a new start help. The node
+          # itself waits 1 s for its loop, so the probe waits longer.
           livenessProbe:
             httpGet:
               path: /livez
@@ -321,7 +321,6 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m
@@ -473,7 +472,6 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m

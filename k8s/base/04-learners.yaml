@@ -1,8 +1,8 @@
-# The two learners: each keeps all values in order on its volume, and serves reads.
-#
-# The comments stand at learner1; learner2 differs in name, id and port alone.
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 2464957a
+# The learners: each keeps all values in order on its volume, and serves reads.
+# Only the first node has comments. The others differ in name, id and ports.
 
-# Any learner that is ready: it serves reads that are up to date.
+# Any learner that is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -44,7 +44,8 @@ spec:
       port: 8000
       targetPort: monitor
 ---
-# A learner that lost its volume fetches everything from the other one.
+# If this volume is lost, the node joins again with an empty one. Never put back an old copy, or
+# that of another node.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -92,7 +93,7 @@ spec:
       # It never asks the Kubernetes API, and variables such as CLIENT1_PORT only confuse people.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # On SIGTERM callers and tasks get their time: 10 s at the most.
+      # On SIGTERM, callers and tasks get 10 s. A leader first hands over: 17 s at the most.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -136,8 +137,8 @@ spec:
             preStop:
               exec:
                 command: [/usr/local/bin/paxosd, sleep, "3"]
-          # The log is replayed before the first answer, and all of it where its checkpoint is
-          # damaged: it gets 30 minutes.
+          # A busy machine may start all nodes at once. One with a volume first replays its log, and
+          # a learner with a damaged checkpoint all of it.
           startupProbe:
             httpGet:
               path: /livez
@@ -313,7 +314,6 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 100m

@@ -1,8 +1,8 @@
-# The two clients: they take values from callers and see them through. They keep nothing on disk.
-#
-# The comments stand at client1; client2 differs in name, id and port alone.
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: ae608754
+# The clients: they take the requests of callers. They keep nothing on disk.
+# Only the first node has comments. The others differ in name, id and ports.
 
-# Any client that is ready: what a caller in the cluster should use to write and read.
+# Any client that is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -71,7 +71,7 @@ spec:
       # It never asks the Kubernetes API, and variables such as CLIENT1_PORT only confuse people.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # On SIGTERM callers and tasks get their time: 10 s at the most.
+      # On SIGTERM, callers and tasks get 10 s. A leader first hands over: 17 s at the most.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -110,7 +110,8 @@ spec:
             preStop:
               exec:
                 command: [/usr/local/bin/paxosd, sleep, "3"]
-          # It has nothing to replay, but a busy machine may start ten nodes at once.
+          # A busy machine may start all nodes at once. One with a volume first replays its log, and
+          # a learner with a damaged checkpoint all of it.
           startupProbe:
             httpGet:
               path: /livez
@@ -261,7 +262,6 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
-          # The limit covers the sum of all memory budgets in docs/reference/memory.md.
           resources:
             requests:
               cpu: 50m

@@ -1,4 +1,5 @@
-# One address for all ten: /client1/send is /send of client1, /monitor/client1/health is /health on
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: afd6fbc9
+# One address for all nodes: /client1/send is /send of client1, /monitor/client1/health is /health on
 # its monitor port. The annotations are those of ingress-nginx (`minikube addons enable ingress`);
 # another controller needs its own for the same.
 apiVersion: networking.k8s.io/v1

@@ -1,6 +1,7 @@
-# Three nodes at ports of the machine: `minikube service client1-external -n paxos` opens one.
-# Whoever reaches these ports can write and read, unless TLS and tokens are on.
-
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 6c61b1ff
+---
+# The first client, at ports of the machine. Without tokens, anybody can call it there.
+# The Service keeps its name if that node changes: two Services cannot have the same ports.
 apiVersion: v1
 kind: Service
 metadata:
@@ -23,6 +24,8 @@ spec:
       targetPort: monitor
       nodePort: 30801
 ---
+# The first proposer, at ports of the machine. Without tokens, anybody can call it there.
+# The Service keeps its name if that node changes: two Services cannot have the same ports.
 apiVersion: v1
 kind: Service
 metadata:
@@ -45,6 +48,8 @@ spec:
       targetPort: monitor
       nodePort: 30811
 ---
+# The first learner, at ports of the machine. Without tokens, anybody can call it there.
+# The Service keeps its name if that node changes: two Services cannot have the same ports.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,3 +1,5 @@
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: fc800260
+---
 # What a drained machine may not take away at once.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -10,6 +12,7 @@ spec:
     matchLabels:
       role: proposer
 ---
+# What a drained machine may not take away at once.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -22,6 +25,7 @@ spec:
     matchLabels:
       role: acceptor
 ---
+# What a drained machine may not take away at once.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -33,6 +37,7 @@ spec:
     matchLabels:
       role: learner
 ---
+# What a drained machine may not take away at once.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -3,6 +3,7 @@
 # docs/operate/kubernetes.md says how to make the Secrets that this needs.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
+components: [nodes]
 patches:
   # These win over the ConfigMap.
   - target:
@@ -33,9 +34,6 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/volumeMounts/-
         value: {name: access, mountPath: /etc/paxosd-access, readOnly: true}
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: access, secret: {secretName: paxos-access}}
   - target:
       kind: Ingress
     patch: |-
@@ -58,74 +56,3 @@ patches:
       - op: add
         path: /spec/endpoints/0/authorization
         value: {credentials: {name: paxos-monitoring, key: token}}
-  # Each node sees its own key alone, so that no node can play another.
-  - target:
-      kind: Deployment
-      name: proposer1
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: proposer1-tls}}
-  - target:
-      kind: Deployment
-      name: proposer2
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: proposer2-tls}}
-  - target:
-      kind: Deployment
-      name: proposer3
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: proposer3-tls}}
-  - target:
-      kind: Deployment
-      name: acceptor1
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: acceptor1-tls}}
-  - target:
-      kind: Deployment
-      name: acceptor2
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: acceptor2-tls}}
-  - target:
-      kind: Deployment
-      name: acceptor3
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: acceptor3-tls}}
-  - target:
-      kind: Deployment
-      name: learner1
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: learner1-tls}}
-  - target:
-      kind: Deployment
-      name: learner2
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: learner2-tls}}
-  - target:
-      kind: Deployment
-      name: client1
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: client1-tls}}
-  - target:
-      kind: Deployment
-      name: client2
-    patch: |-
-      - op: add
-        path: /spec/template/spec/volumes/-
-        value: {name: tls, secret: {secretName: client2-tls}}

@@ -7,7 +7,7 @@
 //!   nodes are, and `machines` shows that by machine.
 //! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
 //!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`, `check`,
-//!   `users`, `archive`, `etcd`: one verb each.
+//!   `users`, `archive`, `etcd`, `diff`, `manifests`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates. `init`: uses both to prepare the machines of a cluster.
 //! - `manual`: completions and manual pages, for packages.
@@ -21,6 +21,7 @@ mod certs;
 mod check;
 mod daemon;
 mod dev;
+mod diff;
 pub mod endpoint;
 mod etcd;
 mod exit;
@@ -34,6 +35,7 @@ mod lock;
 mod locks;
 mod logs;
 mod machines;
+mod manifests;
 pub mod manual;
 mod members;
 mod output;
@@ -130,6 +132,8 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Recover(args) => recover::recover(&args, env),
         Verb::Bench(args) => wait_for(bench::bench(args, env)),
         Verb::Check(args) => check::check(&args, env),
+        Verb::Diff(args) => diff::diff(&args),
+        Verb::Manifests(args) => manifests::manifests(&args),
         Verb::Init(args) => init::init(&args),
         Verb::Users(args) => wait_for(users::users(args, env)),
         Verb::Token(args) => token::token(&args, env),

@@ -10,6 +10,7 @@ mod alerts;
 mod broken;
 mod burden;
 mod containers;
+mod generated;
 mod memory;
 mod overlays;
 mod rules;

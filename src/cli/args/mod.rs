@@ -29,8 +29,10 @@ pub use self::keys::*;
 pub(super) use self::units::InUnit;
 pub use super::archive::{ArchiveArgs, MomentArgs};
 pub use super::bench::args::{Api, BenchArgs, Work};
+pub use super::diff::DiffArgs;
 pub use super::init::InitArgs;
 pub use super::lock::{LockArgs, LockChildArgs};
+pub use super::manifests::ManifestsArgs;
 // The names of earlier versions.
 pub use self::{
     KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
@@ -293,6 +295,12 @@ pub enum Verb {
     /// Check a configuration file and print every mistake with its line.
     #[command(after_help = example!("paxosd check config/cluster.yaml"))]
     Check(CheckArgs),
+    /// Show what running nodes would do with an edited configuration.
+    #[command(after_help = example!("paxosd diff /etc/paxosd/cluster.yaml cluster.yaml"))]
+    Diff(DiffArgs),
+    /// Write the Kubernetes manifests for a configuration.
+    #[command(after_help = example!("paxosd manifests    # from config/cluster.yaml, into k8s/"))]
+    Manifests(ManifestsArgs),
     /// Add, list and revoke the callers of a running cluster.
     ///
     /// It needs `api.users: true`, which `paxosd init` writes, and the right to administer.

@@ -1,0 +1,86 @@
+//! `paxosd diff`: shows what running nodes would do with an edited configuration.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use super::exit::{Exit, Failure};
+use super::output::{self, printable};
+use crate::config::{Config, ConfigErrors, Env, NodeConfig, Origin};
+
+/// Which files to compare.
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct DiffArgs {
+    /// The configuration that the nodes run with, or a Kubernetes manifest that has it.
+    pub old: PathBuf,
+    /// The edited one.
+    pub new: PathBuf,
+    /// Print records for scripts, also of the nodes that stay as they are.
+    #[arg(long)]
+    pub lines: bool,
+}
+
+/// What an edit does.
+#[derive(Debug, Default)]
+struct Diff<'c> {
+    /// Each node of either file, with `keep`, `add`, `remove`, `move` or `restart`.
+    nodes: Vec<(&'static str, &'c NodeConfig)>,
+    /// The changed settings, with their old and new values.
+    settings: BTreeSet<String>,
+}
+
+/// Prints a line for each change. Fails if the nodes would refuse the edit.
+pub(super) fn diff(args: &DiffArgs) -> Result<(), Failure> {
+    let (old, new) = (load(&args.old)?, load(&args.new)?);
+    let Diff { nodes, settings } = Diff::between(&old, &new).map_err(|errors| {
+        Failure::new(Exit::Refused, format!("running nodes would refuse this edit:\n{errors}"))
+    })?;
+    let mut lines = Vec::new();
+    if args.lines {
+        lines.push(format!("digest\t{:016x}", new.digest()));
+        lines.extend(settings.iter().map(|it| format!("set\t{}", printable(it))));
+        lines.extend(nodes.iter().map(|(act, it)| format!("{act}\t{}\t{}", it.name, it.role)));
+    } else {
+        lines.extend(settings.iter().map(|it| format!("set {}", printable(it))));
+        let changed = nodes.iter().filter(|(act, _)| *act != "keep");
+        lines.extend(changed.map(|(act, node)| format!("{act} {}", node.name)));
+    }
+    output::line(&if lines.is_empty() { "nothing changes".to_owned() } else { lines.join("\n") })
+}
+
+impl<'c> Diff<'c> {
+    fn between(old: &'c Config, new: &'c Config) -> Result<Self, ConfigErrors> {
+        let mut diff = Self::default();
+        for was in &old.nodes {
+            let is = new.node(was.id);
+            let followed = old.follow(new, was, is.unwrap_or(was));
+            let act = match (is, &followed) {
+                (None, _) => "remove",
+                (Some(is), _) if is != was => "move",
+                (Some(_), Ok(followed)) if followed.waiting.is_empty() => "keep",
+                (Some(_), _) => "restart",
+            };
+            diff.nodes.push((act, was));
+            // A machine refuses every file that lacks it.
+            if is.is_some() || old.machines.is_empty() {
+                let followed = followed?;
+                let changes = followed.taken.into_iter().chain(followed.waiting);
+                diff.settings.extend(changes.filter(|change| !change.starts_with("nodes:")));
+            }
+        }
+        let added = new.nodes.iter().filter(|node| old.node(node.id).is_none());
+        diff.nodes.extend(added.map(|node| ("add", node)));
+        Ok(diff)
+    }
+}
+
+/// Reads a configuration, or the one in a `ConfigMap`.
+fn load(path: &Path) -> Result<Config, ConfigErrors> {
+    let origin = Origin::new(path.to_owned(), Env::new(), None);
+    let text = origin.read()?;
+    let document: serde_yaml::Value = serde_yaml::from_str(&text).unwrap_or_default();
+    let inner = document.get("data").and_then(|data| data.get("cluster.yaml")?.as_str());
+    origin.parse(inner.map_or(text, str::to_owned))
+}

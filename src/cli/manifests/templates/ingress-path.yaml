@@ -1,0 +1,7 @@
+          - path: {{prefix}}/{{name}}(/|$)(.*)
+            pathType: ImplementationSpecific
+            backend:
+              service:
+                name: {{name}}
+                port:
+                  name: {{port}}

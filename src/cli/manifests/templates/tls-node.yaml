@@ -1,0 +1,7 @@
+  - target:
+      kind: Deployment
+      name: {{name}}
+    patch: |-
+      - op: add
+        path: /spec/template/spec/volumes/-
+        value: {name: tls, secret: {secretName: {{name}}-tls}}
