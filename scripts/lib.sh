@@ -11,6 +11,16 @@ case ${LC_ALL:-${LC_MESSAGES:-${LANG:-}}} in
     pt*) language=pt ;;
     *) language=en ;;
 esac
+
+# An older bash cannot even read the table of messages. macOS comes with 3.2.
+case $BASH_VERSION in
+    [1-3].* | 4.[0-3].*)
+        too_old='needs bash 4.4 or newer, not'
+        [[ $language != pt ]] || too_old='precisa do bash 4.4 ou mais novo, não do'
+        printf '%s: %s %s\n  macOS: brew install bash\n' "${0##*/}" "$too_old" "$BASH_VERSION" >&2
+        exit 1
+        ;;
+esac
 export LC_ALL=C.UTF-8
 
 # shellcheck source=messages.sh
