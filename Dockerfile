@@ -11,15 +11,14 @@
 #   dist/paxosd                   a finished program: nothing is compiled, and any image with a
 #                                 shell may be the RUST_IMAGE
 #
-# The program is built by scripts/optimize.sh, which takes two builds and runs a cluster in between.
-# Where that takes too long, or rustup cannot add the llvm-tools that it needs:
-#   --build-arg OPTIMIZE=no       one plain build; its writes cost a sixth more of the processor
+# For a faster program, scripts/optimize.sh builds twice, and runs a cluster in between:
+#   --build-arg OPTIMIZE=yes      rustup must be able to add llvm-tools
 #
 # It keeps to what the classic builder of Docker 20.10 knows, so that every builder takes it.
 
 ARG RUST_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12:nonroot
-ARG OPTIMIZE=yes
+ARG OPTIMIZE=no
 
 # Sorts what was sent. The stages below depend on the files that they copy from here, not on this
 # stage, so a change in a source file leaves the layer of the dependencies as it is.
