@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Puts paxosd on Kubernetes: builds the image where the cluster finds it, applies the manifests of
-# k8s/, and waits until the pods are ready. Run again, it updates what is there.
+# Makes Kubernetes run the cluster of config/cluster.yaml. It writes the manifests, builds the image
+# if the sources have changed, starts new nodes, updates the others in turn, and stops removed ones.
 set -euo pipefail
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
@@ -12,6 +12,12 @@ source "$root/scripts/target.sh"
 source "$root/scripts/pods.sh"
 # shellcheck source=scripts/overlay.sh
 source "$root/scripts/overlay.sh"
+# shellcheck source=scripts/image.sh
+source "$root/scripts/image.sh"
+# shellcheck source=scripts/plan.sh
+source "$root/scripts/plan.sh"
+# shellcheck source=scripts/edit.sh
+source "$root/scripts/edit.sh"
 
 image=paxos-node
 tag=latest
@@ -19,7 +25,10 @@ registry=
 overlay=minikube
 timeout_s=180
 at_once=
+optimize=
+rebuild=
 lost=()
+confirmed=()
 
 while (($# > 0)); do
     case $1 in
@@ -37,7 +46,14 @@ while (($# > 0)); do
             lost+=("$name")
             shift
             ;;
+        --remove)
+            name=$(value_of "$@") || exit
+            confirmed+=("$name")
+            shift
+            ;;
         --at-once) at_once=yes ;;
+        --optimize) optimize=yes ;;
+        --rebuild) rebuild=yes ;;
         --*=*)
             set -- "${1%%=*}" "${1#*=}" "${@:2}"
             continue
@@ -54,7 +70,9 @@ reference=${registry:+$registry/}$image:$tag
 
 find_overlay "$overlay"
 
-with_errors_file
+errors=$(mktemp)
+work=$(mktemp -d)
+trap 'rm -rf -- "$errors" "$work"' EXIT
 target=k8s
 step=0
 
@@ -66,12 +84,16 @@ heading() {
     printf '%s' "$plain"
 }
 
-# An image without a registry is for a Minikube of this machine, whose Docker we can build in.
+# An image without a registry is for a Minikube of this machine.
 uses_minikube() { [[ -z $registry && $overlay == minikube* ]]; }
 
 check_tools() {
     need docker no_docker
     need kubectl no_kubectl
+    # After `minikube docker-env`, the compiler would compete with the pods for Minikube's memory.
+    if [[ -n ${MINIKUBE_ACTIVE_DOCKERD:-} ]] && uses_minikube; then
+        eval "$(minikube docker-env --unset --shell bash)"
+    fi
     docker info >/dev/null 2>"$errors" || fail 1 docker_silent "$(last_error)"
     if uses_minikube; then
         need minikube no_minikube
@@ -83,6 +105,7 @@ check_tools() {
     if [[ -z $registry ]] && ! uses_minikube; then
         say no_registry "$reference"
     fi
+    [[ -z $registry ]] || check_architecture
 }
 
 start_minikube() {
@@ -95,8 +118,6 @@ start_minikube() {
         say minikube_starts
         minikube start
     else
-        # The image is built by the Docker inside, which Minikube 1.39 and later start only if
-        # asked.
         say minikube_starts
         minikube start --driver=docker --container-runtime=docker
     fi
@@ -104,53 +125,14 @@ start_minikube() {
     minikube addons enable ingress || warn no_ingress
 }
 
-# in_its_docker COMMAND...: with Minikube, docker is the one inside of it.
-in_its_docker() {
-    if uses_minikube && [[ -n $minikube_docker ]]; then
-        (
-            eval "$minikube_docker"
-            "$@"
-        )
-    else
-        "$@"
-    fi
-}
-
-# has_docker_inside: Minikube runs its pods with Docker. With containerd `docker-env` succeeds too,
-# but what it leads to cannot build every image.
-has_docker_inside() {
-    local runtime
-    runtime=$(kubectl get nodes --request-timeout=10s \
-        -o 'jsonpath={.items[0].status.nodeInfo.containerRuntimeVersion}' 2>/dev/null) || runtime=
-    [[ $runtime == docker://* ]]
-}
-
-build_image() {
-    minikube_docker=
-    if uses_minikube && has_docker_inside; then
-        # It refuses where Minikube has several nodes.
-        minikube_docker=$(minikube docker-env --shell bash 2>"$errors") || minikube_docker=
-    fi
-    say building_image "$reference"
-    in_its_docker docker build -t "$reference" "$root"
-    image_id=$(in_its_docker docker image inspect --format '{{.Id}}' "$reference")
-    if [[ -n $registry ]]; then
-        say pushing "$reference"
-        docker push "$reference"
-    elif uses_minikube && [[ -z $minikube_docker ]]; then
-        say loading_image
-        minikube image load "$reference"
-    fi
-}
-
 # The manifests with our image in each of their containers.
 manifests() { sed -E "s#^( *(- )?image: ).*paxos-node[^ ]*\$#\\1$reference#" <<<"$rendered"; }
 
 # Of each Deployment of the manifests its document and its role; the volume claims; what the
 # Prometheus Operator reads; the nodes' configuration; all other documents; and the image that each
-# Deployment was seen to run with, as we noted at it.
+# Deployment was seen to run with, and its sources, as we noted at it.
 declare -a nodes=() claims=()
-declare -A document_of=() role_of=() image_of=()
+declare -A document_of=() role_of=() image_of=() source_of=()
 monitors=
 configuration=
 others=
@@ -229,12 +211,13 @@ leave_out_lost() {
 
 # look_at_images: what we noted. No image has an empty name, so one that was never noted differs.
 look_at_images() {
-    local listing name image
-    local fields='{range .items[*]}{.metadata.name} {.metadata.annotations.paxosd-image}{"\n"}{end}'
+    local listing name image source
+    local fields='{range .items[*]}{.metadata.name} {.metadata.annotations.paxosd-image}'
+    fields+=' {.metadata.annotations.paxosd-source}{"\n"}{end}'
     listing=$(kubectl get deployments -n "$namespace" --request-timeout=10s \
         -o "jsonpath=$fields" 2>"$errors") || return 1
-    while read -r name image; do
-        [[ -z $name ]] || image_of[$name]=$image
+    while read -r name image source; do
+        [[ -z $name ]] || image_of[$name]=$image source_of[$name]=$source
     done <<<"$listing"
 }
 
@@ -260,9 +243,10 @@ add_claims() {
 
 # note_image NAME: it runs with the image that was built. Once is enough.
 note_image() {
-    [[ ${image_of[$1]-} != "$image_id" ]] || return 0
-    image_of[$1]=$image_id
-    kubectl annotate -n "$namespace" "deployment/$1" "paxosd-image=$image_id" --overwrite >/dev/null
+    [[ ${image_of[$1]-} != "$image_id" || ${source_of[$1]-} != "$source_id" ]] || return 0
+    image_of[$1]=$image_id source_of[$1]=$source_id
+    kubectl annotate -n "$namespace" "deployment/$1" "paxosd-image=$image_id" \
+        "paxosd-source=$source_id" --overwrite >/dev/null
 }
 
 # is_there NAME: whether the Deployment was there before.
@@ -282,14 +266,31 @@ all_ready() {
     done
 }
 
-# Nodes that are ready are updated one after the other, each back before the next goes. All else
-# comes first, and at once: restarting nodes that are missing or not ready takes nothing away.
-apply() {
-    local name
-    local first=() well=()
-    if ! look_at_pods || ! look_at_images || ! add_claims; then
-        fail 3 kubernetes_silent "$(last_error)"
-    fi
+# apply DOCUMENTS: prints only what changes.
+apply() { kubectl apply -f - <<<"$1" | sed '/ unchanged$/d'; }
+
+# wait_for_all [KEY]: if a node is not ready in time, fails with that message.
+wait_for_all() {
+    heading step_wait "$timeout_s"
+    wait_for_pods "$timeout_s" && return
+    pods_trouble
+    (($# == 0)) || warn "$1"
+    exit 1
+}
+
+# wait_for_node NAME: after its restart.
+wait_for_node() {
+    wait_for_pods "$timeout_s" "$1" && return
+    pods_trouble
+    fail 1 renew_stopped "$1" "$namespace" "$1" "$1"
+}
+
+# apply_first: everything but the nodes that are ready, which it lists in `well`. Restarting nodes
+# that are missing or not ready takes nothing away.
+apply_first() {
+    local name first=()
+    well=()
+    if ! look_at_pods || ! add_claims; then fail 3 kubernetes_silent "$(last_error)"; fi
     # Without the Prometheus Operator nobody knows these kinds, and applying them would fail.
     if [[ -z $monitors ]] || knows servicemonitors.monitoring.coreos.com; then
         others+=$monitors
@@ -297,8 +298,8 @@ apply() {
         warn no_monitors
     fi
     # A node that restarts during the upgrade with the old program does not know new settings, so
-    # the programs come first.
-    if [[ -n $at_once ]] || ! all_ready; then
+    # the programs come first where they can.
+    if [[ -n $at_once$is_broken${moved[*]} ]] || changes_nodes || ! all_ready; then
         others+=${configuration:+$configuration$'---\n'}
         configuration=
     fi
@@ -311,32 +312,43 @@ apply() {
             first+=("$name")
         fi
     done
-    if [[ $others == *$'kind: '* ]]; then
-        # kustomize puts the namespace first and what needs others after them.
-        kubectl apply -f - <<<"$others"
-    fi
+    [[ -z $digest ]] || note_nodes "${listed[@]}" "${removed[@]}"
+    # kustomize puts the namespace first and what needs others after them.
+    [[ $others != *'kind: '* ]] || apply "$others"
+    [[ -n $configuration ]] || hurry_pods
+    [[ -n $digest || -z ${listed[*]} ]] || note_nodes "${listed[@]}"
     for name in "${first[@]}"; do
-        restart "$name"
+        # After the mistake in its file, Kubernetes would wait for minutes before the next start.
+        [[ -z $is_broken ]] || image_of[$name]=
+        if is_there "$name"; then restart "$name"; else note_image "$name"; fi
     done
-    ((${#well[@]} > 0)) || return 0
-    if ((${#first[@]} > 0)); then
-        heading step_wait "$timeout_s"
-        wait_for_pods "$timeout_s" || {
-            pods_trouble
-            fail 1 others_left
-        }
-    fi
+    if ((${#first[@]} > 0)); then wait_for_all ${well:+others_left}; fi
+}
+
+# are_up_to_date NAME...: they have the image and the Deployments that they should have.
+are_up_to_date() {
+    local name documents=
+    for name in "$@"; do
+        [[ ${image_of[$name]-} == "$image_id" ]] || return 1
+        documents+=${document_of[$name]}$'---\n'
+    done
+    [[ -z $documents ]] || kubectl diff -f - <<<"$documents" >/dev/null 2>&1
+}
+
+# update_in_turn NAME...: each node is back before the next one goes.
+update_in_turn() {
+    local name
+    ! are_up_to_date "$@" || return 0
+    # A restart must not take away the vote that stands in for a lost node.
+    ! changes_nodes || wait_for_members
     heading renewing
-    for name in "${well[@]}"; do
-        kubectl apply -f - <<<"${document_of[$name]}"
+    for name in "$@"; do
+        apply "${document_of[$name]}"
         restart "$name"
-        wait_for_pods "$timeout_s" "$name" || {
-            pods_trouble
-            fail 1 renew_stopped "$name" "$namespace" "$name" "$name"
-        }
+        wait_for_node "$name"
         note_image "$name"
     done
-    [[ -z $configuration ]] || kubectl apply -f - <<<"$configuration"
+    wait_for_all
 }
 
 # Only this machine reaches the ports of its Minikube.
@@ -344,21 +356,33 @@ warn_if_open() { uses_minikube || ! is_open || warn open_cluster "$overlay"; }
 
 heading step_check
 check_tools
+name_sources
+find_program
+follow_file
 read_manifests
 warn_if_open
 leave_out_lost
+if ! look_at_pods || ! look_at_images; then fail 3 kubernetes_silent "$(last_error)"; fi
+heading step_plan
+plan
 heading step_build
-build_image
+provide_image
 heading step_apply
-apply
-heading step_wait "$timeout_s"
-wait_for_pods "$timeout_s" || {
-    pods_trouble
-    exit 1
-}
+apply_first
+update_in_turn "${well[@]}"
 for name in "${nodes[@]}"; do
     is_left_out "$name" || note_image "$name"
 done
+if [[ -n $configuration ]]; then
+    apply "$configuration"
+    hurry_pods
+fi
+if [[ -n $digest ]]; then
+    wait_for_members
+    stop_removed
+    restart_outdated
+    note_nodes "${listed[@]}"
+fi
 
 printf '\n'
 kubectl get pods -n "$namespace" -o wide
@@ -370,5 +394,6 @@ urls | while read -r name url; do
 done
 [[ $namespace == "${PAXOS_NAMESPACE:-paxos}" ]] || say name_namespace "$namespace"
 say deploy_next
+name_old_volumes
 # The first warning has scrolled away by now.
 warn_if_open

@@ -215,9 +215,61 @@ message pods_events '  all events: kubectl get events -n %s --sort-by=.lastTimes
 
 # deploy-paxos-k8s.sh.
 message step_check 'Checking what is needed' 'Verificando os pré-requisitos'
-message step_build 'Building the image' 'Construindo a imagem'
+message step_plan 'What will change' 'O que vai mudar'
+message step_build 'Preparing the image' 'Preparando a imagem'
 message step_apply 'Applying the manifests' 'Aplicando os manifestos'
 message step_wait 'Waiting for the pods, up to %s s' 'Aguardando os pods, por até %s s'
+message step_members 'Waiting until the file is in force, up to %s s' \
+    'Aguardando o arquivo entrar em vigor, por até %s s'
+message step_restart 'Restarting the nodes whose settings need it' \
+    'Reiniciando os nós cujos parâmetros exigem isso'
+message step_remove 'Stopping the removed nodes' 'Parando os nós removidos'
+message plan_new '  deploy: %s' '  implantar: %s'
+message plan_set '  set %s' '  definir %s'
+message plan_add '  add: %s' '  adicionar: %s'
+message plan_restart '  restart: %s' '  reiniciar: %s'
+message plan_remove '  remove: %s' '  remover: %s'
+message plan_same '  the settings and the nodes stay as they are' \
+    '  os parâmetros e os nós ficam como estão'
+message plan_broken '  replace the running ConfigMap, which has a mistake' \
+    '  substituir o ConfigMap em uso, que tem um erro'
+message nothing_changed 'the cluster was not changed' 'o cluster não foi alterado'
+message added_by_hand 'the running ConfigMap has nodes that this script did not deploy: %s. The cluster was not changed.
+  To keep them:    add them to config/cluster.yaml
+  To remove them:  run this again with %s' \
+    'o ConfigMap em uso tem nós que este script não implantou: %s. O cluster não foi alterado.
+  Para mantê-los:   adicione-os a config/cluster.yaml
+  Para removê-los:  execute de novo com %s'
+message still_in_overlay 'the file no longer lists %s; remove it from the overlay %s too' \
+    'o arquivo não lista mais %s; remova-o também do overlay %s'
+message old_volume 'the new node %s needs an empty volume, but an old one exists. If "paxosd members" does not list the node, delete it:
+  %s' \
+    'o novo nó %s precisa de um volume vazio, mas existe um antigo. Se "paxosd members" não lista o nó, apague-o:
+  %s'
+message no_certificate 'the new node %s needs its certificate in the Secret %s; see docs/operate/kubernetes.md, "Certificates for new nodes"' \
+    'o novo nó %s precisa do seu certificado no Secret %s; veja docs/operate/kubernetes.md, "Certificates for new nodes"'
+message move_alone 'change the address of %s in one run, and add or remove nodes in another' \
+    'mude o endereço de %s em uma execução, e adicione ou remova nós em outra'
+message file_not_taken '%s does not run with the new file. Fix the cause or undo the edit, then run this again.' \
+    '%s não está usando o novo arquivo. Corrija a causa ou desfaça a edição, e execute de novo.'
+message members_wait 'no leader confirms the members of the file, so no node was removed. Run this again to wait longer.' \
+    'nenhum líder confirma os membros do arquivo, então nenhum nó foi removido. Execute de novo para esperar mais.'
+message file_in_force 'the nodes have the file, and the leader confirms the members' \
+    'os nós têm o arquivo, e o líder confirma os membros'
+message volumes_stay '
+The cluster no longer needs the volumes of the removed nodes. To delete them:' \
+    '
+O cluster não precisa mais dos volumes dos nós removidos. Para apagá-los:'
+message image_is_current 'the nodes already run %s from these sources' \
+    'os nós já executam %s a partir deste código'
+message little_memory 'Docker has %s MiB of memory, and the build may need %s GiB' \
+    'o Docker tem %s MiB de memória, e a construção pode precisar de %s GiB'
+message other_architecture 'this Docker builds for %s, but the machines of the cluster are %s. Run this on such a machine, or build by slow emulation:
+  export DOCKER_DEFAULT_PLATFORM=linux/%s' \
+    'este Docker constrói para %s, mas as máquinas do cluster são %s. Execute em uma máquina dessas, ou construa por emulação, que é lenta:
+  export DOCKER_DEFAULT_PLATFORM=linux/%s'
+message mixed_architectures 'the cluster has several CPU types (%s); the pods need the nodeSelector kubernetes.io/arch: %s' \
+    'o cluster tem vários tipos de CPU (%s); os pods precisam do nodeSelector kubernetes.io/arch: %s'
 message minikube_runs 'Minikube is running' 'o Minikube está em execução'
 message minikube_starts 'starting Minikube' 'iniciando o Minikube'
 message no_ingress 'the Minikube addon "ingress" could not be enabled; all else works without it' \
@@ -422,7 +474,10 @@ message section_learner 'LEARNERS' 'LEARNERS'
 message section_client 'CLIENTS' 'CLIENTES'
 message log_elsewhere './run.sh has not started this %s, so its log is elsewhere' \
     './run.sh não iniciou este %s, então o log dele está em outro lugar'
-message more_lines '%s more lines; make the window taller' 'mais %s linhas; aumente a janela'
+message more_lines 'lines %s-%s of %s; arrows, space and b scroll, q quits' \
+    'linhas %s-%s de %s; setas, espaço e b rolam, q sai'
+message file_refused 'The nodes keep their last good configuration: %s' \
+    'Os nós mantêm a última configuração válida: %s'
 message monitor_keys 'q or Ctrl-C quits, r refreshes now' 'q ou Ctrl-C sai, r atualiza agora'
 
 # What --help prints.
@@ -498,8 +553,9 @@ líder ou quórum. No Kubernetes, 1 significa que há um líder, mas alguns pods
 estão prontos. Nós escalados para 0 contam como parados de propósito.'
 message help_deploy 'Usage: ./deploy-paxos-k8s.sh [OPTION]...
 
-Builds the image, applies k8s/ and waits until the pods are ready. Run it again
-after a change: it updates the nodes that are ready last, one by one.
+Runs the cluster of config/cluster.yaml on Kubernetes. Run it again after an
+edit: it starts new nodes, updates the others one by one, and then stops removed
+nodes. It deletes no volume, and builds the image only if the sources changed.
 
   --image NAME      name of the image; default paxos-node
   --tag TAG         its tag; default latest
@@ -513,6 +569,10 @@ after a change: it updates the nodes that are ready last, one by one.
                     is lost; may be given again
   --at-once         restart all nodes at the same time: faster, but the cluster
                     serves nobody meanwhile
+  --remove NAME     remove this node, although somebody added it to the running
+                    ConfigMap by hand; may be given again
+  --optimize        build a faster program, in more than twice the time
+  --rebuild         build the image although the sources have not changed
   -h, --help        show this text
 
 Examples:
@@ -523,8 +583,9 @@ Examples:
 Needs docker and kubectl, and minikube unless --registry is given.' \
     'Uso: ./deploy-paxos-k8s.sh [OPÇÃO]...
 
-Constrói a imagem, aplica k8s/ e espera até os pods estarem prontos. Execute de
-novo após uma mudança: os nós prontos são atualizados por último, um a um.
+Executa no Kubernetes o cluster de config/cluster.yaml. Execute de novo após uma
+edição: ele inicia os nós novos, atualiza os outros um a um e depois para os
+removidos. Não apaga volumes, e só constrói a imagem se o código mudou.
 
   --image NOME      nome da imagem; padrão paxos-node
   --tag TAG         a tag; padrão latest
@@ -538,6 +599,10 @@ novo após uma mudança: os nós prontos são atualizados por último, um a um.
                     pode ser repetida
   --at-once         reinicia todos os nós ao mesmo tempo: mais rápido, mas o
                     cluster não atende ninguém enquanto isso
+  --remove NOME     remove este nó, embora alguém o tenha adicionado à mão ao
+                    ConfigMap em uso; pode ser repetida
+  --optimize        constrói um programa mais rápido, em mais do dobro do tempo
+  --rebuild         constrói a imagem mesmo sem mudança no código
   -h, --help        mostra este texto
 
 Exemplos:

@@ -108,3 +108,17 @@ own_cluster() {
         $0 = substr($0, 1, RSTART - 1) "_gate: " port + 10 substr($0, RSTART + RLENGTH) }
         gsub(/_gate/, "_port") } { print }' "$SUITE/cluster.yaml" >"$PAXOSD_CONFIG"
 }
+
+# in_order PATTERN...: each of the calls came, each after the one before.
+in_order() {
+    local pattern at=0 next
+    for pattern in "$@"; do
+        next=$(tail -n "+$((at + 1))" "$STANDIN/calls" | grep -nE -m 1 -- "$pattern" | cut -d: -f1)
+        if [[ -z $next ]]; then
+            printf 'after call %s there was no %s\n' "$at" "$pattern"
+            cat "$STANDIN/calls"
+            return 1
+        fi
+        at=$((at + next))
+    done
+}

@@ -16,6 +16,8 @@ setup() {
     export COPY=$BATS_TEST_TMPDIR/repository
     mkdir -p "$COPY"/k8s/overlays/{minikube,production}
     ln -s "$ROOT"/*.sh "$ROOT/scripts" "$COPY/"
+    cp -r "$ROOT/config" "$COPY/"
+    cp -r "$ROOT"/k8s/{base,tls} "$COPY/k8s/"
     touch "$COPY"/k8s/overlays/{minikube,production}/kustomization.yaml
     for name in proposer1 acceptor1; do
         printf '%s 1 \n' "$name" >>"$STANDIN/deployments"
@@ -29,26 +31,12 @@ setup() {
 deploy() { "$COPY/deploy-paxos-k8s.sh" "$@"; }
 cleanup() { "$COPY/cleanup-paxos-k8s.sh" "$@"; }
 
-# in_order PATTERN...: each of the calls came, each after the one before.
-in_order() {
-    local pattern at=0 next
-    for pattern in "$@"; do
-        next=$(tail -n "+$((at + 1))" "$STANDIN/calls" | grep -nE -m 1 -- "$pattern" | cut -d: -f1)
-        if [[ -z $next ]]; then
-            printf 'after call %s there was no %s\n' "$at" "$pattern"
-            cat "$STANDIN/calls"
-            return 1
-        fi
-        at=$((at + next))
-    done
-}
-
-@test "deploy starts Minikube, builds inside of it, applies, waits, and says what is next" {
+@test "deploy starts Minikube, builds outside of it, applies, waits, and says what is next" {
     run deploy
     [ "$status" -eq 0 ]
     in_order '^minikube start --driver=docker --container-runtime=docker$' \
         '^minikube addons enable ingress' '^kubectl kustomize .*/k8s/overlays/minikube$' \
-        '^minikube docker-env' '^docker \(in tcp://192.0.2.9:2376\) build -t paxos-node:latest' \
+        '^docker build -t paxos-node:latest' '^docker \(in tcp://192.0.2.9:2376\) load' \
         '^kubectl apply -f -$' \
         '^kubectl get deployments .*jsonpath' '^kubectl get pods -n paxos -o wide'
     grep -q 'image: paxos-node:latest' "$STANDIN/applied"
@@ -72,13 +60,12 @@ in_order() {
     calls '^minikube start$'
 }
 
-@test "a Minikube without a Docker to build in gets the image loaded" {
+@test "a Minikube without a Docker inside gets the image loaded" {
     touch "$STANDIN/no_docker_env"
     run deploy --tag 7
     [ "$status" -eq 0 ]
     in_order '^docker build -t paxos-node:7' '^minikube image load paxos-node:7'
     grep -q 'image: paxos-node:7$' "$STANDIN/applied"
-    # With containerd `docker-env` succeeds, and leads to something that builds no image.
     rm "$STANDIN/no_docker_env"
     printf 'containerd://2.3.4' >"$STANDIN/runtime"
     : >"$STANDIN/calls"
@@ -101,6 +88,36 @@ in_order() {
     no_calls '^minikube'
 }
 
+@test "the image is built once, and again only for other sources or options" {
+    builds() { deploy "$@" >/dev/null && grep -c '^docker build' "$STANDIN/calls"; }
+    ready acceptor1
+    [ "$(builds)" -eq 1 ]
+    no_calls OPTIMIZE
+    # On another computer, whose Docker lacks the image.
+    rm "$STANDIN/label"
+    sed -i 's/level: info/level: warn/' "$COPY/config/cluster.yaml"
+    [ "$(builds)" -eq 1 ]
+    touch "$COPY/Cargo.lock"
+    [ "$(builds)" -eq 2 ]
+    [ "$(builds --optimize)" -eq 3 ]
+    calls OPTIMIZE=yes
+    [ "$(builds)" -eq 3 ]
+    printf '2147483648' >"$STANDIN/memory"
+    run deploy --rebuild
+    [[ $output == *'Docker has 2048 MiB'*'building paxos-node'* ]]
+}
+
+@test "an image for another CPU type is not built" {
+    printf 'arm64\narm64\n' >"$STANDIN/architectures"
+    run deploy --registry registry.example.com
+    [[ $status -eq 1 && $output == *DOCKER_DEFAULT_PLATFORM=linux/arm64* ]]
+    no_calls 'build|apply'
+    DOCKER_DEFAULT_PLATFORM=linux/arm64 deploy --registry registry.example.com
+    printf 'amd64\n' >>"$STANDIN/architectures"
+    run deploy --registry registry.example.com
+    [[ $status -eq 0 && $output == *'kubernetes.io/arch: amd64'* ]]
+}
+
 @test "outside of Minikube it warns first and last if anybody could write" {
     local warning='Whoever reaches them can read and write everything'
     warnings() { deploy "$@" 2>&1 | grep -c "$warning" || true; }
@@ -109,7 +126,7 @@ in_order() {
     sed '1i---' "$BATS_TEST_TMPDIR/open" >>"$STANDIN/manifests"
     run deploy --registry registry.example.com
     [ "$status" -eq 0 ]
-    [[ $output == *"$warning"*'Building the image'*'Next:'*"$warning"* ]]
+    [[ $output == *"$warning"*'Preparing the image'*'Next:'*"$warning"* ]]
     [ "$(warnings)" -eq 0 ]
     # As k8s/tls is rendered: while tokens are being switched on, and afterwards.
     printf '        - name: PAXOSD__API__TOKENS_FILE\n          value: ""\n' >>"$STANDIN/manifests"

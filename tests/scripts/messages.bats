@@ -17,7 +17,7 @@ table() {
 }
 
 @test "no message is missing and none is without use" {
-    cat "$ROOT"/*.sh "$ROOT"/scripts/{lib,target,survey,pods,overlay}.sh |
+    cat "$ROOT"/*.sh "$ROOT"/scripts/{lib,target,survey,pods,overlay,image,plan,edit}.sh |
         grep -v "^ *#" >"$BATS_TEST_TMPDIR/code"
     table en | cut -f1 | sort -u >"$BATS_TEST_TMPDIR/keys"
     # Every word that could be a key stands in one of these.
@@ -72,5 +72,13 @@ table() {
         run "$ROOT/$script.sh" --nonsense
         [ "$status" -eq 2 ]
         narrow 80 "$output"
+    done
+}
+
+@test "every script says so if bash is too old" {
+    local script
+    for script in "$ROOT"/*.sh; do
+        run bash -c 'BASH_VERSION=3.2.57; source "$0" --help' "$script"
+        [[ $status -eq 1 && $output == *'needs bash 4.4 or newer, not 3.2.57'* ]]
     done
 }

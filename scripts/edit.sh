@@ -1,0 +1,112 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # The scripts share variables across files.
+# Carries out the edit that plan.sh has found. Each step asks the nodes how far they are, so a run
+# that was interrupted can be repeated.
+
+# The nodes that wait for a restart.
+declare -a outdated=()
+
+# note_nodes NAME...: these come from the file, so a later run may remove them.
+note_nodes() {
+    kubectl annotate -n "$namespace" configmap/paxos-config "paxosd-nodes=$*" --overwrite >/dev/null
+}
+
+# hurry_pods: a kubelet updates a mounted ConfigMap once a minute, or at once if the pod changes.
+hurry_pods() {
+    [[ -z $digest ]] || kubectl annotate -n "$namespace" pods -l role "paxosd-config=$digest" \
+        --overwrite >/dev/null 2>&1 || true
+}
+
+# give_up_edit KEY ARG...: shows what the cluster says, and fails.
+give_up_edit() {
+    local name said=
+    for name in "${listed[@]}"; do
+        said=$(at "$name" why </dev/null 2>"$errors") || true
+        [[ -z $said ]] || break
+    done
+    wrap "$(grep -v '^command terminated' "$errors" || true)"$'\n'"$said" >&2
+    fail 1 "$@"
+}
+
+# wait_for_file: until each node has the new file. Sets `outdated`.
+wait_for_file() {
+    local name state until=$((SECONDS + timeout_s))
+    outdated=()
+    for name in "${listed[@]}"; do
+        if [[ -z ${document_of[$name]-} ]] || is_left_out "$name"; then continue; fi
+        until state=$(file_state "$name") && [[ $state == "$digest" || $state == restart ]]; do
+            ((SECONDS < until)) || give_up_edit file_not_taken "$name"
+            sleep 1
+        done
+        [[ $state != restart ]] || outdated+=("$name")
+    done
+}
+
+# settled_members: prints the members, if the leader says that no edit waits.
+settled_members() {
+    local name edit unused names
+    for name in "${listed[@]}"; do
+        if [[ ${role_of[$name]-} != proposer ]] || is_left_out "$name"; then continue; fi
+        IFS=$'\t' read -r edit unused names < <(at "$name" get "$name" /members --pick '' \
+            --fields file,unused_acceptors,acceptors,learners </dev/null 2>/dev/null) || continue
+        # Only the leader knows the unused acceptors, and only after the change.
+        [[ $edit != null || $unused == null ]] || printf '%s\n' "${names//[][\",]/ }"
+    done
+}
+
+# has_members: the added acceptors and learners are members, and the removed ones are not.
+has_members() {
+    local name members
+    read -ra members < <(settled_members) || return 1
+    for name in "${added[@]}"; do
+        [[ ! ${role_of[$name]-} =~ acceptor|learner ]] || is_among "$name" "${members[@]}" || return 1
+    done
+    for name in "${removed[@]}"; do
+        # A member whose name the leader has forgotten appears with its id.
+        if is_among "$name" "${members[@]}" || [[ ${members[*]} == *' '[0-9]* ]]; then return 1; fi
+    done
+}
+
+# wait_for_members: the proposers compare their files once a second, so one look is not enough.
+wait_for_members() {
+    local until=$((SECONDS + timeout_s))
+    heading step_members "$timeout_s"
+    wait_for_file
+    until has_members && { ! changes_nodes || { sleep 3 && has_members; }; }; do
+        ((SECONDS < until)) || give_up_edit members_wait
+        sleep 1
+    done
+    say file_in_force
+}
+
+restart_outdated() {
+    local name
+    ((${#outdated[@]} > 0)) || return 0
+    heading step_restart
+    for name in "${outdated[@]}"; do
+        kubectl rollout restart -n "$namespace" "deployment/$name"
+        [[ -n $at_once ]] || wait_for_node "$name"
+    done
+    [[ -z $at_once ]] || wait_for_all
+}
+
+# stop_removed: their volumes stay.
+stop_removed() {
+    local name
+    ((${#removed[@]} > 0)) || return 0
+    heading step_remove
+    for name in "${removed[@]}"; do
+        # The Deployment goes last: it tells the next run that something is left.
+        kubectl delete -n "$namespace" "service/$name" "deployment/$name" --ignore-not-found
+    done
+}
+
+# name_old_volumes: prints the command that deletes those of the removed nodes.
+name_old_volumes() {
+    local name claims
+    claims=$(for name in "${removed[@]}"; do
+        of_kubernetes persistentvolumeclaim "$name-data" '{.metadata.name} '
+    done | xargs)
+    [[ -n $claims ]] || return 0
+    say volumes_stay
+    printf '  kubectl delete pvc -n %s %s\n' "$namespace" "$claims"
+}

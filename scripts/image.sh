@@ -1,0 +1,127 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # The scripts share variables across files.
+# Builds the image in this machine's Docker, brings it to the cluster, and runs the paxosd in it.
+
+# What .dockerignore lets into a build. Cargo.lock stands for vendor/ and for the other crates.
+sources=(Dockerfile Cargo.{toml,lock} src crates/core/{Cargo.toml,src} scripts/{optimize,strip}.sh dist/paxosd)
+# The memory that docs/operate/kubernetes.md states for the build.
+build_gib=4
+is_built=
+
+# find_sources TEST...: applies these tests of `find` to the sources that exist.
+find_sources() (
+    cd -- "$root" || exit
+    find -L "${sources[@]}" -type f "$@" 2>/dev/null || true
+)
+
+# name_sources: sets `source_id`, which changes with everything that makes another image.
+name_sources() {
+    source_id=$({
+        printf '%s\n' "$reference" "${DOCKER_DEFAULT_PLATFORM:-}"
+        find_sources -exec cksum {} +
+    } | sort | cksum | tr ' ' -)${optimize:+-optimized}
+}
+
+# is_current SOURCE_ID: an image of these sources will do. An optimised one always does.
+is_current() { [[ -z $rebuild && ($1 == "$source_id" || $1 == "$source_id-optimized") ]]; }
+
+# build_image: unless this Docker has it already. Sets `image_id`.
+build_image() {
+    local found memory
+    [[ -z $is_built ]] || return 0
+    found=$(docker image inspect --format '{{index .Config.Labels "paxosd.source"}}' "$reference" \
+        2>/dev/null) || found=
+    if is_current "$found"; then
+        source_id=$found
+    else
+        memory=$(docker info --format '{{.MemTotal}}')
+        if [[ $memory =~ ^[0-9]+$ ]] && ((memory < build_gib << 30)); then
+            warn little_memory "$((memory >> 20))" "$build_gib"
+        fi
+        say building_image "$reference"
+        docker build -t "$reference" --label "paxosd.source=$source_id" \
+            ${optimize:+--build-arg OPTIMIZE=yes} "$root"
+    fi
+    image_id=$(docker image inspect --format '{{.Id}}' "$reference")
+    is_built=yes
+}
+
+# check_architecture: an image for another CPU type would fail only in the pods.
+check_architecture() {
+    local theirs ours
+    theirs=$(kubectl get nodes --request-timeout=10s 2>/dev/null \
+        -o 'jsonpath={range .items[*]}{.status.nodeInfo.architecture}{"\n"}{end}' | sort -u | xargs) ||
+        theirs=
+    IFS=/ read -r _ ours _ <<<"${DOCKER_DEFAULT_PLATFORM:-}"
+    ours=${ours:-$(docker version --format '{{.Server.Arch}}')}
+    [[ -n $theirs && $theirs != "$ours" ]] || return 0
+    [[ " $theirs " == *" $ours "* ]] || fail 1 other_architecture "$ours" "$theirs" "${theirs%% *}"
+    warn mixed_architectures "$theirs" "$ours"
+}
+
+# has_docker_inside: Minikube runs its pods with Docker.
+has_docker_inside() {
+    [[ $(kubectl get nodes --request-timeout=10s 2>/dev/null \
+        -o 'jsonpath={.items[0].status.nodeInfo.containerRuntimeVersion}') == docker://* ]]
+}
+
+load_into_minikube() {
+    local variables
+    say loading_image
+    # With Docker, `minikube image load` cannot replace an image that pods use. `docker-env` refuses
+    # if Minikube has several nodes.
+    if has_docker_inside && variables=$(minikube docker-env --shell bash 2>/dev/null); then
+        docker save "$reference" | (eval "$variables" && docker load)
+    else
+        minikube image load "$reference"
+    fi
+}
+
+# runs_these_sources: all nodes that exist run one image of them. Sets `image_id` to that.
+runs_these_sources() {
+    local name first=
+    for name in "${nodes[@]}"; do
+        if ! is_there "$name" || is_left_out "$name"; then continue; fi
+        first=${first:-$name}
+        is_current "${source_of[$name]-}" && [[ ${image_of[$name]} == "${image_of[$first]}" &&
+            ${waits_of[$name]-} != *Image* ]] || return 1
+    done
+    [[ -n $first ]] && image_id=${image_of[$first]} source_id=${source_of[$first]}
+}
+
+# provide_image: afterwards, the machines of the cluster can start it.
+provide_image() {
+    if runs_these_sources; then
+        say image_is_current "$reference"
+        return
+    fi
+    build_image
+    if [[ -n $registry ]]; then
+        say pushing "$reference"
+        docker push "$reference"
+    elif uses_minikube; then
+        load_into_minikube
+    fi
+}
+
+# find_program: sets `bin` to a paxosd that is as new as the sources, or else builds the image.
+find_program() {
+    if find_binary && "$bin" manifests --help >/dev/null 2>&1; then
+        [[ $bin == /* ]] || bin=$PWD/$bin
+        [[ -n $(find_sources -path 'src/*' -newer "$bin") ]] || return 0
+    fi
+    bin=
+    build_image
+}
+
+# program VERB ARG...: runs that paxosd in the directory `work`. A container gets a copy, because a
+# remote or rootless Docker could not mount it.
+program() (
+    local container
+    cd -- "$work" || exit
+    [[ -z $bin ]] || exec "$bin" "$@"
+    container=$(docker create --user 0 --network none --workdir /files "$reference" "$@") || exit
+    # shellcheck disable=SC2064 # The variable is gone by then.
+    trap "docker rm --force $container >/dev/null" EXIT
+    docker cp . "$container:/files" >/dev/null && docker start --attach "$container" &&
+        docker cp "$container:/files/." . >/dev/null
+)

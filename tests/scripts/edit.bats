@@ -1,0 +1,132 @@
+#!/usr/bin/env bats
+# Tests how deploy-paxos-k8s.sh applies an edit. kustomize and the generator are real; this file plays
+# the pods. tests/kubernetes/run.sh has real ones.
+
+load common
+
+# on_apply DOCUMENTS: each Deployment is ready at once, and each node gets the ConfigMap.
+on_apply() {
+    awk '/^kind: / { kind = $2 } kind == "Deployment" && /^  name: / { print $2, 1, 1 }' <<<"$1" \
+        >>"$STANDIN/deployments"
+    sort -u -o "$STANDIN/deployments" "$STANDIN/deployments"
+    [[ $1 != *'kind: ConfigMap'* ]] ||
+        sed '1,/^  cluster.yaml/d; s/^    //' k8s/base/01-configmap.yaml >"$STANDIN/running"
+}
+
+# answer VERB ARG...: what paxosd prints in a pod. The members are those of the file `members`.
+answer() {
+    case $* in
+        *' /metrics')
+            "$PAXOSD_BIN" diff "$STANDIN"/running{,} --lines |
+                sed -n 's/^digest\t\(.*\)/paxosd_config_info{digest="\1"} 1/p'
+            [[ ! -e $STANDIN/metrics.$2 ]] || cat "$STANDIN/metrics.$2"
+            ;;
+        *' /members '*) printf 'null\t[]\t%s\n' "$(<"$STANDIN/members")" ;;
+        why) printf 'what why says\n' ;;
+    esac
+}
+
+setup() {
+    KUSTOMIZE=$("$ROOT/tests/manifests/tools.sh")/kubectl-1.37
+    export KUSTOMIZE
+    export -f on_apply answer
+    with_stand_ins
+    cd "$BATS_TEST_TMPDIR" || return
+    ln -s "$ROOT"/*.sh "$ROOT/scripts" .
+    cp -r "$ROOT"/{config,k8s} .
+    touch "$STANDIN/unchanged"
+    acceptors 1 2 3
+    deploy
+}
+
+deploy() {
+    : >"$STANDIN/calls"
+    ./deploy-paxos-k8s.sh --timeout 1 "$@"
+}
+
+# acceptors NUMBER...: these vote.
+acceptors() {
+    printf '[%s]\t["learner1","learner2"]' "$(printf '"acceptor%s",' "$@")" >"$STANDIN/members"
+}
+
+# add_acceptor4 FILE
+add_acceptor4() {
+    sed -i '/name: acceptor3,/{p; s/acceptor3/acceptor4/g; s/id: 6/id: 11/; s/4003/4004/}' "$1"
+}
+
+# refused CODE TEXT OPTION...: the script says this, and changes nothing.
+refused() {
+    run deploy "${@:3}"
+    printf '%s\n' "$output"
+    [[ $status -eq $1 && $output == *"$2"* ]] && no_calls 'apply|delete|annotate|build'
+}
+
+@test "an edit of a setting is applied, and restarts only the nodes that ask for it" {
+    sed -i 's/timeout_ms: 300 /timeout_ms: 777 /' config/cluster.yaml
+    run deploy
+    [[ $status -eq 0 && $output == *'set election.timeout_ms: 300 -> 777'* ]]
+    grep -q 'timeout_ms: 777' "$STANDIN/applied"
+    no_calls 'build|load|restart|applied Deployment'
+    printf 'paxosd_config_pending_restart 1\n' >"$STANDIN/metrics.learner2"
+    deploy
+    [ "$(calls restart)" = 'kubectl rollout restart -n paxos deployment/learner2' ]
+    printf 'paxosd_config_refused 1\n' >"$STANDIN/metrics.client2"
+    run deploy
+    [[ $status -eq 1 && $output == *'what why says'*'client2 does not run with the new file'* ]]
+    no_calls restart
+}
+
+@test "a removed node stops only when it is no member any more, and keeps its volume" {
+    printf 'acceptor3-data\n' >"$STANDIN/objects"
+    add_acceptor4 config/cluster.yaml
+    sed -i '/name: acceptor3,/d' config/cluster.yaml
+    acceptors 1 2 3 4
+    run deploy
+    [[ $status -eq 1 && $output == *'add: acceptor4'*'remove: acceptor3'*'no node was removed'* ]]
+    in_order 'applied ConfigMap' 'applied Deployment' 'name acceptor4'
+    no_calls delete
+    acceptors 1 2 4
+    run deploy
+    [[ $status -eq 0 && $output == *'kubectl delete pvc -n paxos acceptor3-data'* ]]
+    [[ $(calls delete) == *' service/acceptor3 deployment/acceptor3 --ignore-not-found' ]]
+    no_calls 'build|restart|delete.*data'
+}
+
+@test "a node that somebody added by hand stops the script, also beside a typo" {
+    add_acceptor4 "$STANDIN/running"
+    refused 4 '--remove acceptor4'
+    printf 'acceptor4 1 1\n' >>"$STANDIN/deployments"
+    printf 'elektion: {}\n' >>"$STANDIN/running"
+    refused 4 '--remove acceptor4'
+    deploy --remove acceptor4
+    calls 'delete .*deployment/acceptor4'
+}
+
+@test "a wrong edit changes nothing" {
+    edit() { sed "$1" "$ROOT/config/cluster.yaml" >config/cluster.yaml; }
+    edit s/heartbeat_ms:/hartbeat_ms:/
+    refused 1 'config/cluster.yaml:65:3: election.hartbeat_ms'
+    edit 's/name: paxos /name: other /'
+    refused 4 'fixed when the cluster was formed'
+    edit 's/3001/3009/; /name: client2,/d'
+    refused 4 'change the address of proposer1 in one run'
+    edit ''
+    add_acceptor4 config/cluster.yaml
+    refused 4 'the Secret acceptor4-tls' --overlay minikube-tls
+    printf 'acceptor4-data\n' >"$STANDIN/objects"
+    refused 4 'needs an empty volume'
+}
+
+@test "an overlay that lists acceptor4.yaml keeps working, with an old kubectl too" {
+    sed 's/1536Mi/3Gi/' k8s/more/acceptor4.yaml >k8s/overlays/minikube/acceptor4.yaml
+    sed -i 's/^resources:$/&\n  - acceptor4.yaml/' k8s/overlays/minikube/kustomization.yaml
+    add_acceptor4 config/cluster.yaml
+    acceptors 1 2 3 4
+    printf 'acceptor4-tls\n' >"$STANDIN/objects"
+    KUSTOMIZE=${KUSTOMIZE%37}21 deploy --overlay minikube-tls
+    grep -q 'memory: 3Gi' "$STANDIN/applied"
+    grep -q 'secretName: acceptor4-tls' "$STANDIN/applied"
+    deploy
+    cp "$ROOT/config/cluster.yaml" config/
+    refused 4 'remove it from the overlay'
+}
