@@ -63,18 +63,22 @@ choose_target "$wanted"
 
 # The lines that will be drawn.
 frame=()
+# Lines of the screen, of the header that stays on it, of the rest, and those scrolled past.
+height=24 fixed=2 page=1 top=0
 declare -A events_of=()
 
 # look: asks the cluster, and keeps the answers until the next look.
 look() {
     asked_at=$(TZ=UTC printf '%(%F %T)T' -1)
-    problem=
+    problem='' mistakes=''
     events_of=()
     if ! survey; then
         problem=$(text nobody_answers "$(text "target_$target")" "$(last_error)")
         return
     fi
     local name line
+    # paxosd warns if the nodes refuse their file. The mistakes follow, up to its next message.
+    mistakes=$(awk '/^(paxosd: |command terminated)/ { is_it = /^paxosd: warning/; next } is_it' "$errors")
     anywhere logs --limit "$events_max" || true
     while read -r name _ line; do
         # Newest first.
@@ -109,6 +113,7 @@ header() {
         put_all "$red" "$problem"
     else
         put "$(headline)"
+        [[ -z $mistakes ]] || put_all "$yellow" "$(text file_refused "$(safe "${mistakes//$'\n'/; }")")"
     fi
 }
 
@@ -238,7 +243,7 @@ own_log() {
 
 # draw: makes the frame, for the size that the screen has now.
 draw() {
-    local role rows=0 sections=0 name events=$events_plain spare=0 width=$plain_width height=24 room
+    local role rows=0 sections=0 name events=$events_plain spare=0 width=$plain_width room
     local state_width
     frame=()
     if [[ -t 1 ]]; then
@@ -252,7 +257,7 @@ draw() {
     done
     if [[ -t 1 ]] && ((rows > 0)); then
         # The nodes share the free lines of the screen for their events.
-        room=$((height - 3 - sections))
+        room=$((height - 1 - ${#frame[@]} - sections))
         for name in "${nodes[@]}"; do
             [[ -z ${reason_of[$name]} || -z $(shown "${role_of[$name]}") ]] || ((room -= 1))
         done
@@ -280,18 +285,36 @@ draw() {
 # has no line end, so that nothing scrolls. Each line is cleared before it is written: if it was
 # cleared after that, a full line would lose its last letter.
 paint() {
-    local line out=$'\e[H' count=0
-    for line in "${frame[@]}"; do
-        if ((count + 1 >= height)); then
-            out+=$'\e[K'"$dim$(text more_lines "$((${#frame[@]} - count))")$plain"
-            printf '%s\e[J' "$out"
-            return
-        fi
+    local line out=$'\e[H' count=$((${#frame[@]} - fixed)) footer
+    page=$((height - 1 - fixed > 1 ? height - 1 - fixed : 1))
+    ((top <= count - page)) || top=$((count - page))
+    ((top >= 0)) || top=0
+    for line in "${frame[@]:0:fixed}" "${frame[@]:fixed+top:page}"; do
         out+=$'\e[K'$line$plain$'\n'
-        ((count += 1))
     done
-    out+=$'\e[J'$dim$(text monitor_keys)$plain
-    printf '%s' "$out"
+    if ((count > page)); then
+        footer=$(text more_lines "$((top + 1))" "$((top + page))" "$count")
+    else
+        footer=$(text monitor_keys)
+    fi
+    printf '%s\e[J%s' "$out" "$dim$footer$plain"
+}
+
+# scroll KEY: moves through the frame, with the keys of `less`.
+scroll() {
+    local key=$1 more
+    while [[ $key == $'\e'* && $key != *[A-NP-Z~] ]] && IFS= read -rsn 1 -t 0.05 more; do
+        key+=$more
+    done
+    case $key in
+        j | $'\e'?B) top=$((top + 1)) ;;
+        k | $'\e'?A) top=$((top - 1)) ;;
+        ' ' | $'\e[6~') top=$((top + page)) ;;
+        b | $'\e[5~') top=$((top - page)) ;;
+        g | $'\e'?H | $'\e[1~') top=0 ;;
+        G | $'\e'?F | $'\e[4~') top=${#frame[@]} ;;
+    esac
+    paint
 }
 
 # enter_screen: switches to the second screen of the terminal, without a cursor and without
@@ -331,6 +354,11 @@ pause() {
         case $key in
             q | Q) exit 0 ;;
             r | R) return ;;
+            ?)
+                scroll "$key"
+                # No key works during a look, so it waits while the reader scrolls.
+                ((until > SECONDS + 1)) || until=$((SECONDS + 2))
+                ;;
         esac
     done
 }

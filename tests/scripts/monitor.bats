@@ -123,6 +123,28 @@ fuller_than() { (($(screen | grep -c .) > $1)); }
     [ "$(grep -c ' other cluster ' <<<"$output")" -eq 10 ]
 }
 
+@test "the reader reaches every line of a long screen" {
+    terminal 80x24 en_US.UTF-8 './monitor.sh --verbose'
+    sees '^lines 1-21 of '
+    keys Down PageDown
+    sees '^lines 23-43 of '
+    keys End
+    sees '^lines [0-9]+-([0-9]+) of \1;'
+    on_screen '^leader: '
+    fits 80 24
+    keys Home Up
+    sees '^proposer1 '
+}
+
+@test "a typo in the file is shown above the nodes" {
+    local file=$PAXOSD_DATA/cluster.dev.yaml
+    printf 'elektion: {}\n' >>"$file"
+    run monitor -n
+    sed -i '$d' "$file"
+    [ "$status" -eq 0 ]
+    [[ $output == *'leader: '*'last good configuration'*elektion*client2* ]]
+}
+
 @test "q ends it too" {
     terminal 80x24 en_US.UTF-8 './monitor.sh'
     sees '^q or Ctrl-C quits'
@@ -152,7 +174,7 @@ fuller_than() { (($(screen | grep -c .) > $1)); }
     until_true 20 fuller_than 30
     fits 120 40
     resize 70 12
-    sees 'more lines; make the window taller'
+    sees '^lines 1-9 of '
     fits 70 12
 }
 
