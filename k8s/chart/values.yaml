@@ -3,6 +3,9 @@
 # The number of pods, from 1 to 9. Three survive the loss of one, and five the loss of two.
 machines: 3
 
+# The name of the cluster and its objects; by default that of the release. It cannot change later.
+fullnameOverride: ""
+
 image:
   repository: paxos-node
   tag: latest
@@ -37,6 +40,14 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+
+# The pods run as user and group 65532. With true they name none, as OpenShift demands.
+platformAssignsUser: false
+# These fields win, such as {runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000}.
+podSecurityContext: {}
+
+# Lets the upgrade to this revision pass, although the chart refuses it. The refusal has the number.
+forceRevision: 0
 
 # The Service that your programs call, at port 6001.
 service:
@@ -82,3 +93,12 @@ archiver:
   resources:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 256Mi}
+
+# Only for `helm template`: a Job that restores the cluster before you install it.
+restore:
+  # The URL of an archive, which needs the Secrets of the archiver; or /backup/FILE.
+  from: ""
+  # For a file: the claim that is mounted at /backup.
+  claim: ""
+  # More options of `paxosd restore`, such as [--revision=4711].
+  options: []

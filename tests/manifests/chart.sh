@@ -52,11 +52,34 @@ accepts node_key_file --set machines=1,tokensSecret=both,tlsSecret=both,config.t
 accepts 'max_bytes: 2147483648' --values tests/manifests/chart-values.yaml \
     --set-file monitoring.alerts=k8s/monitoring/alerts.yaml,monitoring.dashboard=k8s/monitoring/dashboard.json
 ! grep admin_calls "$rendered/cluster.yaml" || die 'a cluster with tokens needs no admin_calls'
+accepts 'name: store' --set fullnameOverride=store,restore.from=/backup/file,restore.claim=backups
 "$python" tests/manifests/validate.py "$rendered/chart.yaml"
 
 [[ $(pod_template) == "$(pod_template --set machines=5)" ]] || die 'growing would restart the pods'
 
+[[ $(render --set podSecurityContext.runAsUser=1000650000) == *'"runAsUser":1000650000'* ]] ||
+    die 'the user cannot change'
+[[ $(render --values tests/manifests/chart-values.yaml --set platformAssignsUser=true) != *65532* ]] ||
+    die 'a pod names its user'
+
+# As a dependency, it leaves the name of the release to its parent.
+mkdir -p "$rendered/shop/charts"
+cp -r k8s/chart "$rendered/shop/charts/paxosd"
+printf '%s\n' 'apiVersion: v2' 'name: shop' 'version: 1.0.0' \
+    'dependencies: [{name: paxosd, version: "*", condition: paxosd.enabled}]' >"$rendered/shop/Chart.yaml"
+objects=$("$helm" template parent "$rendered/shop" --kube-version 1.29.0 \
+    --set paxosd.enabled=true,paxosd.fullnameOverride=store)
+[[ $objects == *'name: store-1'* && $objects != *parent* ]] || die 'a dependency has the name of its parent'
+
+while read -r setting default _; do
+    grep -qE "\"${setting%:}\" \"?$default\"?\)" k8s/chart/templates/guards.yaml ||
+        die "guards.yaml lacks the fixed setting $setting $default"
+done < <(grep '^  [a-z].*(fixed)' config/cluster.yaml)
+
 refuses machines=0 machines
+refuses resources.limits.memory=4GB memory
+refuses resources.limit.memory=4Gi limit
+refuses restore.from=s3://backups/paxos archiver.envSecret
 refuses machines=10 machines
 refuses machines=three integer
 refuses replicas=5 replicas

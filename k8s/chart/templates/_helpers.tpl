@@ -1,9 +1,30 @@
-{{/* What several templates share. */}}
+{{/* What several templates share. After --reuse-values, values that an earlier chart lacked are nil. */}}
+
+{{/* The name of the cluster. All objects begin with it. */}}
+{{- define "paxosd.name" -}}
+{{ default .Release.Name .Values.fullnameOverride }}
+{{- end }}
+
+{{/* The text of the configuration. */}}
+{{- define "paxosd.config" -}}
+{{ include (print .Template.BasePath "/config.yaml") . | fromYaml | dig "data" "cluster.yaml" "" }}
+{{- end }}
+
+{{/* The configuration before this upgrade. It is empty if Helm cannot look it up. */}}
+{{- define "paxosd.running" -}}
+{{ lookup "v1" "ConfigMap" .Release.Namespace (include "paxosd.name" .) | dig "data" "cluster.yaml" "" }}
+{{- end }}
+
+{{/* Not empty if this upgrade replaces the pods, or if that is unknown. */}}
+{{- define "paxosd.restarts" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "paxosd.name" .) }}
+{{- if ne (dig "metadata" "annotations" "paxosd-pod" "" $set) (include "paxosd.machineDigest" .) }}yes{{ end }}
+{{- end }}
 
 {{/* Selectors use these labels and cannot change, so the labels have no version. */}}
 {{- define "paxosd.labels" -}}
 app.kubernetes.io/name: paxosd
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/instance: {{ include "paxosd.name" . | quote }}
 {{- end }}
 
 {{- define "paxosd.machineLabels" -}}
@@ -22,8 +43,7 @@ The number of machines before this upgrade, or 0 if Helm cannot look it up. It c
 ConfigMap, because `kubectl scale` changes the replicas but not the members.
 */}}
 {{- define "paxosd.machinesBefore" -}}
-{{- $map := lookup "v1" "ConfigMap" .Release.Namespace .Release.Name }}
-{{- dig "data" "cluster.yaml" "" $map | fromYaml | dig "machines" list | len }}
+{{- include "paxosd.running" . | fromYaml | dig "machines" list | len }}
 {{- end }}
 
 {{/* The fields of every pod. */}}
@@ -33,13 +53,11 @@ enableServiceLinks: false
 # The host of a machine then takes one DNS lookup, and not one for each search domain.
 dnsConfig:
   options: [{name: ndots, value: "3"}]
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- if not .Values.platformAssignsUser }}
+  {{- $context = merge $context (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) }}
+{{- end }}
+securityContext: {{ mergeOverwrite $context (default dict .Values.podSecurityContext) | toJson }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -70,7 +88,7 @@ terminationMessagePolicy: FallbackToLogsOnError
   projected:
     defaultMode: 0440
     sources:
-      - configMap: {name: {{ .Release.Name }}}
+      - configMap: {name: {{ include "paxosd.name" . }}}
       {{- range list .Values.tlsSecret .Values.tokensSecret | compact | uniq }}
       - secret: {name: {{ quote . }}}
       {{- end }}

@@ -1,9 +1,10 @@
+{{- $name := include "paxosd.name" . -}}
 {{- if .Values.archiver.enabled -}}
 # Continuous backup. This pod gets no key of a machine.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ .Release.Name }}-archiver
+  name: {{ $name }}-archiver
   {{- include "paxosd.metadata" . | nindent 2 }}
 spec:
   replicas: 1
@@ -49,7 +50,7 @@ spec:
           projected:
             defaultMode: 0440
             sources:
-              - configMap: {name: {{ .Release.Name }}}
+              - configMap: {name: {{ $name }}}
               - secret: {name: {{ quote .Values.archiver.filesSecret }}}
               {{- with .Values.tlsSecret }}
               - secret:

@@ -1,9 +1,9 @@
 {{- /* Refuses the mistakes that values.schema.json cannot see or explain. It makes no object. */}}
-{{- $name := .Release.Name }}
+{{- $name := include "paxosd.name" . }}
 {{- $namespace := .Release.Namespace }}
 
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,39}$" $name) }}
-  {{- fail "the release name must begin with a letter, and have at most 40 letters, digits and hyphens" }}
+  {{- fail "the release name, or fullnameOverride, must begin with a letter, and have at most 40 letters, digits and hyphens" }}
 {{- end }}
 
 {{- range list "machines" "nodes" "name" "data_dir" }}
@@ -47,7 +47,7 @@
 {{- end }}
 
 {{- /* An upgrade with --set forgets all earlier values. That must not open the cluster. */}}
-{{- $running := lookup "v1" "ConfigMap" $namespace $name | dig "data" "cluster.yaml" "" | fromYaml }}
+{{- $running := include "paxosd.running" . | fromYaml }}
 {{- range list (list "tlsSecret" "tls" "ca_file") (list "tokensSecret" "api" "tokens_file") }}
   {{- $section := index . 1 }}
   {{- $isNamed := hasKey (dig $section dict (default dict $.Values.config)) (last .) }}

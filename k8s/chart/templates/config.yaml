@@ -1,7 +1,8 @@
+{{- $name := include "paxosd.name" . -}}
 {{- /* The configuration. Running pods reread it, so new machines need no restart of the others. */}}
 {{- $own := default dict .Values.config }}
 {{- $api := dict }}
-{{- $config := dict "data_dir" "/var/lib/paxosd" "cluster" (dict "name" .Release.Name) "api" $api }}
+{{- $config := dict "data_dir" "/var/lib/paxosd" "cluster" (dict "name" $name) "api" $api }}
 {{- if .Values.tlsSecret }}
   {{- $_ := set $config "tls" (dict
     "mode" "required"
@@ -15,7 +16,8 @@
   {{- if not (and .Values.tlsSecret (eq (dig "tls" "mode" "required" $own) "required")) }}
     {{- $_ := set $api "node_key_file" "/etc/paxosd/node.key" }}
   {{- end }}
-{{- else }}
+{{- end }}
+{{- if not (dig "api" "tokens_file" .Values.tokensSecret $own) }}
   {{- /* The Job of shrink.yaml must be allowed to remove members. */}}
   {{- $_ := set $api "admin_calls" true }}
 {{- end }}
@@ -25,13 +27,13 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   {{- include "paxosd.metadata" . | nindent 2 }}
 data:
   cluster.yaml: |
     {{- mergeOverwrite $config $own | toYaml | nindent 4 }}
     machines:
       {{- range until (int .Values.machines) }}
-      {{- $pod := printf "%s-%d" $.Release.Name (add1 .) }}
+      {{- $pod := printf "%s-%d" $name (add1 .) }}
       - {name: {{ $pod }}, host: {{ $pod }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}, number: {{ add1 . }}}
       {{- end }}

@@ -1,13 +1,18 @@
+{{- $name := include "paxosd.name" . -}}
 # Each pod is a machine, and has its name and number.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   {{- include "paxosd.metadata" . | nindent 2 }}
+  # The next upgrade sees from these what it changes.
+  annotations:
+    paxosd-pod: {{ include "paxosd.machineDigest" . | quote }}
+    paxosd-volume: {{ toJson .Values.volume | quote }}
 spec:
   replicas: {{ .Values.machines }}
   ordinals: {start: 1}
-  serviceName: {{ .Release.Name }}
+  serviceName: {{ $name }}
   # At the first start, no machine is ready until all run. Updates still take one pod at a time.
   podManagementPolicy: Parallel
   # Otherwise a `kubectl scale` could delete the volumes of members.
@@ -16,93 +21,25 @@ spec:
     matchLabels:
       {{- include "paxosd.machineLabels" . | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- include "paxosd.machineLabels" . | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
-    spec:
-      {{- include "paxosd.pod" . | nindent 6 }}
-      {{- $machines := dict "matchLabels" (include "paxosd.machineLabels" . | fromYaml) | toJson }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq .Values.spread "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector: {{ $machines }}
-          {{- end }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: {{ . }}
-                labelSelector: {{ $machines }}
-            {{- end }}
-      containers:
-        - name: paxosd
-          {{- include "paxosd.container" . | nindent 10 }}
-          args: [run]
-          env:
-            - name: PAXOSD_NAME
-              valueFrom:
-                fieldRef: {fieldPath: metadata.name}
-          ports:
-            - {name: client, containerPort: 6001}
-            - {name: peer, containerPort: 7001}
-          # The learner takes longest to start. A node that fails ends the whole process.
-          startupProbe:
-            httpGet: {path: /learner/livez, port: client}
-            periodSeconds: 2
-            timeoutSeconds: 3
-            failureThreshold: 300
-          # It waits a minute, because a restart does not help a machine that is only overloaded.
-          livenessProbe:
-            httpGet: {path: /learner/livez, port: client}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          # This asks all four nodes. So an update or a drain goes on only when the acceptor votes
-          # and the learner has caught up. The delay lets the other machines connect first.
-          readinessProbe:
-            exec:
-              command: [/usr/local/bin/paxosd, health]
-            initialDelaySeconds: 5
-            periodSeconds: 5
-            timeoutSeconds: 10
-            failureThreshold: 2
-          # Callers still arrive for a moment after the pod has left their Service.
-          lifecycle:
-            preStop:
-              exec:
-                command: [/usr/local/bin/paxosd, sleep, "3"]
-          resources: {{ toJson .Values.resources }}
-          volumeMounts:
-            - {name: config, mountPath: /etc/paxosd, readOnly: true}
-            - {name: data, mountPath: /var/lib/paxosd}
-      volumes:
-        {{- include "paxosd.files" . | nindent 8 }}
+    {{- include "paxosd.machine" . | nindent 4 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
       metadata: {name: data}
       spec:
-        accessModes: [{{ .Values.volume.accessMode }}]
-        {{- with .Values.volume.storageClass }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ .Values.volume.size }}}
+        {{- include "paxosd.claim" . | nindent 8 }}
 {{- /* With fewer machines, a budget would block every drain. */}}
 {{- if ge (int .Values.machines) 3 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   {{- include "paxosd.metadata" . | nindent 2 }}
 spec:
   # Kubernetes rounds up, so this is a majority.
   minAvailable: "51%"
-  selector: {{ $machines }}
+  selector:
+    matchLabels:
+      {{- include "paxosd.machineLabels" . | nindent 6 }}
 {{- end }}

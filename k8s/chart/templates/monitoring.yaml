@@ -1,9 +1,10 @@
+{{- $name := include "paxosd.name" . -}}
 {{- if .Values.monitoring.enabled -}}
 # Prometheus scrapes the four nodes of each machine.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   {{- include "paxosd.metadata" . | nindent 2 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
@@ -17,11 +18,11 @@ spec:
       interval: {{ $.Values.monitoring.interval }}
       relabelings:
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance, replacement: "${1}{{ . }}"}
-        - {targetLabel: cluster, replacement: {{ quote $.Release.Name }}}
+        - {targetLabel: cluster, replacement: {{ quote $name }}}
       {{- with $.Values.tlsSecret }}
       scheme: https
       tlsConfig:
-        serverName: {{ $.Release.Name }}.{{ $.Release.Namespace }}.svc
+        serverName: {{ $name }}.{{ $.Release.Namespace }}.svc
         ca:
           secret: {name: {{ quote . }}, key: ca.crt}
       {{- end }}
@@ -35,7 +36,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ $.Release.Name }}
+  name: {{ $name }}
   {{- include "paxosd.metadata" $ | nindent 2 }}
     {{- with $.Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
@@ -46,7 +47,7 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ $.Release.Name }}-dashboard
+  name: {{ $name }}-dashboard
   {{- include "paxosd.metadata" $ | nindent 2 }}
     # Grafana's sidecar loads what carries this label.
     grafana_dashboard: "1"

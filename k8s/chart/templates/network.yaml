@@ -1,8 +1,9 @@
+{{- $name := include "paxosd.name" . -}}
 # Your programs call this Service.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   {{- include "paxosd.metadata" . | nindent 2 }}
   {{- with .Values.service.annotations }}
   annotations: {{ toJson . }}
@@ -20,13 +21,13 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-{{ add1 . }}
+  name: {{ $name }}-{{ add1 . }}
   {{- include "paxosd.metadata" $ | nindent 2 }}
     app.kubernetes.io/component: machine
 spec:
   publishNotReadyAddresses: true
   selector:
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ add1 . }}
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ add1 . }}
   ports:
     - {name: client, port: 6001}
     - {name: peer, port: 7001}
@@ -36,7 +37,7 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   {{- include "paxosd.metadata" . | nindent 2 }}
 spec:
   podSelector:

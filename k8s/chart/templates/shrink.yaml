@@ -1,3 +1,4 @@
+{{- $name := include "paxosd.name" . -}}
 {{- /*
 Removes machines from the members before their pods stop, so that the quorum shrinks first.
 
@@ -7,7 +8,7 @@ command would fail. If they are members, the new configuration removes them.
 {{- $leaving := list }}
 {{- $isAnyReady := false }}
 {{- range untilStep (int .Values.machines) (include "paxosd.machinesBefore" . | int) 1 }}
-  {{- $pod := printf "%s-%d" $.Release.Name (add1 .) }}
+  {{- $pod := printf "%s-%d" $name (add1 .) }}
   {{- $leaving = append $leaving $pod }}
   {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "containerStatuses" list }}
     {{- $isAnyReady = or $isAnyReady (and (eq .name "paxosd") .ready) }}
@@ -17,7 +18,7 @@ command would fail. If they are members, the new configuration removes them.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ .Release.Name }}-shrink
+  name: {{ $name }}-shrink
   {{- include "paxosd.metadata" . | nindent 2 }}
   annotations:
     helm.sh/hook: pre-upgrade

@@ -1,0 +1,84 @@
+{{- /* Refuses an upgrade that would harm the running cluster. It makes no object. */}}
+{{- $name := include "paxosd.name" . }}
+{{- $namespace := .Release.Namespace }}
+{{- $old := include "paxosd.running" . | fromYaml }}
+{{- $new := include "paxosd.config" . | fromYaml }}
+{{- $faults := list }}
+
+{{- $ready := list }}
+{{- $down := list }}
+{{- range $at, $machine := $old.machines }}
+  {{- $pod := lookup "v1" "Pod" $namespace $machine.name }}
+  {{- $isReady := false }}
+  {{- range dig "status" "conditions" list $pod }}
+    {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
+  {{- end }}
+  {{- if and $isReady (not $pod.metadata.deletionTimestamp) }}
+    {{- $ready = append $ready $machine.name }}
+  {{- else }}
+    {{- $down = append $down $machine.name }}
+  {{- end }}
+{{- end }}
+
+{{- /* If no pod is ready, the upgrade can only be a repair. */}}
+{{- if $ready }}
+  {{- /* With `Parallel`, Kubernetes does not wait for the pods with lower numbers. */}}
+  {{- if and $down (include "paxosd.restarts" .) }}
+    {{- $faults = append $faults (printf "it restarts the pods while %s is not ready, which can take the quorum. Wait for that pod, or use `helm rollback`" (first $down)) }}
+  {{- end }}
+
+  {{- if ne (first $old.machines).host (first $new.machines).host }}
+    {{- $faults = append $faults "it changes clusterDomain, although the machines reach each other" }}
+  {{- end }}
+
+  {{- /* The settings that config/cluster.yaml marks as fixed, with their defaults. */}}
+  {{- range list (list "cluster" "name" "paxos") (list "limits" "idempotency_window" 1000000) (list "limits" "session_window" 1000000) (list "limits" "sessions_max" 100000) }}
+    {{- $was := dig (first .) (index . 1) (last .) $old | toJson }}
+    {{- if ne $was (dig (first .) (index . 1) (last .) $new | toJson) }}
+      {{- $faults = append $faults (printf "config.%s was fixed at the installation; keep %s" (initial . | join ".") $was) }}
+    {{- end }}
+  {{- end }}
+
+  {{- /* The first new pod would not understand the others. */}}
+  {{- $hadTLS := dig "tls" "ca_file" "" $old }}
+  {{- if and (not $hadTLS) .Values.tlsSecret (eq $new.tls.mode "required") }}
+    {{- $faults = append $faults "TLS needs two upgrades: first with config.tls.mode=optional" }}
+  {{- end }}
+  {{- if and $new.api.tokens_file $new.api.node_key_file (not (dig "api" "node_key_file" "" $old)) }}
+    {{- $faults = append $faults "tokens need two upgrades: see \"Add tokens later\" in docs/operate/helm.md" }}
+  {{- end }}
+
+  {{- /* `paxosd check` only warns of a file that is missing. */}}
+  {{- $files := dict }}
+  {{- range list .Values.tlsSecret .Values.tokensSecret | compact }}
+    {{- $files = merge $files (lookup "v1" "Secret" $namespace . | dig "data" dict) }}
+  {{- end }}
+  {{- range $key, $path := merge dict $new.api (default dict $new.tls) }}
+    {{- if and (hasSuffix "_file" $key) $path }}
+      {{- $file := toString $path | trimPrefix "/etc/paxosd/" | replace "{machine}" (first $ready) }}
+      {{- if not (or (hasKey $files $file) (contains "{" $file)) }}
+        {{- $faults = append $faults (printf "neither tlsSecret nor tokensSecret names a Secret with %s" $file) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- with lookup "apps/v1" "StatefulSet" $namespace $name | dig "metadata" "annotations" "paxosd-volume" "" }}
+  {{- if ne . (toJson $.Values.volume) }}
+    {{- $faults = append $faults (printf "the values under `volume` cannot change; keep %s" .) }}
+  {{- end }}
+{{- end }}
+
+{{- if and .Release.IsUpgrade (not $old) }}
+  {{- range (lookup "apps/v1" "StatefulSet" $namespace "").items }}
+    {{- $isOurs := eq (dig "annotations" "meta.helm.sh/release-name" "" .metadata) $.Release.Name }}
+    {{- if and $isOurs (eq (dig "labels" "app.kubernetes.io/name" "" .metadata) "paxosd") (ne .metadata.name $name) }}
+      {{- $faults = append $faults (printf "%s would be a new, empty cluster; keep fullnameOverride=%s" $name .metadata.name) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- /* A plain switch would stay on, because of --reuse-values. */}}
+{{- if and $faults (ne (int .Values.forceRevision) .Release.Revision) }}
+  {{- fail (printf "this upgrade is refused:\n- %s\nIf you are sure, set the value forceRevision=%d." (join "\n- " $faults) .Release.Revision) }}
+{{- end }}
