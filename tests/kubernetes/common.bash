@@ -19,6 +19,8 @@ if [[ -z ${KUBERNETES:-} ]]; then
 fi
 # shellcheck source=tests/scripts/blocks.bash
 source "$root/tests/scripts/blocks.bash"
+# shellcheck source=tests/kubernetes/load.bash
+source "$KUBERNETES/load.bash"
 
 copy=$(mktemp -d)
 program=$(realpath -- "${PAXOSD_BIN:-$root/target/release/paxosd}")
@@ -26,7 +28,7 @@ export PAXOSD_BIN=$program
 # The documents whose commands the test runs, and the blocks that have run.
 pages=()
 ran=
-images=(paxos-node:{latest,0.3.0} registry.example.com/team/paxos-node:0.3.0)
+images=(paxos-node:{latest,0.2.0,0.3.0} registry.example.com/team/paxos-node:0.3.0)
 
 say() { printf '\nkubernetes, after %s s:\n%s\n' "$SECONDS" "$1"; }
 

@@ -10,8 +10,6 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
 
 pages=(docs/operate/helm.md)
-# The longest time without a confirmed write. It allows for a slow computer.
-pause_s_max=20
 grow='helm upgrade paxos k8s/chart --reuse-values --set machines=5 --wait'
 
 start_kubernetes() {
@@ -35,26 +33,11 @@ refused() {
     expect "$1"
 }
 
-address_of() { kubectl get service "$1" -o 'jsonpath={.spec.clusterIP}'; }
-
-# call ADDRESS PATH OPTION...: with TLS and a token.
+# call ADDRESS PATH OPTION...: with a token, and with TLS unless `scheme` is http.
 call() {
-    curl --silent --show-error --noproxy '*' --max-time 30 --cacert paxos-secrets/tls/ca.crt \
+    CURL_CA_BUNDLE=paxos-secrets/tls/ca.crt curl --silent --show-error --noproxy '*' --max-time 30 \
         --header "Authorization: Bearer $token" --resolve "paxos.default.svc:6001:$1" \
-        "https://paxos.default.svc:6001$2" "${@:3}"
-}
-
-# write: puts new keys until the file `enough` exists. Notes each confirmed one with its time.
-write() {
-    local number=0
-    until [[ -e enough ]]; do
-        number=$((number + 1))
-        if call "$service" "/keys/load/$number" --max-time 5 -X PUT -d "$number" >/dev/null 2>>failed; then
-            printf '%s %s\n' "$number" "$SECONDS" >>confirmed
-        fi
-        sleep 0.1
-    done
-    printf '%s\n' "$SECONDS" >enough
+        "${scheme:-https}://paxos.default.svc:6001$2" "${@:3}"
 }
 
 # expect_members RELEASE COUNT: exactly these machines are members, and all are healthy.
@@ -65,19 +48,12 @@ expect_members() {
     soon "$2 of $2 machines healthy" kubectl exec "$1-1" -- paxosd status
 }
 
-# has_all_writes POD: the learner of this machine has each confirmed write.
-has_all_writes() {
-    local address page after='' lost
-    address=$(address_of "$1") || return
-    : >stored
-    while true; do
-        page=$(call "$address" "/learner/keys?prefix=load/${after:+&after=$after}") || return
-        after=$(jq -r '.keys[-1].key // empty' <<<"$page")
-        [[ -n $after ]] || break
-        jq -r '.keys[] | "\(.key) \(.value)"' <<<"$page" >>stored
+# expect_all_writes RELEASE: in each of its three learners.
+expect_all_writes() {
+    local pod
+    for pod in "$1"-{1,2,3}; do
+        soon 'lost: nothing' has_all_writes "$(address_of "$pod")" /learner/keys
     done
-    lost=$(awk '{ print "load/" $1, $1 }' confirmed | sort | comm -23 - <(sort stored))
-    printf 'lost: %s\n' "${lost:-nothing}"
 }
 
 # Without TLS and tokens: the changes that go wrong, or leave no majority of the old machines.
@@ -100,6 +76,59 @@ try_a_plain_cluster() {
     helm install trial k8s/chart --set machines=1 --wait
     soon blue kubectl exec trial-1 -- paxosd keys get colour
     helm uninstall trial
+}
+
+# The chart and the program of the last release become these, with another user. Then tokens come.
+upgrade_the_released_chart() {
+    kubectl delete pvc -l app.kubernetes.io/instance=trial
+    mkdir -p released/dist
+    git -C "$root" archive 30bc9f6 k8s/chart | tar -x -C released
+    cp "$root/target/released/30bc9f6/paxosd" released/dist/
+    docker build --quiet --tag paxos-node:0.2.0 --file Dockerfile released
+    "$KUBERNETES/cluster.sh" load paxos-node:0.2.0
+    helm install trial released/k8s/chart --set image.tag=0.2.0 --wait
+    token=none
+    start_writer "$(address_of trial)"
+    upgrade trial --wait
+    soon 1 kubectl get statefulset trial -o 'jsonpath={.metadata.generation}'
+    upgrade trial --wait --set image.tag=latest,platformAssignsUser=true \
+        --set podSecurityContext.runAsUser=1000650000,podSecurityContext.fsGroup=1000650000
+    expect_members trial 3
+    refused 'tokens need two upgrades' upgrade trial --set tokensSecret=trial-tokens
+    shown 'mkdir -m 700 trial-secrets'
+    stop_writer
+    shown 'helm upgrade trial k8s/chart --reuse-values --set config.api.tokens_file=/etc/paxosd/tokens.yaml'
+    soon 401 call "$service" /keys --no-fail
+    token=$(<admin.token)
+    expect_members trial 3
+    expect_all_writes trial
+    helm uninstall trial
+}
+
+# Typos, and an upgrade while a pod is down, change nothing.
+refuse_harm() {
+    local before pod objects=(kubectl get configmap/paxos statefulset/paxos -o 'jsonpath={..data}{..generation}')
+    before=$("${objects[@]}")
+    refused 'did you mean' upgrade paxos --set config.election.timout_ms=500
+    refused 'was fixed' upgrade paxos --set config.limits.sessions_max=5000
+    refused 'a Secret with tokens.yaml' upgrade paxos --set tokensSecret=paxos-tokns
+    refused clusterDomain upgrade paxos --set clusterDomain=cluster.invalid
+    refused 'cannot change' upgrade paxos --set volume.size=7Gi
+    refused 'new, empty cluster' upgrade paxos --set fullnameOverride=other,tlsSecret=
+    refused paxos-check upgrade paxos --set image.tag=wrong,image.pullPolicy=Never --timeout 10s
+
+    kubectl get configmap paxos -o yaml | sed 's/max_age_s/max_aeg_s/' | kubectl replace -f -
+    for pod in paxos-{1,2,3}; do soon backup.max_aeg_s kubectl exec "$pod" -- paxosd health; done
+    kubectl get configmap paxos -o yaml | sed 's/max_aeg_s/max_age_s/' | kubectl replace -f -
+    upgrade paxos --force-conflicts
+
+    kubectl cordon machine{1,2,3}
+    kubectl delete pod paxos-1
+    refused 'paxos-1 is not ready' upgrade paxos --set image.tag=wrong
+    upgrade paxos --set "image.tag=wrong,$(grep -o 'forceRevision=[0-9]*' <<<"$output")" --dry-run=server
+    kubectl uncordon machine{1,2,3}
+    expect_members paxos 3
+    [[ $("${objects[@]}") == "$before" ]] || fail 'a refused upgrade has changed something'
 }
 
 install_with_secrets() {
@@ -157,16 +186,9 @@ roll_back_and_restart() {
 }
 
 check_the_writes() {
-    local pod pause_s revision
-    touch enough
-    wait "$writer"
-    writer=
-    pause_s=$(awk -v last="$began" '$NF - last > max { max = $NF - last } { last = $NF }
-        END { print max + 0 }' confirmed enough)
-    say "$(wc -l <confirmed) writes are confirmed, $(wc -l <failed) failed; the longest pause was $pause_s s"
-    sort failed | uniq -c
-    for pod in paxos-{1,2,3}; do soon 'lost: nothing' has_all_writes "$pod"; done
-    ((pause_s <= pause_s_max)) || fail 'the cluster has stopped serving'
+    local revision
+    stop_writer
+    expect_all_writes paxos
     revision=$(call "$service" /keys/last -X PUT -d write | jq -er .revision)
     soon "revision $revision" kubectl exec deploy/paxos-archiver -- \
         paxosd archive check s3://backups/paxos --key-file /etc/paxosd/archive.key
@@ -174,13 +196,16 @@ check_the_writes() {
 
 start_kubernetes
 try_a_plain_cluster
+scheme=http upgrade_the_released_chart
 install_with_secrets
-began=$SECONDS
-write &
-writer=$!
+start_writer "$service"
+refuse_harm
 resize
 lose_a_volume
 roll_back_and_restart
 check_the_writes
+shown 'helm uninstall paxos'
+expect_members paxos 3
+expect_all_writes paxos
 every_command_ran
 say 'no confirmed write is lost'

@@ -10,7 +10,13 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
 
 # stop_quickly: nobody calls while nodes stop, so they need not wait for callers.
-stop_quickly() { sed -i 's/paxosd, sleep, "3"/paxosd, sleep, "0"/' k8s/base/*.yaml; }
+stop_quickly() {
+    cat >>k8s/base/kustomization.yaml <<YAML
+patches:
+  - target: {kind: Deployment, labelSelector: role!=acceptor}
+    patch: '[{"op": "remove", "path": "/spec/template/spec/containers/0/lifecycle"}]'
+YAML
+}
 
 # paxosd_in NODE ARGUMENT...: as the documents call it.
 paxosd_in() { kubectl exec -n paxos "deploy/$1" -- /usr/local/bin/paxosd "${@:2}"; }
@@ -33,6 +39,57 @@ expect_values() {
     all_well
     output=$(paxosd_in client2 read)
     [[ $output == "$(printf '"%s"\n' "$@")" ]] || fail "the values are: $output"
+}
+
+# call ADDRESS PATH OPTION...
+call() { curl --silent --show-error --noproxy '*' --max-time 30 "http://$1$2" "${@:3}"; }
+
+# add_nodes PATTERN: with their lines on the page.
+add_nodes() {
+    grep -E "^  - \{name: ($1)" "$root/docs/operate/kubernetes.md" >entries
+    sed -i '/^  - {name: client2, /r entries' config/cluster.yaml
+}
+
+deploy_edit() {
+    say './deploy-paxos-k8s.sh'
+    output=$(./deploy-paxos-k8s.sh 2>&1) || fail "$output"
+    printf '%s\n' "$output"
+    expect 'the nodes already run paxos-node:latest'
+}
+
+# edit_under_load: a typo, four more nodes, and four fewer. No other node restarts.
+edit_under_load() {
+    local before leader processes=(kubectl get pods -n paxos -o 'jsonpath={..containerID}'
+        -l 'app in (acceptor1, acceptor2, learner1, learner2, client1, client2)')
+    before=$("${processes[@]}")
+    ip route add 10.96.0.0/16 via 198.18.77.11
+    start_writer "$(address_of client-services -n paxos)"
+
+    sed 's/heartbeat_ms:/hartbeat_ms:/' k8s/base/01-configmap.yaml | kubectl apply -f -
+    soon election.hartbeat_ms ./monitor.sh --target k8s --no-follow
+    expect '10 of 10 nodes healthy'
+    deploy_edit
+    expect 'which has a mistake'
+
+    add_nodes .
+    # As on a machine without Rust.
+    PAXOSD_BIN=/nowhere deploy_edit
+    output=$(paxosd_in client3 members)
+    expect $'acceptor3, acceptor4\nlearners that count: learner1, learner2, learner3\n'
+    soon '14 of 14 nodes healthy' paxosd_in client3 status
+
+    leader=$(grep -oP '^leader: \K\w+' <<<"$output")
+    sed -i -E "/^  - \{name: ($leader|acceptor3|learner3|client3), /d" config/cluster.yaml
+    deploy_edit
+    expect 'kubectl delete pvc -n paxos acceptor3-data learner3-data'
+    kubectl delete pvc -n paxos acceptor3-data learner3-data
+    soon 'All is well' paxosd_in client1 why
+    expect '10 of 10 nodes healthy'
+
+    stop_writer
+    soon 'lost: nothing' has_all_writes "$(address_of learner1 -n paxos):5001" /keys
+    soon 'lost: nothing' has_all_writes "$(address_of learner2 -n paxos):5002" /keys
+    [[ $("${processes[@]}") == "$before" ]] || fail 'a node has restarted'
 }
 
 remove_everything() {
@@ -90,7 +147,6 @@ roll_out_without_the_leader() {
 
 # helm.sh runs the page about Helm.
 mapfile -t pages < <(cd -- "$root" && pages | grep -vxF docs/operate/helm.md)
-stop_quickly
 
 # shellcheck disable=SC2016 # These are lines of the documents.
 {
@@ -123,29 +179,10 @@ stop_quickly
     shown 'k8s/configmap.sh'
     soon config-applied paxosd_in client1 logs client1
 
-    shown 'kubectl apply -f k8s/more/acceptor4.yaml'
-    shown 'kubectl apply -f k8s/more/learner3.yaml'
-    grep -E '^  - \{name: (acceptor4|learner3), ' "$root/docs/operate/kubernetes.md" >entries
-    sed -i '/^  - {name: client2, /r entries' config/cluster.yaml
-    shown 'k8s/configmap.sh'
-    kubectl delete pods -n paxos --all --grace-period=1
-    soon 'vote: acceptor1, acceptor2, acceptor3, acceptor4' paxosd_in proposer1 members
-    expect 'learners that count: learner1, learner2, learner3'
-    soon '12 of 12 nodes healthy' paxosd_in client1 status
-    sed -i -E '/^  - \{name: (acceptor3|learner3), /d' config/cluster.yaml
-    shown 'k8s/configmap.sh'
-    soon 'that you can delete: acceptor3' paxosd_in proposer1 members
-    shown 'kubectl exec -n paxos deploy/proposer1 -- /usr/local/bin/paxosd members'
-    expect 'acceptors that vote: acceptor1, acceptor2, acceptor4'
-    shown 'kubectl delete deployment,service,pvc -n paxos -l app=acceptor3'
-    kubectl delete -f k8s/more/learner3.yaml
-    all_well
-    # The page says this in words.
-    cp k8s/more/acceptor4.yaml k8s/overlays/minikube/
-    sed -i 's/^resources:$/&\n  - acceptor4.yaml/' k8s/overlays/minikube/kustomization.yaml
-    awk 'BEGIN { RS = ORS = "---\n" } !/\n  name: acceptor3/' "$root/k8s/base/03-acceptors.yaml" \
-        >k8s/base/03-acceptors.yaml
+    edit_under_load
 
+    # The restore makes new pods.
+    stop_quickly
     archive
     shown 'kubectl create job -n paxos --from=cronjob/backup backup-now'
     expect 'is complete: 2 values'
@@ -157,8 +194,14 @@ stop_quickly
 
     # As after an upgrade from a release with smaller volumes. Those here cannot grow.
     sed -i 's/storage: 5Gi/storage: 6Gi/' k8s/base/04-learners.yaml
+    # This setting needs a restart, and this overlay has a node of its own.
+    sed -i 's/^  format: text /  format: json /' config/cluster.yaml
+    cp k8s/more/acceptor4.yaml k8s/overlays/minikube/
+    sed -i 's/^resources:$/&\n  - acceptor4.yaml/' k8s/overlays/minikube/kustomization.yaml
     shown './deploy-paxos-k8s.sh --without learner2'
     expect 'learner1-data keeps its 5Gi'
+    expect 'deployment.apps/acceptor4 restarted'
+    soon '{"timestamp"' kubectl logs -n paxos deploy/acceptor4
     all_well
     remove_everything
 
@@ -176,6 +219,9 @@ stop_quickly
     export PAXOSD_TOKEN
     shown 'curl -s --cacert tls/ca.crt -H "Authorization: Bearer $PAXOSD_TOKEN" "https://$(minikube ip):30601/read"'
     expect '"ok":true'
+    add_nodes acceptor4
+    shown 'paxosd certs tls --config config/cluster.yaml --node acceptor4'
+    soon '11 of 11 nodes healthy' paxosd_in client1 status
     remove_everything
 
     shown './deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.3.0 --overlay production'
