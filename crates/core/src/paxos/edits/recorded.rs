@@ -166,11 +166,15 @@ impl FilePlan {
         self.edit.waits_for.is_empty() && self.unconfirmed_by.is_empty()
     }
 
-    /// Whether it waits only for `leader`, which has another file. That leader must hand over.
+    /// Whether it waits only for `leader`, whom the file removes. That leader must hand over to this
+    /// proposer, unless the file removes this one too.
     #[must_use]
     pub fn needs_successor_of(&self, leader: NodeId) -> bool {
-        let is_unlisted = self.basis.listed.role_of(leader).is_none();
-        is_unlisted && self.edit.waits_for == [leader].into() && self.unconfirmed_by.is_empty()
+        let is_listed = |node| self.basis.listed.role_of(node).is_some();
+        !is_listed(leader)
+            && is_listed(self.basis.me)
+            && self.edit.waits_for == [leader].into()
+            && self.unconfirmed_by.is_empty()
     }
 
     /// The same plan after a person has confirmed it, in place of the recorded file's proposers.
@@ -271,6 +275,7 @@ mod tests {
         assert!(!asks(file(&[1, 2], &[4, 5, 20]), &[2]), "a new member is down");
         assert!(!asks(file(&[1], &[4, 5]), &[]), "this may be an old file");
         assert!(!asks(file(&[1, 2, 3], &[4, 5]), &[2]), "the leader only lacks the file");
+        assert!(!asks(file(&[2], &[4, 5]), &[2]), "the file removes this proposer too");
     }
 
     #[test]
