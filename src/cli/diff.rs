@@ -29,17 +29,20 @@ struct Diff<'c> {
     nodes: Vec<(&'static str, &'c NodeConfig)>,
     /// The changed settings, with their old and new values.
     settings: BTreeSet<String>,
+    /// Whether the nodes can use no part of the edit before they restart.
+    has_conflict: bool,
 }
 
 /// Prints a line for each change. Fails if the nodes would refuse the edit.
-pub(super) fn diff(args: &DiffArgs) -> Result<(), Failure> {
-    let (old, new) = (load(&args.old)?, load(&args.new)?);
-    let Diff { nodes, settings } = Diff::between(&old, &new).map_err(|errors| {
+pub(super) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
+    let (old, new) = (load(&args.old, env)?, load(&args.new, env)?);
+    let Diff { nodes, settings, has_conflict } = Diff::between(&old, &new).map_err(|errors| {
         Failure::new(Exit::Refused, format!("running nodes would refuse this edit:\n{errors}"))
     })?;
     let mut lines = Vec::new();
     if args.lines {
         lines.push(format!("digest\t{:016x}", new.digest()));
+        lines.extend(has_conflict.then(|| "conflict".to_owned()));
         lines.extend(settings.iter().map(|it| format!("set\t{}", printable(it))));
         lines.extend(nodes.iter().map(|(act, it)| format!("{act}\t{}\t{}", it.name, it.role)));
     } else {
@@ -66,6 +69,7 @@ impl<'c> Diff<'c> {
             // A machine refuses every file that lacks it.
             if is.is_some() || old.machines.is_empty() {
                 let followed = followed?;
+                diff.has_conflict |= followed.conflict.is_some();
                 let changes = followed.taken.into_iter().chain(followed.waiting);
                 diff.settings.extend(changes.filter(|change| !change.starts_with("nodes:")));
             }
@@ -77,8 +81,8 @@ impl<'c> Diff<'c> {
 }
 
 /// Reads a configuration, or the one in a `ConfigMap`.
-fn load(path: &Path) -> Result<Config, ConfigErrors> {
-    let origin = Origin::new(path.to_owned(), Env::new(), None);
+fn load(path: &Path, env: &Env) -> Result<Config, ConfigErrors> {
+    let origin = Origin::new(path.to_owned(), env.clone(), None);
     let text = origin.read()?;
     let document: serde_yaml::Value = serde_yaml::from_str(&text).unwrap_or_default();
     let inner = document.get("data").and_then(|data| data.get("cluster.yaml")?.as_str());

@@ -40,9 +40,8 @@ pub struct ManifestsArgs {
 }
 
 /// Writes the files that are out of date, and names them. If it refuses one, it writes none.
-pub(super) fn manifests(args: &ManifestsArgs) -> Result<(), Failure> {
-    // The variables of this shell do not reach the pods.
-    let config = Config::load(&args.config, &Env::new())?;
+pub(super) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> {
+    let config = Config::load(&args.config, env)?;
     if let Some(name) = args.except.iter().find(|name| config.named(name).is_none()) {
         return Err(Failure::new(Exit::Usage, no_such_node(&config, name)));
     }

@@ -6,7 +6,7 @@
 use std::fmt::Display;
 
 use crate::cli::exit::{Exit, Failure};
-use crate::config::{Config, Env, NodeConfig};
+use crate::config::{Config, NodeConfig};
 use crate::types::Role;
 
 const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
@@ -28,7 +28,7 @@ pub(super) fn config_map(config: &Config) -> Result<String, Failure> {
     let mut text: String = lines.flat_map(|line| [line, "\n"]).collect();
     if serde_yaml::from_str::<serde_yaml::Value>(&text).is_ok_and(|it| it.get("keys").is_none()) {
         text.push_str(KEYS);
-        Config::parse(String::new(), text.clone(), &Env::new()).map_err(|_| {
+        serde_yaml::from_str::<serde_yaml::Value>(&text).map_err(|_| {
             Failure::new(Exit::Error, "cannot add the limit for keys to this configuration")
                 .hint("set keys.max_bytes there; 576MiB fits the pods")
         })?;
