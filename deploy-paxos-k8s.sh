@@ -192,11 +192,13 @@ count_role() {
 leave_out_lost() {
     local name role count left need
     for name in "${lost[@]}"; do
-        [[ -n ${document_of[$name]-} ]] || usage_error no_such_node "$name"
+        [[ -n ${document_of[$name]-} ]] || is_there "$name" || usage_error no_such_node "$name"
         left_out[$name]=yes
     done
     for name in "${lost[@]}"; do
-        role=${role_of[$name]}
+        # The file may have replaced it already.
+        role=${role_of[$name]-}
+        [[ -n $role ]] || continue
         count_role "$role"
         need=$((count / 2 + 1))
         if [[ $role != acceptor && $role != machine ]]; then
@@ -255,6 +257,9 @@ is_there() { [[ -n ${wanted_of[$1]-} ]]; }
 # restart NAME: a pod that runs does not notice a new image under an old name.
 restart() {
     is_there "$1" && [[ ${image_of[$1]-} != "$image_id" ]] || return 0
+    # If it does not come back, no later run may think that it has the old image.
+    kubectl annotate -n "$namespace" "deployment/$1" paxosd-image=unknown paxosd-source=unknown \
+        --overwrite >/dev/null
     kubectl rollout restart -n "$namespace" "deployment/$1"
 }
 
@@ -361,8 +366,8 @@ find_program
 follow_file
 read_manifests
 warn_if_open
-leave_out_lost
 if ! look_at_pods || ! look_at_images; then fail 3 kubernetes_silent "$(last_error)"; fi
+leave_out_lost
 heading step_plan
 plan
 heading step_build
@@ -383,6 +388,7 @@ if [[ -n $digest ]]; then
     restart_outdated
     note_nodes "${listed[@]}"
 fi
+((${#listed[@]} == 0)) || note_file
 
 printf '\n'
 kubectl get pods -n "$namespace" -o wide

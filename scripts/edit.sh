@@ -10,6 +10,12 @@ note_nodes() {
     kubectl annotate -n "$namespace" configmap/paxos-config "paxosd-nodes=$*" --overwrite >/dev/null
 }
 
+# note_file: a later run compares with this file, if the ConfigMap has got a mistake by then.
+note_file() {
+    kubectl annotate -n "$namespace" configmap/paxos-config \
+        "paxosd-file=$(gzip <"$work/cluster.yaml" | base64 | tr -d '\n')" --overwrite >/dev/null
+}
+
 # hurry_pods: a kubelet updates a mounted ConfigMap once a minute, or at once if the pod changes.
 hurry_pods() {
     [[ -z $digest ]] || kubectl annotate -n "$namespace" pods -l role "paxosd-config=$digest" \
@@ -53,12 +59,14 @@ settled_members() {
     done
 }
 
-# has_members: the added acceptors and learners are members, and the removed ones are not.
+# has_members: the listed acceptors and the added learners are members, and the removed ones are not.
 has_members() {
     local name members
     read -ra members < <(settled_members) || return 1
-    for name in "${added[@]}"; do
-        [[ ! ${role_of[$name]-} =~ acceptor|learner ]] || is_among "$name" "${members[@]}" || return 1
+    for name in "${listed[@]}"; do
+        if is_among "$name" "${members[@]}" || is_left_out "$name"; then continue; fi
+        [[ ${role_of[$name]-} != acceptor ]] || return 1
+        [[ ${role_of[$name]-} != learner ]] || ! is_among "$name" "${added[@]}" || return 1
     done
     for name in "${removed[@]}"; do
         # A member whose name the leader has forgotten appears with its id.
@@ -87,6 +95,7 @@ restart_outdated() {
         [[ -n $at_once ]] || wait_for_node "$name"
     done
     [[ -z $at_once ]] || wait_for_all
+    wait_for_members
 }
 
 # stop_removed: their volumes stay.

@@ -95,6 +95,11 @@ provide_image() {
         return
     fi
     build_image
+    # From here on, the tag may name another image than the nodes run.
+    if ((${#source_of[@]} > 0)); then
+        kubectl annotate -n "$namespace" deployments -l role paxosd-source- >/dev/null
+        source_of=()
+    fi
     if [[ -n $registry ]]; then
         say pushing "$reference"
         docker push "$reference"
@@ -118,8 +123,9 @@ find_program() {
 program() (
     local container
     cd -- "$work" || exit
-    [[ -z $bin ]] || exec "$bin" "$@"
-    container=$(docker create --user 0 --network none --workdir /files "$reference" "$@") || exit
+    [[ -z $bin ]] || exec env -i "${pod_variables[@]}" "$bin" "$@"
+    container=$(docker create --user 0 --network none --workdir /files \
+        "${pod_variables[@]/#/--env=}" "$reference" "$@") || exit
     # shellcheck disable=SC2064 # The variable is gone by then.
     trap "docker rm --force $container >/dev/null" EXIT
     docker cp . "$container:/files" >/dev/null && docker start --attach "$container" &&

@@ -248,8 +248,16 @@ message old_volume 'the new node %s needs an empty volume, but an old one exists
   %s'
 message no_certificate 'the new node %s needs its certificate in the Secret %s; see docs/operate/kubernetes.md, "Certificates for new nodes"' \
     'o novo nó %s precisa do seu certificado no Secret %s; veja docs/operate/kubernetes.md, "Certificates for new nodes"'
+message few_acceptors 'fewer than three acceptors stay: if one fails, nothing can be written' \
+    'restam menos de três acceptors: se um falhar, nada poderá ser escrito'
+message foreign_host 'no Service has the name %s; write host: %s' \
+    'nenhum Service tem o nome %s; escreva host: %s'
+message file_not_in_pods '%s: the pods have no file %s; see docs/operate/kubernetes.md, "TLS and tokens"' \
+    '%s: os pods não têm o arquivo %s; veja docs/operate/kubernetes.md, "TLS and tokens"'
 message move_alone 'change the address of %s in one run, and add or remove nodes in another' \
     'mude o endereço de %s em uma execução, e adicione ou remova nós em outra'
+message settings_alone 'these settings need a restart first: change them in one run, and add or remove nodes in another' \
+    'estes parâmetros exigem antes um reinício: mude-os em uma execução, e adicione ou remova nós em outra'
 message file_not_taken '%s does not run with the new file. Fix the cause or undo the edit, then run this again.' \
     '%s não está usando o novo arquivo. Corrija a causa ou desfaça a edição, e execute de novo.'
 message members_wait 'no leader confirms the members of the file, so no node was removed. Run this again to wait longer.' \

@@ -8,6 +8,10 @@ declare -a listed=() added=() removed=() moved=() restarted=() settings=()
 digest=
 # Set if the running ConfigMap has a mistake, so that the nodes run with an earlier file.
 is_broken=
+# Set if the nodes can use no part of the edit before they restart.
+all_waits=
+# The settings that the overlay gives to the pods. The file may be valid only with them.
+declare -a pod_variables=()
 
 # is_among WORD WORD...
 is_among() { [[ " ${*:2} " == *" $1 "* ]]; }
@@ -27,7 +31,13 @@ write_manifests() {
 # follow_file: updates k8s/. If the overlay has a node too, such as that of acceptor4.yaml, kustomize
 # names it in its error. The base then leaves it out.
 follow_file() {
-    local names twice except=()
+    local before names twice except=()
+    before=$(kubectl kustomize "$kustomization" 2>/dev/null) || before=
+    # An overlay of machines has its own file.
+    [[ $before != *$'\n    role: machine\n'* ]] || return 0
+    mapfile -t pod_variables < <(awk '/^kind: Deployment$/ { count++ }
+        name != "" && sub(/^ *value: /, "") { gsub(/^"|"$/, ""); print name "=" $0 }
+        { name = count == 1 && /- name: PAXOSD__/ && !/DATA_DIR|LISTEN/ ? $3 : "" }' <<<"$before")
     write_manifests
     names=$(sed -n 's/^    app: //p' "$root"/k8s/base/0[2-5]-*.yaml | sort -u)
     until kubectl kustomize "$kustomization" >/dev/null 2>"$errors"; do
@@ -61,16 +71,20 @@ accepts_its_file() {
 compare_files() {
     local records act name code=0
     records=$(program diff running.yaml cluster.yaml --lines 2>"$errors") || code=$?
-    if ((code == 4)) && accepts_its_file; then
+    if ((code != 0)) && { ((code != 4)) || ! accepts_its_file; }; then
+        is_broken=yes code=0
+        of_kubernetes configmap paxos-config '{.metadata.annotations.paxosd-file}' |
+            base64 -d | gzip -d >"$work/deployed.yaml" 2>/dev/null || cp "$work"/{cluster,deployed}.yaml
+        records=$(program diff deployed.yaml cluster.yaml --lines 2>"$errors") || code=$?
+    fi
+    if ((code != 0)); then
         wrap "$(<"$errors")" >&2
-        fail 4 nothing_changed
-    elif ((code != 0)); then
-        records=$(program diff cluster.yaml cluster.yaml --lines) || fail 1 nothing_changed
-        is_broken=yes
+        fail "$code" nothing_changed
     fi
     while IFS=$'\t' read -r act name _; do
         case $act in
             digest) digest=$name ;;
+            conflict) all_waits=yes ;;
             set) settings+=("$name") ;;
             remove) removed+=("$name") ;;
             add) added+=("$name") ;;&
@@ -115,6 +129,24 @@ check_new_node() {
     fi
 }
 
+# check_setting "KEY: OLD -> NEW": stops at a host or a file that no pod would find.
+check_setting() {
+    local key=${1%%:*} new=${1##*-> }
+    case $key in
+        *.host)
+            [[ $new =~ ^[^.]+(\.$namespace(\.svc(\.cluster\.local)?)?)?$ ]] ||
+                fail 4 foreign_host "$new" "${new%%.*}"
+            ;;
+        *_file) [[ $new =~ ^(/.*|not set)?$ ]] || fail 4 file_not_in_pods "$key" "$new" ;;
+    esac
+}
+
+warn_of_few_acceptors() {
+    local name count=0
+    for name in "${listed[@]}"; do [[ ${role_of[$name]-} != acceptor ]] || count=$((count + 1)); done
+    ((count >= 3 || ${#removed[@]} == 0)) || warn few_acceptors
+}
+
 changes_nodes() { ((${#added[@]} + ${#removed[@]} > 0)); }
 
 # plan: shows what will change, and stops if that would do harm.
@@ -123,7 +155,7 @@ plan() {
     kubectl get configmap paxos-config -n "$namespace" --ignore-not-found --request-timeout=10s \
         -o 'jsonpath={.data.cluster\.yaml}' >"$work/running.yaml" 2>"$errors" ||
         fail 3 kubernetes_silent "$(last_error)"
-    # An overlay of machines has its own file, and its own Deployments.
+    printf '%s' "$configuration" >"$work/cluster.yaml"
     if [[ ! -s $work/running.yaml || -z $configuration ]] || is_among machine "${role_of[@]}"; then
         say plan_new "${nodes[*]}"
         for name in "${nodes[@]}"; do
@@ -131,17 +163,19 @@ plan() {
         done
         return
     fi
-    printf '%s' "$configuration" >"$work/cluster.yaml"
     compare_files
     find_removed
+    for name in "${settings[@]}"; do check_setting "$name"; done
     for name in "${added[@]}"; do check_new_node "$name"; done
     # A node refuses a file with another port until it restarts, and the members would wait for it.
     if changes_nodes && ((${#moved[@]} > 0)); then fail 4 move_alone "${moved[*]}"; fi
+    if changes_nodes && [[ -n $all_waits ]]; then fail 4 settings_alone; fi
 
     [[ -z $is_broken ]] || say plan_broken
     for name in "${settings[@]}"; do say plan_set "$name"; done
     ((${#added[@]} == 0)) || say plan_add "${added[*]}"
     ((${#restarted[@]} == 0)) || say plan_restart "${restarted[*]}"
     ((${#removed[@]} == 0)) || say plan_remove "${removed[*]}"
+    warn_of_few_acceptors
     changes_nodes || [[ -n $is_broken${settings[*]} ]] || say plan_same
 }

@@ -107,6 +107,19 @@ cleanup() { "$COPY/cleanup-paxos-k8s.sh" "$@"; }
     [[ $output == *'Docker has 2048 MiB'*'building paxos-node'* ]]
 }
 
+@test "the earlier sources replace an image that does not start" {
+    ready acceptor1 acceptor2
+    deploy
+    touch "$COPY/Cargo.lock"
+    printf acceptor1 >"$STANDIN/stuck"
+    run deploy --timeout 1
+    [ "$status" -eq 1 ]
+    rm "$COPY/Cargo.lock" "$STANDIN/calls"
+    run deploy --timeout 1
+    in_order ' load$' 'restart .*acceptor1'
+    no_calls 'restart .*acceptor2'
+}
+
 @test "an image for another CPU type is not built" {
     printf 'arm64\narm64\n' >"$STANDIN/architectures"
     run deploy --registry registry.example.com

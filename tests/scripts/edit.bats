@@ -85,8 +85,11 @@ refused() {
     [[ $status -eq 1 && $output == *'add: acceptor4'*'remove: acceptor3'*'no node was removed'* ]]
     in_order 'applied ConfigMap' 'applied Deployment' 'name acceptor4'
     no_calls delete
-    acceptors 1 2 4
+    acceptors 1 2
     run deploy
+    [ "$status" -eq 1 ]
+    acceptors 1 2 4
+    run deploy --without acceptor3
     [[ $status -eq 0 && $output == *'kubectl delete pvc -n paxos acceptor3-data'* ]]
     [[ $(calls delete) == *' service/acceptor3 deployment/acceptor3 --ignore-not-found' ]]
     no_calls 'build|restart|delete.*data'
@@ -110,11 +113,30 @@ refused() {
     refused 4 'fixed when the cluster was formed'
     edit 's/3001/3009/; /name: client2,/d'
     refused 4 'change the address of proposer1 in one run'
+    edit 's/ 8388608/ 20MiB/; s/ 16777216/ 32MiB/; /name: client2,/d'
+    refused 4 'need a restart first'
+    edit 's/host: acceptor2,/host: acceptor2.paxos.svc.cluster.locl,/'
+    refused 4 'no Service has the name'
+    edit 's/# node_key_file/node_key_file/'
+    refused 4 'the pods have no file'
     edit ''
     add_acceptor4 config/cluster.yaml
     refused 4 'the Secret acceptor4-tls' --overlay minikube-tls
     printf 'acceptor4-data\n' >"$STANDIN/objects"
     refused 4 'needs an empty volume'
+    printf 'elektion: {}\n' >>"$STANDIN/running"
+    refused 4 'needs an empty volume'
+    edit 's/name: paxos /name: other /'
+    refused 4 'fixed when the cluster was formed'
+}
+
+@test "the file is judged as the overlay uses it" {
+    sed -i 's/# users: false/users: true/' config/cluster.yaml
+    refused 1 node_key_file
+    run deploy --overlay minikube-tls
+    [[ $output == *'set api.users: false -> true'*'Applying the manifests'* ]]
+    run deploy --overlay three
+    [[ $output == *'deploy: machine1'* ]]
 }
 
 @test "an overlay that lists acceptor4.yaml keeps working, with an old kubectl too" {
