@@ -80,6 +80,7 @@ try_a_plain_cluster() {
 
 # The chart and the program of the last release become these, with another user. Then tokens come.
 upgrade_the_released_chart() {
+    local pod
     kubectl delete pvc -l app.kubernetes.io/instance=trial
     mkdir -p released/dist
     git -C "$root" archive 30bc9f6 k8s/chart | tar -x -C released
@@ -94,8 +95,12 @@ upgrade_the_released_chart() {
     upgrade trial --wait --set image.tag=latest,platformAssignsUser=true \
         --set podSecurityContext.runAsUser=1000650000,podSecurityContext.fsGroup=1000650000
     expect_members trial 3
-    refused 'tokens need two upgrades' upgrade trial --set tokensSecret=trial-tokens
+    refused 'tokens need three upgrades' upgrade trial --set tokensSecret=trial-tokens,config.api.tokens_file=
     shown 'mkdir -m 700 trial-secrets'
+    for pod in trial-{1,2,3}; do
+        soon api.node_key_file kubectl logs "$pod"
+    done
+    expect_members trial 3
     stop_writer
     shown 'helm upgrade trial k8s/chart --reuse-values --set config.api.tokens_file=/etc/paxosd/tokens.yaml'
     soon 401 call "$service" /keys --no-fail
@@ -120,7 +125,6 @@ refuse_harm() {
     kubectl get configmap paxos -o yaml | sed 's/max_age_s/max_aeg_s/' | kubectl replace -f -
     for pod in paxos-{1,2,3}; do soon backup.max_aeg_s kubectl exec "$pod" -- paxosd health; done
     kubectl get configmap paxos -o yaml | sed 's/max_aeg_s/max_age_s/' | kubectl replace -f -
-    upgrade paxos --force-conflicts
 
     kubectl cordon machine{1,2,3}
     kubectl delete pod paxos-1
@@ -129,6 +133,7 @@ refuse_harm() {
     kubectl uncordon machine{1,2,3}
     expect_members paxos 3
     [[ $("${objects[@]}") == "$before" ]] || fail 'a refused upgrade has changed something'
+    upgrade paxos --force-conflicts --set config.log.level=info
 }
 
 install_with_secrets() {
@@ -204,6 +209,7 @@ resize
 lose_a_volume
 roll_back_and_restart
 check_the_writes
+shown 'helm get values paxos -o yaml > paxos-values.yaml'
 shown 'helm uninstall paxos'
 expect_members paxos 3
 expect_all_writes paxos

@@ -78,6 +78,8 @@ done < <(grep '^  [a-z].*(fixed)' config/cluster.yaml)
 
 refuses machines=0 machines
 refuses resources.limits.memory=4GB memory
+refuses resources.limits.memory=4608m memory
+refuses config.listen_address=127.0.0.1 listen_address
 refuses resources.limit.memory=4Gi limit
 refuses restore.from=s3://backups/paxos archiver.envSecret
 refuses machines=10 machines

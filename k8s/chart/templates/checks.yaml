@@ -6,6 +6,10 @@
   {{- fail "the release name, or fullnameOverride, must begin with a letter, and have at most 40 letters, digits and hyphens" }}
 {{- end }}
 
+{{- if not (has (dig "listen_address" "::" (default dict .Values.config)) (list "::" "0.0.0.0")) }}
+  {{- fail "remove config.listen_address: each pod has its own address" }}
+{{- end }}
+
 {{- range list "machines" "nodes" "name" "data_dir" }}
   {{- if hasKey (default dict $.Values.config) . }}
     {{- fail (printf "remove config.%s: the chart lists the machines and places their data" .) }}

@@ -1,6 +1,8 @@
 {{- $name := include "paxosd.name" . -}}
 {{- /* The configuration. Running pods reread it, so new machines need no restart of the others. */}}
 {{- $own := default dict .Values.config }}
+{{- /* Helm reads `off` as false. */}}
+{{- if eq (dig "log" "level" "" $own | toString) "false" }}{{ $_ := set $own.log "level" "off" }}{{ end }}
 {{- $api := dict }}
 {{- $config := dict "data_dir" "/var/lib/paxosd" "cluster" (dict "name" $name) "api" $api }}
 {{- if .Values.tlsSecret }}
@@ -12,7 +14,10 @@
 {{- end }}
 {{- if .Values.tokensSecret }}
   {{- $_ := set $api "tokens_file" "/etc/paxosd/tokens.yaml" }}
-  {{- $_ := set $api "users" true }}
+  {{- /* While tokens are being added, the nodes may have no key yet. */}}
+  {{- if or .Values.tlsSecret (dig "api" "node_key_file" true $own) }}
+    {{- $_ := set $api "users" true }}
+  {{- end }}
   {{- if not (and .Values.tlsSecret (eq (dig "tls" "mode" "required" $own) "required")) }}
     {{- $_ := set $api "node_key_file" "/etc/paxosd/node.key" }}
   {{- end }}

@@ -44,8 +44,9 @@
   {{- if and (not $hadTLS) .Values.tlsSecret (eq $new.tls.mode "required") }}
     {{- $faults = append $faults "TLS needs two upgrades: first with config.tls.mode=optional" }}
   {{- end }}
-  {{- if and $new.api.tokens_file $new.api.node_key_file (not (dig "api" "node_key_file" "" $old)) }}
-    {{- $faults = append $faults "tokens need two upgrades: see \"Add tokens later\" in docs/operate/helm.md" }}
+  {{- $addsKey := and $new.api.node_key_file (not (dig "api" "node_key_file" "" $old)) }}
+  {{- if and $addsKey (or $new.api.tokens_file (include "paxosd.restarts" .)) }}
+    {{- $faults = append $faults "tokens need three upgrades: see \"Add tokens later\" in docs/operate/helm.md" }}
   {{- end }}
 
   {{- /* `paxosd check` only warns of a file that is missing. */}}

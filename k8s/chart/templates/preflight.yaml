@@ -5,7 +5,8 @@ also fails if Kubernetes cannot pull the image, or finds no host for the pod.
 {{- $name := include "paxosd.name" . }}
 {{- $text := include "paxosd.config" . }}
 {{- $before := omit (include "paxosd.running" . | fromYaml) "machines" }}
-{{- if or (include "paxosd.restarts" .) (not (deepEqual $before (omit (fromYaml $text) "machines"))) -}}
+{{- $needsCertificates := and .Values.tlsSecret (gt (int .Values.machines) (include "paxosd.machinesBefore" . | int)) }}
+{{- if or $needsCertificates (include "paxosd.restarts" .) (not (deepEqual $before (omit (fromYaml $text) "machines"))) -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
