@@ -10,6 +10,10 @@ if [ "$#" -gt 0 ]; then
 fi
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+iconv -f UTF-8 -t UTF-8 config/cluster.yaml >/dev/null || {
+    echo 'configmap.sh: save config/cluster.yaml as UTF-8' >&2
+    exit 1
+}
 new=$(mktemp)
 trap 'rm -f "$new"' EXIT
 {
@@ -24,7 +28,7 @@ metadata:
 data:
   cluster.yaml: |
 YAML
-    sed 's/^\(.\)/    \1/' config/cluster.yaml
+    sed -e $'1s/^\xef\xbb\xbf//' -e 's/^\(.\)/    \1/' config/cluster.yaml
     grep -q '^keys:' config/cluster.yaml || cat <<'YAML'
 
     # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.

@@ -13,7 +13,7 @@ use crate::config::{Config, ConfigErrors, Env, NodeConfig, Origin};
 #[derive(Debug, Args)]
 #[non_exhaustive]
 pub struct DiffArgs {
-    /// The configuration that the nodes run with, or a Kubernetes manifest that has it.
+    /// The configuration that the nodes run with, or the manifest of its `ConfigMap`.
     pub old: PathBuf,
     /// The edited one.
     pub new: PathBuf,

@@ -22,13 +22,15 @@ nodes:
 #[test]
 fn the_base_is_the_output_for_the_shipped_file_however_it_was_saved() {
     let shipped = read("config/cluster.yaml");
-    for text in [shipped.clone(), format!("\u{feff}{}", shipped.trim_end().replace('\n', "\r\n"))] {
+    let windows = format!("\u{feff}{}", shipped.trim_end().replace('\n', "\r\n"));
+    for text in [shipped.clone(), windows, shipped.replace('\n', "\r")] {
         let project = Project::new();
         let (code, said) = project.generate(&text, "");
         assert_eq!((code, said.lines().count()), (0, 9), "{said}");
         for file in said.lines().map(|line| line.trim_start_matches("wrote ")) {
             assert!(project.read(file) == read(file), "{file} is old: run `paxosd manifests`");
         }
+        project.write(TLS, &format!("\u{feff}{}", project.read(TLS)));
         assert_eq!(project.generate(&text, ""), (0, String::new()));
     }
 }
@@ -75,6 +77,13 @@ fn what_cannot_run_in_pods_is_refused() {
         let (code, said) = Project::new().generate(&configuration().replace(old, new), "");
         assert!(code == 1 && said.contains(advice), "{said}");
     }
+}
+
+#[test]
+fn keys_without_a_limit_get_a_warning() {
+    let text = read("config/cluster.yaml") + "keys: {history_minutes: 9}\n";
+    let (code, said) = Project::new().generate(&text, "");
+    assert!(code == 0 && said.contains("set keys.max_bytes"), "{said}");
 }
 
 #[test]

@@ -50,6 +50,10 @@ pub(super) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> 
         let title = format!("{} cannot run on Kubernetes:", args.config.display());
         return Err(Failure::new(Exit::Error, mistakes.join("\n  ")).about(&title));
     }
+    let file: serde_yaml::Value = serde_yaml::from_str(config.text()).unwrap_or_default();
+    if file.get("keys").is_some_and(|keys| keys.get("max_bytes").is_none()) {
+        output::complain("warning: set keys.max_bytes; 576MiB fits the pods of the learners");
+    }
     let mut files = vec![(args.dir.join("base/01-configmap.yaml"), render::config_map(&config)?)];
     files.retain(|(path, text)| !fs::read_to_string(path).is_ok_and(|old| old == *text));
     for (name, body) in render::files(&config, &args.except) {
@@ -81,7 +85,7 @@ fn is_outdated(path: &Path, header: &str) -> Result<bool, Failure> {
     let text = fs::read_to_string(path)
         .map_err(|error| Failure::io(format!("read {}", path.display()), &error))?
         .replace("\r\n", "\n");
-    match text.split_once('\n') {
+    match text.trim_start_matches('\u{feff}').split_once('\n') {
         Some((first, _)) if first == header => Ok(false),
         Some((first, body)) if first == header_of(body) => Ok(true),
         Some(_) | None => {

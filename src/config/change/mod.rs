@@ -239,7 +239,8 @@ impl Config {
         let list = new.list_path();
         if (its.id, &its.name, its.role) != (me.id, &me.name, me.role) {
             let message = format!(
-                "this node is {}, and cannot become {}; restore its name, id and role",
+                "this node is {}, and cannot become {}; restore its name, id and role, or give a \
+                 new node a new id",
                 describe(me),
                 describe(its)
             );
