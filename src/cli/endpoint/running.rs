@@ -16,7 +16,12 @@ pub(in crate::cli) fn load_running(file: &Path, env: &Env) -> Result<Config, Con
     if loaded.is_ok() && !is_beside_a_node {
         return loaded;
     }
-    let answers = last_good::ask(file);
+    let mut answers = last_good::ask(file);
+    // Other nodes of this machine accept a file that only misspells this one.
+    let lacks = |name| loaded.as_ref().is_ok_and(|config| config.named(name).is_none());
+    if variable(env, "PAXOSD_NAME").is_some_and(lacks) {
+        answers.retain(|it| it.refusal.is_some());
+    }
     let all_refuse = answers.iter().all(|it| it.refusal.is_some());
     let Some(LastGood { text, refusal }) = answers.into_iter().next() else { return loaded };
     let mistakes = match (&loaded, refusal) {
