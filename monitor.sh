@@ -250,6 +250,7 @@ draw() {
         read -r height width < <(stty size </dev/tty 2>/dev/null || printf '24 80\n')
     fi
     header
+    fixed=$((${#frame[@]} < 6 ? ${#frame[@]} : 6))
     find_state_width
     [[ -n $problem ]] || for role in proposer acceptor learner client; do
         name=$(shown "$role" | wc -l)
