@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::kv::{Grant, LeaseId, Op, Put, Request, Txn};
+use paxosd_core::paxos::learner::Learner;
 use paxosd_core::paxos::log_file::Retention;
 use paxosd_core::paxos::state_machine::StateMachine;
 use paxosd_core::types::{FormatVersion, LogLimits, NodeId, Revision};
@@ -16,7 +17,7 @@ use crate::oracle::OperationId;
 use crate::plan::Plan;
 use crate::report::{CLIENTS, LEARNERS};
 use crate::trace::Keeps;
-use crate::world::World;
+use crate::world::{World, number};
 
 /// In this seed, all nodes have the newest program, and nobody else uses the keys.
 const SEED: u64 = 2;
@@ -97,7 +98,7 @@ fn grant(world: &mut World) {
     assert!(world.state_of(LEARNERS).store().has_leases(), "the lease is granted");
 }
 
-fn put(world: &mut World, calls: u64, value_bytes: usize) {
+pub(crate) fn put(world: &mut World, calls: u64, value_bytes: usize) {
     let before = world.revision_of(LEARNERS);
     for number in 0..calls {
         let then = vec![Op::Put(Put::new(format!("key/{number:04}"), vec![b'x'; value_bytes]))];
@@ -144,7 +145,7 @@ fn catch_up(world: &mut World) {
     assert_eq!(world.revision_of(LEARNERS + 1), world.revision_of(LEARNERS), "it has caught up");
 }
 
-fn node(id: u64) -> NodeId {
+pub(crate) fn node(id: u64) -> NodeId {
     NodeId::new(id).expect("the first nodes of a role have ids")
 }
 
@@ -160,7 +161,7 @@ impl World {
     }
 
     /// A cluster without callers and faults, which has taken one put.
-    fn calm(layout: Layout) -> Self {
+    pub(crate) fn calm(layout: Layout) -> Self {
         let change = |options: &mut Options| *options = calm_options(layout, options.clone());
         let mut world = Self::with_options(&Plan::of(SEED), Keeps::Hash, change);
         world.workload.is_quiet = true;
@@ -170,7 +171,7 @@ impl World {
         world
     }
 
-    fn count(&mut self, scenario: impl FnOnce(&mut Self)) -> Counts {
+    pub(crate) fn count(&mut self, scenario: impl FnOnce(&mut Self)) -> Counts {
         self.traffic = Some(Counts::default());
         for node in self.nodes.values() {
             node.disk.borrow_mut().counts = Counts::default();
@@ -182,20 +183,28 @@ impl World {
         disks.fold(traffic, |sum, disk| sum.combine(disk, usize::saturating_add))
     }
 
-    fn call(&mut self, request: &Request) {
+    pub(crate) fn call(&mut self, request: &Request) {
         let id = OperationId(self.workload.draw(node(CLIENTS)));
         let (request, deadline) = (request.to_bytes(), self.now + SETTLE);
         self.give(node(CLIENTS), Arrival::Request { id, request, deadline });
         self.run_for(PAUSE);
     }
 
-    fn state_of(&self, learner: u64) -> &StateMachine {
+    fn learner(&self, learner: u64) -> &Learner {
         let host = self.nodes.get(&node(learner)).and_then(|node| node.host.as_ref());
         let Some(Host::Learner(host)) = host else { panic!("learner {learner} does not run") };
-        host.learner().log().expect("the cluster has formed")
+        host.learner()
     }
 
-    fn revision_of(&self, learner: u64) -> Revision {
+    pub(crate) fn epoch_of(&self, learner: u64) -> u64 {
+        number(self.learner(learner).epoch())
+    }
+
+    pub(crate) fn state_of(&self, learner: u64) -> &StateMachine {
+        self.learner(learner).log().expect("the cluster has formed")
+    }
+
+    pub(crate) fn revision_of(&self, learner: u64) -> Revision {
         self.state_of(learner).store().revision()
     }
 }
@@ -249,6 +258,7 @@ fn calm_options(layout: Layout, drawn: Options) -> Options {
         replace_after: None,
         restored: None,
         edits_file: false,
+        bandwidth: None,
         ..drawn
     }
 }

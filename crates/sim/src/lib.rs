@@ -59,6 +59,7 @@ mod restored;
 pub mod rng;
 mod roles;
 pub mod runner;
+mod slow;
 mod split;
 pub mod story;
 mod trace;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use paxosd_core::paxos::codec::frame;
 use paxosd_core::paxos::message::{Envelope, Message, ToAcceptor, ToProposer, ToRelay};
 use paxosd_core::types::{Instant, NodeId};
 use rand::RngExt;
@@ -66,6 +67,8 @@ struct Link {
     /// Counts the connections; what an earlier one carried is lost.
     generation: u64,
     last_arrival: Instant,
+    /// With a bandwidth: when each message on its way begins and ends to arrive.
+    arrivals: VecDeque<Range<Instant>>,
     /// When it comes and breaks.
     rng: Option<SimRng>,
     /// Counts what was sent.
@@ -209,6 +212,13 @@ impl Network {
         Some(flight.envelope)
     }
 
+    /// For how long the oldest message to `node` has been arriving that is not complete yet.
+    pub(crate) fn arriving_for(&self, node: NodeId, now: Instant) -> Option<Duration> {
+        let links = self.links.iter().filter(|(route, _)| route.to == node);
+        let arrivals = links.flat_map(|(_, link)| &link.arrivals);
+        arrivals.filter(|it| it.contains(&now)).map(|it| now.since(it.start)).max()
+    }
+
     /// The generator of a connection.
     pub(crate) fn rng(&mut self, route: Route) -> &mut SimRng {
         let link = self.links.entry(route).or_default();
@@ -226,6 +236,7 @@ impl Network {
         let link = self.links.entry(route).or_default();
         link.generation += 1;
         link.stalled.clear();
+        link.arrivals.clear();
         std::mem::replace(&mut link.is_up, false)
     }
 
@@ -292,7 +303,18 @@ impl Link {
         rng: &mut SimRng,
     ) -> Flight {
         let span = if options.is_in_memory(id.route) { IN_MEMORY } else { latency(options, rng) };
-        let at = (now + span).max(self.last_arrival + Duration::from_nanos(1));
+        let mut at = (now + span).max(self.last_arrival + Duration::from_nanos(1));
+        if let Some(rate) = options.bandwidth.filter(|_| !options.is_in_memory(id.route)) {
+            let frame = frame::encode(&envelope);
+            if frame::is_heartbeat(&frame) {
+                return Flight { id, generation: self.generation, at: now + span, envelope };
+            }
+            let bytes = u64::try_from(frame.len()).expect("a frame fits into memory");
+            let began = at;
+            at = began + Duration::from_nanos(bytes * 1_000_000_000 / rate);
+            self.arrivals.drain(..self.arrivals.partition_point(|it| it.end <= now));
+            self.arrivals.push_back(began..at);
+        }
         self.last_arrival = at;
         Flight { id, generation: self.generation, at, envelope }
     }

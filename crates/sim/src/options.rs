@@ -168,6 +168,8 @@ pub(crate) struct Options {
     pub(crate) restored: Option<u64>,
     /// Whether somebody also edits the members in the configuration file.
     pub(crate) edits_file: bool,
+    /// Bytes that a link carries in a second, if it has a limit.
+    pub(crate) bandwidth: Option<u64>,
 }
 
 fn millis(rng: &mut SimRng, range: RangeInclusive<u64>) -> Duration {
@@ -269,6 +271,20 @@ impl Options {
             },
             restored: rng.random_bool(0.2).then(|| rng.random_range(1..=60)),
             edits_file: changes_members && rng.random_bool(0.5),
+            bandwidth: None,
         }
+        .slowed(rng)
+    }
+
+    /// Makes the links or the disks of some seeds up to a hundred times slower.
+    fn slowed(mut self, rng: &mut SimRng) -> Self {
+        if !self.is_lossy && rng.random_ratio(1, 4) {
+            self.bandwidth = Some(5_000_000 / rng.random_range(1..=100));
+        }
+        if rng.random_ratio(1, 16) {
+            let sync = micros(rng, 1_200..=120_000);
+            self.sync = sync / 2..=sync;
+        }
+        self
     }
 }

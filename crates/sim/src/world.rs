@@ -456,6 +456,11 @@ impl World {
             return;
         }
         let Some(host) = &mut node.host else { return };
+        if let (Host::Learner(learner), Some(_)) = (&mut *host, self.options.bandwidth)
+            && let Some(span) = self.network.arriving_for(id, now)
+        {
+            learner.on_arriving(now, span);
+        }
         let arrivals = std::mem::take(&mut node.inbox);
         let out = host.turn(now, arrivals);
         self.carry_out(id, out);

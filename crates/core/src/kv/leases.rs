@@ -207,6 +207,11 @@ impl Leases {
         self.ending_by(self.time_us + TICK_US_MAX)
     }
 
+    /// Whether no lease waits for its time to begin, and none ends within the next tick.
+    pub(super) fn are_quiet(&self) -> bool {
+        self.due.get_min().is_none_or(|(due, _)| *due > Due::Time(self.time_us + TICK_US_MAX))
+    }
+
     fn ending_by(&self, time_us: u64) -> impl Iterator<Item = LeaseId> {
         let first = (Due::Time(0), LeaseId::LEAST);
         self.due.range(first..).map_while(move |&(due, id)| match due {

@@ -410,6 +410,11 @@ impl Store {
         Some(LeaseStatus { ttl: lease.ttl, left: self.leases.left(lease), keys })
     }
 
+    /// Whether a late tick delays no expiry.
+    pub(crate) fn has_quiet_leases(&self) -> bool {
+        self.leases.are_quiet()
+    }
+
     /// Whether there is a lease. Only then time must pass.
     #[must_use]
     pub fn has_leases(&self) -> bool {

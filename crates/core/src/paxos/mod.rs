@@ -43,4 +43,5 @@ pub mod scrub;
 #[doc(hidden)]
 pub mod standby;
 pub mod state_machine;
+mod transit;
 pub mod witness;

@@ -445,6 +445,16 @@ bugs! {
     DropAsideEarly,
     /// A repair keeps all old files until it has copied the whole list.
     CopyWholeList,
+    /// A learner asks again for a page that is still arriving.
+    AskWhileArriving,
+    /// A learner takes every page of a long lag from all acceptors.
+    FetchFromAll,
+    /// Leaders and gateways resend writes that wait behind earlier ones.
+    ResendBehindBacklog,
+    /// A change of the members never gives slow disks more time.
+    KeepShortDrain,
+    /// Ticks stay slow after a grant and before an expiry.
+    TickSlowlyAlways,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -183,6 +183,10 @@ impl LearnerHost {
         &self.learner
     }
 
+    pub(crate) fn on_arriving(&mut self, now: Instant, span: Duration) {
+        self.learner.on_arriving(now, span);
+    }
+
     /// Whether the log needed a checkpoint to delete old slots when its last write ended.
     pub(crate) const fn wants_checkpoint(&self) -> bool {
         self.wants_checkpoint
@@ -528,6 +532,7 @@ impl LearnerHost {
     /// Puts a checkpoint into the backlog, if one is due.
     fn begin_checkpoint(&mut self) -> Option<Output> {
         let log = self.learner.log()?;
+        self.schedule.stagger(self.learner.place());
         if !self.schedule.begins(log.slot(), self.checkpoint_slots, log.store().bytes()) {
             return None;
         }

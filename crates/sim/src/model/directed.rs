@@ -34,6 +34,7 @@ use super::{
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
+use crate::slow;
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -183,6 +184,11 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::LeaveStateAside, play: repairs::a_lone_learner_outlasts_read_errors },
     Case { bug: Bug::DropAsideEarly, play: repairs::a_lone_learner_outlasts_read_errors },
     Case { bug: Bug::CopyWholeList, play: repairs::a_repair_needs_little_space },
+    Case { bug: Bug::AskWhileArriving, play: slow::a_learner_catches_up_over_a_slow_link },
+    Case { bug: Bug::FetchFromAll, play: slow::a_learner_catches_up_over_a_slow_link },
+    Case { bug: Bug::ResendBehindBacklog, play: slow::a_backlog_of_proposals_is_sent_once },
+    Case { bug: Bug::KeepShortDrain, play: slow::the_members_change_on_slow_disks },
+    Case { bug: Bug::TickSlowlyAlways, play: slow::leases_expire_on_time },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

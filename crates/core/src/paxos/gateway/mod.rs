@@ -24,6 +24,7 @@ use self::silence::Silence;
 use super::event::Event;
 use super::message::{Notice, Outbound, RejectReason, Submission, ToGateway, ToProposer};
 use super::state_machine::Outcome;
+use super::transit::transit;
 
 /// Settings of a gateway.
 #[derive(Debug, Clone)]
@@ -156,6 +157,8 @@ struct Request {
     /// Whether `sent_bytes` includes these bytes.
     is_sent: bool,
     retry_at: Instant,
+    /// Until then, its last attempt may wait behind others.
+    arrives_by: Instant,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -361,7 +364,9 @@ impl Gateway {
                 }
                 Purpose::Unknown => {}
                 Purpose::Caller { .. } | Purpose::Session | Purpose::Resolve { .. } => {
-                    if request.retry_at <= now {
+                    if now < request.arrives_by && !request.outstanding.is_empty() {
+                        self.retry_at(sequence, request.arrives_by.max(request.retry_at));
+                    } else if request.retry_at <= now {
                         self.unsent.insert(sequence);
                     } else {
                         self.set_timer(sequence);
@@ -400,7 +405,7 @@ impl Gateway {
         let mut unsent = unsent.into_iter();
         while let Some(sequence) = unsent.next().or_else(|| self.next_held(now)) {
             self.retry_later(now, sequence);
-            let Some(command) = self.command_to_send(sequence, lowest_open) else { continue };
+            let Some(command) = self.command_to_send(now, sequence, lowest_open) else { continue };
             let is_plain = command.format() == FormatVersion::FIRST;
             let (message, bytes) = if is_plain { &mut plain } else { &mut keys };
             // A message has room for the longest command, but perhaps not for others with it.
@@ -436,7 +441,12 @@ impl Gateway {
     }
 
     /// Encodes a command for sending. Returns `None` if it must wait.
-    fn command_to_send(&mut self, sequence: Sequence, lowest_open: Sequence) -> Option<Submission> {
+    fn command_to_send(
+        &mut self,
+        now: Instant,
+        sequence: Sequence,
+        lowest_open: Sequence,
+    ) -> Option<Submission> {
         let request = self.open.get(&sequence)?;
         assert!(request.purpose != Purpose::Unknown, "a command in doubt is not sent again");
         assert!(sequence == OPENING || lowest_open <= sequence, "an open command is not forgotten");
@@ -458,6 +468,7 @@ impl Gateway {
             request.is_sent = true;
             self.sent_bytes += request.bytes;
         }
+        request.arrives_by = now + transit(self.sent_bytes);
         let id = CommandId { session: request.session, sequence };
         let (origin, operation) = (self.config.me, request.operation.clone());
         let command = Command { id, lowest_open, origin, operation }.to_bytes();
@@ -764,6 +775,7 @@ impl Gateway {
             bytes,
             is_sent: false,
             retry_at: now,
+            arrives_by: now,
         };
         let replaced = self.open.insert(sequence, request);
         assert!(replaced.is_none() || sequence == OPENING, "a sequence number is used once");
@@ -838,6 +850,9 @@ impl Gateway {
 
     /// Retries soon, but not at once. The proposer that refused needs a moment to find the leader.
     fn retry_soon(&mut self, now: Instant, sequence: Sequence) {
+        if let Some(request) = self.open.get_mut(&sequence) {
+            request.arrives_by = now;
+        }
         self.retry_at(sequence, now + self.config.settings.retry / 8);
     }
 

@@ -15,6 +15,12 @@ use crate::paxos::message::Vote;
 /// How many times the wait before the next question to the leader can double.
 const FILLS_DOUBLED: u32 = 3;
 
+/// The wait for a page grows to at most so many times the configured one.
+const WAIT_FACTOR_MAX: u32 = 8;
+
+/// After so many fetches, each kind of source was asked.
+const FETCHES_PER_ROUND: usize = 4;
+
 /// After each page of a long lag, the learner pauses for this many times as long as the page took.
 /// So both learners have most of their time for new writes.
 const PAUSE_FACTOR: u32 = 15;
@@ -34,6 +40,8 @@ pub(super) struct CatchUp {
     target_index: Index,
     /// Since when the next slot has been missing.
     stuck_since: Instant,
+    /// A message that begins to arrive until then may bring the next slot.
+    expects_until: Instant,
     fetch_at: Instant,
     fill_at: Instant,
     /// The acceptors have trimmed every slot through this one. The other learners have them.
@@ -71,6 +79,11 @@ struct Pace {
     next_page: Option<(Instant, LearnerId)>,
     /// Total length of all pauses so far.
     paused: Duration,
+    /// Since when a page has been wanted, and how long the last one took.
+    wanted_since: Option<Instant>,
+    page_took: Duration,
+    /// Whether another learner was asked since the learner fell behind.
+    has_asked_learner: bool,
 }
 
 impl Pace {
@@ -84,6 +97,9 @@ impl Pace {
             kept_bytes: 0,
             next_page: None,
             paused: Duration::ZERO,
+            wanted_since: None,
+            page_took: Duration::ZERO,
+            has_asked_learner: false,
         }
     }
 
@@ -150,6 +166,7 @@ impl CatchUp {
             target: Slot::ZERO,
             target_index: Index::ZERO,
             stuck_since: now,
+            expects_until: now,
             fetch_at: now,
             fill_at: now,
             trimmed: Slot::ZERO,
@@ -186,6 +203,7 @@ impl CatchUp {
     pub(super) fn on_lag(&mut self, now: Instant, settings: &LearnerSettings) {
         self.stuck_since = now;
         self.fetch_at = now + settings.gap;
+        self.expects_until = now + settings.gap;
         self.fill_at = now + settings.fill_after;
         self.pace = Pace::new(now);
     }
@@ -207,7 +225,28 @@ impl CatchUp {
         }
     }
 
+    /// A page is requested. It gets twice as long as the last one took, and more after each round
+    /// in vain.
+    fn on_request(&mut self, now: Instant, resend: Duration) {
+        let rounds = u32::try_from(self.attempts / FETCHES_PER_ROUND).unwrap_or(u32::MAX);
+        let wait = resend.saturating_mul(rounds.max(1)).max(self.pace.page_took * 2);
+        self.fetch_at = now + wait.min(resend * WAIT_FACTOR_MAX);
+        self.expects_until = self.fetch_at;
+        self.pace.wanted_since.get_or_insert(now);
+    }
+
+    /// A node is back, so earlier failures say nothing about the next fetch.
+    pub(super) fn on_link_up(&mut self, now: Instant, resend: Duration) {
+        self.attempts %= FETCHES_PER_ROUND;
+        self.fetch_at = self.fetch_at.min(now + resend);
+        self.pace.wanted_since = None;
+    }
+
     pub(super) fn on_progress(&mut self, now: Instant) {
+        if let Some(since) = self.pace.wanted_since.take() {
+            self.pace.page_took = now.since(since);
+        }
+        self.expects_until = self.expects_until.max(self.fetch_at).max(now);
         self.stuck_since = now;
         self.attempts = 0;
         self.is_stranded = false;
@@ -223,6 +262,15 @@ impl Learner {
         self.membership.as_ref().filter(|_| !self.mending.is_paused)?;
         let target = self.catch_up.target;
         (target > self.delivered_slot()).then_some(target)
+    }
+
+    /// A long message to this process has been arriving for `span`, and is not complete. Call this
+    /// before [`Learner::tick`]. If it may be the awaited one, the learner does not ask again.
+    #[doc(hidden)]
+    pub fn on_arriving(&mut self, now: Instant, span: Duration) {
+        if now - span <= self.catch_up.expects_until && !planted(Bug::AskWhileArriving) {
+            self.catch_up.stuck_since = self.catch_up.stuck_since.max(now);
+        }
     }
 
     /// Whether the learner lacks slots that the acceptors have trimmed, and no learner sends them.
@@ -281,7 +329,7 @@ impl Learner {
         if let Some(learner) = self.snapshot_source() {
             return self.fetch_entries(now, learner, out);
         }
-        self.catch_up.fetch_at = now + self.config.settings.resend;
+        self.catch_up.on_request(now, self.config.settings.resend);
         let from_slot = self.delivered_slot().next();
         let is_long =
             self.catch_up.target.beyond(from_slot) > self.config.settings.window_slots / 2;
@@ -291,16 +339,19 @@ impl Learner {
         let is_learners_turn =
             if is_trimmed { attempt % 4 != 3 } else { attempt % 2 == usize::from(!is_long) };
         if is_learners_turn && !self.learners.is_empty() {
-            let turn = self.catch_up.learners_asked % self.learners.len();
-            self.catch_up.learners_asked += 1;
-            if let Some(learner) = self.learners.iter().copied().nth(turn) {
-                self.fetch_entries(now, learner, out);
-            }
-            return;
+            return self.ask_next_learner(now, out);
         }
         out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: None }));
         for acceptor in self.acceptors() {
             out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Fetch { from_slot })));
+        }
+    }
+
+    fn ask_next_learner(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        let turn = self.catch_up.learners_asked % self.learners.len();
+        self.catch_up.learners_asked += 1;
+        if let Some(learner) = self.learners.iter().copied().nth(turn) {
+            self.fetch_entries(now, learner, out);
         }
     }
 
@@ -321,8 +372,9 @@ impl Learner {
         learner: LearnerId,
         out: &mut Vec<Effect>,
     ) {
-        self.catch_up.fetch_at = now + self.config.settings.resend;
+        self.catch_up.on_request(now, self.config.settings.resend);
         self.catch_up.pace.asked_at = now;
+        self.catch_up.pace.has_asked_learner = true;
         self.catch_up.pace.next_page = None;
         let from_slot = self.delivered_slot().next();
         out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: Some(learner.node()) }));
@@ -361,7 +413,13 @@ impl Learner {
         self.deliver(now, out);
         // If the page helped and there are more, request the next one at once.
         if has_more && self.delivered_slot() > before {
-            self.fetch(now, out);
+            // Each acceptor would send every page. A learner may be down, so it gets one chance.
+            let is_first = !self.catch_up.pace.has_asked_learner && !planted(Bug::FetchFromAll);
+            if is_first && !self.learners.is_empty() {
+                self.ask_next_learner(now, out);
+            } else {
+                self.fetch(now, out);
+            }
         }
     }
 

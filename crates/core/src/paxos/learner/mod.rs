@@ -263,6 +263,8 @@ pub struct Learner {
     has_parts_on_disk: bool,
     holds: Holds,
     reported: Slot,
+    /// The delivered slot that the proposers were told, and the leader at that time.
+    told: Option<(Slot, Option<Ballot>)>,
     reports_until_repeat: u32,
     report_at: Instant,
     /// The indices and state hashes at the newest checkpoints, by the position of the log.
@@ -357,6 +359,7 @@ impl Learner {
             has_parts_on_disk: false,
             holds: Holds::default(),
             reported: Slot::ZERO,
+            told: None,
             reports_until_repeat: REPORTS_A_REPEAT,
             report_at: now,
             checkpoints: BTreeMap::new(),
@@ -393,12 +396,16 @@ impl Learner {
             Input::Received { from, epoch, message } => {
                 self.receive(now, (from, epoch), message, out);
             }
-            Input::LinkUp(node) => self.on_link_up(node, out),
+            Input::LinkUp(node) => {
+                self.catch_up.on_link_up(now, self.config.settings.resend);
+                self.on_link_up(node, out);
+            }
             Input::Peers { learners, proposers, acceptors } => {
                 self.acceptors = acceptors;
                 self.learners = learners;
                 self.learners.remove(&self.config.me);
                 self.proposers = proposers;
+                self.told = None;
             }
             Input::Settings(settings) => self.on_settings(now, settings),
             Input::Durable(slot) => {
@@ -727,7 +734,7 @@ impl Learner {
         self.reads.restart();
         self.awaited.clear();
         self.memory = Memory::default();
-        self.reported = Slot::ZERO;
+        (self.reported, self.told) = (Slot::ZERO, None);
         self.membership = Some(next);
     }
 

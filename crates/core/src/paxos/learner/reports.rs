@@ -3,7 +3,7 @@
 use super::{Effect, Learner, Outbound, StateMachine, ToAcceptor, ToProposer, ask};
 use crate::types::{Bug, FormatVersion, Role, Slot, planted};
 
-/// After this many reports without progress, tell the acceptors again what is on disk.
+/// After this many reports without progress, tell the acceptors and proposers again.
 pub(super) const REPORTS_A_REPEAT: u32 = 10;
 
 impl Learner {
@@ -46,6 +46,13 @@ impl Learner {
         ToProposer::Delivered { learner, slot, format: Some(self.format()), quota, file }
     }
 
+    /// How many learners have a lower id.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn place(&self) -> usize {
+        self.learners.range(..self.config.me).count()
+    }
+
     /// The format version in force.
     pub(super) fn format(&self) -> FormatVersion {
         self.log.as_ref().map_or(FormatVersion::FIRST, StateMachine::format)
@@ -67,12 +74,17 @@ impl Learner {
         // Repeat the report sometimes, even without progress. An acceptor whose journal has grown
         // may then be able to trim it.
         self.reports_until_repeat = self.reports_until_repeat.saturating_sub(1);
-        if self.safe_slot() != self.reported || self.reports_until_repeat == 0 {
+        let is_due = self.safe_slot() != self.reported || self.reports_until_repeat == 0;
+        if is_due {
             self.reported = self.safe_slot();
             self.reports_until_repeat = REPORTS_A_REPEAT;
             for acceptor in self.acceptors() {
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, self.durable_report())));
             }
+        }
+        let news = (self.delivered_slot(), self.leader);
+        if self.told.replace(news) == Some(news) && !is_due {
+            return;
         }
         for &proposer in &self.proposers {
             out.push(Effect::Send(Outbound::Proposer(proposer, self.delivered_report())));

@@ -284,7 +284,8 @@ fn the_next_page_is_fetched_at_once_after_progress() {
     lab.tell(votes_of(4, 1..=2, Some(3)));
     let more = lab.tell(votes_of(5, 1..=2, Some(3)));
     assert_eq!(delivered(&more), [1, 2]);
-    assert_eq!(to_acceptors(&more), ACCEPTORS.map(|id| (id, fetch(3))));
+    assert!(matches!(fetched_from(&more)[..], [Some(_)]), "one learner sends the rest");
+    assert_eq!(to_acceptors(&more), []);
 }
 
 #[test]

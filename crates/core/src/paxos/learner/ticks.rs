@@ -10,12 +10,18 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::kv::{Request, Store, Tick};
 use crate::paxos::message::{Outbound, Submission, ToProposer};
-use crate::types::{Command, CommandId, Instant, NodeId, Operation, Sequence, SessionId};
+use crate::types::{
+    Bug, Command, CommandId, Instant, NodeId, Operation, Sequence, SessionId, planted,
+};
 
 use super::{Effect, Learner, ProposerId};
 
 /// How long after its last tick a learner proposes the next one.
 const PERIOD: Duration = Duration::from_millis(200);
+
+/// All waits are so much longer while no lease is about to begin or to expire. One tick still lets
+/// all that time pass.
+const QUIET_EXTRA: Duration = Duration::from_millis(600);
 
 /// How long the other learners wait for a tick, at least. They also wait for a random part of
 /// [`SPREAD_MS`], so that one of them is first.
@@ -72,13 +78,27 @@ pub(super) struct Ticks {
     counted: u64,
     /// When to propose the next tick. Absent while there are no leases.
     due: Option<Instant>,
+    /// Whether `due` is later because the leases are quiet.
+    is_resting: bool,
+    /// How many ticks it has proposed since the last one counted.
+    attempts: u32,
 }
 
 impl Ticks {
     /// `clock` is a random number that was drawn at this start.
     pub(super) fn new(clock: u64, now: Instant) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(clock);
-        Self { clock, rng, proposed: 0, proposed_at: now, counted: 0, due: None }
+        let (proposed_at, is_resting) = (now, false);
+        Self {
+            clock,
+            rng,
+            proposed: 0,
+            proposed_at,
+            counted: 0,
+            due: None,
+            is_resting,
+            attempts: 0,
+        }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -89,11 +109,17 @@ impl Ticks {
     pub(super) fn follow(&mut self, now: Instant, keys: &Store) {
         if !keys.has_leases() {
             self.due = None;
-        } else if self.due.is_none() || keys.ticks() != self.counted {
-            self.counted = keys.ticks();
+            return;
+        }
+        let is_new = self.due.is_none() || keys.ticks() != self.counted;
+        let is_quiet = || keys.has_quiet_leases() || planted(Bug::TickSlowlyAlways);
+        if is_new || self.is_resting && !is_quiet() {
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock);
+            // The reading that has counted may be older than `proposed_at`. A rest would lose time.
+            let was_repeated = std::mem::take(&mut self.attempts) > 1 && is_mine;
+            (self.counted, self.is_resting) = (keys.ticks(), is_quiet() && !was_repeated);
             let due = if is_mine { self.proposed_at + PERIOD } else { self.takeover_at(now) };
-            self.due = Some(due);
+            self.due = Some(if self.is_resting { due + QUIET_EXTRA } else { due });
         }
     }
 
@@ -106,7 +132,8 @@ impl Ticks {
     /// The next tick is proposed now. If it does not count, it is repeated with a new reading.
     fn propose(&mut self, now: Instant) {
         self.proposed += 1;
-        self.proposed_at = now;
+        self.attempts = self.attempts.saturating_add(1);
+        (self.proposed_at, self.is_resting) = (now, false);
         self.due = Some(self.takeover_at(now));
     }
 
@@ -220,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn one_learner_lets_time_pass_every_200_ms() {
+    fn one_learner_lets_the_time_of_a_long_lease_pass_every_800_ms() {
         for commit_ms in [1, 5, 50, 150] {
             let mut lab = Lab::new(3, commit_ms);
             lab.grant();
@@ -229,8 +256,19 @@ mod tests {
             let passed = lab.passes_in(60_000);
             assert!(passed.abs_diff(60_000) <= 200, "{commit_ms}: {passed}");
             let (who, first) = lab.seen[0];
-            let expected: Vec<_> = (first..=62_000).step_by(200).map(|at| (who, at)).collect();
+            let expected: Vec<_> = (first..=62_000).step_by(800).map(|at| (who, at)).collect();
             assert_eq!(lab.seen, expected, "{commit_ms}");
+        }
+    }
+
+    #[test]
+    fn slow_commits_lose_no_time() {
+        for commit_ms in [450, 600, 750, 950] {
+            let mut lab = Lab::new(3, commit_ms);
+            lab.grant();
+            lab.pass(5_000);
+            let passed = lab.passes_in(60_000);
+            assert!(passed.abs_diff(60_000) <= 1_000, "{commit_ms}: {passed}");
         }
     }
 
@@ -244,9 +282,9 @@ mod tests {
         lab.seen.clear();
         lab.pass(2_000);
         let (next, first) = lab.seen[0];
-        assert!(next != who && (500..=705).contains(&(first - last)), "{first} after {last}");
+        assert!(next != who && (1100..=1305).contains(&(first - last)), "{first} after {last}");
         lab.gone = None;
-        assert!(lab.passes_in(10_000).abs_diff(10_000) <= 200, "the first one follows again");
+        assert!(lab.passes_in(10_000).abs_diff(10_000) <= 800, "the first one follows again");
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub struct CheckpointSchedule {
     written: u64,
     /// Whether the log writer needs one to delete old slots.
     is_wanted: bool,
+    /// By how many eighths this learner waits longer.
+    eighths: u64,
 }
 
 impl CheckpointSchedule {
@@ -33,6 +35,13 @@ impl CheckpointSchedule {
     #[must_use]
     pub fn after(slot: Slot) -> Self {
         Self { slot, ..Self::default() }
+    }
+
+    /// Lets the learner at this `place` wait a little longer than the one before it. All learners
+    /// count the same bytes, and would otherwise keep all their disks busy at the same time.
+    #[doc(hidden)]
+    pub fn stagger(&mut self, place: usize) {
+        self.eighths = u64::try_from(place % 3).unwrap_or(0);
     }
 
     /// Counts a delivered slot.
@@ -58,9 +67,10 @@ impl CheckpointSchedule {
     /// Whether a checkpoint begins now, at `slot`. Usually there is one `every` so many slots.
     /// The host must then write one, after the slots that are delivered so far.
     pub fn begins(&mut self, slot: Slot, every: u64, keys_bytes: u64) -> bool {
-        let is_long = slot.beyond(self.slot) >= every || self.request_bytes >= RESTART_BYTES;
+        let own = |bytes: u64| bytes.saturating_add(bytes / 8 * self.eighths);
+        let is_long = slot.beyond(self.slot) >= every || self.request_bytes >= own(RESTART_BYTES);
         let is_due = self.is_wanted && !planted(Bug::SkipWantedCheckpoint)
-            || is_long && self.bytes >= keys_bytes;
+            || is_long && self.bytes >= own(keys_bytes);
         // A second one would wait for the first one, and keep old values in memory meanwhile.
         if !is_due || self.written < self.begun && !planted(Bug::OverlapCheckpoints) {
             return false;
@@ -72,13 +82,27 @@ impl CheckpointSchedule {
 
     /// A checkpoint or a snapshot covers everything through `slot`.
     pub fn count_from(&mut self, slot: Slot) {
-        *self = Self { begun: self.begun, written: self.written, ..Self::after(slot) };
+        let Self { begun, written, eighths, .. } = *self;
+        *self = Self { begun, written, eighths, ..Self::after(slot) };
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn three_learners_begin_a_large_checkpoint_one_after_the_other() {
+        let begins_at = |place| {
+            (0..2000).find(|mib| {
+                let (bytes, request_bytes) = (mib << 20, mib << 20);
+                let mut it = CheckpointSchedule { bytes, request_bytes, ..Default::default() };
+                it.stagger(place);
+                it.begins(Slot::FIRST, 10_000, 800 << 20)
+            })
+        };
+        assert_eq!([0, 1, 2].map(begins_at), [800, 900, 1000].map(Some));
+    }
 
     #[test]
     fn a_checkpoint_waits_until_the_one_before_it_is_written() {

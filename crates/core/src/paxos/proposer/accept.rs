@@ -19,6 +19,7 @@ use crate::paxos::message::{
     Accepted, JournalPressure, Outbound, RejectReason, Submission, ToAcceptor, ToGateway,
     ToLearner, ToWitness, Vote,
 };
+use crate::paxos::transit::transit;
 
 #[derive(Debug)]
 struct InFlight {
@@ -62,6 +63,8 @@ pub(super) struct Leading {
     in_flight: BTreeMap<Slot, InFlight>,
     /// Size of all batches in flight.
     in_flight_bytes: usize,
+    /// The slot that was chosen last, and when. Later ones have waited behind it until then.
+    last_chosen: (Slot, Instant),
     /// Commands that are in flight, or chosen but not delivered yet. If a gateway repeats one of
     /// them, it is not proposed again. Otherwise slow learners would fall behind more and more.
     ids: BTreeSet<CommandId>,
@@ -99,6 +102,7 @@ impl Leading {
             first_own: next_slot,
             in_flight: BTreeMap::new(),
             in_flight_bytes: 0,
+            last_chosen: (Slot::ZERO, now),
             ids: BTreeSet::new(),
             undelivered: BTreeMap::new(),
             delivered: Slot::ZERO,
@@ -256,8 +260,12 @@ impl Leading {
     /// time.
     fn resend_overdue(&mut self, now: Instant, timeout: Duration, out: &mut Vec<Effect>) {
         let first_unchosen = self.first_unchosen();
+        let (chosen, chosen_at) = self.last_chosen;
+        let backlog = transit(self.in_flight_bytes);
         for (&slot, proposal) in &mut self.in_flight {
-            if now.since(proposal.sent_at) < timeout * 2_u32.pow(proposal.resends) {
+            let has_waited = slot > chosen && !planted(Bug::ResendBehindBacklog);
+            let since = if has_waited { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
+            if now.since(since) < backlog.max(timeout * 2_u32.pow(proposal.resends)) {
                 continue;
             }
             proposal.sent_at = now;
@@ -547,6 +555,7 @@ impl Proposer {
         if !is_chosen {
             return;
         }
+        leading.last_chosen = (vote.slot, now);
         let (votes, since) = (proposal.votes, proposal.sent_at);
         if !spare_delay.is_zero() && leading.spares.is_front_late(&votes, since, now, spare_delay) {
             leading.spares.tell(membership.quorum(), out);

@@ -19,8 +19,13 @@ use crate::paxos::epochs::tell;
 use crate::paxos::message::{Identity, Outbound, ToAcceptor, ToLearner};
 use crate::paxos::reminders::Memory;
 
-/// The longest time in which no slot opens. Then the leader goes on writing, and tries again later.
-const DRAIN_MAX: Duration = Duration::from_millis(100);
+/// For how long no slot opens. Then the leader goes on writing, and tries again later. The time
+/// doubles whenever it was too short, because disks and links may be slow.
+const DRAIN_MIN: Duration = Duration::from_millis(100);
+const DRAIN_MAX: Duration = Duration::from_millis(3200);
+
+/// How many times the wait for the answers of a round can double. A new round discards them.
+const ROUNDS_DOUBLING: u32 = 3;
 
 /// How many times the wait after a drain in vain can double.
 const DRAINS_DOUBLING: u32 = 6;
@@ -118,6 +123,10 @@ pub(super) struct Change {
     /// When it may drain next, and how often it did so in vain.
     drain_at: Instant,
     drains: u32,
+    /// How long the next drain may take.
+    drain: Duration,
+    /// How many rounds have ended without enough answers.
+    silent_rounds: u32,
 }
 
 impl Change {
@@ -135,11 +144,19 @@ impl Change {
             draining_until: None,
             drain_at: now,
             drains: 0,
+            drain: DRAIN_MIN,
+            silent_rounds: 0,
         }
     }
 
     pub(super) const fn is_draining(&self) -> bool {
         self.draining_until.is_some()
+    }
+
+    fn lengthen_drain(&mut self) {
+        if !planted(Bug::KeepShortDrain) {
+            self.drain = DRAIN_MAX.min(self.drain * 2);
+        }
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -262,7 +279,7 @@ impl Proposer {
         let Some(change) = &mut leading.change else { return };
         change.nonce = nonce;
         change.asked_at = now;
-        change.due_at = now + self.config.settings.resend;
+        change.due_at = now + self.config.settings.resend * 2_u32.pow(change.silent_rounds);
         change.acceptors.clear();
         if !planted(Bug::CountOldReports) {
             change.learners.clear();
@@ -337,7 +354,8 @@ impl Proposer {
             } else if now >= until {
                 change.draining_until = None;
                 change.drains = (change.drains + 1).min(DRAINS_DOUBLING);
-                change.drain_at = now + DRAIN_MAX * 2_u32.pow(change.drains);
+                change.lengthen_drain();
+                change.drain_at = now + change.drain.max(DRAIN_MIN * 2_u32.pow(change.drains));
                 self.ask_members(now, out);
             }
             return;
@@ -348,8 +366,10 @@ impl Proposer {
         }
         if next.is_some() {
             // Learners that took long to store what they had to are too far behind to drain now.
-            if now.since(change.asked_at) <= DRAIN_MAX {
-                change.draining_until = Some(now + DRAIN_MAX);
+            if now.since(change.asked_at) <= change.drain {
+                change.draining_until = Some(now + change.drain);
+            } else if change.asked_at >= change.drain_at {
+                change.lengthen_drain();
             }
         } else if now < change.due_at {
             return;
@@ -359,6 +379,8 @@ impl Proposer {
             self.given_up = Some(ChangeStatus { is_over: true, ..change.status() });
             leading.change = None;
             return;
+        } else if change.nonce > 0 {
+            change.silent_rounds = (change.silent_rounds + 1).min(ROUNDS_DOUBLING);
         }
         self.ask_members(now, out);
     }

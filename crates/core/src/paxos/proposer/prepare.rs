@@ -233,6 +233,7 @@ impl Proposer {
         page: PromisePage,
         out: &mut Vec<Effect>,
     ) {
+        let give_up_at = now + self.timeout();
         // Ignore late promises for an earlier ballot, and repeated pages.
         let Phase::Preparing(preparing) = &mut self.phase else { return };
         let is_late = preparing.ballot != ballot && !planted(Bug::LatePromise);
@@ -245,6 +246,9 @@ impl Proposer {
             out.push(Effect::Event(Event::Promised { ballot, acceptor }));
         } else {
             preparing.resend_to(acceptor, out);
+            // Phase 1 may have many pages. Only silence ends it.
+            preparing.resend_at = now + self.config.settings.resend;
+            preparing.give_up_at = give_up_at;
         }
         let complete = preparing.complete;
         if self.is_phase1(&complete) {

@@ -153,6 +153,26 @@ pub fn decode(mut frame: Bytes) -> Result<Envelope, WireError> {
     }
 }
 
+/// The values at the end of an encoded frame. They are empty if it is no frame.
+#[doc(hidden)]
+#[must_use]
+pub fn payload(frame: &[u8]) -> &[u8] {
+    let Some((header, rest)) = frame.split_first_chunk::<HEADER_BYTES>() else { return &[] };
+    let [_, _, _, flags, _, _, _, _, _, _, _, _, length @ ..] = *header;
+    let epoch = if flags & LATER_EPOCH == 0 { 0 } else { LATER_EPOCH_BYTES };
+    let body = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
+    rest.get(body.saturating_add(epoch)..).unwrap_or_default()
+}
+
+/// Whether an encoded frame only shows that a node lives, so that it may overtake others. The
+/// heartbeat for a learner may not: the learner would fetch the slots that are on their way.
+#[doc(hidden)]
+#[must_use]
+pub fn is_heartbeat(frame: &[u8]) -> bool {
+    use kind::{HEARTBEAT_ACK, LEADING, PROPOSER_HEARTBEAT, WITNESS_HEARTBEAT};
+    matches!(frame, [_, WITNESS_HEARTBEAT | HEARTBEAT_ACK | PROPOSER_HEARTBEAT | LEADING, ..])
+}
+
 /// The next `count` bytes.
 fn take(bytes: &mut Bytes, count: u32) -> Result<Bytes, WireError> {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
