@@ -38,6 +38,7 @@ pub use access::{Bearer, Caller, Guard, Needs, Right};
 pub use address::Address;
 pub use body::{Body, BodyLimit};
 pub(crate) use boxed::boxed;
+pub(crate) use client::SharedPool;
 pub use client::{ClientError, ClientLimits, HttpClient, Reply};
 pub use http2::MayWait;
 pub use identity::{ClusterId, OfCluster, OtherCluster, epoch_of};

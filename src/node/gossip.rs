@@ -127,7 +127,8 @@ fn settings_of(config: &Config) -> GossipConfig {
     gossip_config.suspect_after = ms(settings.suspect_ms);
     gossip_config.dead_after = ms(settings.dead_ms);
     gossip_config.forget_after = ms(settings.forget_ms);
-    gossip_config.exchange_timeout = EXCHANGE_TIMEOUT;
+    // A call may wait as long again for a connection.
+    gossip_config.exchange_timeout = 2 * EXCHANGE_TIMEOUT;
     gossip_config
 }
 
@@ -387,10 +388,12 @@ impl Task {
             });
         }
         let Ok(json) = serde_json::to_vec(&request) else { return };
-        let http = self.shared.http.clone();
+        let shared = self.shared.clone();
         self.await_end(async move {
             let address = http::Address::new(to.host.as_str(), to.port.get());
-            match http.post_json(&address, "/gossip", Bytes::from(json), EXCHANGE_TIMEOUT).await {
+            let (pool, json) = (&shared.neighbours.gossip_pool, Bytes::from(json));
+            match pool.post_json(&shared.http, (&address, "/gossip"), json, EXCHANGE_TIMEOUT).await
+            {
                 Ok(reply) => Call::Ended(to, GossipReply::parse(&reply.body).ok()),
                 Err(ClientError::OtherCluster { other, .. }) => Call::Stranger(to, other),
                 Err(_) => Call::Ended(to, None),

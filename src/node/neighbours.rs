@@ -12,8 +12,8 @@ use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
 use super::learner::LearnerHandle;
 use super::metrics::Metrics;
-use crate::http::ClusterId;
-use crate::http::link::LinkEvent;
+use crate::http::link::{LinkEvent, Trunks};
+use crate::http::{ClusterId, SharedPool};
 use crate::paxos::message::{
     Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
 };
@@ -29,6 +29,8 @@ pub struct Neighbours {
     /// The acceptor that started first, with its metrics.
     pub(super) acceptor: OnceLock<(AcceptorHandle, Metrics)>,
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
+    pub(super) trunks: Arc<Trunks>,
+    pub(super) gossip_pool: SharedPool,
 }
 
 #[derive(Debug, Clone)]
@@ -43,6 +45,8 @@ impl Neighbours {
     pub fn new(nodes: BTreeSet<NodeId>) -> Self {
         let gossips = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
         Self {
+            trunks: Arc::new(Trunks::of(&nodes)),
+            gossip_pool: SharedPool::default(),
             nodes,
             started: RwLock::default(),
             learner: OnceLock::new(),

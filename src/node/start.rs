@@ -88,6 +88,7 @@ impl PreparedNode {
         let shared_ports = shared_ports(settings.subscribe(), me.host.clone());
         let listed = listed(settings.subscribe()).through(shared_ports.clone());
         let listed = listed.admitting(prepared.admitted());
+        let listed = listed.sharing(neighbours.trunks.clone(), access.guards());
         let identity = identity(&config, &me, incarnation);
         let links = Arc::new(Links::new(
             LinksConfig {

@@ -1,6 +1,8 @@
 //! Callers who need tokens, and nodes that know each other by a key.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::process::{Command, Output};
 
 use paxosd::http::Right;
@@ -125,6 +127,39 @@ fn the_right_to_administer_decides_who_changes_the_members() {
         let mut lines = log.lines().filter(|line| line.contains("administrative call"));
         lines.any(|line| line.contains("tests") && line.contains("/members")).then_some(())
     });
+}
+
+#[test]
+fn a_link_inside_a_trunk_needs_the_key_too() {
+    const OPEN: u8 = 1;
+    const OPENED: u8 = 2;
+    const CLOSE: u8 = 4;
+    without_tls("it plays a node, which needs a certificate then");
+    let cluster = Cluster::ten_with(ask_for_tokens);
+    let key = fs::read_to_string(&cluster.config.api.node_key_file).unwrap();
+    let headers = |node: &str, key: &str| {
+        json!({
+            "upgrade": "paxosd/1", "paxos-version": "1", "paxos-trunk": "1", "paxos-called": "4",
+            "paxos-cluster": cluster.config.cluster.name, "paxos-node": node,
+            "paxos-role": "learner", "paxos-incarnation": "7",
+            "authorization": format!("Bearer {}", key.trim()),
+        })
+    };
+    for (shown, expected) in [(key.as_str(), OPENED), (WRITER, CLOSE)] {
+        let port = cluster.node("acceptor1").api_port;
+        let mut stream = &TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.write_all(b"GET /peer HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\n").unwrap();
+        for (name, value) in headers("98", &key).as_object().unwrap() {
+            write!(stream, "{name}: {}\r\n", value.as_str().unwrap()).unwrap();
+        }
+        stream.write_all(b"\r\n").unwrap();
+        let mut reader = BufReader::new(stream);
+        (&mut reader).lines().map(Result::unwrap).find(String::is_empty).unwrap();
+        let body = headers("99", shown).to_string();
+        let length = u32::try_from(body.len()).unwrap().to_le_bytes();
+        stream.write_all(&[&[OPEN, 1, 0, 0, 0][..], &length, body.as_bytes()].concat()).unwrap();
+        assert_eq!(reader.fill_buf().unwrap()[0], expected);
+    }
 }
 
 #[test]

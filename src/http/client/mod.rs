@@ -4,6 +4,7 @@ mod checked;
 mod connector;
 mod error;
 mod outgoing;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,7 @@ pub use self::error::ClientError;
 use self::error::with_causes;
 pub use self::outgoing::CONTINUE;
 use self::outgoing::Outgoing;
+pub(crate) use self::shared::SharedPool;
 use super::access::Bearer;
 use super::address::Address;
 use super::body::{self, Body, CollectError};

@@ -180,7 +180,7 @@ impl Connection {
             if let Err(error) = self.socket.tcp().readable().await {
                 return End::Broken(error);
             }
-            match self.socket.try_read() {
+            match self.socket.try_read(&mut [0]) {
                 Ok(0) => return End::Closed,
                 Ok(_) => return End::SentData,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -205,11 +205,8 @@ impl Waiting {
             return Err(SendError::Down(to));
         }
         let more = LENGTH_BYTES + frame.len();
-        let bytes = self.permit.bytes().saturating_add(more);
-        // Two links that check at the same moment may exceed the limit by a frame.
-        let is_much = bytes > QUEUE_BYTES_MIN && more > self.permit.budget().free_bytes();
         if self.writing.unwrap_or(0) + self.batch.frames.len() >= frames_max
-            || self.permit.bytes() > 0 && (bytes > QUEUE_BYTES_MAX || is_much)
+            || !has_room(&self.permit, more)
         {
             return Err(SendError::Full(to));
         }
@@ -241,6 +238,14 @@ impl Waiting {
         self.batch = written;
         !self.batch.is_empty()
     }
+}
+
+/// Whether `more` bytes may wait for a peer, besides those of `permit`.
+pub(super) fn has_room(permit: &OwnedPermit, more: usize) -> bool {
+    let bytes = permit.bytes().saturating_add(more);
+    // Two links that check at the same moment may exceed the limit by a frame.
+    let is_much = bytes > QUEUE_BYTES_MIN && more > permit.budget().free_bytes();
+    permit.bytes() == 0 || bytes <= QUEUE_BYTES_MAX && !is_much
 }
 
 /// The next data to write. Small frames are copied together, large ones are written without a copy.

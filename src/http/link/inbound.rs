@@ -16,19 +16,21 @@ use tokio::sync::mpsc;
 use tokio_util::codec::Decoder;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{Instrument as _, debug, info, warn};
+use tracing::{Instrument as _, Span, debug, info, warn};
 
+use super::trunk::{self, Caller, Inlet, Listener};
 use super::twins::{Claimant, KNOWS_TWINS, Twins};
 use super::{
     CALLED, Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, field,
     notice_silence,
 };
+use crate::http::Needs;
 use crate::http::body::Body;
 use crate::http::poll_on_wake::PollOnWake;
 use crate::http::problem::Problem;
 use crate::http::server::Wire;
 use crate::http::stream::Stream;
-use crate::http::tls::{Certificate, Outdated, Secured, Tls};
+use crate::http::tls::{Outdated, Secured, Tls};
 use crate::types::NodeId;
 
 /// Bytes that one read may fill: many small frames, or a part of a large one.
@@ -84,6 +86,15 @@ pub struct InboundLinks<D> {
     next_link: AtomicU64,
     /// Locked only to look something up, never while waiting.
     current: Mutex<BTreeMap<NodeId, Claim>>,
+    /// What the log lines of its node carry.
+    span: Span,
+}
+
+/// Where the frames of a link come from.
+enum Source {
+    Shared(Inlet),
+    /// A connection, and the bytes that were already read from it.
+    Own(Stream, Bytes),
 }
 
 /// Marks a link as the current one of its peer.
@@ -144,7 +155,7 @@ impl<D: Deliver> InboundLinks<D> {
         shutdown: CancellationToken,
         tracker: TaskTracker,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        let links = Arc::new(Self {
             config,
             twins,
             sink,
@@ -153,7 +164,12 @@ impl<D: Deliver> InboundLinks<D> {
             tracker,
             next_link: AtomicU64::new(1),
             current: Mutex::new(BTreeMap::new()),
-        })
+            span: Span::current(),
+        });
+        if let Some(trunks) = &links.config.listed.trunks {
+            trunks.listen(links.config.me.node, Arc::<Self>::downgrade(&links));
+        }
+        links
     }
 
     /// Answers a request for a link. Either it returns 101 and reads frames from then on, or it
@@ -165,19 +181,15 @@ impl<D: Deliver> InboundLinks<D> {
     /// HTTP/1.0 has no upgrades. Such a request only asks who is here, and gets 200.
     pub fn accept(self: &Arc<Self>, request: &mut Request<Incoming>) -> Response<Body> {
         let mut response = Response::new(Body::empty());
-        let secured = request.extensions().get::<Secured>().cloned();
+        let known = request.extensions();
+        let caller = Caller {
+            secured: known.get().cloned(),
+            from: known.get().copied(),
+            port: known.get().copied(),
+        };
         let is_question = request.version() == Version::HTTP_10;
-        let checked = self.check(request.headers()).and_then(|peer| {
-            self.config.listed.refusal(peer.node).map_or(Ok(()), Err)?;
-            self.check_certificate(&peer, secured.as_ref())?;
-            if !is_question {
-                let caller = Claimant::of(&peer, request.headers(), request.extensions().get());
-                let name = || self.config.names.of(peer.node);
-                self.twins.admit(caller).map_err(|why| why.problem(&name()))?;
-            }
-            Ok(peer)
-        });
-        let peer = match checked {
+        let checked = if is_question { Self::identify } else { Self::admit };
+        let peer = match checked(self, request.headers(), &caller) {
             Ok(peer) => peer,
             Err(problem) => {
                 // A misconfigured peer retries for ever, and warns about it in its own log.
@@ -195,10 +207,42 @@ impl<D: Deliver> InboundLinks<D> {
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
         response.headers_mut().insert(UPGRADE, PROTOCOL);
-        let upgrade = hyper::upgrade::on(request);
-        let link = Arc::clone(self).run(upgrade, peer, secured);
+        let is_offered = request.headers().get(trunk::HEADER) == Some(&trunk::VERSION);
+        let trunks = self.config.listed.trunks.clone().filter(|_| is_offered);
+        if trunks.is_some() {
+            response.headers_mut().insert(trunk::HEADER, trunk::VERSION);
+        }
+        let (upgrade, links) = (hyper::upgrade::on(request), Arc::clone(self));
+        let link = async move {
+            let source = match (open(upgrade).await, trunks) {
+                (Ok(opened), Some(trunks)) => {
+                    Source::Shared(trunk::receive(opened, trunks, caller.clone(), &links.config))
+                }
+                (Ok((stream, early)), None) => Source::Own(stream, early),
+                (Err(error), _) => {
+                    return debug!(node = %peer.node, %error, "a link broke while it opened");
+                }
+            };
+            links.run(source, peer, caller.secured).await;
+        };
         self.tracker.spawn(link.in_current_span());
         response
+    }
+
+    /// The node that calls, if it is one of this cluster.
+    fn identify(&self, headers: &HeaderMap, caller: &Caller) -> Result<Identity, Problem> {
+        let peer = self.check(headers)?;
+        self.config.listed.refusal(peer.node).map_or(Ok(()), Err)?;
+        self.check_certificate(&peer, caller.secured.as_ref())?;
+        Ok(peer)
+    }
+
+    /// The same, unless it may be a twin.
+    fn admit(&self, headers: &HeaderMap, caller: &Caller) -> Result<Identity, Problem> {
+        let peer = self.identify(headers, caller)?;
+        let claimant = Claimant::of(&peer, headers, caller.from.as_ref());
+        self.twins.admit(claimant).map_err(|why| why.problem(&self.config.names.of(peer.node)))?;
+        Ok(peer)
     }
 
     fn check(&self, headers: &HeaderMap) -> Result<Identity, Problem> {
@@ -247,21 +291,22 @@ impl<D: Deliver> InboundLinks<D> {
 
     /// With TLS, a node must show its own certificate, so that no node can play another that the
     /// configuration lists. A node that is not listed may have any other name.
-    fn check_certificate(&self, peer: &Identity, secured: Option<&Secured>) -> Result<(), Problem> {
-        let Some(Secured { certificate }) = secured else { return Ok(()) };
+    fn is_certified(&self, node: NodeId, secured: Option<&Secured>) -> bool {
+        let Some(Secured { certificate }) = secured else { return true };
         let listed = self.config.listed.now();
-        let is_right = |certificate: &Certificate| match listed.get(&peer.node) {
-            Some(name) => certificate.is_of(name),
-            None => {
-                certificate.is_of_a_node() && !listed.values().any(|name| certificate.is_of(name))
-            }
-        };
+        certificate.as_ref().is_some_and(|shown| match listed.get(&node) {
+            Some(name) => shown.is_of(name),
+            None => shown.is_of_a_node() && !listed.values().any(|name| shown.is_of(name)),
+        })
+    }
+
+    fn check_certificate(&self, peer: &Identity, secured: Option<&Secured>) -> Result<(), Problem> {
+        if self.is_certified(peer.node, secured) {
+            return Ok(());
+        }
         let name = self.config.names.of(peer.node);
-        let shown = match certificate {
-            Some(certificate) if is_right(certificate) => return Ok(()),
-            Some(certificate) => certificate.to_string(),
-            None => "no certificate".to_owned(),
-        };
+        let shown = secured.and_then(|it| it.certificate.as_ref());
+        let shown = shown.map_or_else(|| "no certificate".to_owned(), ToString::to_string);
         if let Some(certificates) = self.config.tls.now() {
             certificates.warn(&format!("refused a link of {name}: the caller has {shown}"));
         }
@@ -269,15 +314,7 @@ impl<D: Deliver> InboundLinks<D> {
             .detail(format!("{name} must show its own certificate, but this caller has {shown}")))
     }
 
-    async fn run(self: Arc<Self>, upgrade: OnUpgrade, peer: Identity, secured: Option<Secured>) {
-        let opened = match upgrade.await {
-            Ok(upgraded) => bare(upgraded, Wire::into_stream),
-            Err(error) => Err(io::Error::other(error)),
-        };
-        let (stream, early) = match opened {
-            Ok(opened) => opened,
-            Err(error) => return debug!(node = %peer.node, %error, "a link broke while it opened"),
-        };
+    async fn run(self: Arc<Self>, source: Source, peer: Identity, secured: Option<Secured>) {
         let node = peer.node;
         let claim = self.claim(node).await;
         let link = claim.link;
@@ -305,7 +342,7 @@ impl<D: Deliver> InboundLinks<D> {
         let end = tokio::select! {
             biased;
             end = must_end => end,
-            end = self.read(node, link, stream, early) => end,
+            end = self.read(node, link, source) => end,
         };
         match &end {
             End::Garbage(_) | End::Refused(_) => {
@@ -358,10 +395,16 @@ impl<D: Deliver> InboundLinks<D> {
     }
 
     /// Reads and delivers until the link ends.
-    async fn read(&self, node: NodeId, link: LinkId, mut stream: Stream, early: Bytes) -> End {
-        if let Err(error) = notice_silence(stream.tcp()) {
-            return End::Broken(error);
-        }
+    async fn read(&self, node: NodeId, link: LinkId, source: Source) -> End {
+        let (mut stream, early) = match source {
+            Source::Own(stream, early) => (stream, early),
+            Source::Shared(mut inlet) => loop {
+                let Some(frames) = inlet.next().await else { return End::Closed };
+                if let Err(error) = self.sink.deliver(node, link, frames).await {
+                    return End::Refused(error);
+                }
+            },
+        };
         let mut codec = codec(self.config.frame_bytes_max);
         let mut buffer = BytesMut::from(early);
         loop {
@@ -391,6 +434,30 @@ impl<D: Deliver> InboundLinks<D> {
             }
         }
     }
+}
+
+impl<D: Deliver> Listener for InboundLinks<D> {
+    fn join(self: Arc<Self>, headers: &HeaderMap, caller: &Caller, inlet: Inlet) -> bool {
+        // The nodes of a process may have a certificate each. That is worth no warning.
+        let is_covered = |node| self.is_certified(node, caller.secured.as_ref());
+        if self.shutdown.is_cancelled() || !super::caller(headers).is_some_and(is_covered) {
+            return false;
+        }
+        let guard = self.config.listed.guards.as_ref().map(|it| it.borrow().clone());
+        if guard.is_none_or(|it| it.authorize(Needs::Node, &caller.request(headers)).is_err()) {
+            return false;
+        }
+        let Ok(peer) = self.admit(headers, caller) else { return false };
+        let link = self.clone().run(Source::Shared(inlet), peer, caller.secured.clone());
+        self.tracker.spawn(link.instrument(self.span.clone()));
+        true
+    }
+}
+
+async fn open(upgrade: OnUpgrade) -> io::Result<(Stream, Bytes)> {
+    let (stream, early) = bare(upgrade.await.map_err(io::Error::other)?, Wire::into_stream)?;
+    notice_silence(stream.tcp())?;
+    Ok((stream, early))
 }
 
 impl<D> fmt::Debug for InboundLinks<D> {

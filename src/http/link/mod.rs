@@ -11,12 +11,15 @@
 //! end of its stream at once. A frame is a length (32 bits, little endian) and that many bytes of
 //! any content.
 //!
+//! Between current programs, the links of two processes share such a connection: see `trunk`.
+//!
 //! If two processes use one id, [`Twins`] decides which of them gets the link.
 
 mod connection;
 mod inbound;
 mod outbound;
 mod socket;
+mod trunk;
 mod twins;
 
 use std::collections::BTreeMap;
@@ -36,6 +39,7 @@ use tokio_util::codec::LengthDelimitedCodec;
 
 pub use inbound::{BadFrame, Deliver, InboundConfig, InboundLinks};
 pub use outbound::{Links, LinksConfig, SendError};
+pub(crate) use trunk::Trunks;
 pub use twins::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
 
 use super::address::Address;
@@ -44,6 +48,7 @@ use super::problem::Problem;
 use super::shared_ports::SharedPorts;
 use super::stream::Stream;
 use crate::gossip::Admitted;
+use crate::http::Guard;
 use crate::types::{FormatVersion, Incarnation, NodeId, Role};
 
 /// The path that opens a link.
@@ -114,18 +119,33 @@ pub struct Listed {
     look_up: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
     shared_ports: SharedPorts,
     admitted: watch::Receiver<Admitted>,
+    /// Without them, each link has its own connection.
+    trunks: Option<Arc<Trunks>>,
+    /// Decides about the links that open inside a trunk, which pass no route.
+    guards: Option<watch::Receiver<Arc<Guard>>>,
 }
 
 impl Listed {
     /// Nodes that `look_up` gives.
     pub fn new(look_up: impl Fn() -> BTreeMap<NodeId, String> + Send + Sync + 'static) -> Self {
         let (_, admitted) = watch::channel(Admitted::default());
-        Self { look_up: Arc::new(look_up), shared_ports: SharedPorts::default(), admitted }
+        Self {
+            look_up: Arc::new(look_up),
+            shared_ports: SharedPorts::default(),
+            admitted,
+            trunks: None,
+            guards: None,
+        }
     }
 
     /// The same nodes, in a cluster that lets only the `admitted` ones take part.
     pub(crate) fn admitting(self, admitted: watch::Receiver<Admitted>) -> Self {
         Self { admitted, ..self }
+    }
+
+    /// The same nodes, whose links go through `trunks` where the peer knows them.
+    pub(crate) fn sharing(self, trunks: Arc<Trunks>, guards: watch::Receiver<Arc<Guard>>) -> Self {
+        Self { trunks: Some(trunks), guards: Some(guards), ..self }
     }
 
     /// The refusal for a call of `node`, if it may not take part.

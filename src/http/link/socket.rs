@@ -98,17 +98,18 @@ impl LinkSocket {
     }
 
     /// Reads what the peer has sent: the number of bytes, 0 at the end.
-    pub(super) fn try_read(&self) -> io::Result<usize> {
-        let Some(tls) = &self.tls else { return self.tcp.try_read(&mut [0; 1]) };
+    pub(super) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &self.tls else { return self.tcp.try_read(buffer) };
         let mut tls = lock(tls);
         loop {
+            match tls.reader().read(buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => return read,
+            }
             if tls.read_tls(&mut Now(&self.tcp))? == 0 {
                 return Ok(0);
             }
-            let state = tls.process_new_packets().map_err(io::Error::other)?;
-            if state.plaintext_bytes_to_read() > 0 || state.peer_has_closed() {
-                return Ok(state.plaintext_bytes_to_read());
-            }
+            tls.process_new_packets().map_err(io::Error::other)?;
         }
     }
 }

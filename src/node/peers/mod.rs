@@ -120,11 +120,9 @@ impl Peers {
                 }
             });
         }
-        for (to, frames) in by_node {
-            for error in self.links.send_now(to, frames) {
-                debug!(%to, %error, "message dropped");
-                dropped += 1;
-            }
+        for error in self.links.send_all_now(by_node) {
+            debug!(%error, "message dropped");
+            dropped += 1;
         }
         // Last, because their work can begin at once, on this thread.
         for (to, messages) in near {

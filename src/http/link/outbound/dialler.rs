@@ -7,24 +7,20 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::upgrade::{DialError, dial, who_is_at};
+use super::carrier::Carrier;
+use super::upgrade::{DialError, who_is_at};
 use super::{LinksConfig, Queue};
 use crate::budget::MemoryBudget;
 use crate::http::address::Address;
-use crate::http::link::connection::{Connection, End};
-use crate::http::link::socket::LinkSocket;
+use crate::http::link::LinkEvent;
+use crate::http::link::connection::End;
 use crate::http::link::twins::{TWIN_PAUSE, Twins};
-use crate::http::link::{Identity, LinkEvent};
 use crate::http::poll_on_wake::PollOnWake;
-use crate::http::stream::Stream;
 use crate::types::{FormatVersion, Incarnation, NodeId};
-
-/// How long waiting frames may take to be sent when the node stops.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Dialler {
     pub(super) node: NodeId,
@@ -48,6 +44,8 @@ impl Dialler {
         loop {
             let address = self.address.borrow_and_update().clone();
             let asked = Instant::now();
+            let open =
+                Carrier::open((self.node, &address), &self.config, &self.twins, &self.budget);
             let dialled = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -55,15 +53,15 @@ impl Dialler {
                     Ok(()) => continue,
                     Err(_) => return,
                 },
-                dialled = dial(self.node, &address, &self.config, &self.twins) => dialled,
+                dialled = Box::pin(open) => dialled,
             };
             let is_twin = matches!(dialled, Err(DialError::Twin { .. } | DialError::LeftAlone));
             match dialled {
-                Ok((stream, peer)) => {
-                    let since = Instant::now();
-                    self.twins.answered(self.node, (peer.incarnation, address.clone()), asked);
-                    self.keep(stream, &peer, &address).await;
-                    self.twins.unlinked(self.node, peer.incarnation);
+                Ok(carrier) => {
+                    let (since, (incarnation, _)) = (Instant::now(), carrier.peer());
+                    self.twins.answered(self.node, (incarnation, address.clone()), asked);
+                    self.keep(Arc::new(carrier), &address).await;
+                    self.twins.unlinked(self.node, incarnation);
                     // A peer that accepts links and drops them at once is dialled with longer and
                     // longer pauses.
                     if since.elapsed() >= self.config.retry_max {
@@ -108,32 +106,30 @@ impl Dialler {
     }
 
     /// Uses the connection until it ends.
-    async fn keep(&mut self, stream: Stream, peer: &Identity, address: &Address) {
-        let (node, format) = (self.node, peer.format);
+    async fn keep(&mut self, carrier: Arc<Carrier>, address: &Address) {
+        let (node, format, (incarnation, secured)) = (self.node, carrier.format(), carrier.peer());
         let (address, _) = self.config.listed.locate(address);
-        let frames_max = self.config.queue_frames_max;
-        let secured = stream.secured();
-        let socket = match LinkSocket::new(stream) {
-            Ok(socket) => socket,
-            Err(error) => return debug!(%node, %error, "cannot write to the link"),
-        };
-        let connection = Arc::new(Connection::new(socket, frames_max, &self.budget, format));
         let is_old = usize::from(format < FormatVersion::NEWEST);
         self.old_peers.fetch_add(is_old, Ordering::Relaxed);
-        self.queue.set(Some(connection.clone()));
+        self.queue.set(Some(carrier.clone()));
         self.last_failure = None;
         let name = self.config.names.of(node);
         info!(%node, %name, %address, "outbound link is up");
         self.tell(LinkEvent::OutboundUp(node)).await;
         let end = tokio::select! {
             biased;
-            end = self.write(&connection) => end,
-            outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
-            () = PollOnWake::new(self.moves(peer.incarnation)) => End::Moved,
+            end = carrier.carry(&self.stop) => end,
+            outdated = self.config.tls.outdates(secured) => End::Outdated(outdated),
+            () = PollOnWake::new(self.moves(incarnation)) => End::Moved,
         };
         self.queue.set(None);
         self.old_peers.fetch_sub(is_old, Ordering::Relaxed);
-        connection.close();
+        match (&*carrier, &end) {
+            (Carrier::Own(connection, ..), _) => connection.close(),
+            // The next link must not open in the same connection.
+            (Carrier::Shared(it), End::Moved | End::Outdated(_)) => it.trunk.cut(&end.to_string()),
+            (Carrier::Shared(_), _) => {}
+        }
         if matches!(end, End::Stopped) {
             info!(%node, %name, "outbound link is down: {end}");
         } else {
@@ -167,33 +163,5 @@ impl Dialler {
         if self.events.send(event).await.is_err() {
             debug!(?event, "nobody receives link events any more");
         }
-    }
-
-    /// Writes frames until the link ends. The peer sends nothing, but this reads all the same,
-    /// because the end of the stream is the first sign that the peer is gone.
-    async fn write(&self, connection: &Connection) -> End {
-        loop {
-            tokio::select! {
-                biased;
-                () = self.stop.cancelled() => break,
-                end = connection.ended() => return end,
-                () = connection.wake.notified() => {}
-            }
-            tokio::select! {
-                biased;
-                end = connection.ended() => return end,
-                written = connection.write_batch() => {
-                    if let Err(error) = written {
-                        return End::Broken(error);
-                    }
-                }
-            }
-        }
-        match timeout(FLUSH_TIMEOUT, connection.flush()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(node = %self.node, %error, "the last frames did not leave"),
-            Err(_) => debug!(node = %self.node, "the last frames did not leave in time"),
-        }
-        End::Stopped
     }
 }

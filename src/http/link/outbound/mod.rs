@@ -1,7 +1,8 @@
 //! The dialling side of links: a queue of frames for each peer.
 //!
-//! `dialler` keeps the connection to one peer and writes its queue. `upgrade` opens a connection.
+//! `dialler` keeps the link to one peer, and `carrier` writes it. `upgrade` opens a connection.
 
+mod carrier;
 mod dialler;
 mod upgrade;
 
@@ -19,10 +20,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
+use self::carrier::Carrier;
 use self::dialler::Dialler;
 #[cfg(test)]
 pub(super) use self::upgrade::dial;
-use super::connection::Connection;
 use super::twins::Twins;
 use super::{Identity, LinkEvent, Listed, NodeNames};
 use crate::budget::{Budgets, MemoryBudget};
@@ -105,14 +106,14 @@ struct Peer {
 /// The current connection, if there is one. Each connection has its own frames, so that no frame is
 /// sent over a later one.
 #[derive(Clone, Default)]
-struct Queue(Arc<RwLock<Option<Arc<Connection>>>>);
+struct Queue(Arc<RwLock<Option<Arc<Carrier>>>>);
 
 impl Queue {
-    fn set(&self, connection: Option<Arc<Connection>>) {
+    fn set(&self, connection: Option<Arc<Carrier>>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = connection;
     }
 
-    fn get(&self) -> Option<Arc<Connection>> {
+    fn get(&self) -> Option<Arc<Carrier>> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -195,24 +196,35 @@ impl Links {
     /// When the frame was not queued: it was certainly not sent.
     pub fn send(&self, node: NodeId, frame: Bytes) -> Result<(), SendError> {
         self.measure(&frame)?;
-        self.connection(node)?.push(node, frame)
+        self.connection(node)?.push(node, frame, self.config.queue_frames_max)
     }
 
     /// Queues frames for `node`, and writes them before it returns if the peer reads fast enough.
     /// For a thread outside the runtime, this avoids waking the link's task. Never waits. Returns
     /// an error for each frame that was certainly not sent.
-    pub fn send_now(&self, node: NodeId, mut frames: Vec<Bytes>) -> Vec<SendError> {
-        let mut refused = Vec::new();
-        frames.retain(|frame| match self.measure(frame) {
-            Ok(()) => true,
-            Err(error) => {
-                refused.push(error);
-                false
+    pub fn send_now(&self, node: NodeId, frames: Vec<Bytes>) -> Vec<SendError> {
+        self.send_all_now(vec![(node, frames)])
+    }
+
+    /// The same for several nodes, with one write for each trunk.
+    pub(crate) fn send_all_now(&self, by_node: Vec<(NodeId, Vec<Bytes>)>) -> Vec<SendError> {
+        let (mut refused, mut trunks) = (Vec::new(), Vec::new());
+        for (node, mut frames) in by_node {
+            frames.retain(|frame| self.measure(frame).map_err(|it| refused.push(it)).is_ok());
+            match self.connection(node).as_deref() {
+                Ok(Carrier::Shared(outlet)) => {
+                    let push = |frame| outlet.push(node, frame, self.config.queue_frames_max).err();
+                    refused.extend(frames.into_iter().filter_map(push));
+                    trunks.push(outlet.trunk.clone());
+                }
+                Ok(Carrier::Own(connection, ..)) => {
+                    refused.extend(connection.push_now(node, frames));
+                }
+                Err(error) => refused.extend(frames.iter().map(|_| error)),
             }
-        });
-        match self.connection(node) {
-            Ok(connection) => refused.extend(connection.push_now(node, frames)),
-            Err(error) => refused.extend(frames.iter().map(|_| error)),
+        }
+        for trunk in trunks {
+            trunk.write_now();
         }
         refused
     }
@@ -222,7 +234,7 @@ impl Links {
         if bytes > bytes_max { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
     }
 
-    fn connection(&self, node: NodeId) -> Result<Arc<Connection>, SendError> {
+    fn connection(&self, node: NodeId) -> Result<Arc<Carrier>, SendError> {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         let peer = peers.get(&node).ok_or(SendError::Unknown(node))?;
         peer.queue.get().ok_or(SendError::Down(node))
@@ -243,7 +255,7 @@ impl Links {
     /// The highest format version that `node` reads, if there is a link to it.
     #[must_use]
     pub fn format_of(&self, node: NodeId) -> Option<FormatVersion> {
-        self.connection(node).ok().map(|connection| connection.format)
+        self.connection(node).ok().map(|connection| connection.format())
     }
 
     /// Whether there is a link to `node` that takes frames.

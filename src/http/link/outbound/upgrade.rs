@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
+use hyper::header::{CONNECTION, HOST, HeaderMap, HeaderValue, UPGRADE};
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
@@ -17,7 +17,7 @@ use crate::http::address::Address;
 use crate::http::body::collect;
 use crate::http::link::connection::End;
 use crate::http::link::twins::{IS_TWIN, KNOWS_TWINS, Twins};
-use crate::http::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence};
+use crate::http::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence, trunk};
 use crate::http::stream::Stream;
 use crate::http::tls::why_refused;
 use crate::types::NodeId;
@@ -73,32 +73,50 @@ impl From<hyper::Error> for DialError {
     }
 }
 
-/// Opens a link to `address`, and checks that `node` answers there.
+/// Opens a link to `address`, and checks that `node` answers there. Also returns whether the
+/// connection is a trunk.
 pub(in crate::http::link) async fn dial(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
     twins: &Twins,
-) -> Result<(Stream, Identity), DialError> {
+) -> Result<(Stream, Identity, bool), DialError> {
     if twins.is_twin_itself() && who_is_at(node, address, config).await?.format < KNOWS_TWINS {
         return Err(DialError::LeftAlone);
     }
     let mut request = request(address, config)?;
-    twins.write_address(request.headers_mut());
-    request.headers_mut().insert(CALLED, HeaderValue::from(u16::from(node.get())));
+    request.headers_mut().extend(link_headers(node, config, twins)?);
+    if config.listed.trunks.is_some() {
+        request.headers_mut().insert(trunk::HEADER, trunk::VERSION);
+    }
     call(node, address, config, |mut sender| async move {
         let answer = sender.send_request(request).await?;
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(refusal(answer).await);
         }
         let peer = identify(node, &answer, config)?;
+        let is_trunk = answer.headers().get(trunk::HEADER) == Some(&trunk::VERSION);
         let (stream, early) = bare(hyper::upgrade::on(answer).await?, TokioIo::into_inner)?;
         if !early.is_empty() {
             return Err(DialError::Connect(io::Error::other(End::SentData)));
         }
-        Ok((stream, peer))
+        Ok((stream, peer, is_trunk))
     })
     .await
+}
+
+/// The headers that say who wants a link to `node`.
+pub(super) fn link_headers(
+    node: NodeId,
+    config: &LinksConfig,
+    twins: &Twins,
+) -> Result<HeaderMap, DialError> {
+    let called = HeaderValue::from(u16::from(node.get()));
+    let mut headers = HeaderMap::from_iter([(UPGRADE, PROTOCOL), (CALLED, called)]);
+    config.me.write(&mut headers)?;
+    config.bearer.write(&mut headers);
+    twins.write_address(&mut headers);
+    Ok(headers)
 }
 
 /// Asks which process of `node` is at `address`. It is the request for a link in HTTP/1.0, which

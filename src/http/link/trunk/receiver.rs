@@ -1,0 +1,271 @@
+//! The listener's end of a trunk. It reads without waiting for any role.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use hyper::{HeaderMap, Request};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::sync::Notify;
+use tracing::{debug, warn};
+
+use super::record::{Assembler, BODY_BYTES_MAX, Record, invalid, kind, number, put};
+use super::{Progress, Trunks, WINDOW_BYTES, cost, lock};
+use crate::http::access::SeparatePort;
+use crate::http::link::{CALLED, CalledFrom, InboundConfig, field};
+use crate::http::poll_on_wake::PollOnWake;
+use crate::http::stream::Stream;
+use crate::http::tls::Secured;
+use crate::types::NodeId;
+
+/// A read has room for at least so many bytes, and the buffer grows by four times as many.
+const READ_BYTES_MIN: usize = 16 << 10;
+
+/// While more frames wait, short ones are copied, so that they keep no read buffer in memory.
+const SHARING_MAX: usize = 16;
+
+/// One for each pair of nodes.
+const LINKS_MAX: usize = 50 * 50;
+
+/// A node that takes links.
+pub(in crate::http::link) trait Listener: Send + Sync {
+    /// Reads `inlet` from now on, unless it refuses the link. Returns whether it does.
+    fn join(self: Arc<Self>, headers: &HeaderMap, caller: &Caller, inlet: Inlet) -> bool;
+}
+
+/// What a connection shows of its dialler.
+#[derive(Debug, Clone)]
+pub(in crate::http::link) struct Caller {
+    pub(in crate::http::link) secured: Option<Secured>,
+    pub(in crate::http::link) from: Option<CalledFrom>,
+    pub(in crate::http::link) port: Option<SeparatePort>,
+}
+
+impl Caller {
+    /// A request with these headers on its connection, as a guard sees it.
+    pub(in crate::http::link) fn request(&self, headers: &HeaderMap) -> Request<()> {
+        let mut request = Request::new(());
+        request.headers_mut().clone_from(headers);
+        if let Some(secured) = self.secured.clone() {
+            request.extensions_mut().insert(secured);
+        }
+        if let Some(port) = self.port {
+            request.extensions_mut().insert(port);
+        }
+        request
+    }
+}
+
+/// The frames of one link in a trunk. Dropping it ends the link.
+pub(in crate::http::link) struct Inlet {
+    link: u32,
+    arrived: Arc<Mailbox<Arrived>>,
+    replies: Arc<Mailbox<BytesMut>>,
+    /// The cost of the frames that were taken since the last credit.
+    taken: usize,
+}
+
+#[derive(Default)]
+struct Mailbox<T> {
+    content: Mutex<T>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct Arrived {
+    frames: Vec<Bytes>,
+    cost: usize,
+    has_ended: bool,
+}
+
+struct Receiver {
+    trunks: Arc<Trunks>,
+    caller: Caller,
+    assembler: Assembler,
+    links: BTreeMap<u32, Arc<Mailbox<Arrived>>>,
+    replies: Arc<Mailbox<BytesMut>>,
+    progress: Arc<Progress>,
+    /// What may wait for a link: its window, and the frame that fills it, with a margin.
+    cost_max: usize,
+}
+
+/// Reads an upgraded connection as a trunk, and returns its first link.
+pub(in crate::http::link) fn receive(
+    (stream, early): (Stream, Bytes),
+    trunks: Arc<Trunks>,
+    caller: Caller,
+    config: &InboundConfig,
+) -> Inlet {
+    let (progress, tls, secured) = (Arc::default(), config.tls.clone(), caller.secured.clone());
+    lock(&trunks.arrivals).retain(|it| it.strong_count() > 0);
+    lock(&trunks.arrivals).push(Arc::downgrade(&progress));
+    let mut receiver = Receiver {
+        trunks,
+        caller,
+        assembler: Assembler::new(config.frame_bytes_max),
+        links: BTreeMap::new(),
+        replies: Arc::default(),
+        progress,
+        cost_max: 2 * WINDOW_BYTES + config.frame_bytes_max,
+    };
+    let (first, replies) = (receiver.inlet(0), receiver.replies.clone());
+    // The task belongs to no node. The dialler ends it when all have dropped their links.
+    tokio::spawn(async move {
+        let (reading, writing) = tokio::io::split(stream);
+        let others = PollOnWake::new(async {
+            tokio::select! {
+                ended = reply(writing, &replies) => ended,
+                outdated = tls.outdates(secured.as_ref()) => Err(io::Error::other(outdated)),
+            }
+        });
+        let ended = tokio::select! {
+            biased;
+            ended = others => ended,
+            ended = receiver.read(reading, early.into()) => ended,
+        };
+        match ended {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                warn!(%error, "the inbound links of a peer are cut");
+            }
+            Ok(()) | Err(_) => debug!(?ended, "an inbound trunk has ended"),
+        }
+        receiver.links.values().for_each(|link| link.change(|it| it.has_ended = true));
+    });
+    first
+}
+
+async fn reply(mut stream: WriteHalf<Stream>, replies: &Mailbox<BytesMut>) -> io::Result<()> {
+    loop {
+        replies.changed.notified().await;
+        let records = lock(&replies.content).split();
+        stream.write_all(&records).await?;
+        stream.flush().await?;
+    }
+}
+
+impl Receiver {
+    async fn read(&mut self, mut stream: ReadHalf<Stream>, mut buffer: BytesMut) -> io::Result<()> {
+        // When the long frame began that is arriving.
+        let mut began = None;
+        loop {
+            while let Some(Record { kind, link, body }) = Record::take(&mut buffer)? {
+                match kind {
+                    kind::OPEN => self.open(link, &body)?,
+                    kind::CLOSE => self.close(link),
+                    _ => match self.assembler.add(kind, body)? {
+                        Some(frame) => {
+                            if kind == kind::MORE {
+                                (began, *lock(&self.progress)) = (None, None);
+                            }
+                            self.pass_on(link, frame)?;
+                        }
+                        None => began = began.or_else(|| Some(Instant::now())),
+                    },
+                }
+            }
+            if let Some(began) = began {
+                *lock(&self.progress) = Some((began, Instant::now()));
+            }
+            if buffer.capacity() - buffer.len() < READ_BYTES_MIN {
+                buffer.reserve(4 * if began.is_some() { BODY_BYTES_MAX } else { READ_BYTES_MIN });
+            }
+            if stream.read_buf(&mut buffer).await? == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    fn open(&mut self, link: u32, json: &[u8]) -> io::Result<()> {
+        let texts: HashMap<String, String> = serde_json::from_slice(json)?;
+        let headers = HeaderMap::try_from(&texts).map_err(io::Error::other)?;
+        let is_flooding = lock(&self.replies.content).len() > WINDOW_BYTES;
+        if is_flooding || self.links.len() >= LINKS_MAX || self.links.contains_key(&link) {
+            return Err(invalid("the peer opens too many links"));
+        }
+        let called = field(&headers, CALLED, str::parse).ok().and_then(|id| NodeId::new(id).ok());
+        let place = called.and_then(|node| self.trunks.listeners.get(&node));
+        let answer = match place.map(|place| place.get()?.upgrade()) {
+            None => kind::CLOSE,
+            Some(None) => kind::LATER,
+            Some(Some(listener)) => {
+                let inlet = self.inlet(link);
+                if listener.join(&headers, &self.caller, inlet) {
+                    kind::OPENED
+                } else {
+                    kind::CLOSE
+                }
+            }
+        };
+        self.replies.change(|out| put(out, answer, link, &[]));
+        Ok(())
+    }
+
+    fn close(&mut self, link: u32) {
+        if let Some(link) = self.links.remove(&link) {
+            link.change(|arrived| arrived.has_ended = true);
+        }
+    }
+
+    fn inlet(&mut self, link: u32) -> Inlet {
+        let arrived = self.links.entry(link).or_default().clone();
+        Inlet { link, arrived, replies: self.replies.clone(), taken: 0 }
+    }
+
+    fn pass_on(&self, link: u32, frame: Bytes) -> io::Result<()> {
+        let Some(link) = self.links.get(&link) else { return Ok(()) };
+        link.change(|arrived| {
+            if arrived.has_ended {
+                return Ok(());
+            }
+            arrived.cost += cost(&frame);
+            if arrived.cost > self.cost_max {
+                return Err(invalid("the peer exceeds the window of a link"));
+            }
+            let shares = arrived.frames.len() < SHARING_MAX || frame.len() > BODY_BYTES_MAX;
+            arrived.frames.push(if shares { frame } else { Bytes::copy_from_slice(&frame) });
+            Ok(())
+        })
+    }
+}
+
+impl Inlet {
+    /// All frames that have arrived, or `None` at the end. The role must have the earlier ones.
+    pub(in crate::http::link) async fn next(&mut self) -> Option<Vec<Bytes>> {
+        if self.taken >= WINDOW_BYTES / 4 {
+            let credit = number(std::mem::take(&mut self.taken));
+            self.replies.change(|out| put(out, kind::CREDIT, self.link, &[&credit]));
+        }
+        loop {
+            {
+                let mut arrived = lock(&self.arrived.content);
+                if !arrived.frames.is_empty() {
+                    self.taken += std::mem::take(&mut arrived.cost);
+                    return Some(std::mem::take(&mut arrived.frames));
+                } else if arrived.has_ended {
+                    return None;
+                }
+            }
+            self.arrived.changed.notified().await;
+        }
+    }
+}
+
+impl Drop for Inlet {
+    fn drop(&mut self) {
+        let ended = Arrived { has_ended: true, ..Arrived::default() };
+        // A dialler that has stopped would answer with a reset, which discards its last frames.
+        if !std::mem::replace(&mut *lock(&self.arrived.content), ended).has_ended {
+            self.replies.change(|out| put(out, kind::CLOSE, self.link, &[]));
+        }
+    }
+}
+
+impl<T> Mailbox<T> {
+    fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
+        let result = change(&mut lock(&self.content));
+        self.changed.notify_one();
+        result
+    }
+}

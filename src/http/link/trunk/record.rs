@@ -1,0 +1,167 @@
+//! The records of a trunk, and how frames are put together from them.
+//!
+//! A record is its kind (8 bits), its link and the length of its body (32 bits each, little
+//! endian), and the body.
+
+use std::collections::VecDeque;
+use std::io;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+
+use crate::paxos::codec::frame::payload;
+
+pub(super) const BODY_BYTES_MAX: usize = 128 << 10;
+
+/// Both ends remember the payloads from this length on, up to these limits, and the newest one.
+const RECENT_BYTES_MIN: usize = 1 << 10;
+const RECENT_BYTES_MAX: usize = 4 << 20;
+const RECENT_MAX: usize = 32;
+
+pub(super) mod kind {
+    //! What a record says, and what its body is.
+
+    /// The headers of a new link, as JSON.
+    pub(crate) const OPEN: u8 = 1;
+    pub(crate) const OPENED: u8 = 2;
+    /// The called node has not started yet.
+    pub(crate) const LATER: u8 = 3;
+    /// Either end refuses or ends the link.
+    pub(crate) const CLOSE: u8 = 4;
+    /// By how much the window has grown again.
+    pub(crate) const CREDIT: u8 = 5;
+    pub(crate) const FRAME: u8 = 6;
+    /// The length of a long frame. A trunk has one at a time.
+    pub(crate) const BEGIN: u8 = 7;
+    /// Its next piece.
+    pub(crate) const MORE: u8 = 8;
+    /// The position of a recent payload, and the frame up to that payload.
+    pub(crate) const REPEAT: u8 = 9;
+}
+
+#[derive(Debug)]
+pub(super) struct Record {
+    pub(super) kind: u8,
+    pub(super) link: u32,
+    pub(super) body: Bytes,
+}
+
+impl Record {
+    /// Takes the first record out of `buffer`, if all of it is there.
+    pub(super) fn take(buffer: &mut BytesMut) -> io::Result<Option<Self>> {
+        let Some(mut head) = buffer.get(..9) else { return Ok(None) };
+        let (kind, link, length) = (head.get_u8(), head.get_u32_le(), take_number(&mut head)?);
+        if length > BODY_BYTES_MAX {
+            return Err(invalid("a record is too long"));
+        }
+        if buffer.len() < 9 + length {
+            return Ok(None);
+        }
+        buffer.advance(9);
+        Ok(Some(Self { kind, link, body: buffer.split_to(length).freeze() }))
+    }
+}
+
+/// Appends a record whose body has these `parts`.
+pub(super) fn put(out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
+    out.put_u8(kind);
+    out.put_u32_le(link);
+    out.put_slice(&number(parts.iter().map(|part| part.len()).sum()));
+    for part in parts {
+        out.put_slice(part);
+    }
+}
+
+pub(super) fn number(value: usize) -> [u8; 4] {
+    u32::try_from(value).expect("the configuration limits frames").to_le_bytes()
+}
+
+pub(super) fn take_number(body: &mut impl bytes::Buf) -> io::Result<usize> {
+    usize::try_from(body.try_get_u32_le()?).map_err(io::Error::other)
+}
+
+pub(super) fn invalid(why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+/// The payloads of the last complete frames, the newest first. Both ends have the same.
+#[derive(Debug, Default)]
+pub(super) struct Recent {
+    payloads: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+impl Recent {
+    pub(super) fn add(&mut self, frame: &Bytes) {
+        let payload = payload(frame);
+        if payload.len() < RECENT_BYTES_MIN {
+            return;
+        }
+        self.bytes += payload.len();
+        while (self.bytes > RECENT_BYTES_MAX || self.payloads.len() >= RECENT_MAX)
+            && let Some(oldest) = self.payloads.pop_back()
+        {
+            self.bytes -= oldest.len();
+        }
+        self.payloads.push_front(frame.slice_ref(payload));
+    }
+
+    /// The position of the payload of `frame`, and the bytes before that payload.
+    pub(super) fn find<'f>(&self, frame: &'f [u8]) -> Option<(usize, &'f [u8])> {
+        let (head, payload) = frame.split_at(frame.len() - payload(frame).len());
+        if payload.len() < RECENT_BYTES_MIN || head.len() > BODY_BYTES_MAX / 2 {
+            return None;
+        }
+        Some((self.payloads.iter().position(|it| it == payload)?, head))
+    }
+}
+
+/// Makes frames of records. It needs all of them, also those of links that have ended.
+#[derive(Debug)]
+pub(super) struct Assembler {
+    frame_bytes_max: usize,
+    recent: Recent,
+    /// The beginning of a long frame, and its whole length.
+    long: Option<(Vec<u8>, usize)>,
+}
+
+impl Assembler {
+    pub(super) fn new(frame_bytes_max: usize) -> Self {
+        Self { frame_bytes_max, recent: Recent::default(), long: None }
+    }
+
+    /// The frame that a record completes, if any.
+    pub(super) fn add(&mut self, kind: u8, mut body: Bytes) -> io::Result<Option<Bytes>> {
+        let frame = match (kind, &mut self.long) {
+            (kind::FRAME, _) => body,
+            (kind::BEGIN, None) => {
+                let length = self.checked(take_number(&mut body)?)?;
+                self.long = Some((Vec::with_capacity(length), length));
+                return Ok(None);
+            }
+            (kind::MORE, Some((frame, length))) if frame.len() + body.len() <= *length => {
+                frame.extend_from_slice(&body);
+                let whole = self.long.take_if(|(frame, length)| frame.len() == *length);
+                let Some((frame, _)) = whole else { return Ok(None) };
+                frame.into()
+            }
+            (kind::REPEAT, _) => {
+                let payload = self.recent.payloads.get(take_number(&mut body)?);
+                let payload = payload.ok_or_else(|| invalid("a repeated payload is unknown"))?;
+                self.checked(body.len() + payload.len())?;
+                return Ok(Some([&body[..], payload].concat().into()));
+            }
+            _ => return Err(invalid("a record is unknown, or out of place")),
+        };
+        self.checked(frame.len())?;
+        self.recent.add(&frame);
+        Ok(Some(frame))
+    }
+
+    fn checked(&self, length: usize) -> io::Result<usize> {
+        if length <= self.frame_bytes_max {
+            Ok(length)
+        } else {
+            Err(invalid("a frame is too long"))
+        }
+    }
+}

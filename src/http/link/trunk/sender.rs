@@ -1,0 +1,284 @@
+//! The dialler's end of a trunk. Any thread may write to it; its task writes what had to wait.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Shutdown;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use hyper::HeaderMap;
+use socket2::SockRef;
+use tokio::sync::{Notify, watch};
+
+use super::lock;
+use super::outbox::Outbox;
+use super::record::{BODY_BYTES_MAX, Record, invalid, kind, take_number};
+use crate::budget::MemoryBudget;
+use crate::http::link::socket::LinkSocket;
+use crate::http::link::{Identity, SILENCE_MAX, SendError};
+use crate::http::poll_on_wake::PollOnWake;
+use crate::http::stream::Stream;
+use crate::http::tls::Secured;
+use crate::types::NodeId;
+
+/// After so many writes, a thread leaves the rest to the task.
+const WRITES_MAX: usize = 8;
+
+/// How often a node that stops looks whether its frames have left.
+const DRAIN_POLL: Duration = Duration::from_millis(5);
+
+const CLOSED: &str = "the peer closed it";
+
+/// A connection, and the links in it. It ends with the last of them.
+pub(in crate::http::link) struct Trunk {
+    socket: LinkSocket,
+    state: Mutex<State>,
+    wake: Notify,
+    /// The node that has answered the upgrade. Its neighbours have its incarnation and format.
+    pub(in crate::http::link) peer: Identity,
+    pub(in crate::http::link) secured: Option<Secured>,
+}
+
+struct State {
+    outbox: Outbox,
+    /// Records that the socket has not taken yet. Absent while a thread writes them.
+    unwritten: Option<BytesMut>,
+    links: BTreeMap<u32, Link>,
+    next_link: u32,
+}
+
+struct Link {
+    status: watch::Sender<Status>,
+    stalled_since: Option<Instant>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::http::link) enum Status {
+    Asked,
+    Open,
+    /// The called node has not started yet.
+    Later,
+    Ended(String),
+}
+
+/// One link in a trunk. Dropping it ends the link.
+pub(in crate::http::link) struct Outlet {
+    pub(in crate::http::link) trunk: Arc<Trunk>,
+    link: u32,
+    status: watch::Receiver<Status>,
+}
+
+impl Trunk {
+    /// Makes a trunk of an upgraded connection, and returns its first link.
+    pub(in crate::http::link) fn start(
+        stream: Stream,
+        peer: Identity,
+        budget: &Arc<MemoryBudget>,
+    ) -> io::Result<Outlet> {
+        // No heartbeat can overtake what the kernel has taken.
+        let unsent_max = u32::try_from(BODY_BYTES_MAX).unwrap_or(u32::MAX);
+        SockRef::from(stream.tcp()).set_tcp_notsent_lowat(unsent_max)?;
+        let (outbox, unwritten) = (Outbox::default(), Some(BytesMut::new()));
+        let state = Mutex::new(State { outbox, unwritten, links: BTreeMap::new(), next_link: 0 });
+        let (secured, socket) = (stream.secured(), LinkSocket::new(stream)?);
+        let trunk = Arc::new(Self { socket, state, wake: Notify::new(), peer, secured });
+        let outlet = trunk.add(&mut lock(&trunk.state), None, budget);
+        // The task belongs to no node, and ends when all have dropped their links.
+        tokio::spawn(trunk.run());
+        Ok(outlet)
+    }
+
+    /// Asks for another link. `None` if the trunk has ended.
+    pub(in crate::http::link) fn join(
+        self: &Arc<Self>,
+        headers: &HeaderMap,
+        budget: &Arc<MemoryBudget>,
+    ) -> Option<Outlet> {
+        let texts =
+            headers.iter().filter_map(|(name, it)| Some((name.as_str(), it.to_str().ok()?)));
+        let json = serde_json::to_vec(&texts.collect::<BTreeMap<_, _>>()).ok()?;
+        let mut state = lock(&self.state);
+        self.wake.notify_one();
+        (!state.links.is_empty()).then(|| self.add(&mut state, Some(&json), budget))
+    }
+
+    pub(in crate::http::link) fn is_open(&self) -> bool {
+        !lock(&self.state).links.is_empty()
+    }
+
+    /// Ends all its links.
+    pub(in crate::http::link) fn cut(&self, why: &str) {
+        let mut state = lock(&self.state);
+        while let Some(&link) = state.links.keys().next() {
+            state.end(link, Status::Ended(why.to_owned()));
+        }
+        drop(SockRef::from(self.socket.tcp()).shutdown(Shutdown::Both));
+        self.wake.notify_one();
+    }
+
+    /// Lets the task write what waits, together with all that comes before its turn.
+    pub(in crate::http::link) fn write_soon(&self) {
+        self.wake.notify_one();
+    }
+
+    /// Writes what waits, as far as that needs no waiting.
+    pub(in crate::http::link) fn write_now(&self) {
+        // The task gets the same error.
+        if self.try_write().unwrap_or(true) {
+            self.wake.notify_one();
+        }
+    }
+
+    fn add(
+        self: &Arc<Self>,
+        state: &mut State,
+        headers: Option<&[u8]>,
+        budget: &Arc<MemoryBudget>,
+    ) -> Outlet {
+        let link = state.next_link;
+        state.next_link += 1;
+        let (sender, status) = watch::channel(headers.map_or(Status::Open, |_| Status::Asked));
+        state.links.insert(link, Link { status: sender, stalled_since: None });
+        state.outbox.open(link, headers, budget);
+        Outlet { trunk: self.clone(), link, status }
+    }
+
+    async fn run(self: Arc<Self>) {
+        let ended = tokio::select! {
+            biased;
+            ended = self.write() => ended,
+            ended = PollOnWake::new(self.read()) => ended,
+        };
+        self.cut(&ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned()));
+    }
+
+    async fn write(&self) -> io::Result<()> {
+        while self.is_open() {
+            match self.try_write() {
+                Ok(true) => tokio::task::yield_now().await,
+                Ok(false) => self.wake.notified().await,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.socket.tcp().writable().await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.socket.say_end();
+        self.socket.try_flush()
+    }
+
+    /// Returns whether more may wait. If another thread writes, that one takes all that waits.
+    fn try_write(&self) -> io::Result<bool> {
+        let mut state = lock(&self.state);
+        for _ in 0..WRITES_MAX {
+            let Some(mut bytes) = state.unwritten.take() else { return Ok(false) };
+            if bytes.is_empty() {
+                state.outbox.fill(&mut bytes);
+            }
+            if bytes.is_empty() {
+                state.unwritten = Some(bytes);
+                return self.socket.try_flush().map(|()| false);
+            }
+            drop(state);
+            let written = self.socket.try_write(&bytes).map(|count| bytes.advance(count));
+            state = lock(&self.state);
+            state.unwritten = Some(bytes);
+            written?;
+        }
+        Ok(true)
+    }
+
+    /// Takes the listener's records until it closes the connection.
+    async fn read(&self) -> io::Result<()> {
+        let (mut buffer, mut piece) = (BytesMut::new(), [0; 512]);
+        loop {
+            match self.socket.try_read(&mut piece) {
+                Ok(0) => return Ok(()),
+                Ok(count) => buffer.extend_from_slice(piece.split_at(count).0),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.socket.tcp().readable().await?;
+                }
+                Err(error) => return Err(error),
+            }
+            while let Some(record) = Record::take(&mut buffer)? {
+                lock(&self.state).on_record(record)?;
+                self.wake.notify_one();
+            }
+        }
+    }
+}
+
+impl State {
+    fn on_record(&mut self, Record { kind, link, mut body }: Record) -> io::Result<()> {
+        let Some(known) = self.links.get_mut(&link) else { return Ok(()) };
+        match kind {
+            kind::OPENED => drop(known.status.send_replace(Status::Open)),
+            kind::LATER => self.end(link, Status::Later),
+            kind::CLOSE => self.end(link, Status::Ended(CLOSED.to_owned())),
+            kind::CREDIT => {
+                known.stalled_since = None;
+                self.outbox.credit(link, take_number(&mut body)?);
+            }
+            _ => return Err(invalid("the peer sent an unknown record")),
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, link: u32, status: Status) {
+        self.outbox.close(link);
+        if let Some(link) = self.links.remove(&link) {
+            link.status.send_replace(status);
+        }
+    }
+}
+
+impl Outlet {
+    /// Takes a frame. The caller then lets the trunk write.
+    pub(in crate::http::link) fn push(
+        &self,
+        to: NodeId,
+        frame: Bytes,
+        frames_max: usize,
+    ) -> Result<(), SendError> {
+        let state = &mut *lock(&self.trunk.state);
+        let link = state.links.get_mut(&self.link).ok_or(SendError::Down(to))?;
+        if state.outbox.is_stalled(self.link)
+            && link.stalled_since.get_or_insert_with(Instant::now).elapsed() > SILENCE_MAX
+        {
+            state.end(self.link, Status::Ended("the peer takes no frames".to_owned()));
+            return Err(SendError::Down(to));
+        }
+        state.outbox.push(self.link, frame, frames_max).then_some(()).ok_or(SendError::Full(to))
+    }
+
+    pub(in crate::http::link) fn is_closed(&self) -> bool {
+        *self.status.borrow() != Status::Open
+    }
+
+    /// Waits until the link has another status than `old`.
+    pub(in crate::http::link) async fn after(&self, old: Status) -> Status {
+        // The sender sets the last status before it goes.
+        drop(self.status.clone().wait_for(|status| *status != old).await);
+        self.status.borrow().clone()
+    }
+
+    /// Waits until the kernel has all its frames.
+    pub(in crate::http::link) async fn drained(&self) {
+        let is_drained = |state: &State| {
+            state.outbox.is_drained(self.link)
+                && state.unwritten.as_ref().is_some_and(BytesMut::is_empty)
+                && !self.trunk.socket.has_unsent()
+        };
+        while !self.is_closed() && !is_drained(&lock(&self.trunk.state)) {
+            tokio::time::sleep(DRAIN_POLL).await;
+        }
+    }
+}
+
+impl Drop for Outlet {
+    fn drop(&mut self) {
+        lock(&self.trunk.state).end(self.link, Status::Ended(String::new()));
+        self.trunk.write_soon();
+    }
+}

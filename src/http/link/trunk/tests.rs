@@ -1,0 +1,149 @@
+//! Tests the order and the bytes of a trunk, without a socket.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::outbox::Outbox;
+use super::record::{Assembler, Record, kind};
+use super::{WINDOW_BYTES, cost};
+use crate::budget::Budgets;
+
+const ACCEPT: u8 = 0x14;
+const HEARTBEAT: u8 = 0x21;
+const CHOSEN: u8 = 0x4b;
+const MIB: usize = 1 << 20;
+
+#[test]
+fn a_batch_crosses_once_for_an_acceptor_a_learner_and_a_resend() {
+    for length in [2000, MIB] {
+        let mut wire = Wire::new();
+        for (link, kind) in [(0, ACCEPT), (1, CHOSEN), (0, ACCEPT)] {
+            wire.push(link, frame(kind, 7, length));
+        }
+        wire.drain();
+        assert_eq!(wire.received, wire.sent);
+        assert!(wire.bytes < length + 200, "{} bytes", wire.bytes);
+    }
+}
+
+#[test]
+fn a_backlog_delays_no_heartbeat_and_no_other_link() {
+    let mut wire = Wire::new();
+    (0..3).for_each(|fill| wire.push(0, frame(ACCEPT, fill, MIB)));
+    wire.write();
+    wire.push(0, frame(HEARTBEAT, 0, 0));
+    wire.push(1, frame(CHOSEN, 9, 10));
+    wire.push(2, frame(CHOSEN, 9, MIB));
+    wire.write();
+    assert_eq!(wire.received[&0], [frame(HEARTBEAT, 0, 0)]);
+    assert_eq!(wire.received[&1], wire.sent[&1]);
+    while !wire.received.contains_key(&2) {
+        assert!(wire.write());
+    }
+    assert_eq!(wire.received[&0].len(), 2, "long frames take turns");
+}
+
+#[test]
+fn a_stalled_role_gets_one_window_and_blocks_no_other() {
+    let mut wire = Wire { stalled: Some(0), ..Wire::new() };
+    (0..20).for_each(|fill| wire.push(u32::from(fill % 2), frame(ACCEPT, fill, MIB)));
+    wire.drain();
+    assert_eq!((wire.received[&0].len(), wire.received[&1].len()), (WINDOW_BYTES / MIB, 10));
+    assert!(wire.outbox.is_stalled(0) && !wire.outbox.is_stalled(1));
+}
+
+#[test]
+fn a_link_that_ends_within_a_frame_disturbs_no_other() {
+    let mut wire = Wire::new();
+    (0..2).for_each(|link| wire.push(link, frame(ACCEPT, 1, MIB)));
+    wire.write();
+    wire.outbox.close(0);
+    wire.drain();
+    assert_eq!(wire.received[&1], wire.sent[&1]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn each_link_gets_its_frames_in_order(
+        steps in vec((0..3_u32, 0..20_u8, 0..5_usize, any::<bool>()), 0..120),
+    ) {
+        let mut wire = Wire::new();
+        for (link, fill, size, writes) in steps {
+            wire.push(link, frame(ACCEPT, fill, [0, 1024, 65_520, 131_056, 500_000][size]));
+            if writes {
+                wire.write();
+            }
+        }
+        wire.drain();
+        prop_assert!(wire.received == wire.sent);
+    }
+
+    #[test]
+    fn no_records_give_a_frame_above_the_limit(
+        records in vec((5..11_u8, 0..40_u32, 0..30_usize), 0..200),
+    ) {
+        let mut assembler = Assembler::new(20);
+        for (kind, number, more) in records {
+            let body = [&number.to_le_bytes()[..], &vec![0; more]].concat();
+            let frame = assembler.add(kind, body.into()).unwrap_or_default();
+            prop_assert!(frame.unwrap_or_default().len() <= 20);
+        }
+    }
+}
+
+/// A frame without a body, whose payload has `length` times the byte `fill`.
+fn frame(kind: u8, fill: u8, length: usize) -> Bytes {
+    [&[1, kind][..], &[0; 14], &vec![fill; length]].concat().into()
+}
+
+/// Both ends of a trunk with three links.
+struct Wire {
+    outbox: Outbox,
+    assembler: Assembler,
+    /// The link whose role takes nothing.
+    stalled: Option<u32>,
+    sent: BTreeMap<u32, Vec<Bytes>>,
+    received: BTreeMap<u32, Vec<Bytes>>,
+    bytes: usize,
+}
+
+impl Wire {
+    fn new() -> Self {
+        let (mut outbox, budget) =
+            (Outbox::default(), Budgets::of_process().outbound_frames.create());
+        (0..3).for_each(|link| outbox.open(link, None, &budget));
+        let (sent, received) = Default::default();
+        Self { outbox, assembler: Assembler::new(2 * MIB), stalled: None, sent, received, bytes: 0 }
+    }
+
+    fn push(&mut self, link: u32, frame: Bytes) {
+        self.sent.entry(link).or_default().push(frame.clone());
+        assert!(self.outbox.push(link, frame, usize::MAX));
+    }
+
+    /// Returns whether there was something to write.
+    fn write(&mut self) -> bool {
+        let mut out = BytesMut::new();
+        self.outbox.fill(&mut out);
+        let length = out.len();
+        while let Some(Record { kind, link, body }) = Record::take(&mut out).unwrap() {
+            if kind != kind::CLOSE
+                && let Some(frame) = self.assembler.add(kind, body).unwrap()
+            {
+                self.outbox.credit(link, if self.stalled == Some(link) { 0 } else { cost(&frame) });
+                self.received.entry(link).or_default().push(frame);
+            }
+        }
+        self.bytes += length;
+        length > 0
+    }
+
+    fn drain(&mut self) {
+        while self.write() {}
+    }
+}
