@@ -85,7 +85,7 @@ impl Budgets {
             acceptor_queue: PerNode { bytes_max: 64 * MIB },
             learner_events: MemoryBudget::new(64 * MIB),
             response_pieces: PerNode { bytes_max: 64 * MIB },
-            log_queue: PerNode { bytes_max: 4 * MIB },
+            log_queue: PerNode { bytes_max: 64 * MIB },
         }
     }
 
@@ -182,7 +182,7 @@ mod tests {
         let (learner, client) = (total(&[Role::Learner]), total(&[Role::Client]));
         assert_eq!(total(&[Role::Learner, Role::Client]), learner + client - http);
         assert_eq!(total(&[Role::Client, Role::Client]), client + 128 + 64 + 64);
-        assert_eq!(total(&[Role::Learner, Role::Learner]), learner + 128 + 64 + 4);
+        assert_eq!(total(&[Role::Learner, Role::Learner]), learner + 128 + 64 + 64);
     }
 
     #[test]

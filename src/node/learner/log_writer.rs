@@ -24,8 +24,12 @@ use crate::paxos::message::ToLearner;
 use crate::storage::{Directory, Segments};
 use crate::types::{Epoch, Slot};
 
-/// Batches of entries that may wait for the disk.
-const KEEPS_WAITING_MAX: usize = 1024;
+/// Writes that may wait for the disk. Their bytes reach their limit first.
+const KEEPS_WAITING_MAX: usize = 1 << 20;
+
+/// How long the learner waits for room in a full queue. Then it takes no more slots until the disk
+/// works again, and answers reads meanwhile.
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Bytes that are enough for one sync. The entries of one turn of the learner stay together. Data
 /// that is written together has one checksum, so a reader of a part must read all of it.
@@ -253,8 +257,19 @@ impl LogWriter {
     }
 
     pub(super) async fn entries(&self, entries: Vec<Entry>) {
-        let permit = self.budget.take_owned(bytes_of(&entries)).await;
+        let bytes = bytes_of(&entries);
+        let taken = tokio::time::timeout(STALL_TIMEOUT, self.budget.take_owned(bytes)).await;
+        let permit = taken.unwrap_or_else(|_| {
+            let mut permit = self.budget.empty_permit();
+            permit.grow(bytes);
+            permit
+        });
         self.keep(LogWrite::Entries(entries, permit)).await;
+    }
+
+    /// Whether the queue has taken entries for which it had no room.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.budget.free_bytes() == 0
     }
 
     pub(super) async fn keep(&self, keep: LogWrite) {

@@ -158,6 +158,9 @@ impl Task {
         }
         let now = self.shared.clock.now();
         if self.learner.deadline().is_some_and(|deadline| deadline <= now) {
+            if let Some(span) = self.shared.neighbours.trunks.arriving_for() {
+                self.learner.on_arriving(now, span);
+            }
             self.learner.tick(now, &mut self.out);
         }
         Some(now)
@@ -344,7 +347,7 @@ impl Task {
         self.tail.trim(self.durable);
         let now = self.shared.clock.now();
         self.learner.on_condition(kept.condition);
-        self.learner.pause(kept.is_paused);
+        self.learner.pause(kept.is_paused || self.log_writer.is_overdrawn());
         self.learner.step(now, learner::Input::Durable(kept.slot), &mut self.out);
         self.learner.on_salvaged(now, kept.salvaged, &mut self.out);
         self.reopening = self.reopening.or(kept.reopening);
@@ -437,6 +440,9 @@ impl Task {
             self.checkpoints.on_delivered(&entry.delivered);
         }
         self.log_writer.entries(entries).await;
+        if self.log_writer.is_overdrawn() {
+            self.learner.pause(true);
+        }
         self.show_delivered();
         self.answer_delivered();
         self.tail.trim(self.durable);
@@ -458,6 +464,7 @@ impl Task {
     async fn write_checkpoint(&mut self) {
         let Some(log) = self.learner.log() else { return };
         let every = self.shared.config().learner.checkpoint_slots;
+        self.checkpoints.stagger(self.learner.place());
         if self.checkpoints.begins(log.slot(), every, self.keys_bytes()) {
             let snapshot = log.snapshot();
             self.log_writer.keep(LogWrite::Checkpoint(snapshot)).await;

@@ -105,6 +105,31 @@ fn why_warns_until_a_scrub_can_read_all_files() {
 
 #[test]
 #[ignore = "needs root and a loop device"]
+fn a_learner_whose_disk_stalls_answers_reads_and_catches_up() {
+    let mut cluster = Cluster::prepare_machines(|_| {});
+    cluster.deadline += Duration::from_secs(60);
+    let mut disk = LoopDisk::mount(&cluster.data_dir().join("disk"), "ext4", 2048);
+    place_on(&cluster, 3, &disk.path);
+    cluster.start_processes(&machines(cluster.names()));
+    cluster.wait_for_format();
+    let (learner, large) = (cluster.node_caller("learner3"), "x".repeat(500_000));
+    let wait_for = |key: &str| {
+        let path = format!("/keys/{key}?consistency=stale");
+        cluster.poll(&path, || learner.get(&path).ok().filter(|it| it.status == 200));
+    };
+    disk.set_frozen(true);
+    // The queue has room for the first 50 MB, and not for the second.
+    for key in ["queued", "missed"] {
+        (0..100).for_each(|_| put(&cluster, "large", &large));
+        put(&cluster, key, "1");
+        wait_for("queued");
+    }
+    disk.set_frozen(false);
+    wait_for("missed");
+}
+
+#[test]
+#[ignore = "needs root and a loop device"]
 fn why_warns_of_an_idle_disk_that_hangs_or_is_read_only() {
     let mut cluster = Cluster::prepare_machines(small);
     cluster.deadline += Duration::from_secs(60);
