@@ -3,7 +3,7 @@
 #
 #   scripts/long.sh [PART...]      without a part, all of them
 #
-# Parts: simulator seeds year fuzz suites requests crate kubernetes install packages
+# Parts: simulator seeds year slow fuzz suites requests crate kubernetes install packages
 set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
@@ -29,6 +29,17 @@ year() {
     local layout
     for layout in machines{,,,,,,,} ten_nodes{,}; do
         PAXOSD_E2E_SEED=$SRANDOM cargo test --test e2e -- --ignored "a_whole_year_of_$layout"
+    done
+}
+
+# The same with slow links, slow disks or little CPU. Also needs tc and cc.
+slow() {
+    local layout what
+    for what in links disks cpu; do
+        for layout in machines{,} ten_nodes; do
+            PAXOSD_YEAR_SLOW=$what PAXOSD_E2E_SEED=$SRANDOM \
+                cargo test --test e2e -- --ignored "a_whole_year_of_$layout"
+        done
     done
 }
 
@@ -99,10 +110,10 @@ packages() {
     tests/package/run.sh
 }
 
-(($# > 0)) || set -- simulator seeds year fuzz suites requests crate kubernetes install packages
+(($# > 0)) || set -- simulator seeds year slow fuzz suites requests crate kubernetes install packages
 for part in "$@"; do
     case $part in
-        simulator | seeds | year | fuzz | suites | requests | crate) "$part" ;;
+        simulator | seeds | year | slow | fuzz | suites | requests | crate) "$part" ;;
         kubernetes | install | packages) "$part" ;;
         *)
             sed -n '2,6s/^# \?//p' scripts/long.sh >&2

@@ -14,6 +14,8 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use testkit::process::Process;
 
+use super::slow::Slow;
+
 /// The folder of the administrator, as `paxosd init` makes it.
 pub(super) const ADMIN: &str = "paxosd-cluster/admin";
 
@@ -43,6 +45,12 @@ impl Desk {
         command.arg(format!("--net=/proc/{}/ns/net", self.holder.id())).arg(program);
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").current_dir(dir);
         command
+    }
+
+    /// Runs another program in the network, and returns its output.
+    pub(super) fn tool(&self, line: &str) -> String {
+        let (program, words) = line.split_once(' ').unwrap();
+        outcome(self.command(program, self.dir.path()).args(words.split(' '))).expect(line)
     }
 
     /// Runs `paxosd` with the words of `line`. Returns its output, or all that a failure printed.
@@ -115,11 +123,14 @@ pub(super) struct Hosts {
     /// Before the desk, so that the processes end before their directories go.
     all: BTreeMap<String, Host>,
     pub(super) desk: Arc<Desk>,
+    slow: Slow,
 }
 
 impl Hosts {
-    pub(super) fn new() -> Self {
-        Self { desk: Arc::new(Desk::new()), all: BTreeMap::new() }
+    pub(super) fn new(slow: Slow) -> Self {
+        let desk = Arc::new(Desk::new());
+        slow.prepare(&desk);
+        Self { desk, all: BTreeMap::new(), slow }
     }
 
     pub(super) fn exists(&self, name: &str) -> bool {
@@ -184,7 +195,9 @@ impl Hosts {
         }
         let log = self.desk.path(&format!("{name}.log"));
         command.args(["run", "--config", "cluster.yaml", "--name", name]);
-        host.process = Some(Process::start(&mut command, &log).unwrap());
+        self.slow.before_start(&self.desk, &mut command);
+        let process = host.process.insert(Process::start(&mut command, &log).unwrap());
+        self.slow.after_start(process.id());
         true
     }
 

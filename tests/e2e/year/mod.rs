@@ -13,6 +13,7 @@ mod callers;
 mod chores;
 mod hosts;
 mod layout;
+mod slow;
 mod troubles;
 mod writer;
 
@@ -29,6 +30,7 @@ use testkit::turns::Turn;
 use self::chores::Chore;
 use self::hosts::Hosts;
 use self::layout::Layout;
+use self::slow::Slow;
 use self::writer::{LARGE_VALUES, Writer};
 
 const JOURNAL_BYTES: usize = 1 << 20;
@@ -67,6 +69,20 @@ fn a_whole_year_of_ten_nodes() {
     Year::begin(Layout::TenNodes, "a_whole_year_of_ten_nodes").live_at_random();
 }
 
+#[test]
+#[ignore = "needs root"]
+fn machines_with_little_cpu_form_a_cluster_over_few_connections() {
+    let (_turn, mut hosts, began) = (Turn::take(), Hosts::new(Slow::Cpu), Instant::now());
+    Layout::Machines.install(&mut hosts);
+    while let Err(text) = hosts.desk.run("keys put first 1") {
+        assert!(began.elapsed() < PATIENCE, "{text}");
+        sleep(Duration::from_millis(500));
+    }
+    // With a connection for each link and each gossiping pair, they were over 150.
+    let connections = hosts.desk.tool("ss -Htn state established sport = 7001").lines().count();
+    assert!((2..60).contains(&connections), "{connections} connections");
+}
+
 struct Year {
     layout: Layout,
     writer: Writer,
@@ -81,7 +97,7 @@ struct Year {
 
 impl Year {
     fn begin(layout: Layout, test: &str) -> Self {
-        let (turn, mut hosts) = (Turn::take(), Hosts::new());
+        let (turn, mut hosts) = (Turn::take(), Hosts::new(Slow::from_env()));
         layout.install(&mut hosts);
         let used = hosts.addresses().cloned().collect();
         let (writer, rng) = (Writer::start(&hosts.desk), crate::rng(test));
