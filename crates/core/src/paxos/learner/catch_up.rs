@@ -42,6 +42,8 @@ pub(super) struct CatchUp {
     stuck_since: Instant,
     /// A message that begins to arrive until then may bring the next slot.
     expects_until: Instant,
+    /// When such a message was last seen on its way.
+    arriving_at: Instant,
     fetch_at: Instant,
     fill_at: Instant,
     /// The acceptors have trimmed every slot through this one. The other learners have them.
@@ -167,6 +169,7 @@ impl CatchUp {
             target_index: Index::ZERO,
             stuck_since: now,
             expects_until: now,
+            arriving_at: now,
             fetch_at: now,
             fill_at: now,
             trimmed: Slot::ZERO,
@@ -269,7 +272,7 @@ impl Learner {
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant, span: Duration) {
         if now - span <= self.catch_up.expects_until && !planted(Bug::AskWhileArriving) {
-            self.catch_up.stuck_since = self.catch_up.stuck_since.max(now);
+            self.catch_up.arriving_at = now;
         }
     }
 
@@ -295,11 +298,14 @@ impl Learner {
             self.fetch_entries(now, learner, out);
         }
         let stuck = now.since(self.catch_up.stuck_since);
+        // Pages that never help must not hide that it is stuck.
+        let is_arriving = now.since(self.catch_up.arriving_at) < self.config.settings.gap;
         self.catch_up.is_stranded = self.catch_up.trimmed > self.delivered_slot()
-            && stuck >= self.config.settings.resend * STRANDED_RESENDS;
+            && stuck >= self.config.settings.resend * STRANDED_RESENDS
+            && (self.catch_up.is_stranded || !is_arriving);
         if now >= self.catch_up.fetch_at {
             self.catch_up.fetch_at = now + self.config.settings.gap;
-            if stuck >= self.config.settings.gap {
+            if stuck >= self.config.settings.gap && !is_arriving {
                 self.fetch(now, out);
             }
         }
@@ -311,7 +317,10 @@ impl Learner {
             self.catch_up.fill_at = now + timeout;
             let slot = self.delivered_slot().next();
             // No leader can decide a trimmed slot, so do not disturb it.
-            if stuck >= self.config.settings.fill_after && slot > self.catch_up.trimmed {
+            if stuck >= self.config.settings.fill_after
+                && slot > self.catch_up.trimmed
+                && !is_arriving
+            {
                 self.catch_up.fills += 1;
                 out.push(Effect::Event(Event::AsksFill { slot }));
                 for &proposer in &self.proposers {
