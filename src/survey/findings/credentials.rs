@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::http::tls::{Expiry, Position, Renewal};
-use crate::survey::ask::AskedNode;
+use crate::survey::ask::{ACCESS, AskedNode};
 use crate::survey::cluster::Finding;
 
 /// What a node reports about these files. Older nodes report nothing.
@@ -37,7 +37,8 @@ impl Picture<'_> {
     }
 
     fn users_ignored(&self) -> Option<Finding> {
-        let reports = self.nodes.iter().filter_map(|it| Some((it, &it.state()?.credentials)));
+        let answering = self.nodes.iter().filter(|it| !it.fails(ACCESS));
+        let reports = answering.filter_map(|it| Some((it, &it.state()?.credentials)));
         let has_users = reports.clone().any(|(_, it)| it.users_enabled || it.users > Some(0));
         let nodes: Vec<&AskedNode> =
             reports.filter(|(_, it)| !it.obeys_users).map(|it| it.0).collect();

@@ -88,7 +88,9 @@ impl Picture<'_> {
             let why = reason?.replacen("access: ", "", 1);
             let text = format!("{name} runs, but cannot be asked: {why}.");
             let advice = "All nodes need the same key, tokens and CA, and valid certificates. On \
-                          its machine, `paxosd check FILE` tests the files of the configuration.";
+                          its machine, `paxosd check FILE` tests the files of the configuration. \
+                          A node also refuses the machines that it does not list, so give all the \
+                          same file.";
             return Some(finding(Kind::NodeUnhealthy, &[seen], text, advice));
         }
         let argument = argument(seen);

@@ -198,6 +198,16 @@ fn proposers_that_refuse_the_caller_are_not_said_to_be_electing() {
 }
 
 #[test]
+fn a_node_that_refuses_the_caller_may_have_a_wrong_file_and_still_obey_users() {
+    let mut nodes = ill(healthy(), "client2", "access", "it refuses the key");
+    for seen in nodes.iter_mut().filter(|seen| seen.target.name != "client2") {
+        seen.answer.as_mut().unwrap().state.credentials =
+            serde_json::from_str(r#"{"obeys_users": true, "users": 1}"#).unwrap();
+    }
+    assert!(only(&nodes).advice.contains("the same file"));
+}
+
+#[test]
 fn without_proposers_nobody_can_lead() {
     let finding = only(&without(&["proposer1", "proposer2", "proposer3"]));
     let text = "There is no leader, because proposer1, proposer2 and proposer3 do not answer.";
