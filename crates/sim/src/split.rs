@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use paxosd_core::kv::{Grant, LeaseId, Refusal, Request};
 use paxosd_core::paxos::gateway::{Gateway, WriteResult};
+use paxosd_core::paxos::message::RejectReason;
 use paxosd_core::paxos::state_machine::{Outcome, StateMachine};
 use paxosd_core::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
 use rand::RngExt;
@@ -94,6 +95,16 @@ impl World {
         false
     }
 
+    /// Whether the journals are full because the partition keeps learners away. Then writes stop.
+    fn lacks_learners(&self, group: &Group) -> bool {
+        let Some(RejectReason::JournalFull { lagging }) = &self.workload.refusal else {
+            return false;
+        };
+        let is_cut = |from, to| self.network.is_blocked(Route { from, to });
+        let is_away = |id| group.acceptors.iter().any(|&it| is_cut(id, it) || is_cut(it, id));
+        !lagging.is_empty() && lagging.iter().all(|learner| is_away(learner.node()))
+    }
+
     /// Goes on to the next stage if this one is done, and judges it if its time is up.
     pub(crate) fn on_look_at_split(&mut self) {
         let Some(mut split) = self.split.take() else { return };
@@ -110,6 +121,8 @@ impl World {
                 let missing = self.missing_in(&split);
                 if missing.is_empty() {
                     self.next_stage(&mut split);
+                } else if is_late && self.lacks_learners(&split.group) {
+                    split.stage = Stage::Over;
                 } else if is_late {
                     let detail = format!("{} in {:?}", missing.join("; "), split.group);
                     self.oracle.accuse("progress in a lasting partition", detail);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use paxosd_core::kv::Store;
 use paxosd_core::paxos::gateway::WriteResult;
 use paxosd_core::paxos::learner::ReadKind;
+use paxosd_core::paxos::message::RejectReason;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};
 use rand::RngExt;
@@ -65,6 +66,8 @@ pub(crate) struct Workload {
     /// How many operations began at each node.
     begun: BTreeMap<NodeId, u64>,
     probes_open: u64,
+    /// Why the last probe was not served.
+    pub(crate) refusal: Option<RejectReason>,
     has_given_up: bool,
 }
 
@@ -205,6 +208,15 @@ impl World {
         self.read(learner, token, true, &mut rng);
     }
 
+    /// A learner that opens its log again has lost the reads that waited.
+    pub(crate) fn repeat_probe_reads(&mut self, learner: NodeId) {
+        let reads = self.workload.reads.iter();
+        let lost = reads.filter(|(_, read)| read.is_probe && read.learner == learner);
+        for token in lost.map(|(token, _)| *token).collect::<Vec<_>>() {
+            self.schedule(self.options.timeout, Happening::Read { learner, token });
+        }
+    }
+
     fn begin_read(&mut self, token: u64, rng: &mut SimRng) {
         if let Some(learner) = rng.any(self.learners().into_iter().map(LearnerId::node)) {
             self.on_begun(token);
@@ -319,6 +331,9 @@ impl World {
         let is_probe = call.is_probe;
         let is_served = answer.outcome.indices().is_some();
         self.end(id);
+        if is_probe {
+            self.workload.refusal.clone_from(&answer.reason);
+        }
         if is_probe && !is_served {
             // Others may have been first: the caller tries again.
             self.workload.probes_open += 1;
@@ -343,7 +358,13 @@ impl World {
     /// A gateway's callers lose their connections with it.
     pub(crate) fn on_gateway_stopped(&mut self, gateway: NodeId) {
         let calls = self.workload.calls.values_mut().filter(|call| call.gateway == gateway);
-        calls.for_each(|call| call.progress = Progress::Ended);
+        let mut probes = 0;
+        for call in calls {
+            probes += usize::from(call.is_probe && call.progress != Progress::Ended);
+            call.progress = Progress::Ended;
+        }
+        // After the faults, it only stops with a learner that opens its log again.
+        (0..probes).for_each(|_| self.schedule(PROBE_PAUSE, Happening::ProbeAgain(gateway)));
     }
 }
 

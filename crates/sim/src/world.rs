@@ -540,7 +540,10 @@ impl World {
                 }
                 Output::Resumes => self.on_resumed(id),
                 Output::Adopts(old) => self.on_adopted(id, old),
-                Output::Reopens => return self.restart(id),
+                Output::Reopens => {
+                    self.restart(id);
+                    return self.repeat_probe_reads(id);
+                }
                 Output::Outvoted => self.oracle.accuse("learners agree", format!("learner {id}")),
                 Output::Failed(error) => {
                     self.trace
