@@ -17,6 +17,7 @@ use super::{Directory, DiskError, Snapshots, snapshots, volumes};
 use crate::paxos::journal::{Generation, StorageError};
 use crate::paxos::log_file::{Checkpoint, Inventory, LogDirectory, SetAside, Volume};
 use crate::paxos::scrub::FileId;
+use crate::types::Slot;
 
 pub(super) const DAMAGED: &str = "damaged";
 const OUTVOTED: &str = "outvoted";
@@ -25,6 +26,17 @@ impl Directory {
     /// Whether files are set aside because of damage.
     pub(crate) fn has_damaged(&self) -> Result<bool, DiskError> {
         Ok(!damaged_folders(self.path())?.is_empty())
+    }
+
+    /// Deletes the saved state of a learner, so that it takes back a newer one that is set aside.
+    /// Its segments and volumes stay.
+    pub(crate) fn drop_state(&self) -> Result<(), DiskError> {
+        let snapshots = self.snapshots().all()?.into_iter().map(FileId::Snapshot);
+        for file in [FileId::Start, FileId::Checkpoint].into_iter().chain(snapshots) {
+            let path = path_of(self.path(), file);
+            checkpoint::remove(&path).map_err(DiskError::io("delete", &path))?;
+        }
+        Ok(())
     }
 
     /// Keeps all that a learner has for the operator, and leaves it empty. Returns where it is.
@@ -97,6 +109,13 @@ impl LogDirectory for Directory {
         }
         Ok(Newest::forget(dir)?)
     }
+}
+
+/// The newest snapshot that the learner in `dir` has set aside, if it is after `slot`, and sound.
+pub(crate) fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
+    let aside = Snapshots::of(&dir.join(DAMAGED));
+    let newest = aside.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
+    aside.load(newest).ok()?
 }
 
 /// Whether the learner in `dir` has no saved state, but can now read one that it has set aside.

@@ -29,7 +29,7 @@ pub use crate::backup::{
     Backup, BackupError, Contents, Continuation, end_part, skip, slots_part, snapshot_part,
     values_part,
 };
-pub(crate) use aside::{has_state_aside, outvoted_folders};
+pub(crate) use aside::{has_state_aside, outvoted_folders, snapshot_aside};
 pub use checkpoint::read_checkpoint;
 pub use directory::Directory;
 pub use error::DiskError;

@@ -21,7 +21,9 @@ use crate::paxos::journal::{JournalError, StorageError};
 use crate::paxos::log_file::{
     Chore, Condition, LogFile, ReadAt, Retention, Supply, Transfer, Unpacked, WrongMemory,
 };
-use crate::storage::{Directory, DiskError, Incoming, Segments, free_bytes, has_state_aside};
+use crate::storage::{
+    Directory, DiskError, Incoming, Segments, free_bytes, has_state_aside, snapshot_aside,
+};
 use crate::survey::files::NAMED_MAX;
 use crate::types::Slot;
 
@@ -135,8 +137,10 @@ impl LogThread {
             }
             LogWrite::Restore(snapshot) => log = self.restore(log, snapshot, backlog)?,
             LogWrite::Supply(supply, permit) => {
-                if supply == Supply::Stuck && self.should_take_back() {
-                    self.progress.update(|kept| kept.reopening = Some(Reopening::Readable));
+                if supply == Supply::Stuck
+                    && let Some(why) = self.should_take_back(&log)
+                {
+                    self.progress.update(|kept| kept.reopening = Some(why));
                 }
                 log.supply(supply);
                 self.permits.push(permit);
@@ -154,10 +158,15 @@ impl LogThread {
 
     /// Whether to open the log again for a state that it has set aside. That may be of no use, so
     /// the attempts get rarer.
-    fn should_take_back(&mut self) -> bool {
-        let is_readable = has_state_aside(&self.path);
-        self.found_readable += u32::from(is_readable);
-        is_readable && self.found_readable.is_power_of_two()
+    fn should_take_back(&mut self, log: &Log) -> Option<Reopening> {
+        let why = if has_state_aside(&self.path) {
+            Reopening::Readable
+        } else {
+            let aside = snapshot_aside(&self.path, log.slot())?;
+            log.is_outdated_by(&aside).then_some(Reopening::Outdated)?
+        };
+        self.found_readable += 1;
+        self.found_readable.is_power_of_two().then_some(why)
     }
 
     fn keep_part(&mut self, log: &Log, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
@@ -244,6 +253,7 @@ impl LogThread {
         let (shared, directory) = (&self.shared, self.chores.directory());
         match why {
             Reopening::FailedTransfer | Reopening::Readable => {}
+            Reopening::Outdated => directory.drop_state()?,
             Reopening::WrongMemory => {
                 disk::note_damage(
                     shared,

@@ -88,6 +88,8 @@ pub(super) enum Reopening {
     Outvoted,
     /// It can read the state again that it has set aside.
     Readable,
+    /// The same, after it has taken an older state from another learner.
+    Outdated,
 }
 
 /// How far the thread has written.

@@ -69,26 +69,49 @@ fn a_lone_learner_returns_to_its_checkpoint_when_that_can_be_read() {
         put(&cluster, "churn", &"c".repeat(30_000));
         files(&cluster, "learner1", "segments/", "00001.seg").is_empty().then_some(())
     });
+    mislead_learner1(&mut cluster, |cluster| cluster.wait_logged("learner1", "a new log begins"));
+    wait_repaired(&cluster, "learner1");
+    super::assert_has_all(&cluster, &["learner1"], last);
+    assert_eq!(done(&cluster, "keys get first"), "1");
+}
+
+#[test]
+fn a_learner_returns_to_its_state_after_it_has_taken_an_older_one() {
+    let mut cluster = Cluster::machines_with(small);
+    let last = super::fill_volumes(&cluster, &["learner1", "learner2"]);
+    let [second, third] = ["learner2", "learner3"].map(|name| cluster.process_of(name));
+    cluster.kill9(&second);
+    (0..200).for_each(|_| put(&cluster, "churn", &"c".repeat(30_000)));
+    put(&cluster, "newest", "1");
+    cluster.kill9(&third);
+    mislead_learner1(&mut cluster, |cluster| {
+        cluster.start_node(&second);
+        cluster.wait_logged("learner1", "from a snapshot of");
+    });
+    wait_repaired(&cluster, "learner1");
+    super::assert_has_all(&cluster, &["learner1"], last);
+    assert_eq!(done(&cluster, "keys get newest"), "1");
+}
+
+/// Restarts learner1, which cannot read its saved states until `meanwhile` has ended.
+fn mislead_learner1(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) {
     let states = |cluster: &Cluster, dir| {
         [files(cluster, dir, "snapshots/", "-"), files(cluster, dir, "", "checkpoint")].concat()
     };
     let mut good = Vec::new();
-    restart(&mut cluster, "learner1", |cluster| {
+    restart(cluster, "learner1", |cluster| {
         good.extend(states(cluster, "learner1").iter().map(|it| fs::read(it).unwrap()));
         for path in states(cluster, "learner1") {
             overwrite(&path, 20, &[1; 64]);
         }
     });
-    cluster.wait_logged("learner1", "a new log begins");
+    meanwhile(cluster);
     let process = cluster.process_of("learner1");
     cluster.pause(&process);
-    for (path, good) in states(&cluster, "learner1/damaged").iter().zip(good) {
+    for (path, good) in states(cluster, "learner1/damaged").iter().zip(good) {
         overwrite(path, 0, &good);
     }
     cluster.resume(&process);
-    wait_repaired(&cluster, "learner1");
-    super::assert_has_all(&cluster, &["learner1"], last);
-    assert_eq!(done(&cluster, "keys get first"), "1");
 }
 
 #[test]

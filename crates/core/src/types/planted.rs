@@ -445,6 +445,8 @@ bugs! {
     DropAsideEarly,
     /// A repair keeps all old files until it has copied the whole list.
     CopyWholeList,
+    /// A learner keeps the older state of another one, although it can read its own again.
+    KeepOlderState,
     /// A learner asks again for a page that is still arriving.
     AskWhileArriving,
     /// A learner takes every page of a long lag from all acceptors.

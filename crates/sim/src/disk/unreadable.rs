@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use paxosd_core::paxos::journal::StorageError;
-use paxosd_core::paxos::log_file::Volume;
+use paxosd_core::paxos::log_file::{Checkpoint, Volume};
 
 use super::{Disk, read_checkpoint};
 
@@ -37,6 +37,16 @@ impl Disk {
         self.checkpoint.is_none()
             && self.snapshots.is_empty()
             && checkpoint.iter().chain(snapshots.values()).any(is_readable)
+    }
+
+    /// Deletes the saved state, if the newest snapshot that is set aside `is_better`.
+    pub(crate) fn drop_state_if(&mut self, is_better: impl Fn(&Checkpoint) -> bool) {
+        let newest = self.state_aside.2.values().next_back().cloned();
+        let sound = newest.and_then(|it| read_checkpoint(&self.readable_part(it)));
+        if sound.as_ref().is_some_and(is_better) {
+            self.settle();
+            (self.checkpoint, self.start, self.snapshots) = Default::default();
+        }
     }
 
     pub(super) fn take_state_back(&mut self) {

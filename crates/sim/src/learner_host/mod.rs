@@ -375,6 +375,9 @@ impl LearnerHost {
                     ));
                 }
                 Duty::Supply(supply) => {
+                    if let (Supply::Stuck, Some(store)) = (&supply, &self.store) {
+                        self.disk.borrow_mut().drop_state_if(|it| store.is_outdated_by(it));
+                    }
                     if supply == Supply::Stuck && self.disk.borrow().has_state_aside() {
                         out.push(Output::Reopens);
                     }

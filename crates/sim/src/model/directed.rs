@@ -184,6 +184,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::LeaveStateAside, play: repairs::a_lone_learner_outlasts_read_errors },
     Case { bug: Bug::DropAsideEarly, play: repairs::a_lone_learner_outlasts_read_errors },
     Case { bug: Bug::CopyWholeList, play: repairs::a_repair_needs_little_space },
+    Case { bug: Bug::KeepOlderState, play: repairs::an_older_snapshot_hides_no_newer_state },
     Case { bug: Bug::AskWhileArriving, play: slow::a_learner_catches_up_over_a_slow_link },
     Case { bug: Bug::FetchFromAll, play: slow::a_learner_catches_up_over_a_slow_link },
     Case { bug: Bug::ResendBehindBacklog, play: slow::a_backlog_of_proposals_is_sent_once },

@@ -167,6 +167,25 @@ pub(super) fn a_lone_learner_outlasts_read_errors() {
     }
 }
 
+/// During its read errors, the only other learner is far behind.
+pub(super) fn an_older_snapshot_hides_no_newer_state() {
+    let [first, second, _] = learners();
+    let mut three = Three::with_volumes(&[first, second]);
+    three.running.remove(&second);
+    for _ in 0..80 {
+        three.write_both(&value("a"));
+    }
+    let SimStorage(disk) = three.files(first);
+    disk.borrow_mut().unreadable = 0..4096;
+    disk.borrow_mut().has_rotted = true;
+    three.start(first);
+    disk.borrow_mut().unreadable = 0..0;
+    three.start(second);
+    three.wait();
+    three.choose(|_| value("a"));
+    three.assert_repaired();
+}
+
 pub(super) fn a_repair_needs_little_space() {
     for restarts in [false, true] {
         let ([first, ..], mut three) = (learners(), Three::new(&learners()));

@@ -121,6 +121,15 @@ impl<S: Storage> LogFile<S> {
         Ok(opened)
     }
 
+    /// Whether a stuck log should drop its saved state, and take back this snapshot that it has set
+    /// aside. It may have taken an older one from a learner that was behind.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_outdated_by(&self, aside: &Checkpoint) -> bool {
+        let is_newer = aside.log.slot() > self.slot;
+        is_newer && aside.storage == self.storage && !planted(Bug::KeepOlderState)
+    }
+
     /// Takes over the other files, and checks that the segments have all slots after the start.
     fn with_files(
         mut self,
