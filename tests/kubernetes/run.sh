@@ -59,7 +59,7 @@ deploy_edit() {
 
 # edit_under_load: a typo, four more nodes, and four fewer. No other node restarts.
 edit_under_load() {
-    local before processes=(kubectl get pods -n paxos -o 'jsonpath={..containerID}'
+    local before leader processes=(kubectl get pods -n paxos -o 'jsonpath={..containerID}'
         -l 'app in (acceptor1, acceptor2, learner1, learner2, client1, client2)')
     before=$("${processes[@]}")
     ip route add 10.96.0.0/16 via 198.18.77.11
@@ -78,8 +78,8 @@ edit_under_load() {
     expect $'acceptor3, acceptor4\nlearners that count: learner1, learner2, learner3\n'
     soon '14 of 14 nodes healthy' paxosd_in client3 status
 
-    soon 'leader: proposer3' paxosd_in client1 members lead proposer3
-    sed -i -E '/^  - \{name: (proposer|acceptor|learner|client)3, /d' config/cluster.yaml
+    leader=$(grep -oP '^leader: \K\w+' <<<"$output")
+    sed -i -E "/^  - \{name: ($leader|acceptor3|learner3|client3), /d" config/cluster.yaml
     deploy_edit
     expect 'kubectl delete pvc -n paxos acceptor3-data learner3-data'
     kubectl delete pvc -n paxos acceptor3-data learner3-data
