@@ -148,7 +148,8 @@ impl AcceptorHost {
             && let opened = open(&self.config, &self.disk)
             && !opened.as_ref().is_err_and(JournalError::is_damage)
         {
-            (*durable, self.rereads, change) = (opened?, None, Some(Output::Resumes));
+            (*durable, self.rereads) = (opened?, None);
+            change = Some(Output::Resumes(durable.acceptor().epoch()));
             requests.extend(self.space.proposers.iter().map(|proposer| {
                 let (from, message) = (proposer.node(), ToAcceptor::Identify { nonce: 0 });
                 (from, Request { from, epoch: None, message })

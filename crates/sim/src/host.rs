@@ -170,7 +170,7 @@ pub(crate) enum Output {
     /// An acceptor deletes its damaged journal before it votes again.
     DropsJournal,
     /// An acceptor has read its journal after all.
-    Resumes,
+    Resumes(Option<EpochId>),
     /// An acceptor gives up this identity for its standby.
     Adopts(StorageId),
     /// A learner must open its log again, because it can read its saved state now.

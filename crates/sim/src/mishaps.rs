@@ -9,7 +9,9 @@ use std::time::Duration;
 use paxosd_core::backup::votes::OldVotes;
 use paxosd_core::paxos::journal::Storage as _;
 use paxosd_core::paxos::scrub::sound_records;
-use paxosd_core::types::{AcceptorId, FormatVersion, Instant, NodeId, Role, Slot, StorageId};
+use paxosd_core::types::{
+    AcceptorId, EpochId, FormatVersion, Instant, NodeId, Role, Slot, StorageId,
+};
 use rand::RngExt as _;
 
 use crate::disk::SimStorage;
@@ -117,11 +119,13 @@ impl World {
     }
 
     /// An acceptor must resume with all that it has answered.
-    pub(crate) fn on_resumed(&mut self, id: NodeId) {
+    pub(crate) fn on_resumed(&mut self, id: NodeId, epoch: Option<EpochId>) {
         *self.counters.faults.entry("resumed journal").or_default() += 1;
         if let Some(node) = self.nodes.get(&id)
             && let Some(Host::Acceptor(host)) = &node.host
             && let Some(durable) = host.durable()
+            // If the same turn has ended that epoch, its last answers have not left yet.
+            && durable.acceptor().epoch() == epoch
         {
             self.oracle
                 .on_acceptor_start((AcceptorId(id), node.disk.borrow().id), durable.acceptor());

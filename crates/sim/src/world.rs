@@ -538,7 +538,7 @@ impl World {
                     self.oracle
                         .accuse("a damaged journal stays until a seal", format!("node {id}"));
                 }
-                Output::Resumes => self.on_resumed(id),
+                Output::Resumes(epoch) => self.on_resumed(id, epoch),
                 Output::Adopts(old) => self.on_adopted(id, old),
                 Output::Reopens => {
                     self.restart(id);
