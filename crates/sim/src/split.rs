@@ -12,7 +12,7 @@ use paxosd_core::kv::{Grant, LeaseId, Refusal, Request};
 use paxosd_core::paxos::gateway::{Gateway, WriteResult};
 use paxosd_core::paxos::message::RejectReason;
 use paxosd_core::paxos::state_machine::{Outcome, StateMachine};
-use paxosd_core::types::{Epoch, FormatVersion, Instant, NodeId, Role, Tally};
+use paxosd_core::types::{AcceptorId, Epoch, FormatVersion, Instant, NodeId, Role, Tally};
 use rand::RngExt;
 
 use crate::host::{Arrival, Host};
@@ -95,6 +95,13 @@ impl World {
         false
     }
 
+    /// Whether a change of members has ended after the cut, and left the group without a quorum.
+    fn is_outdated(&self, group: &Group) -> bool {
+        let tally: Tally = group.acceptors.iter().copied().map(AcceptorId).collect();
+        let quorum = self.leader().and_then(|(_, epoch)| epoch.quorum().ok());
+        quorum.is_some_and(|it| !it.is_phase1(&tally) || !it.is_phase2(&tally))
+    }
+
     /// Whether the journals are full because the partition keeps learners away. Then writes stop.
     fn lacks_learners(&self, group: &Group) -> bool {
         let Some(RejectReason::JournalFull { lagging }) = &self.workload.refusal else {
@@ -121,7 +128,9 @@ impl World {
                 let missing = self.missing_in(&split);
                 if missing.is_empty() {
                     self.next_stage(&mut split);
-                } else if is_late && self.lacks_learners(&split.group) {
+                } else if is_late
+                    && (self.lacks_learners(&split.group) || self.is_outdated(&split.group))
+                {
                     split.stage = Stage::Over;
                 } else if is_late {
                     let detail = format!("{} in {:?}", missing.join("; "), split.group);
