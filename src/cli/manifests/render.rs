@@ -25,7 +25,7 @@ keys:
 /// The `ConfigMap` with the text of `config`.
 pub(super) fn config_map(config: &Config) -> Result<String, Failure> {
     let lines = config.text().trim_start_matches('\u{feff}').lines();
-    let lines = lines.flat_map(|line| line.split('\r'));
+    let lines = lines.flat_map(|line| line.trim_end_matches('\r').split('\r'));
     let mut text: String = lines.flat_map(|line| [line, "\n"]).collect();
     if serde_yaml::from_str::<serde_yaml::Value>(&text).is_ok_and(|it| it.get("keys").is_none()) {
         text.push_str(KEYS);
