@@ -166,8 +166,8 @@ impl FilePlan {
         self.edit.waits_for.is_empty() && self.unconfirmed_by.is_empty()
     }
 
-    /// Whether it waits only for `leader`, whom the file removes. That leader must hand over to this
-    /// proposer, unless the file removes this one too.
+    /// Whether it waits only for `leader`, whom the file removes. That leader must hand over to
+    /// this proposer, unless the file removes this one too.
     #[must_use]
     pub fn needs_successor_of(&self, leader: NodeId) -> bool {
         let is_listed = |node| self.basis.listed.role_of(node).is_some();
