@@ -180,7 +180,7 @@ pub async fn watch_links(
     while let Some(Some(event)) = shared.stop.run_until_cancelled(events.recv()).await {
         match event {
             LinkEvent::OutboundUp(node) => inboxes.link(node, true).await,
-            LinkEvent::InboundUp { .. } => {}
+            LinkEvent::InboundUp { node, .. } => shared.links.call_back(node),
             LinkEvent::OutboundDown(node) | LinkEvent::InboundDown { node, .. } => {
                 // In any case, answers of that node may be lost. But messages to it may still get
                 // through: the other direction may work, or a newer link may have replaced this

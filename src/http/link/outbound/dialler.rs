@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -28,6 +28,8 @@ pub(super) struct Dialler {
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) address: watch::Receiver<Address>,
     pub(super) queue: Queue,
+    /// Tells that the peer has called.
+    pub(super) is_back: Arc<Notify>,
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) old_peers: Arc<AtomicUsize>,
     pub(super) twins: Twins,
@@ -56,6 +58,7 @@ impl Dialler {
                 dialled = Box::pin(open) => dialled,
             };
             let is_twin = matches!(dialled, Err(DialError::Twin { .. } | DialError::LeftAlone));
+            let has_failed = dialled.is_err();
             match dialled {
                 Ok(carrier) => {
                     let (since, (incarnation, _)) = (Instant::now(), carrier.peer());
@@ -72,11 +75,14 @@ impl Dialler {
             }
             pause_max = (pause_max * 2).min(self.config.retry_max);
             let pause = self.pause(pause_max) + if is_twin { TWIN_PAUSE } else { Duration::ZERO };
+            let called_back =
+                async { tokio::join!(sleep(self.config.retry_min), self.is_back.notified()) };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 changed = self.address.changed() => if changed.is_err() { return },
                 () = sleep(pause) => {}
+                _ = called_back, if has_failed && !is_twin => {}
             }
         }
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
@@ -100,6 +100,7 @@ pub struct Links {
 struct Peer {
     address: watch::Sender<Address>,
     queue: Queue,
+    is_back: Arc<Notify>,
     stop: CancellationToken,
 }
 
@@ -160,13 +161,19 @@ impl Links {
             return;
         }
         let (sender, receiver) = watch::channel(address);
-        let peer = Peer { address: sender, queue: Queue::default(), stop: self.stop.child_token() };
+        let peer = Peer {
+            address: sender,
+            queue: Queue::default(),
+            is_back: Arc::default(),
+            stop: self.stop.child_token(),
+        };
         let dialler = Dialler {
             node,
             config: Arc::clone(&self.config),
             events: self.events.clone(),
             address: receiver,
             queue: peer.queue.clone(),
+            is_back: peer.is_back.clone(),
             budget: self.budget.clone(),
             old_peers: self.old_peers.clone(),
             twins: self.twins.clone(),
@@ -178,6 +185,13 @@ impl Links {
         };
         self.tracker.spawn(dialler.run().in_current_span());
         peers.insert(node, peer);
+    }
+
+    /// `node` has called, so it is dialled without a long pause.
+    pub(crate) fn call_back(&self, node: NodeId) {
+        if let Some(peer) = self.peers.read().unwrap_or_else(PoisonError::into_inner).get(&node) {
+            peer.is_back.notify_one();
+        }
     }
 
     /// Ends the link to `node`, and does not dial it again.
@@ -215,7 +229,9 @@ impl Links {
                 Ok(Carrier::Shared(outlet)) => {
                     let push = |frame| outlet.push(node, frame, self.config.queue_frames_max).err();
                     refused.extend(frames.into_iter().filter_map(push));
-                    trunks.push(outlet.trunk.clone());
+                    if !trunks.iter().any(|it| Arc::ptr_eq(it, &outlet.trunk)) {
+                        trunks.push(outlet.trunk.clone());
+                    }
                 }
                 Ok(Carrier::Own(connection, ..)) => {
                     refused.extend(connection.push_now(node, frames));
@@ -250,6 +266,12 @@ impl Links {
     #[must_use]
     pub fn has_old_peers(&self) -> bool {
         self.old_peers.load(Ordering::Relaxed) > 0
+    }
+
+    /// Whether there is a link to paxosd 0.2.0 or older.
+    pub(crate) fn has_peers_without_trunks(&self) -> bool {
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        peers.values().filter_map(|peer| peer.queue.get()).any(|it| it.trunk().is_none())
     }
 
     /// The highest format version that `node` reads, if there is a link to it.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
@@ -14,6 +15,12 @@ use crate::paxos::codec::frame::is_heartbeat;
 /// What one link may add to a write. A longer frame goes in pieces.
 const SHARE_BYTES: usize = 64 << 10;
 
+/// Nothing passes a piece that has begun. So pieces shrink while the socket takes longer for one.
+const PIECE_TIME: Duration = Duration::from_millis(20);
+
+/// The smallest piece has 4 KiB.
+const HALVINGS_MAX: u32 = 5;
+
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     queues: BTreeMap<u32, Queue>,
@@ -23,6 +30,8 @@ pub(super) struct Outbox {
     urgent: BytesMut,
     long: Option<Long>,
     recent: Recent,
+    /// How often the pieces were halved.
+    halvings: u32,
 }
 
 #[derive(Debug)]
@@ -85,6 +94,21 @@ impl Outbox {
         }
     }
 
+    /// The socket takes bytes again after this `wait`. Returns the size of a piece, if it changes.
+    pub(super) fn on_wait(&mut self, wait: Duration) -> Option<usize> {
+        let before = self.halvings;
+        if wait > PIECE_TIME {
+            self.halvings = HALVINGS_MAX.min(before + 1);
+        } else if wait < PIECE_TIME / 8 {
+            self.halvings = before.saturating_sub(1);
+        }
+        (self.halvings != before).then(|| self.piece_bytes())
+    }
+
+    const fn piece_bytes(&self) -> usize {
+        BODY_BYTES_MAX >> self.halvings
+    }
+
     /// Whether all frames of `link` have left the outbox.
     pub(super) fn is_drained(&self, link: u32) -> bool {
         !self.is_in_pieces(link) && !self.waiting.contains(&link)
@@ -104,8 +128,9 @@ impl Outbox {
         waiting.retain(|link| self.take_turn(*link, out));
         self.waiting = waiting;
 
+        let piece_bytes = self.piece_bytes();
         let Some(Long { link, rest, .. }) = &mut self.long else { return };
-        put(out, kind::MORE, *link, &[&rest.split_to(rest.len().min(BODY_BYTES_MAX))]);
+        put(out, kind::MORE, *link, &[&rest.split_to(rest.len().min(piece_bytes))]);
         if let Some(Long { link, frame, .. }) = self.long.take_if(|it| it.rest.is_empty()) {
             self.recent.add(&frame);
             // The next long frame is that of another link.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf as _, Bytes, BytesMut};
 use hyper::HeaderMap;
 use socket2::SockRef;
+use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
 use super::lock;
@@ -76,9 +77,7 @@ impl Trunk {
         peer: Identity,
         budget: &Arc<MemoryBudget>,
     ) -> io::Result<Outlet> {
-        // No heartbeat can overtake what the kernel has taken.
-        let unsent_max = u32::try_from(BODY_BYTES_MAX).unwrap_or(u32::MAX);
-        SockRef::from(stream.tcp()).set_tcp_notsent_lowat(unsent_max)?;
+        limit_unsent(stream.tcp(), BODY_BYTES_MAX)?;
         let (outbox, unwritten) = (Outbox::default(), Some(BytesMut::new()));
         let state = Mutex::new(State { outbox, unwritten, links: BTreeMap::new(), next_link: 0 });
         let (secured, socket) = (stream.secured(), LinkSocket::new(stream)?);
@@ -156,16 +155,26 @@ impl Trunk {
     async fn write(&self) -> io::Result<()> {
         while self.is_open() {
             match self.try_write() {
-                Ok(true) => tokio::task::yield_now().await,
+                Ok(true) => {
+                    self.on_wait(Duration::ZERO)?;
+                    tokio::task::yield_now().await;
+                }
                 Ok(false) => self.wake.notified().await,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    let began = Instant::now();
                     self.socket.tcp().writable().await?;
+                    self.on_wait(began.elapsed())?;
                 }
                 Err(error) => return Err(error),
             }
         }
         self.socket.say_end();
         self.socket.try_flush()
+    }
+
+    fn on_wait(&self, wait: Duration) -> io::Result<()> {
+        let piece_bytes = lock(&self.state).outbox.on_wait(wait);
+        piece_bytes.map_or(Ok(()), |bytes| limit_unsent(self.socket.tcp(), bytes))
     }
 
     /// Returns whether more may wait. If another thread writes, that one takes all that waits.
@@ -207,6 +216,11 @@ impl Trunk {
             }
         }
     }
+}
+
+/// No heartbeat can overtake what the kernel has taken.
+fn limit_unsent(socket: &TcpStream, bytes: usize) -> io::Result<()> {
+    SockRef::from(socket).set_tcp_notsent_lowat(u32::try_from(bytes).unwrap_or(u32::MAX))
 }
 
 impl State {

@@ -1,6 +1,7 @@
 //! Tests the order and the bytes of a trunk, without a socket.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use proptest::collection::vec;
@@ -44,6 +45,20 @@ fn a_backlog_delays_no_heartbeat_and_no_other_link() {
         assert!(wire.write());
     }
     assert_eq!(wire.received[&0].len(), 2, "long frames take turns");
+}
+
+#[test]
+fn pieces_shrink_on_a_slow_link_and_grow_again() {
+    let mut wire = Wire::new();
+    wire.push(0, frame(ACCEPT, 1, MIB));
+    for (wait_ms, kib) in [(100, 4), (0, 128)] {
+        while wire.outbox.on_wait(Duration::from_millis(wait_ms)).is_some() {}
+        wire.bytes = 0;
+        wire.write();
+        assert_eq!(wire.bytes >> 10, kib);
+    }
+    wire.drain();
+    assert_eq!(wire.received, wire.sent);
 }
 
 #[test]
