@@ -149,7 +149,10 @@ impl Gossip {
         let jitter = self.rng.random_range(900..=1100);
         self.next_round = now + self.config.interval * jitter / 1000;
         self.table.beat();
-        let mut events = self.table.judge(now, &self.config);
+        // Gaps that the speaker has chosen say nothing about the network.
+        let chosen_gap = self.config.interval
+            * if self.neighbours.is_empty() { 0 } else { speaker::QUIET_ROUNDS };
+        let mut events = self.table.judge(now, &self.config, chosen_gap);
         events.extend(self.table.forget(Table::is_displaced));
         self.report(events, out);
         self.forget_outsiders(out);

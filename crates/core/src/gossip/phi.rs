@@ -47,10 +47,11 @@ impl Detector {
     }
 
     /// How unlikely the current silence is, as a decimal logarithm. `expected` is the expected gap
-    /// while few gaps are known.
-    pub(super) fn phi(&self, now: Instant, expected: Duration) -> f64 {
+    /// while few gaps are known. Up to `chosen` of each longer gap does not count.
+    pub(super) fn phi(&self, now: Instant, expected: Duration, chosen: Duration) -> f64 {
         let seen = u32::try_from(self.gaps.len()).expect("the window is small");
         let mean = (self.sum + expected * PRIOR) / (seen + PRIOR);
+        let mean = mean.saturating_sub(chosen).max(mean.min(expected));
         LOG10_E * self.silence(now).as_secs_f64() / mean.as_secs_f64().max(f64::EPSILON)
     }
 }
@@ -75,15 +76,18 @@ mod tests {
     #[test]
     fn suspicion_grows_with_silence() {
         let (detector, now) = fed(GAP);
-        assert!(detector.phi(now, GAP) < 0.01);
-        assert!((detector.phi(now + GAP * 10, GAP) - 10.0 * LOG10_E).abs() < 0.01);
+        assert!(detector.phi(now, GAP, Duration::ZERO) < 0.01);
+        assert!((detector.phi(now + GAP * 10, GAP, Duration::ZERO) - 10.0 * LOG10_E).abs() < 0.01);
     }
 
     #[test]
     fn longer_gaps_make_it_wait_longer() {
         let (fast, fast_now) = fed(GAP);
         let (slow, slow_now) = fed(GAP * 3);
-        assert!(slow.phi(slow_now + CAP, GAP) < fast.phi(fast_now + CAP, GAP) / 2.0);
+        assert!(
+            slow.phi(slow_now + CAP, GAP, Duration::ZERO)
+                < fast.phi(fast_now + CAP, GAP, Duration::ZERO) / 2.0
+        );
     }
 
     #[test]
@@ -91,6 +95,6 @@ mod tests {
         let (mut detector, now) = fed(GAP);
         let later = now + Duration::from_secs(3600);
         detector.observe(later, CAP);
-        assert!(detector.phi(later + CAP * 3, GAP) > 6.0);
+        assert!(detector.phi(later + CAP * 3, GAP, Duration::ZERO) > 6.0);
     }
 }

@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use rand::RngExt as _;
 
@@ -15,7 +16,10 @@ use crate::types::{Instant, NodeId};
 
 /// In one of so many rounds, a node asks for itself anyway. Only a call shows that an address leads
 /// to another cluster.
-const OWN_ROUNDS: u32 = 40;
+const OWN_ROUNDS: u32 = 120;
+
+/// The speaker asks no other process of which it has heard within so many rounds.
+pub(super) const QUIET_ROUNDS: u32 = 2;
 
 impl Gossip {
     /// Tells it which other nodes run in its process.
@@ -38,6 +42,8 @@ impl Gossip {
         let others = self.table.entries().filter(|it| it.member.id != me).filter(is_free);
         let (near, mut far): (Vec<_>, Vec<_>) =
             others.partition(|it| self.neighbours.contains(&it.member.id));
+        let fresh = (self.config.interval * QUIET_ROUNDS).min(self.late_after() / 2);
+        far.retain(|it| self.table.age(it, now) >= Some(fresh));
         // The oldest news first. News of one process arrives together, so its speaker comes first.
         far.sort_by_key(|it| (Reverse(self.table.age(it, now)), it.member.id));
         // Another process probably has as many nodes, and one answer tells of them all.
@@ -45,9 +51,13 @@ impl Gossip {
         Some(near.into_iter().chain(far).map(|it| it.member.address.clone()).collect())
     }
 
+    fn late_after(&self) -> Duration {
+        self.config.suspect_after.saturating_sub(self.config.interval * 5 / 4)
+    }
+
     /// Whether there is recent news of every node, and every seed is one of them.
     fn is_calm(&self, now: Instant) -> bool {
-        let late = self.config.suspect_after.saturating_sub(self.config.interval * 2);
+        let late = self.late_after();
         let is_recent = |it: &Entry| {
             it.state == State::Alive && self.table.age(it, now).is_some_and(|age| age < late)
         };

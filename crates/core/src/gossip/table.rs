@@ -86,9 +86,9 @@ impl Entry {
         Some(Event::Revived { id: self.member.id, from })
     }
 
-    fn judge(&self, now: Instant, config: &GossipConfig) -> State {
+    fn judge(&self, now: Instant, config: &GossipConfig, chosen_gap: Duration) -> State {
         let silence = self.detector.silence(now);
-        let phi = self.detector.phi(now, config.interval);
+        let phi = self.detector.phi(now, config.interval, chosen_gap);
         if silence >= config.dead_after && phi >= config.dead_phi {
             State::Dead
         } else if silence >= config.suspect_after && phi >= config.suspect_phi {
@@ -250,11 +250,16 @@ impl Table {
 
     /// Updates the state of each node. Forgets nodes that are not configured and have been dead for
     /// too long.
-    pub(super) fn judge(&mut self, now: Instant, config: &GossipConfig) -> Vec<Event> {
+    pub(super) fn judge(
+        &mut self,
+        now: Instant,
+        config: &GossipConfig,
+        chosen_gap: Duration,
+    ) -> Vec<Event> {
         let mut events = Vec::new();
         let me = self.me;
         for entry in self.entries.values_mut().filter(|entry| entry.member.id != me) {
-            let state = entry.judge(now, config);
+            let state = entry.judge(now, config, chosen_gap);
             if state > entry.state {
                 entry.state = state;
                 let id = entry.member.id;
