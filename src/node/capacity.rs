@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tracing::warn;
 
@@ -16,6 +17,9 @@ use crate::survey::capacity::{Capacity, Disk, KeyStore, Shortage};
 
 /// The kind of its events.
 const SHORTAGE: &str = "shortage";
+
+/// How often the memory limit is read.
+const MEMORY_PERIOD: Duration = Duration::from_secs(10);
 
 /// Where Linux shows the control groups.
 const CGROUPS: &str = "/sys/fs/cgroup";
@@ -59,10 +63,12 @@ async fn watch(shared: &Shared, roles: &Roles) {
         let directory = shared.config().node_dir(&shared.me);
         let measure = move || {
             let files = (outvoted_folders(&directory), Glance::at(&directory));
-            (disk_of(&directory), memory_bytes(), files)
+            (disk_of(&directory), files)
         };
         let measured = tokio::task::spawn_blocking(measure).await;
-        let Ok((disk, memory_bytes, (outvoted, segments))) = measured else { return };
+        let Ok((disk, (outvoted, segments))) = measured else { return };
+        let polled = shared.neighbours.memory_bytes.get(MEMORY_PERIOD, memory_bytes);
+        let Some(memory_bytes) = polled.await else { return };
         if segments.has_lost_files_since(&last_segments) {
             shared.disk.scrub_now();
         }

@@ -23,6 +23,7 @@ mod names;
 pub mod neighbours;
 mod own_host;
 pub mod peers;
+mod polled;
 pub mod proposer;
 pub(crate) mod readiness;
 pub mod reload;

@@ -12,6 +12,8 @@ use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
 use super::learner::LearnerHandle;
 use super::metrics::Metrics;
+use super::polled::Polled;
+use super::reload::FileText;
 use crate::http::link::{LinkEvent, Trunks};
 use crate::http::{ClusterId, SharedPool};
 use crate::paxos::message::{
@@ -31,6 +33,8 @@ pub struct Neighbours {
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     pub(super) trunks: Arc<Trunks>,
     pub(super) gossip_pool: SharedPool,
+    pub(super) file: Polled<FileText>,
+    pub(super) memory_bytes: Polled<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -47,6 +51,8 @@ impl Neighbours {
         Self {
             trunks: Arc::new(Trunks::of(&nodes)),
             gossip_pool: SharedPool::default(),
+            file: Polled::new(),
+            memory_bytes: Polled::new(),
             nodes,
             started: RwLock::default(),
             learner: OnceLock::new(),

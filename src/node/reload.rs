@@ -33,7 +33,7 @@ pub(crate) struct Reloads {
 pub(super) const SETTLE: Duration = Duration::from_millis(200);
 
 /// The text of the file, or why it cannot be read.
-type FileText = Result<String, ConfigErrors>;
+pub(super) type FileText = Result<String, ConfigErrors>;
 
 struct Watcher {
     shared: Arc<Shared>,
@@ -83,7 +83,8 @@ impl Watcher {
     }
 
     async fn look(&mut self) {
-        let Some(found) = self.read().await else { return };
+        let (origin, file) = (self.reloads.origin.clone(), &self.shared.neighbours.file);
+        let Some(found) = file.get(SETTLE, move || origin.read()).await else { return };
         if found == self.judged {
             if let Some(why) = self.waits_for.clone() {
                 self.judge_again(found, Some(why)).await;
