@@ -112,10 +112,11 @@ impl LogDirectory for Directory {
 }
 
 /// The newest snapshot that the learner in `dir` has set aside, if it is after `slot`, and sound.
+/// It comes without its keys.
 pub(crate) fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
     let aside = Snapshots::of(&dir.join(DAMAGED));
     let newest = aside.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
-    aside.load(newest).ok()?
+    aside.open(newest).ok()?.without_keys().ok()
 }
 
 /// Whether the learner in `dir` has no saved state, but can now read one that it has set aside.

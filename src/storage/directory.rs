@@ -34,6 +34,8 @@ pub struct Directory {
     reader: Reader,
     /// A checkpoint that is being written.
     pub(super) draft: Option<Draft>,
+    /// Whether a lone snapshot may stay the same file as the checkpoint.
+    pub(super) keeps_one_copy: bool,
     lock: Arc<File>,
 }
 
@@ -83,7 +85,17 @@ impl Directory {
         sync_directory(path)?;
         let (identity, reader) = (identity.clone(), Reader::new(path));
         let (path, repaired_as) = (path.to_owned(), Arc::new(Mutex::new(storage)));
-        Ok(Self { path, identity, storage, repaired_as, is_new, reader, draft: None, lock })
+        Ok(Self {
+            path,
+            identity,
+            storage,
+            repaired_as,
+            is_new,
+            reader,
+            draft: None,
+            keeps_one_copy: false,
+            lock,
+        })
     }
 
     pub(super) const fn identity(&self) -> &Identity {

@@ -108,7 +108,7 @@ impl Reader {
         }
     }
 
-    pub(super) fn bytes(
+    pub(crate) fn bytes(
         &self,
         generation: Generation,
         offset: u64,

@@ -142,7 +142,11 @@ impl Snapshot {
 
     /// Its state hash. This reads the whole file, but keeps no keys.
     pub(crate) fn hash(&self) -> Result<u128, DiskError> {
-        Ok(self.decode(Decoder::without_keys())?.into_log().hash())
+        Ok(self.without_keys()?.into_log().hash())
+    }
+
+    pub(super) fn without_keys(&self) -> Result<Checkpoint, DiskError> {
+        self.decode(Decoder::without_keys())
     }
 
     fn load(&self) -> Result<Checkpoint, DiskError> {
@@ -158,6 +162,16 @@ impl Snapshot {
             state.add(&self.part(offset, READ_BYTES)?).map_err(|_| damaged())?;
         }
         state.finish().ok_or_else(damaged)
+    }
+}
+
+impl Directory {
+    /// Lets `save` write a state only once. The next checkpoint or start makes a second copy.
+    pub(crate) fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
+        self.keeps_one_copy = true;
+        let saved = save(self);
+        self.keeps_one_copy = false;
+        saved
     }
 }
 
@@ -191,6 +205,7 @@ impl Files for Directory {
             }
         }
         if let [only] = cuts
+            && !self.keeps_one_copy
             && let Err(error) = separate(self.path(), &snapshots.dir.join(name_of(*only)))
         {
             tracing::debug!(%error, "the snapshot and the checkpoint stay one file");

@@ -11,7 +11,7 @@ use testkit::http::Caller;
 use super::backup::{done, paxosd};
 use super::disks::{files, wait_repaired};
 use super::segment::with_segments_of;
-use crate::Cluster;
+use crate::{Cluster, released};
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -26,6 +26,50 @@ pub(crate) fn small(config: &mut Config) {
     config.proposer.batch_bytes_max = 32 << 10;
     config.learner.checkpoint_slots = 50;
     config.keys.max_bytes = Some(1 << 20);
+}
+
+#[test]
+fn a_wiped_learner_takes_the_current_state_and_writes_it_once() {
+    let (cluster, keys_bytes) = refilled(None);
+    let pid = cluster.pid("learner2").as_raw_nonzero().get().unsigned_abs();
+    let written = testkit::procfs::written_bytes(pid).unwrap();
+    assert!(written < keys_bytes * 3 / 2, "it has written {written} bytes");
+}
+
+#[test]
+#[ignore = "needs the last release: tests/released.sh"]
+fn a_released_learner_takes_the_current_state() {
+    refilled(Some(released::FOURTH));
+}
+
+/// Wipes `learner2`, and checks that it gets the current state, perhaps with a released program.
+/// Also returns the size of the keys.
+fn refilled(release: Option<&str>) -> (Cluster, u64) {
+    let mut cluster = Cluster::ten_with(|config| {
+        small(config);
+        config.keys.max_bytes = None;
+    });
+    cluster.wait_for_format();
+    let (client, value, count) = (cluster.client(1), "v".repeat(30_000), 1200);
+    for number in 0..count {
+        let put = client.call(Method::PUT, &format!("/keys/{number}"), &[], value.as_str());
+        assert_eq!(put.unwrap().status, 200);
+    }
+    assert_eq!(client.send("last").unwrap().status, 200);
+    cluster.wait_for_one_hash(&LEARNERS);
+    let slot = cluster.number("learner1", "delivered_slot").unwrap();
+
+    cluster.programs.extend(release.map(|it| ("learner2".to_owned(), released::program(it))));
+    cluster.kill9("learner2");
+    cluster.wipe("learner2");
+    cluster.start_node("learner2");
+    cluster.wait_logged("learner2", "from a snapshot of learner1");
+    cluster.wait_healthy("learner2");
+    assert_eq!(caught_up_values(&cluster), ["last"]);
+
+    let snapshot = files(&cluster, "learner2", "snapshots/", "-").remove(0);
+    assert!(snapshot.file_name().unwrap() >= format!("{slot:020}").as_str(), "it is an old one");
+    (cluster, count * 30_000)
 }
 
 #[test]

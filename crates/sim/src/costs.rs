@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::kv::{Grant, LeaseId, Op, Put, Request, Txn};
-use paxosd_core::paxos::learner::Learner;
 use paxosd_core::paxos::log_file::Retention;
 use paxosd_core::paxos::state_machine::StateMachine;
 use paxosd_core::types::{FormatVersion, LogLimits, NodeId, Revision};
 
 use crate::host::{Arrival, Host};
+use crate::learner_host::LearnerHost;
 use crate::network::Route;
 use crate::options::Options;
 use crate::oracle::OperationId;
@@ -86,7 +86,7 @@ pub fn measure(layout: Layout) -> Vec<(&'static str, Counts)> {
         ("100 puts", beyond_idle(|_| {}, |world| put(world, 100, 100))),
         ("10 puts of 500 KB", beyond_idle(|_| {}, |world| put(world, 10, 500_000))),
         ("100 gets", beyond_idle(|_| {}, |world| get(world, 100))),
-        ("100 sends", beyond_idle(|_| {}, |world| send(world, 100))),
+        ("100 sends", beyond_idle(|_| {}, |world| send(world, 100, 80))),
         ("catch-up of 4 MB", beyond_idle(fall_behind, catch_up)),
     ]
 }
@@ -117,17 +117,19 @@ fn get(world: &mut World, calls: u64) {
     assert_eq!(world.counters.reads, calls, "all gets are answered");
 }
 
-fn send(world: &mut World, calls: u64) {
+pub(crate) fn send(world: &mut World, calls: u64, pad_bytes: usize) {
+    let (before, pad) = (world.oracle.answered().get(), "0".repeat(pad_bytes - 80));
     for number in 0..calls {
         let id = OperationId(world.workload.draw(node(CLIENTS)));
-        let values = vec![Bytes::from(format!("{{\"op\":{},\"pad\":\"{number:080}\"}}", id.0))];
+        let values =
+            vec![Bytes::from(format!("{{\"op\":{},\"pad\":\"{pad}{number:080}\"}}", id.0))];
         world.oracle.on_submit(id, None, values.clone());
         let deadline = world.now + SETTLE;
         world.give(node(CLIENTS), Arrival::Submit { id, values, key: None, deadline });
         world.run_for(PAUSE);
     }
     world.run_for(SETTLE);
-    assert_eq!(world.oracle.answered().get(), calls, "all sends are answered");
+    assert_eq!(world.oracle.answered().get(), before + calls, "all sends are answered");
 }
 
 fn fall_behind(world: &mut World) {
@@ -190,18 +192,18 @@ impl World {
         self.run_for(PAUSE);
     }
 
-    fn learner(&self, learner: u64) -> &Learner {
+    pub(crate) fn learner_host(&self, learner: u64) -> &LearnerHost {
         let host = self.nodes.get(&node(learner)).and_then(|node| node.host.as_ref());
         let Some(Host::Learner(host)) = host else { panic!("learner {learner} does not run") };
-        host.learner()
+        host
     }
 
     pub(crate) fn epoch_of(&self, learner: u64) -> u64 {
-        number(self.learner(learner).epoch())
+        number(self.learner_host(learner).learner().epoch())
     }
 
     pub(crate) fn state_of(&self, learner: u64) -> &StateMachine {
-        self.learner(learner).log().expect("the cluster has formed")
+        self.learner_host(learner).learner().log().expect("the cluster has formed")
     }
 
     pub(crate) fn revision_of(&self, learner: u64) -> Revision {

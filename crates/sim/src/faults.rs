@@ -391,7 +391,7 @@ impl World {
         true
     }
 
-    fn renew_disk(&mut self, id: NodeId) {
+    pub(crate) fn renew_disk(&mut self, id: NodeId) {
         self.trace.note(self.now, Some(id), (Kind::LosesDirectory, &[]), || {
             "loses its directory".to_owned()
         });

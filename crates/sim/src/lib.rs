@@ -64,6 +64,7 @@ mod split;
 pub mod story;
 mod trace;
 mod verdicts;
+mod waste;
 mod workload;
 mod world;
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use paxosd_core::kv::{Grant, LeaseId, Op, Put, Request, Txn};
 use paxosd_core::paxos::proposer::Members;
 
-use crate::costs::{Layout, node, put};
+use crate::costs::{Layout, node, put, send};
+use crate::disk::{Harm, SimStorage};
 use crate::host::Arrival;
 use crate::report::{LEARNERS, PROPOSERS};
 use crate::world::World;
@@ -18,13 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) fn a_learner_catches_up_over_a_slow_link() {
     for layout in [Layout::TenNodes, Layout::ThreeMachines] {
-        let (mut world, late) = (World::calm(layout), node(LEARNERS + 1));
-        for id in world.neighbours(late).into_iter().chain([late]) {
-            world.lose(id);
-        }
-        world.run_for(5 * SECOND);
-        put(&mut world, 60, 400_000);
-        world.slow_links();
+        let mut world = with_late_learner(layout);
         let counts = world.count(|world| {
             world.bring_back_lost();
             world.run_for(15 * SECOND);
@@ -32,6 +27,77 @@ pub(crate) fn a_learner_catches_up_over_a_slow_link() {
         assert!(counts.bytes_sent < 36_000_000, "a catch-up floods its link: {counts:?}");
         assert_eq!(world.revision_of(LEARNERS + 1), world.revision_of(LEARNERS), "it stays behind");
     }
+}
+
+pub(crate) fn a_catch_up_outlasts_the_loss_of_a_machine() {
+    for (lost, left) in [(LEARNERS, LEARNERS + 2), (LEARNERS + 2, LEARNERS)] {
+        let mut world = with_late_learner(Layout::ThreeMachines);
+        let counts = world.count(|world| {
+            world.bring_back_lost();
+            world.run_for(7 * SECOND);
+            assert!(world.learner_host(LEARNERS + 1).learner().is_far_behind(), "it seems ready");
+            world.lose_machine_of(lost);
+            world.run_for(12 * SECOND);
+        });
+        assert!(counts.bytes_sent < 36_000_000, "a catch-up floods its link: {counts:?}");
+        assert_eq!(world.revision_of(LEARNERS + 1), world.revision_of(left), "it stays behind");
+    }
+}
+
+/// The second learner is down, and has missed 24 MB.
+fn with_late_learner(layout: Layout) -> World {
+    let mut world = World::calm(layout);
+    world.lose_machine_of(LEARNERS + 1);
+    world.run_for(5 * SECOND);
+    put(&mut world, 60, 400_000);
+    world.slow_links();
+    world
+}
+
+pub(crate) fn a_wiped_learner_gets_the_current_state_once() {
+    let (mut world, wiped) = (with_volumes(), node(LEARNERS + 1));
+    send(&mut world, 10, 400_000);
+    put(&mut world, 40, 400_000);
+    world.call(&Request::Compact(world.revision_of(LEARNERS)));
+    world.run_for(SECOND);
+    world.lose(wiped);
+    world.renew_disk(wiped);
+    world.slow_links();
+    let counts = world.count(|world| {
+        world.bring_back_lost();
+        world.run_for(25 * SECOND);
+    });
+    // The list has 16 MB, and so have the keys.
+    assert!(counts.bytes_sent < 38_400_000, "a refill takes too many bytes: {counts:?}");
+    assert!(world.state_of(LEARNERS + 1) == world.state_of(LEARNERS), "it stays behind");
+}
+
+pub(crate) fn lost_values_cross_a_slow_link_once() {
+    let mut world = with_volumes();
+    let damaged = world.nodes.get(&node(LEARNERS + 1)).expect("there are three learners");
+    let files = SimStorage(damaged.disk.clone());
+    let [_, volumes, ..] = files.files_by_kind();
+    for volume in volumes {
+        files.harm(volume, Harm::Missing, |_| 0);
+    }
+    files.0.borrow_mut().is_scrub_due = true;
+    world.slow_links();
+    world.options.bandwidth = Some(BANDWIDTH / 25);
+    let counts = world.count(|world| world.run_for(140 * SECOND));
+    assert!(counts.bytes_sent < 21_000_000, "a repair floods its link: {counts:?}");
+    assert!(counts.bytes_sent > 12_000_000, "no value was lost: {counts:?}");
+    assert_eq!(world.learner_host(LEARNERS + 1).unrepaired(), None);
+}
+
+/// Three machines with 12 MB of values in volumes, and keys that were overwritten several times.
+fn with_volumes() -> World {
+    let mut world = World::calm(Layout::ThreeMachines);
+    send(&mut world, 30, 400_000);
+    for _ in 0..5 {
+        put(&mut world, 40, 400_000);
+        world.call(&Request::Compact(world.revision_of(LEARNERS)));
+    }
+    world
 }
 
 pub(crate) fn a_backlog_of_proposals_is_sent_once() {
@@ -80,9 +146,34 @@ pub(crate) fn leases_expire_on_time() {
 }
 
 impl World {
+    fn lose_machine_of(&mut self, learner: u64) {
+        for id in self.neighbours(node(learner)).into_iter().chain([node(learner)]) {
+            self.lose(id);
+        }
+    }
+
     /// With a round trip of 60 ms.
     fn slow_links(&mut self) {
         let latency = Duration::from_millis(30);
         (self.options.bandwidth, self.options.latency) = (Some(BANDWIDTH), latency..=latency);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_state_replaces_many_overwritten_slots() {
+        let mut world = with_late_learner(Layout::ThreeMachines);
+        put(&mut world, 60, 100);
+        world.call(&Request::Compact(world.revision_of(LEARNERS)));
+        world.run_for(SECOND);
+        let counts = world.count(|world| {
+            world.bring_back_lost();
+            world.run_for(5 * SECOND);
+        });
+        assert!(counts.bytes_sent < 8_000_000, "{counts:?}");
+        assert_eq!(world.revision_of(LEARNERS + 1), world.revision_of(LEARNERS));
     }
 }

@@ -40,6 +40,7 @@ use crate::rng::{Of, Rngs, Source};
 use crate::split::Split;
 use crate::trace::{Keeps, Kept, Kind, Trace, What};
 use crate::verdicts::Verdicts;
+use crate::waste::Waste;
 use crate::workload::Workload;
 
 /// Events of one run at most: more mean that something turns in a circle.
@@ -111,6 +112,7 @@ pub(crate) struct World {
     pub(crate) counters: Counters,
     /// What the nodes have sent, if this run counts it.
     pub(crate) traffic: Option<Counts>,
+    pub(crate) waste: Waste,
     pub(crate) is_healed: bool,
     pub(crate) split: Option<Split>,
     pub(crate) files: MemberFiles,
@@ -159,6 +161,7 @@ impl World {
             budget: Budget::new(&options),
             counters: Counters::default(),
             traffic: None,
+            waste: Waste::default(),
             is_healed: false,
             split: None,
             files: MemberFiles::default(),
@@ -198,7 +201,7 @@ impl World {
             self.happen(happening);
             let is_well = || self.is_healed && self.workload.is_over() && self.is_well();
             if (self.split.is_some() || is_well()) && self.ends_or_splits() {
-                return;
+                return self.judge_waste();
             }
         }
     }
@@ -419,6 +422,7 @@ impl World {
         let id = flight.id;
         let Route { from, to } = id.route;
         let Some(envelope) = self.network.arrive(flight, &self.options) else { return };
+        self.waste.on_arrival(&envelope.message);
         let kind = kind(&envelope.message);
         self.trace.note(self.now, Some(to), (Kind::Arrives, &[from.get().into(), kind]), || {
             format!("<- {from}: {:?}", envelope.message)
@@ -565,6 +569,7 @@ impl World {
                 }
                 Output::Delivered(delivered) => {
                     self.oracle.on_delivered(LearnerId(id), &delivered);
+                    self.waste.delivered += delivered.batch.len();
                     self.on_keys_delivered(&delivered);
                     self.on_file_delivered(&delivered);
                     self.verdicts.on_delivered(&delivered, &mut self.oracle);

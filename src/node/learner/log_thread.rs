@@ -19,7 +19,8 @@ use crate::node::{Shared, answer};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{JournalError, StorageError};
 use crate::paxos::log_file::{
-    Chore, Condition, LogFile, ReadAt, Retention, Supply, Transfer, Unpacked, WrongMemory,
+    Chore, Condition, LogFile, ReadAt, Reception, Retention, Supply, Transfer, Unpacked,
+    WrongMemory,
 };
 use crate::storage::{
     Directory, DiskError, Incoming, Segments, free_bytes, has_state_aside, snapshot_aside,
@@ -47,6 +48,8 @@ pub(super) struct LogThread {
     checkpoints: (u64, u64),
     /// Absent during a transfer if the disk has no space for it.
     incoming: Option<Incoming>,
+    /// Present from the first part of that transfer until its check.
+    reception: Option<Reception>,
     /// The state of the files that the node has reported.
     reported: Condition,
     jumps: Jumps,
@@ -75,6 +78,7 @@ impl LogThread {
             checkpoint: None,
             checkpoints: (0, 0),
             incoming: None,
+            reception: None,
             reported: Condition::default(),
             jumps: Jumps::default(),
             found_readable: 0,
@@ -123,12 +127,12 @@ impl LogThread {
             }
             LogWrite::Part(offset, bytes, permit) => {
                 match self.keep_part(&log, offset, &bytes) {
-                    Err(DiskError::Full { .. }) => self.incoming = None,
+                    Err(DiskError::Full { .. }) => self.drop_parts(),
                     kept => kept?,
                 }
                 self.permits.push(permit);
             }
-            LogWrite::DropParts => self.incoming = None,
+            LogWrite::DropParts => self.drop_parts(),
             LogWrite::Check(slot, reply) => answer(reply, self.check(&mut log, slot)),
             LogWrite::Unpack(transfer, old_keys, reply) => {
                 self.cancel_chore(&mut log)?;
@@ -172,9 +176,12 @@ impl LogThread {
     fn keep_part(&mut self, log: &Log, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         if offset == 0 {
             self.incoming = Some(Incoming::begin(&self.path)?);
+            self.reception = Some(Reception::beside(self.progress.needs().1));
         }
         let Some(incoming) = &mut self.incoming else { return Ok(()) };
-        incoming.add(bytes)?;
+        if self.reception.as_mut().is_some_and(|it| it.add(bytes)) {
+            incoming.add(bytes)?;
+        }
         if offset == 0 {
             let needless = log.needless_bytes(&read(incoming));
             incoming.needless = needless.unwrap_or_default();
@@ -182,17 +189,22 @@ impl LogThread {
         Ok(())
     }
 
+    fn drop_parts(&mut self) {
+        (self.incoming, self.reception) = (None, None);
+    }
+
     /// Checks the transfer with the snapshot at `slot`, and drops it unless it can be loaded.
     fn check(&mut self, log: &mut Log, slot: Slot) -> Checked {
+        let Some(reception) = self.reception.take() else { return Checked::NoSpace };
         let has_log = self.unwritten.epoch.is_none() && log.has_space_to_restore();
         let fits = |incoming: &Incoming| {
             let piece = 2 * self.shared.config().journal.segment_bytes;
             let twice = if incoming.can_shrink() { piece } else { u64::MAX };
-            has_log && incoming.bytes().min(twice) < free_bytes(&self.path)
+            let unwritten = reception.bytes() - incoming.bytes();
+            has_log && unwritten + incoming.bytes().min(twice) < free_bytes(&self.path)
         };
         let Some(incoming) = self.incoming.take().filter(fits) else { return Checked::NoSpace };
-        let Some(transfer) = Transfer::check_without(slot, &read(&incoming), &incoming.needless)
-        else {
+        let Some(transfer) = reception.check(slot, &read(&incoming), &incoming.needless) else {
             return Checked::Damaged;
         };
         self.incoming = Some(incoming);
@@ -208,6 +220,7 @@ impl LogThread {
         let unpacked = log.unpack(self.chores.directory(), transfer, &consume);
         let unpacked =
             unpacked.inspect_err(|error| warn!(%error, "cannot load the snapshot")).ok()?;
+        self.report(log);
         self.progress.update(|kept| kept.begin_at(&unpacked.start));
         Some(unpacked)
     }
@@ -220,7 +233,9 @@ impl LogThread {
     ) -> anyhow::Result<Log> {
         // It covers all entries before it.
         self.unwritten.entries.clear();
-        let restored = log.restore(self.chores.directory(), &snapshot, self.shared.clock.unix_ms());
+        let (directory, now_ms) = (self.chores.directory(), self.shared.clock.unix_ms());
+        // The sender has the second copy.
+        let restored = directory.with_one_copy(|files| log.restore(files, &snapshot, now_ms));
         drop(snapshot);
         if matches!(&restored, Err(JournalError::Storage { source, .. }) if is_full(source)) {
             // The files have the old state, and the learner must go back to it.
@@ -270,7 +285,8 @@ impl LogThread {
             }
         }
         let (log, loaded) = open(shared, directory)?;
-        (self.unwritten, self.incoming) = (Unwritten::default(), None);
+        self.unwritten = Unwritten::default();
+        self.drop_parts();
         (self.checkpoints, self.reported.repaired) = ((0, 0), 0);
         self.progress.update(|kept| *kept = Kept::of(&log));
         answer(reply, Box::new(loaded));

@@ -21,10 +21,10 @@ mod transfer;
 mod unwritten;
 mod watches;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{error, info};
 
 use self::answers::Waiting;
@@ -51,7 +51,7 @@ use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::event::Event;
 pub use crate::paxos::learner::Known;
 use crate::paxos::learner::{self, Effect, Learner, ReadQueue};
-use crate::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks};
+use crate::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks, StateStream};
 pub use crate::paxos::log_file::{FoundCommand, Search};
 use crate::paxos::message::{Outbound, ToLearner};
 use crate::paxos::state_machine::StateMachine;
@@ -106,6 +106,8 @@ struct Task {
     /// Learners for whom the log is being read. One that asks again meanwhile gets no second
     /// answer.
     reading_for: BTreeSet<LearnerId>,
+    /// Where the streams come back that those reads use.
+    lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
     /// The highest slot that is expected to take long.
     long_slot: Slot,
 }
@@ -161,6 +163,7 @@ impl Task {
             if let Some(span) = self.shared.neighbours.trunks.arriving_for() {
                 self.learner.on_arriving(now, span);
             }
+            self.learner.set_beside_older(self.shared.links.has_peers_without_trunks());
             self.learner.tick(now, &mut self.out);
         }
         Some(now)
@@ -258,11 +261,11 @@ impl Task {
             }
             Call::Search(from, reply) => super::answer(reply, self.search(from)),
             Call::Entries(to, entries) => {
-                self.reading_for.remove(&to);
+                self.on_read_for(to);
                 self.send_entries(to, entries);
             }
             Call::Part(to, part, length, bytes) => {
-                self.reading_for.remove(&to);
+                self.on_read_for(to);
                 let message = self.learner.snapshot_message(part, length, bytes);
                 self.shared.send(self.learner.epoch(), Outbound::Learner(to, message));
             }

@@ -1,6 +1,6 @@
 //! Starts a learner: replays its log, and creates its task and its handle.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +66,7 @@ pub fn start(
         demands_users: watch::Sender::new(false),
         reading: Arc::new(Semaphore::new(READING_MAX)),
         reading_for: BTreeSet::new(),
+        lent_streams: BTreeMap::new(),
         long_slot: Slot::ZERO,
     };
     task.begin(marks);
@@ -91,6 +92,7 @@ pub(super) fn settings_of(config: &Config) -> LearnerSettings {
 impl Task {
     /// Shows the readers a learner that was just loaded, and whose log has these `marks`.
     pub(super) fn begin(&mut self, marks: Vec<Mark>) {
+        self.learner.offer_current_state(self.message_bytes_max());
         self.epoch = self.learner.epoch();
         (self.marks, self.tail) =
             (Marks::default(), Tail::after(self.learner.status().delivered_index));

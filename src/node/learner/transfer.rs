@@ -1,11 +1,12 @@
 //! The part of the learner's task that serves other learners: it sends them entries and snapshots.
 
-use tracing::error;
+use tokio::sync::oneshot;
+use tracing::{debug, error};
 
 use super::{Call, Task};
 use crate::node::inbox::Input;
 use crate::paxos::learner::EntriesSource;
-use crate::paxos::log_file::LogReader as _;
+use crate::paxos::log_file::{LogReader as _, StateStream, WrongMemory};
 use crate::paxos::message::{Accepted, Outbound, SnapshotPart};
 use crate::types::{LearnerId, Slot};
 
@@ -36,7 +37,7 @@ impl Task {
             let Some(inbox) = inbox.upgrade() else { return };
             let calls = [Call::Passed(passed), Call::Entries(to, entries)];
             if calls.into_iter().any(|call| inbox.blocking_send(Input::Call(call)).is_err()) {
-                tracing::debug!("the learner has stopped");
+                debug!("the learner has stopped");
             }
         });
     }
@@ -48,17 +49,31 @@ impl Task {
         }
         let (snapshots, inbox) = (self.snapshots.clone(), self.inbox.clone());
         let (start, reader) = (self.marks.start().clone(), self.reader.clone());
-        let bytes_max = self.message_bytes_max();
+        let shared = self.shared.clone();
+        let (bytes_max, stream) = (self.message_bytes_max(), self.borrow_stream(to, part));
         self.shared.tracker.spawn_blocking(move || {
-            let read = || snapshots.transfer_part((&start, &reader), part.offset, bytes_max);
-            let found = if part.slot == start.cut.slot { read() } else { Ok(None) };
-            let found = found.unwrap_or_else(|error| {
-                error!(%error, "cannot read the snapshot");
+            let found = if let Some((mut stream, back)) = stream {
+                let read = |volume, offset, most| Ok(reader.bytes(volume, offset, most)?);
+                let found = stream.part(part.offset, &reader, read);
+                match &found {
+                    Ok(_) => crate::node::answer(back, stream),
+                    Err(error) if error.cause::<WrongMemory>().is_some() => shared.disk.scrub_now(),
+                    Err(error) => debug!(%error, "cannot send the current state"),
+                }
+                found.ok()
+            } else if part.slot == start.cut.slot {
+                let found = snapshots.transfer_part((&start, &reader), part.offset, bytes_max);
+                let found = found.unwrap_or_else(|error| {
+                    error!(%error, "cannot read the snapshot");
+                    None
+                });
+                if found.as_ref().is_none_or(|(_, it)| it.is_empty()) {
+                    start.files_at(part.offset).for_each(|file| reader.suspect(file));
+                }
+                found
+            } else {
                 None
-            });
-            if part.slot == start.cut.slot && found.as_ref().is_none_or(|(_, it)| it.is_empty()) {
-                start.files_at(part.offset).for_each(|file| reader.suspect(file));
-            }
+            };
             // The other learner asks again if it gets nothing.
             let call = match found {
                 Some((length, bytes)) => Call::Part(to, part, length, bytes),
@@ -67,9 +82,31 @@ impl Task {
             if let Some(inbox) = inbox.upgrade()
                 && inbox.blocking_send(Input::Call(call)).is_err()
             {
-                tracing::debug!("the learner has stopped");
+                debug!("the learner has stopped");
             }
         });
+    }
+
+    /// A thread has finished reading for the learner `to`.
+    pub(super) fn on_read_for(&mut self, to: LearnerId) {
+        self.reading_for.remove(&to);
+        if let Some(mut lent) = self.lent_streams.remove(&to) {
+            self.learner.return_stream(self.shared.clock.now(), to, lent.try_recv().ok());
+        }
+    }
+
+    /// The stream with `part` if that belongs to the current state, and the way to give it back.
+    fn borrow_stream(
+        &mut self,
+        to: LearnerId,
+        part: SnapshotPart,
+    ) -> Option<(Box<StateStream>, oneshot::Sender<Box<StateStream>>)> {
+        let start = self.marks.start();
+        let log = (start.clone(), self.search(start.cut.index.next()));
+        let stream = self.learner.lend_stream(self.shared.clock.now(), (to, part), log)?;
+        let (back, lent) = oneshot::channel();
+        self.lent_streams.insert(to, lent);
+        Some((stream, back))
     }
 
     pub(super) fn send_entries(&self, to: LearnerId, entries: Vec<Accepted>) {

@@ -457,6 +457,12 @@ bugs! {
     KeepShortDrain,
     /// Ticks stay slow after a grant and before an expiry.
     TickSlowlyAlways,
+    /// A learner sends its oldest snapshot and all later slots, in place of its current state.
+    SendOldestSnapshot,
+    /// A learner asks again for lost values that are still arriving.
+    AskValuesWhileArriving,
+    /// A learner lets the leader propose a long lag again, although another learner has it.
+    ResolveLongLag,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -15,7 +15,7 @@ use paxosd_core::paxos::learner::{
 };
 use paxosd_core::paxos::log_file::{
     CheckpointSchedule, Condition, Entry, LogFile, LogReader as _, LogStart, Mark, Marks, Opened,
-    Retention, Search, StoredEntry, Supply, Transfer, TransferSource,
+    Reception, Retention, Search, StoredEntry, Supply, TransferSource,
 };
 use paxosd_core::paxos::message::{Envelope, Message, Outbound, Repair, SnapshotPart, ToLearner};
 use paxosd_core::paxos::state_machine::{Delivered, ListCheck, StateMachine};
@@ -103,6 +103,7 @@ pub(crate) struct LearnerHost {
     backlog: Backlog,
     /// The parts of another learner's transfer.
     incoming: Vec<u8>,
+    reception: Option<Reception>,
     /// Whether the log has a start from which nobody has read the values yet.
     is_start_new: bool,
     /// Present while a write is under way: the marks of its entries.
@@ -145,6 +146,7 @@ impl LearnerHost {
         let checkpoint_slots = config.settings.checkpoint_indices;
         let mut learner = Learner::new(config, now, kept.state);
         learner.keep_parts_on_disk();
+        learner.offer_current_state(entries_bytes);
         learner.begin_catching_up(disk.borrow().is_catching_up || store.may_lack_slots());
         learner.on_condition(store.condition());
         let space = SpaceReports::to(&known);
@@ -165,6 +167,7 @@ impl LearnerHost {
             disk,
             backlog: Backlog { is_look_due: true, ..Backlog::default() },
             incoming: Vec::new(),
+            reception: None,
             is_start_new: false,
             writing: None,
             durable,
@@ -337,7 +340,7 @@ impl LearnerHost {
             self.learner.put_off_arrived(now, arrived);
             return None;
         }
-        let Some(transfer) = Transfer::check(arrived.slot, &read) else {
+        let Some(transfer) = self.reception.take()?.check(arrived.slot, &read, &(0..0)) else {
             self.learner.refuse_arrived(now, arrived, &mut effects);
             return Some(effects);
         };
@@ -468,16 +471,17 @@ impl LearnerHost {
                 None
             }
             learner::Effect::SendEntries { to, from_slot } => self.entries(to, from_slot),
-            learner::Effect::SendSnapshot { to, part } => self.snapshot(to, part).or_else(|| {
-                self.marks
-                    .start()
-                    .files_at(part.offset)
-                    .for_each(|file| self.files().suspect(file));
-                None
-            }),
+            learner::Effect::SendSnapshot { to, part } => self.send_part(now, to, part),
             learner::Effect::KeepPart { offset, bytes } => {
-                self.incoming.truncate(usize::try_from(offset).ok()?);
-                self.incoming.extend_from_slice(&bytes);
+                if offset == 0 {
+                    // Half of the learners act as if they had many keys.
+                    let has_few = self.learner.place() % 2 == 1;
+                    self.reception = Some(Reception::beside(if has_few { 0 } else { u64::MAX }));
+                    self.incoming.clear();
+                }
+                if self.reception.as_mut()?.add(&bytes) {
+                    self.incoming.extend_from_slice(&bytes);
+                }
                 None
             }
             learner::Effect::DropParts => {
@@ -543,6 +547,22 @@ impl LearnerHost {
         let (begun, finished) = self.checkpoints;
         self.checkpoints = (begun + 1, finished);
         (begun > finished).then_some(Output::SecondCheckpoint)
+    }
+
+    fn send_part(&mut self, now: Instant, to: LearnerId, part: SnapshotPart) -> Option<Output> {
+        let (start, files) = (self.marks.start().clone(), self.files());
+        let log = (start.clone(), self.search());
+        let Some(mut stream) = self.learner.lend_stream(now, (to, part), log) else {
+            return self.snapshot(to, part).or_else(|| {
+                start.files_at(part.offset).for_each(|file| files.suspect(file));
+                None
+            });
+        };
+        let read = stream.part(part.offset, &files, |it, at, most| self.files().read(it, at, most));
+        self.learner.return_stream(now, to, read.is_ok().then_some(stream));
+        let (length, bytes) = read.ok()?;
+        let message = self.learner.snapshot_message(part, length, bytes);
+        Some(Output::Send(self.sends_in, Outbound::Learner(to, message)))
     }
 
     /// A part of a transfer, read from the disk.

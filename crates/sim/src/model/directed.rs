@@ -190,6 +190,9 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ResendBehindBacklog, play: slow::a_backlog_of_proposals_is_sent_once },
     Case { bug: Bug::KeepShortDrain, play: slow::the_members_change_on_slow_disks },
     Case { bug: Bug::TickSlowlyAlways, play: slow::leases_expire_on_time },
+    Case { bug: Bug::SendOldestSnapshot, play: slow::a_wiped_learner_gets_the_current_state_once },
+    Case { bug: Bug::AskValuesWhileArriving, play: slow::lost_values_cross_a_slow_link_once },
+    Case { bug: Bug::ResolveLongLag, play: slow::a_catch_up_outlasts_the_loss_of_a_machine },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -31,6 +31,13 @@ const PAUSED_MAX: Duration = Duration::from_secs(60);
 /// After so many questions without an answer, a learner that needs another one is not ready.
 const STRANDED_RESENDS: u32 = 8;
 
+/// If more slots are missing, all other sources come before the leader. It would propose each of
+/// them again, and new writes would wait behind that.
+const RESOLVED_SLOTS_MAX: u64 = 16;
+
+/// A learner is far behind when pages have come for so many times the wait for one.
+const FAR_RESENDS: u32 = 16;
+
 /// The slots that are missing, and the plan to get them.
 #[derive(Debug)]
 pub(super) struct CatchUp {
@@ -84,8 +91,12 @@ struct Pace {
     /// Since when a page has been wanted, and how long the last one took.
     wanted_since: Option<Instant>,
     page_took: Duration,
-    /// Whether another learner was asked since the learner fell behind.
+    /// Whether another learner was asked since the learner fell behind, or a node came back.
     has_asked_learner: bool,
+    /// Whether more than one page was missing.
+    has_more_pages: bool,
+    /// When the first and the last page of another learner came, if that has more.
+    pages: Option<(Instant, Instant)>,
 }
 
 impl Pace {
@@ -102,6 +113,8 @@ impl Pace {
             wanted_since: None,
             page_took: Duration::ZERO,
             has_asked_learner: false,
+            has_more_pages: false,
+            pages: None,
         }
     }
 
@@ -243,6 +256,13 @@ impl CatchUp {
         self.attempts %= FETCHES_PER_ROUND;
         self.fetch_at = self.fetch_at.min(now + resend);
         self.pace.wanted_since = None;
+        self.pace.has_asked_learner = false;
+    }
+
+    /// Votes have brought the next slots.
+    pub(super) fn on_voted(&mut self, now: Instant) {
+        self.pace.pages = None;
+        self.on_progress(now);
     }
 
     pub(super) fn on_progress(&mut self, now: Instant) {
@@ -271,6 +291,7 @@ impl Learner {
     /// before [`Learner::tick`]. If it may be the awaited one, the learner does not ask again.
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant, span: Duration) {
+        self.mending.on_arriving(now - span, now + self.config.settings.resend);
         if now - span <= self.catch_up.expects_until && !planted(Bug::AskWhileArriving) {
             self.catch_up.arriving_at = now;
         }
@@ -320,6 +341,7 @@ impl Learner {
             if stuck >= self.config.settings.fill_after
                 && slot > self.catch_up.trimmed
                 && !is_arriving
+                && !self.has_untried_sources(target)
             {
                 self.catch_up.fills += 1;
                 out.push(Effect::Event(Event::AsksFill { slot }));
@@ -329,6 +351,22 @@ impl Learner {
                 }
             }
         }
+    }
+
+    /// Whether much is missing, and the other learners have not all had their chance.
+    fn has_untried_sources(&self, target: Slot) -> bool {
+        let is_much = self.catch_up.pace.has_more_pages
+            || target.beyond(self.delivered_slot()) > RESOLVED_SLOTS_MAX;
+        is_much
+            && self.catch_up.attempts <= 2 * self.learners.len()
+            && !planted(Bug::ResolveLongLag)
+    }
+
+    /// Whether a snapshot is arriving, or pages have been for seconds. Slots can be few and large.
+    pub(super) fn is_in_long_transfer(&self) -> bool {
+        let long = self.config.settings.resend * FAR_RESENDS;
+        self.snapshot_source().is_some()
+            || self.catch_up.pace.pages.is_some_and(|(first, last)| last.since(first) > long)
     }
 
     /// Asks for the next missing slots. It asks another learner if the acceptors have trimmed them
@@ -345,8 +383,13 @@ impl Learner {
         let is_trimmed = self.catch_up.trimmed >= from_slot;
         let attempt = self.catch_up.attempts;
         self.catch_up.attempts += 1;
-        let is_learners_turn =
-            if is_trimmed { attempt % 4 != 3 } else { attempt % 2 == usize::from(!is_long) };
+        let is_learners_turn = if is_trimmed {
+            attempt % 4 != 3
+        } else if self.catch_up.pace.pages.is_some() || !self.catch_up.offers.is_empty() {
+            attempt % (self.learners.len() + 1) < self.learners.len()
+        } else {
+            attempt % 2 == usize::from(!is_long)
+        };
         if is_learners_turn && !self.learners.is_empty() {
             return self.ask_next_learner(now, out);
         }
@@ -420,11 +463,14 @@ impl Learner {
             self.votes.keep(accepted);
         }
         self.deliver(now, out);
+        self.catch_up.pace.has_more_pages |= has_more;
         // If the page helped and there are more, request the next one at once.
         if has_more && self.delivered_slot() > before {
-            // Each acceptor would send every page. A learner may be down, so it gets one chance.
-            let is_first = !self.catch_up.pace.has_asked_learner && !planted(Bug::FetchFromAll);
-            if is_first && !self.learners.is_empty() {
+            // Each acceptor would send every page. But the learners may be down.
+            let Pace { has_asked_learner, asked_at, .. } = self.catch_up.pace;
+            let is_due = !has_asked_learner
+                || now.since(asked_at) >= self.config.settings.resend * WAIT_FACTOR_MAX;
+            if is_due && !self.learners.is_empty() && !planted(Bug::FetchFromAll) {
                 self.ask_next_learner(now, out);
             } else {
                 self.fetch(now, out);
@@ -474,7 +520,10 @@ impl Learner {
         self.catch_up.on_progress(now);
         self.reads.release(after, index, out);
         self.share_checkpoints(out);
+        let first_page = self.catch_up.pace.pages.take().map_or(now, |(first, _)| first);
         if delivered_slot > after {
+            self.catch_up.pace.pages = Some((first_page, now));
+            self.catch_up.pace.has_more_pages = true;
             let target = self.catch_up.target;
             let values = (index.beyond(index_before), self.catch_up.target_index.beyond(index));
             let slots = (after.beyond(before), target.beyond(after));

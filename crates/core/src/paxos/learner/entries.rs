@@ -71,6 +71,13 @@ impl Learner {
         part: Option<SnapshotPart>,
     ) -> Effect {
         let (deleted, deleted_index) = self.deleted;
+        if self.audit.may_copy_to(to)
+            && let Some(part) = self.offer(now, (to, from_slot), part)
+        {
+            // The stream reads its values from the whole log.
+            self.hold_part(now, to, SnapshotPart { slot: deleted, ..part });
+            return Effect::SendSnapshot { to, part };
+        }
         // Volumes lack the writes of keys. Their entries would build another store.
         let sends_volumes = deleted_index == Index::ZERO && planted(Bug::SendVolumeAsSlots);
         if from_slot <= deleted && !sends_volumes {

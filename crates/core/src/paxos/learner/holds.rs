@@ -36,6 +36,15 @@ enum Asked {
     Slots,
 }
 
+impl Holds {
+    /// Lets the hold of `learner` last longer, unless it has expired.
+    pub(super) fn prolong(&mut self, now: Instant, learner: LearnerId, by: Duration) {
+        if let Some((_, until)) = self.0.get_mut(&learner).filter(|(_, until)| now < *until) {
+            *until = *until + by;
+        }
+    }
+}
+
 impl Learner {
     /// The slot after which the host must keep the log for other learners, if they need any.
     #[must_use]

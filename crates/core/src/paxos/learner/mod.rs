@@ -2,7 +2,7 @@
 //! read can be answered.
 //!
 //! `tally` counts votes. `catch_up` fetches missing slots, and `snapshots` takes the place of those
-//! that were deleted; `holds` keeps them for other learners meanwhile.
+//! that were deleted; `offers` and `holds` keep what other learners are taking.
 //! `reads` asks a quorum for each linearizable read. `ticks` lets the time of
 //! the log pass, which ends leases. `audit` compares the state with that of other learners,
 //! and `hashes` does so before format version 8. `repair` fetches values that were lost to damage.
@@ -21,6 +21,7 @@ mod hashes;
 mod history;
 mod holds;
 mod long;
+mod offers;
 mod read_queue;
 mod reads;
 mod repair;
@@ -48,6 +49,7 @@ use self::catch_up::CatchUp;
 use self::hashes::note_checkpoint;
 use self::history::History;
 use self::holds::Holds;
+use self::offers::Offers;
 use self::reads::Reads;
 use self::repair::Mending;
 use self::reports::REPORTS_A_REPEAT;
@@ -262,6 +264,7 @@ pub struct Learner {
     /// Whether the host keeps the parts of a snapshot.
     has_parts_on_disk: bool,
     holds: Holds,
+    offers: Offers,
     reported: Slot,
     /// The delivered slot that the proposers were told, and the leader at that time.
     told: Option<(Slot, Option<Ballot>)>,
@@ -358,6 +361,7 @@ impl Learner {
             arriving: None,
             has_parts_on_disk: false,
             holds: Holds::default(),
+            offers: Offers::default(),
             reported: Slot::ZERO,
             told: None,
             reports_until_repeat: REPORTS_A_REPEAT,
@@ -372,6 +376,7 @@ impl Learner {
         };
         if let Some((epoch, log)) = kept {
             learner.durable = log.slot();
+            learner.offers.restart(if log.has_requests() { log.slot() } else { Slot::ZERO });
             learner.catch_up.on_epoch(epoch.seal());
             learner.restored = Some(epoch.clone()).filter(|epoch| !epoch.has_members());
             learner.membership = Membership::new(epoch).ok();
@@ -444,10 +449,11 @@ impl Learner {
     pub fn tick(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if now >= self.report_at {
             self.report_at = now + self.config.settings.report;
+            self.tick_audit(now, out);
             self.report(out);
             self.expire_history(now, out);
-            self.tick_audit(now, out);
             self.tick_repair(now, out);
+            self.expire_offers(now);
         }
         self.free_history(now);
         if self.membership.is_some() {
@@ -492,15 +498,15 @@ impl Learner {
     }
 
     /// Whether so many slots are missing that the learner does not count new votes yet, or it
-    /// cannot get or keep the next ones.
+    /// cannot get or keep the next ones, or they take seconds to arrive.
     #[must_use]
     pub fn is_far_behind(&self) -> bool {
         let window = self.config.settings.window_slots;
         self.mending.is_paused
             || self.is_stranded()
-            || self
-                .lag_through()
-                .is_some_and(|target| target.beyond(self.delivered_slot()) > window)
+            || self.lag_through().is_some_and(|target| {
+                target.beyond(self.delivered_slot()) > window || self.is_in_long_transfer()
+            })
     }
 
     /// The current state, for status pages and metrics.
@@ -773,7 +779,7 @@ impl Learner {
             return;
         }
         self.confirm(notices, out);
-        self.catch_up.on_progress(now);
+        self.catch_up.on_voted(now);
         self.reads.release(self.delivered_slot(), self.delivered_index(), out);
         self.share_checkpoints(out);
     }
@@ -825,6 +831,7 @@ impl Learner {
         let every = self.config.settings.checkpoint_indices;
         note_checkpoint(&mut self.checkpoints, every, before, log);
         self.audit.note(log);
+        self.offers.count(&delivered);
         for delivery in &mut delivered.deliveries {
             // All learners would copy a large answer. Its gateway fetches it from one of them.
             let answer = delivery.answer.take().filter(|answer| !answer.is_large());

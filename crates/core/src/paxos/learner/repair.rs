@@ -17,6 +17,9 @@ const GATHERED_BYTES_MAX: usize = 16 << 20;
 /// that time to write a new one.
 const SHUNNED_RESENDS: u32 = 10;
 
+/// The wait for values, or for the log to store them, is at most so many times the configured one.
+const WAIT_FACTOR_MAX: u32 = 8;
+
 /// The most duties that wait. A host that never takes them must not run out of memory.
 const DUTIES_MAX: usize = 256;
 
@@ -46,6 +49,10 @@ pub(super) struct Mending {
     /// The learner that was asked last, and for which indices.
     asked: Option<(LearnerId, Index, Index)>,
     ask_at: Instant,
+    /// A message that begins to arrive until then may be the answer.
+    expects_until: Instant,
+    /// How many questions have got no answer in time. Each makes the next wait longer.
+    unanswered: u32,
     /// Counts the questions, so that each learner is asked for each hole in turn.
     turn: usize,
     gathered: Vec<StoredEntry>,
@@ -72,6 +79,16 @@ impl Mending {
         may_help && !planted(Bug::StoredWithHoles)
     }
 
+    /// A message that `began` to arrive is not complete. If it may be the answer, waits `until`.
+    pub(super) fn on_arriving(&mut self, began: Instant, until: Instant) {
+        if self.asked.is_some()
+            && began <= self.expects_until
+            && !planted(Bug::AskValuesWhileArriving)
+        {
+            self.ask_at = self.ask_at.max(until);
+        }
+    }
+
     fn hand_over(&mut self) {
         if !self.gathered.is_empty() {
             self.duties.push(Duty::Supply(Supply::Values(std::mem::take(&mut self.gathered))));
@@ -90,6 +107,9 @@ impl Learner {
     pub fn on_condition(&mut self, condition: Condition) {
         let is_open = |first: &Index| condition.holes.iter().any(|hole| hole.start() == first);
         self.mending.lacking.retain(|(_, first)| is_open(first));
+        if self.mending.asked.is_none() && self.mending.condition.holes != condition.holes {
+            self.mending.ask_at = Instant::default();
+        }
         self.mending.condition = condition;
     }
 
@@ -164,7 +184,10 @@ impl Learner {
                 self.on_deleted_elsewhere(from, deleted);
                 self.on_values(now, (from, first), entries, out);
             }
-            Repair::BadSnapshot => self.mending.duties.push(Duty::Scrub),
+            Repair::BadSnapshot => {
+                self.offers.withdraw(now, from);
+                self.mending.duties.push(Duty::Scrub);
+            }
         }
     }
 
@@ -214,8 +237,10 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) {
         let (learner, from, last) = asked;
-        (self.mending.asked, self.mending.ask_at) =
-            (Some(asked), now + self.config.settings.resend);
+        let mending = &mut self.mending;
+        mending.unanswered = (mending.unanswered + 1).min(WAIT_FACTOR_MAX);
+        let until = now + self.config.settings.resend * mending.unanswered;
+        (mending.asked, mending.ask_at, mending.expects_until) = (Some(asked), until, until);
         out.push(Repair::FetchValues(from, last).to(learner));
     }
 
@@ -229,21 +254,25 @@ impl Learner {
         let mending = &mut self.mending;
         let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else {
             mending.lacking.insert(answered);
+            mending.unanswered = 0;
             return;
         };
         mending.lacking.remove(&answered);
         let Some((learner, _, last)) =
             mending.asked.take_if(|(to, from, _)| (*to, *from) == answered)
         else {
-            // A late answer is as good. On a slow link, all are late.
+            // A late answer is as good.
             return mending.duties.push(Duty::Supply(Supply::Values(entries)));
         };
+        mending.unanswered = mending.unanswered.saturating_sub(1);
         mending.gathered.extend(entries);
         let bytes: usize = mending.gathered.iter().map(|entry| entry.batch.len()).sum();
         if reached < last && bytes < GATHERED_BYTES_MAX {
             self.ask_values(now, (learner, reached.next(), last), out);
         } else {
             mending.hand_over();
+            // The hole stays until the log has stored them.
+            mending.ask_at = now + self.config.settings.resend * WAIT_FACTOR_MAX;
         }
     }
 

@@ -28,6 +28,10 @@ use crate::paxos::state_machine::StateMachine;
 /// How many times a part is requested before another learner is asked.
 const REQUESTS_MAX: u32 = 5;
 
+/// Each MiB that has arrived is worth one more request, up to so many: another learner would send
+/// everything again.
+const MORE_REQUESTS_MAX: u64 = 40;
+
 /// A snapshot of which some parts have arrived.
 #[derive(Debug)]
 pub(super) struct Arriving {
@@ -72,6 +76,7 @@ impl Learner {
 
     /// Gives up the keys, so that they are never in memory beside the new ones.
     pub fn begin_install(&mut self) -> Option<Store> {
+        self.offers.restart(Slot::ZERO);
         self.log.as_mut().map(StateMachine::take_store)
     }
 
@@ -79,7 +84,8 @@ impl Learner {
     /// until another snapshot begins.
     pub(super) fn snapshot_source(&self) -> Option<LearnerId> {
         let arriving = self.arriving.as_ref().filter(|it| it.slot > self.delivered_slot())?;
-        (arriving.requests < REQUESTS_MAX).then_some(arriving.from)
+        let most = u64::from(REQUESTS_MAX) + (arriving.offset >> 20).min(MORE_REQUESTS_MAX);
+        (u64::from(arriving.requests) < most).then_some(arriving.from)
     }
 
     /// Drops the snapshot that is arriving, if its slots have come in another way.

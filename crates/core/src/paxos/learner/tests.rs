@@ -482,7 +482,9 @@ fn the_leader_is_not_asked_during_a_pause() {
         lab.tell(entries_of(8, page, 90));
         assert_eq!(fills(&lab.pass(RESEND)), []);
     }
-    assert!(!fills(&lab.pass(2 * RESEND)).is_empty(), "the next page does not come");
+    assert_eq!(fills(&lab.pass(2 * RESEND)), [], "the other learners come first");
+    let is_asked = (0..10).any(|_| !fills(&lab.pass(2 * RESEND)).is_empty());
+    assert!(is_asked, "the next page does not come");
 }
 
 #[test]

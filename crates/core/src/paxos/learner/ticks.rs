@@ -82,6 +82,8 @@ pub(super) struct Ticks {
     is_resting: bool,
     /// How many ticks it has proposed since the last one counted.
     attempts: u32,
+    /// Whether a learner may run a program that takes over during a rest. That would lose its time.
+    is_beside_older: bool,
 }
 
 impl Ticks {
@@ -98,6 +100,7 @@ impl Ticks {
             due: None,
             is_resting,
             attempts: 0,
+            is_beside_older: false,
         }
     }
 
@@ -112,7 +115,8 @@ impl Ticks {
             return;
         }
         let is_new = self.due.is_none() || keys.ticks() != self.counted;
-        let is_quiet = || keys.has_quiet_leases() || planted(Bug::TickSlowlyAlways);
+        let is_quiet =
+            || !self.is_beside_older && keys.has_quiet_leases() || planted(Bug::TickSlowlyAlways);
         if is_new || self.is_resting && !is_quiet() {
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock);
             // The reading that has counted may be older than `proposed_at`. A rest would lose time.
@@ -143,6 +147,12 @@ impl Ticks {
 }
 
 impl Learner {
+    /// Tells whether any node runs paxosd 0.2.0 or older.
+    #[doc(hidden)]
+    pub const fn set_beside_older(&mut self, is_beside_older: bool) {
+        self.ticks.is_beside_older = is_beside_older;
+    }
+
     /// Proposes a tick, if one is due.
     pub(super) fn tick_leases(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if self.ticks.due.is_none_or(|due| now < due) {
@@ -259,6 +269,17 @@ mod tests {
             let expected: Vec<_> = (first..=62_000).step_by(800).map(|at| (who, at)).collect();
             assert_eq!(lab.seen, expected, "{commit_ms}");
         }
+    }
+
+    #[test]
+    fn beside_older_programs_ticks_stay_quick() {
+        let mut lab = Lab::new(1, 5);
+        lab.ticks[0].is_beside_older = true;
+        lab.grant();
+        lab.pass(2_000);
+        lab.seen.clear();
+        lab.pass(10_000);
+        assert_eq!(lab.seen.len(), 50);
     }
 
     #[test]

@@ -40,6 +40,22 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
+    pub(super) fn without_directory(epoch: &Epoch, log: &Snapshot) -> Self {
+        let mut summary = BytesMut::new();
+        Record::Summary(Summary::Learner {
+            storage: StorageId(uuid::Uuid::nil()),
+            epoch: Some(epoch.clone()),
+            slot: log.slot(),
+            index: log.index(),
+            format: log.format(),
+        })
+        .encode(&mut summary);
+        let (summary, state) = (summary.freeze(), Some(log.log.clone()));
+        let head =
+            CheckpointBytes { generation: 1, summary, log: state, ..CheckpointBytes::default() };
+        Self::new(head, log)
+    }
+
     pub(super) fn new(mut head: CheckpointBytes, log: &Snapshot) -> Self {
         let has_keys = log.store != kv::Store::default();
         head.keys_sum = has_keys.then(|| log.store.sum());
@@ -72,18 +88,7 @@ impl Iterator for Encoder {
 
 /// The parts of a snapshot of `log`, which belongs to no directory.
 pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec<u8>> + use<> {
-    let mut summary = BytesMut::new();
-    Record::Summary(Summary::Learner {
-        storage: StorageId(uuid::Uuid::nil()),
-        epoch: Some(epoch.clone()),
-        slot: log.slot(),
-        index: log.index(),
-        format: log.format(),
-    })
-    .encode(&mut summary);
-    let (summary, state) = (summary.freeze(), Some(log.log.clone()));
-    let head = CheckpointBytes { generation: 1, summary, log: state, ..CheckpointBytes::default() };
-    Encoder::new(head, log)
+    Encoder::without_directory(epoch, log)
 }
 
 /// The digest of what was written or read so far.
@@ -232,7 +237,7 @@ impl Decoder {
 }
 
 /// A checkpoint that was read.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Checkpoint {
     /// The segment from which to replay. It means nothing to other learners.
     pub(super) generation: Generation,

@@ -14,6 +14,7 @@ mod chore;
 mod marks;
 mod mend;
 mod opening;
+mod reception;
 mod repairs;
 mod retention;
 mod save;
@@ -22,6 +23,7 @@ mod schedule;
 mod search;
 mod space;
 mod start;
+mod stream;
 #[cfg(test)]
 pub(super) mod tests;
 mod transfer;
@@ -45,6 +47,8 @@ pub use self::chore::Chore;
 use self::chore::Setback;
 pub use self::marks::Marks;
 pub use self::opening::{Inventory, LogDirectory, Opened, SetAside};
+#[doc(hidden)]
+pub use self::reception::Reception;
 use self::repairs::Repairs;
 pub use self::repairs::{Condition, Supply};
 pub use self::retention::{Cut, Files, Retention};
@@ -55,6 +59,8 @@ pub use self::schedule::CheckpointSchedule;
 pub use self::search::{FoundCommand, Search};
 use self::space::Usage;
 pub use self::start::LogStart;
+#[doc(hidden)]
+pub use self::stream::StateStream;
 pub use self::transfer::{ReadAt, Transfer, TransferSource, Unpacked};
 pub use self::volume::{Packer, Volume};
 

@@ -183,12 +183,18 @@ impl<S: Storage> LogFile<S> {
     #[must_use]
     pub fn condition(&self) -> Condition {
         let Repairs { damaged, is_at_risk, aside, found, .. } = &self.repairs;
+        // Readers use the volumes of a transfer before its snapshot is written.
+        let volumes = self.arrived.as_deref().unwrap_or(&self.start().volumes);
         Condition {
             damaged: damaged.iter().copied().collect(),
             repaired: found.saturating_sub(u64::try_from(damaged.len()).unwrap_or(u64::MAX)),
-            holes: self.start().holes().map(|hole| hole.first..=hole.last).collect(),
-            needs_others: aside.values().all(Option::is_some),
-            is_at_risk: *is_at_risk,
+            holes: volumes
+                .iter()
+                .filter(|it| it.is_hole())
+                .map(|hole| hole.first..=hole.last)
+                .collect(),
+            needs_others: self.arrived.is_none() && aside.values().all(Option::is_some),
+            is_at_risk: *is_at_risk || self.arrived.is_some() && self.start().holes().count() > 0,
             has_aside: !aside.is_empty(),
         }
     }

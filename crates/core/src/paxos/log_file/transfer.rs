@@ -1,7 +1,8 @@
 //! What a learner sends in place of deleted slots: its start, its volumes and its snapshot, as one
 //! series of bytes. Without volumes it is the snapshot alone, as in earlier format versions.
 //!
-//! The receiver keeps the bytes on disk. It checks them before it drops its own state.
+//! `stream` makes one from the current state. The receiver checks it (`reception`) before it drops
+//! its own state.
 
 use std::ops::Range;
 
@@ -62,13 +63,22 @@ pub trait ReadAt: Fn(u64, usize) -> Result<Bytes, StorageError> {}
 
 impl<F: Fn(u64, usize) -> Result<Bytes, StorageError>> ReadAt for F {}
 
+pub(super) fn reader_of(bytes: &Bytes) -> impl ReadAt {
+    |offset: u64, length: usize| {
+        let begin = usize::try_from(offset).map_or(bytes.len(), |it| it.min(bytes.len()));
+        Ok(bytes.slice(begin..begin.saturating_add(length).min(bytes.len())))
+    }
+}
+
 /// A transfer that has arrived, and was checked.
 #[derive(Debug)]
 pub struct Transfer {
     /// The sender's volumes, each with the offset at which it begins.
     volumes: Vec<(u64, Volume)>,
     /// The offset at which the snapshot begins.
-    snapshot_at: u64,
+    pub(super) snapshot_at: u64,
+    /// The state in the snapshot, if it was loaded while it arrived.
+    pub(super) loaded: Option<Box<Checkpoint>>,
 }
 
 /// A part of the list in a transfer.
@@ -91,10 +101,7 @@ impl Unpacked {
     /// The state in the whole `transfer` of the snapshot at `slot`, without the older values.
     /// Returns `None` if it is damaged.
     pub(in crate::paxos) fn in_memory(slot: Slot, transfer: &Bytes) -> Option<Self> {
-        let read = |offset: u64, length: usize| {
-            let begin = usize::try_from(offset).map_or(transfer.len(), |it| it.min(transfer.len()));
-            Ok(transfer.slice(begin..begin.saturating_add(length).min(transfer.len())))
-        };
+        let read = reader_of(transfer);
         let checkpoint = Transfer::check(slot, &read)?.snapshot(Decoder::default(), &read).ok()?;
         Some(Self::of(checkpoint, &[]))
     }
@@ -110,20 +117,28 @@ impl Transfer {
     /// Returns `None` if it is damaged, or if its values are not those of the snapshot's list.
     #[must_use]
     pub fn check(slot: Slot, read: &impl ReadAt) -> Option<Self> {
-        Self::check_without(slot, read, &(0..0))
+        let transfer = Self::unchecked(read)?;
+        let log = transfer.snapshot(Decoder::without_keys(), read).ok()?.log;
+        transfer.checked(slot, &log, read)
     }
 
-    /// The same if the host has not kept the volumes in the bytes `dropped`. They become holes.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn check_without(slot: Slot, read: &impl ReadAt, dropped: &Range<u64>) -> Option<Self> {
-        let mut transfer = Self::unchecked(read)?;
-        for (_, volume) in transfer.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
+    /// Makes holes of the volumes in the bytes `dropped`.
+    pub(super) fn without(mut self, dropped: &Range<u64>) -> Self {
+        for (_, volume) in self.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
             volume.bytes = 0;
         }
-        let log = transfer.snapshot(Decoder::without_keys(), read).ok()?.log;
-        let mut values = ListCheck::before(&log);
-        let checked = transfer.visit(read, |piece| {
+        self
+    }
+
+    /// The transfer, if its snapshot `log` is at `slot`, and its values are those of that list.
+    pub(super) fn checked(
+        self,
+        slot: Slot,
+        log: &StateMachine,
+        read: &impl ReadAt,
+    ) -> Option<Self> {
+        let mut values = ListCheck::before(log);
+        let checked = self.visit(read, |piece| {
             match piece {
                 Piece::Entry(entry) => values.add(entry),
                 Piece::Hole(hole) => values.skip(hole.first, hole.last),
@@ -131,12 +146,12 @@ impl Transfer {
             Ok(())
         });
         // A snapshot of another slot than announced could take the learner back.
-        (log.slot() == slot && checked.is_ok() && values.leads_to(&log)).then_some(transfer)
+        (log.slot() == slot && checked.is_ok() && values.leads_to(log)).then_some(self)
     }
 
     /// Reads only where the volumes and the snapshot are.
-    fn unchecked(read: &impl ReadAt) -> Option<Self> {
-        let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0 };
+    pub(super) fn unchecked(read: &impl ReadAt) -> Option<Self> {
+        let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0, loaded: None };
         if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
             transfer.snapshot_at = u64::try_from(length).ok()?;
             for volume in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {
@@ -153,6 +168,9 @@ impl Transfer {
     }
 
     fn snapshot(&self, mut state: Decoder, read: &impl ReadAt) -> Result<Checkpoint, StorageError> {
+        if let Some(loaded) = self.loaded.as_deref() {
+            return Ok(loaded.clone());
+        }
         let mut offset = self.snapshot_at;
         loop {
             let bytes = read(offset, READ_BYTES)?;
@@ -195,7 +213,7 @@ impl<S: Storage> LogFile<S> {
     /// values that this learner has, if its disk is too full to have them twice.
     #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
-        let Transfer { volumes, snapshot_at } = Transfer::unchecked(read)?;
+        let Transfer { volumes, snapshot_at, .. } = Transfer::unchecked(read)?;
         // Holes need format version 8, and so does a salt.
         let in_log = (self.format >= FormatVersion::REPAIRS).then_some(self.index);
         let own =

@@ -5,6 +5,7 @@
 //!
 //! A *hole* stands in the list of volumes for values that were lost to damage. It has no file.
 
+use super::stream::length_of;
 use super::{Files, Mark, StoredEntry};
 use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::codec::record::Record;
@@ -158,18 +159,30 @@ impl Packer {
     /// # Errors
     /// When the disk returns an error.
     pub fn add(&mut self, files: &mut impl Files, entry: &StoredEntry) -> Result<(), StorageError> {
-        let Some((entry, last)) = entry.list_only() else { return Ok(()) };
+        if self.fill(entry) { self.end_volume(files) } else { Ok(()) }
+    }
+
+    /// The same without writing. Returns whether the volume is full, and must be taken.
+    pub(super) fn fill(&mut self, entry: &StoredEntry) -> bool {
+        let Some((entry, last)) = entry.list_only() else { return false };
         let StoredEntry { slot, first_index: first, at_ms, .. } = entry;
         let new = Volume { number: self.next_number, slot, first, last, bytes: 0, at_ms };
         self.open = Some(Volume { last, at_ms, ..self.open.unwrap_or(new) });
         self.batch_bytes += entry.batch.len() + ENTRY_BYTES;
         self.batch.push(entry.into_record());
-        if self.bytes.len() + self.batch_bytes >= self.volume_bytes {
-            self.end_volume(files)?;
-        } else if self.batch_bytes >= BATCH_BYTES.min(self.volume_bytes / BATCHES_MIN) {
+        let is_full = self.bytes.len() + self.batch_bytes >= self.volume_bytes;
+        if self.batch_bytes >= BATCH_BYTES.min(self.volume_bytes / BATCHES_MIN) {
             self.end_batch();
         }
-        Ok(())
+        is_full
+    }
+
+    /// Ends the volume that is being filled, and returns it with its bytes.
+    pub(super) fn take(&mut self) -> Option<(Volume, Vec<u8>)> {
+        self.end_batch();
+        let volume = Volume { bytes: length_of(&self.bytes), ..self.open.take()? };
+        self.next_number += 1;
+        Some((volume, std::mem::take(&mut self.bytes)))
     }
 
     /// Adds a hole, if there is one.
@@ -209,13 +222,9 @@ impl Packer {
     }
 
     fn end_volume(&mut self, files: &mut impl Files) -> Result<(), StorageError> {
-        self.end_batch();
-        let Some(volume) = self.open.take() else { return Ok(()) };
-        files.write_volume(volume.number, &self.bytes)?;
-        let bytes = u64::try_from(self.bytes.len()).unwrap_or(u64::MAX);
-        self.written.push(Volume { bytes, ..volume });
-        self.bytes.clear();
-        self.next_number += 1;
+        let Some((volume, bytes)) = self.take() else { return Ok(()) };
+        files.write_volume(volume.number, &bytes)?;
+        self.written.push(volume);
         Ok(())
     }
 }

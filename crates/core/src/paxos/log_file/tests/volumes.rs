@@ -151,6 +151,27 @@ fn a_transfer_brings_the_values_and_any_changed_byte_is_noticed() {
 }
 
 #[test]
+fn holes_show_as_soon_as_readers_use_a_transfer() {
+    let mut sender = formed();
+    for _ in 0..6 {
+        sender.round(Retention::default()).unwrap();
+    }
+    let (slot, bytes) = (sender.store().deleted().slot, sender.transfer());
+    let read = |offset, length| Ok(part_at(&bytes, offset, length));
+    let mut reception = crate::paxos::log_file::Reception::beside(0);
+    let kept = bytes.chunks(1).filter(|byte| reception.add(byte)).count();
+    assert_eq!(u64::try_from(kept), Ok(sender.store().start().source_of(0).1));
+    let transfer = reception.check(slot, &read, &(0..u64::MAX)).unwrap();
+
+    let mut lab = formed();
+    let mut store = lab.store.take().unwrap();
+    let start = store.unpack(&mut lab.files, &transfer, &read).unwrap().start;
+
+    assert_ne!(start.holes().count(), 0);
+    assert_eq!(store.condition().holes.len(), start.holes().count());
+}
+
+#[test]
 fn a_transfer_with_the_values_of_another_list_is_refused() {
     let transfer = |text| {
         let mut lab = formed();
