@@ -76,6 +76,16 @@ fn the_same_is_true_with_one_process_for_each_machine() {
     check(cluster, &processes);
 }
 
+#[test]
+#[ignore = "needs the older releases: tests/released.sh"]
+fn the_same_is_true_beside_a_machine_of_the_last_release() {
+    let mut cluster = Cluster::prepare_machines(change);
+    let processes = layout::machines(cluster.names());
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/target/released/30bc9f6/paxosd");
+    cluster.programs.insert(processes[1].clone(), released.into());
+    check(cluster, &processes);
+}
+
 fn check(cluster: Cluster, processes: &[String]) {
     let (seed, lasts) = (env_number(SEED, 1), env_number(SECONDS, SECONDS_DEFAULT));
     eprintln!("to have it again: {SEED}={seed} {SECONDS}={lasts} cargo test --test chaos");
