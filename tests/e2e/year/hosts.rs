@@ -40,7 +40,7 @@ impl Desk {
     }
 
     /// `program` in the network, without the variables of the test.
-    fn command(&self, program: &str, dir: &Path) -> Command {
+    pub(super) fn command(&self, program: &str, dir: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/proc/{}/ns/net", self.holder.id())).arg(program);
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").current_dir(dir);
@@ -124,13 +124,13 @@ pub(super) struct Hosts {
     all: BTreeMap<String, Host>,
     pub(super) desk: Arc<Desk>,
     slow: Slow,
+    _delay: Option<Process>,
 }
 
 impl Hosts {
     pub(super) fn new(slow: Slow) -> Self {
         let desk = Arc::new(Desk::new());
-        slow.prepare(&desk);
-        Self { desk, all: BTreeMap::new(), slow }
+        Self { _delay: slow.prepare(&desk), desk, all: BTreeMap::new(), slow }
     }
 
     pub(super) fn exists(&self, name: &str) -> bool {

@@ -6,6 +6,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use testkit::process::Process;
 use testkit::procfs;
 
 use super::hosts::Desk;
@@ -23,7 +24,7 @@ const CPU_PERIOD: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Slow {
     Nothing,
-    /// Each host receives 20 Mbit/s.
+    /// Each host receives 20 Mbit/s, and a round trip takes 60 ms.
     Links,
     /// A sync takes 120 ms.
     Disks,
@@ -42,27 +43,17 @@ impl Slow {
         }
     }
 
-    pub(super) fn prepare(self, desk: &Desk) {
+    /// Returns the process that must run meanwhile, if one must.
+    pub(super) fn prepare(self, desk: &Desk) -> Option<Process> {
         match self {
-            Self::Links => {
-                let host = |it| {
-                    format!(
-                        "class add dev lo parent 1: classid 1:{it} htb rate 20mbit quantum 9100\n\
-                         qdisc add dev lo parent 1:{it} bfifo limit 250000\n\
-                         filter add dev lo prio 1 u32 match ip dst 127.0.0.{it} flowid 1:{it}\n"
-                    )
-                };
-                fs::write(desk.path("rates"), (2..255).map(host).collect::<String>()).unwrap();
-                desk.tool("ip link set lo mtu 9000");
-                desk.tool("tc qdisc add dev lo root handle 1: htb");
-                desk.tool("tc -batch rates");
-            }
+            Self::Links => return Some(slow_links(desk)),
             Self::Disks => {
                 fs::write(desk.path("syncs.c"), SLOW_SYNCS).unwrap();
                 desk.tool("cc -shared -fPIC -o syncs.so syncs.c");
             }
             Self::Nothing | Self::Cpu => {}
         }
+        None
     }
 
     pub(super) fn before_start(self, desk: &Desk, command: &mut Command) {
@@ -76,6 +67,33 @@ impl Slow {
             thread::spawn(move || throttle(pid));
         }
     }
+}
+
+/// Sends all packets of the loopback through a device that limits and delays them.
+fn slow_links(desk: &Desk) -> Process {
+    let host = |it| {
+        format!(
+            "class add dev far parent 1: classid 1:{it} htb rate 20mbit quantum 9100\n\
+             qdisc add dev far parent 1:{it} bfifo limit 250000\n\
+             filter add dev far prio 1 u32 match ip dst 127.0.0.{it} flowid 1:{it}\n"
+        )
+    };
+    fs::write(desk.path("rates"), (1..255).map(host).collect::<String>()).unwrap();
+    for line in [
+        "ip tuntap add far mode tap",
+        "ip link set far mtu 9000 up",
+        "ip link set lo mtu 9000",
+        "sysctl net.ipv4.conf.all.route_localnet=1 net.ipv4.conf.all.accept_local=1",
+        "sysctl net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.far.rp_filter=0",
+        "tc qdisc add dev far root handle 1: htb",
+        "tc -batch rates",
+        "tc qdisc add dev lo clsact",
+        "tc filter add dev lo egress u32 match u32 0 0 action mirred egress redirect dev far",
+    ] {
+        desk.tool(line);
+    }
+    let mut delay = desk.command("tests/delay.py", env!("CARGO_MANIFEST_DIR").as_ref());
+    Process::start(delay.args(["far", "30"]), &desk.path("delay.log")).unwrap()
 }
 
 /// Stops the process whenever it has used more than its share, until it ends.
