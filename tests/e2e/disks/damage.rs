@@ -182,6 +182,8 @@ fn one_flipped_bit_on_the_only_other_learner_does_not_block_a_new_one() {
             cluster.start_node("learner2");
             cluster.wait_healthy("learner2");
             assert_has_all(&cluster, &LEARNERS[..2], last);
+            // The current state comes from memory, and needs neither file.
+            run(&cluster, "scrub");
             // A checkpoint that was due can delete the file before anybody has read it.
             path.exists() || metric(&cluster, "learner1", "files_repaired") > 0
         };
