@@ -59,6 +59,8 @@ struct Import<'a> {
     leases: BTreeMap<i64, i64>,
     waiting: Vec<KeyValue>,
     waiting_bytes: usize,
+    /// The most keys that the cluster seems to take in one transaction.
+    keys_max: usize,
     /// Keys with leases. They come last, because their time begins then.
     leased: BTreeMap<Bytes, KeyValue>,
     /// The prefixes with which no key has begun so far.
@@ -167,6 +169,7 @@ impl<'a> Import<'a> {
             leases: BTreeMap::new(),
             waiting: Vec::new(),
             waiting_bytes: 0,
+            keys_max: KEYS_MAX,
             leased: BTreeMap::new(),
             unmatched: args.prefixes.iter().collect(),
             summary: Summary::default(),
@@ -203,9 +206,13 @@ impl<'a> Import<'a> {
         let mut leased: Vec<KeyValue> = mem::take(&mut self.leased).into_values().collect();
         leased.sort_by_key(|key| key.create_revision);
         let used: BTreeSet<i64> = leased.iter().map(|key| key.lease).collect();
+        let mut ended = BTreeSet::new();
         for key in leased {
-            self.add(key).await?;
-            self.write().await?;
+            let lease = key.lease;
+            if ended.contains(&lease) || !self.write_leased(key).await? {
+                ended.insert(lease);
+                self.summary.expired += 1;
+            }
         }
         // Programs renew leases that have no keys yet too.
         self.leases.retain(|id, _| self.args.prefixes.is_empty() || used.contains(id));
@@ -213,6 +220,16 @@ impl<'a> Import<'a> {
             self.lease(id).await.map_err(|failure| self.stopped(failure))?;
         }
         self.report()
+    }
+
+    /// Writes one key alone. Returns `false` if its lease has ended during the import.
+    async fn write_leased(&mut self, key: KeyValue) -> Result<bool, Failure> {
+        let lease = key.lease;
+        self.add(key).await?;
+        let Err(failure) = self.write().await else { return Ok(true) };
+        let has_ended = self.summary.leases.contains(&lease)
+            && matches!(self.granted_ttl(lease).await, Ok(None));
+        if has_ended { Ok(false) } else { Err(failure) }
     }
 
     /// Whether a line can have this lease: it is none, or the file or the cluster has it.
@@ -284,7 +301,10 @@ impl<'a> Import<'a> {
         }
         // Lines can repeat a key, and a transaction cannot.
         let is_repeated = self.waiting.iter().any(|other| other.key == key.key);
-        if is_repeated || self.waiting.len() == KEYS_MAX || self.waiting_bytes + bytes > BYTES_MAX {
+        if is_repeated
+            || self.waiting.len() >= self.keys_max
+            || self.waiting_bytes + bytes > BYTES_MAX
+        {
             self.write().await?;
         }
         self.waiting_bytes += bytes;
@@ -364,6 +384,10 @@ impl<'a> Import<'a> {
         let answer: TxnResponse =
             match self.call(step.effect(), "/v3/kv/txn", &step.for_all(keys)).await {
                 Err(failure) if is_too_large(&failure) => return Ok(Vec::new()),
+                Err(failure) if failure.message.contains("etcdserver: too many operations") => {
+                    self.keys_max = keys.len().div_ceil(2);
+                    return Ok(Vec::new());
+                }
                 answer => answer?,
             };
         let held = |txn: Option<TxnResponse>| txn.is_some_and(|txn| txn.succeeded);
