@@ -37,6 +37,7 @@ pub(crate) use error::is_full;
 pub use identity::Identity;
 pub(crate) use incoming::Incoming;
 pub use reader::Reader;
+pub(crate) use restore::begin as begin_restore;
 pub use restore::{RestoreError, check_target, restore_directory};
 #[expect(deprecated, reason = "the former names stay")]
 pub use restore::{fill, restore};

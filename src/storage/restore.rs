@@ -131,7 +131,7 @@ pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
 }
 
 /// Leaves nothing in `path` but the empty folder of a restore.
-fn begin(path: &Path) -> Result<(), DiskError> {
+pub(crate) fn begin(path: &Path) -> Result<(), DiskError> {
     let inside = path.join(RESTORING);
     fs::create_dir_all(&inside).map_err(DiskError::io("create the directory", &inside))?;
     // A mount point may belong to another user, who has chosen its rights then.

@@ -4,7 +4,7 @@
 mod etcd;
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::archive::{extract, is_archive, showing};
@@ -17,7 +17,8 @@ use crate::config::{Config, Env};
 use crate::kv::users::Table;
 use crate::paxos::state_machine::Jump;
 use crate::storage::{
-    Backup, BackupError, Continuation, Identity, RestoreError, check_target, restore_directory,
+    Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
+    restore_directory,
 };
 use crate::types::{Index, Revision, Role};
 
@@ -32,7 +33,7 @@ pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
             Exit::Usage,
             format!("{} is not an archive", args.file.display()),
         )
-        .hint("--at, --revision, --cluster and --key-file need s3://BUCKET/PATH or a directory"));
+        .hint("options such as --at and --key-file need s3://BUCKET/PATH or a directory"));
     }
     if etcd::is_snapshot(&args.file) {
         return etcd::restore(&args.file, &founder);
@@ -50,8 +51,9 @@ pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
 fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(), Failure> {
     // A large archive takes long to replay.
     founder.check(Index::ZERO)?;
-    let scratch = founder.path.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new("."));
-    let extract = extract(&args.file.to_string_lossy(), &args.moment, scratch, env)?;
+    // If it breaks off, the learner must not begin an empty cluster.
+    begin_restore(&founder.path).map_err(anyhow::Error::new)?;
+    let extract = extract(&args.file.to_string_lossy(), &args.moment, &founder.path, env)?;
     let broken = |error: BackupError| unusable(&args.file, &error);
     founder.begin_with(extract.into_backup().map_err(broken)?, broken)
 }
