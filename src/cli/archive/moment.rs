@@ -1,9 +1,32 @@
 //! Reads moments as people type them, and prints them with their zone.
 
-use chrono::{DateTime, Days, FixedOffset, Local, NaiveDate, NaiveTime, TimeDelta, TimeZone, Utc};
+use chrono::{
+    DateTime, Datelike as _, Days, FixedOffset, Local, Month, NaiveDate, NaiveTime, TimeDelta,
+    TimeZone, Utc, Weekday,
+};
 
 const FORMS: &str = "write a time such as 14:05, 'yesterday 14:05:30', '10m ago', \
                      '2026-12-29 14:05' or 2026-12-29T14:05:00Z; a zone is UTC or like -03:00";
+
+/// The names of zones that `date` prints, with their usual meaning. CST and IST have none.
+const ZONES: [(&str, &str); 16] = [
+    ("utc gmt wet", "+00"),
+    ("bst cet west", "+01"),
+    ("cest eet sast", "+02"),
+    ("eest msk", "+03"),
+    ("awst hkt", "+08"),
+    ("jst kst", "+09"),
+    ("aest", "+10"),
+    ("aedt", "+11"),
+    ("nzst", "+12"),
+    ("nzdt", "+13"),
+    ("brt", "-03"),
+    ("edt", "-04"),
+    ("est cdt", "-05"),
+    ("mdt", "-06"),
+    ("mst pdt", "-07"),
+    ("pst", "-08"),
+];
 
 /// The moment that `text` names, in milliseconds since 1970. Without a zone, it is local time.
 pub(super) fn parse(text: &str) -> Result<u64, &'static str> {
@@ -37,6 +60,14 @@ fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, 
             humantime::parse_duration(ago.trim()).ok().and_then(|it| TimeDelta::from_std(it).ok());
         return ago.and_then(|ago| now.to_utc().checked_sub_signed(ago)).ok_or(FORMS);
     }
+    // Fewer digits are rather a mistyped time or date.
+    let seconds = text.trim_start_matches('@');
+    if seconds.split('.').next().is_some_and(|it| it.len() == 10)
+        && let Ok(moment) = DateTime::parse_from_str(seconds, "%s%.f")
+    {
+        return Ok(moment.to_utc());
+    }
+    let text = &*with_numbers(text, now.date_naive()).ok_or(FORMS)?;
     if let Some(text) = ["z", "utc", "gmt"].iter().find_map(|name| text.strip_suffix(name)) {
         return in_zone(text, &now.to_utc());
     }
@@ -49,6 +80,39 @@ fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, 
         text,
         &now.with_timezone(&zone.filter(|_| offset.len() <= "+00:00".len()).ok_or(FORMS)?),
     )
+}
+
+/// `text` without names of weekdays, months and zones, and with its date first. A day without a
+/// year is the last one that has begun.
+fn with_numbers(text: &str, today: NaiveDate) -> Option<String> {
+    let (mut month, mut numbers, mut rest) = (None, Vec::new(), Vec::new());
+    for word in text.split_whitespace().map(|word| word.trim_end_matches(',')) {
+        if let Ok(named) = word.parse::<Month>() {
+            month = Some(named.number_from_month());
+        } else if word.bytes().all(|it| it.is_ascii_digit()) {
+            numbers.push(word.parse::<u16>().ok()?);
+        } else if word.parse::<Weekday>().is_err() {
+            let zone = ZONES.iter().find(|(names, _)| names.split(' ').any(|name| name == word));
+            rest.push(zone.filter(|_| text.contains(':')).map_or(word, |(_, offset)| offset));
+        }
+    }
+    let rest = rest.join(" ");
+    let on = |year, day: u16| NaiveDate::from_ymd_opt(year, month?, day.into());
+    let day = match numbers[..] {
+        [day, year] if year >= 1970 => on(year.into(), day)?,
+        [day] => {
+            on(today.year(), day).filter(|it| *it <= today).or_else(|| on(today.year() - 1, day))?
+        }
+        // A weekday alone does not say which day is meant.
+        [] if month.is_none()
+            && (rest.split(' ').count() == text.split_whitespace().count()
+                || NaiveDate::parse_and_remainder(&rest, "%F").is_ok()) =>
+        {
+            return Some(rest);
+        }
+        _ => return None,
+    };
+    Some(format!("{day} {rest}"))
 }
 
 /// A time without a day is the last one that has passed.
@@ -83,6 +147,14 @@ mod tests {
             ("10 minutes ago", "29 17:50:00"),
             ("1h30m ago", "29 16:30:00"),
             ("2026-12-01", "01 03:00:00"),
+            ("tue dec  1 14:05:00 utc 2026", "01 14:05:00"),
+            ("tue dec  1 02:05:00 pm -03 2026", "01 17:05:00"),
+            ("tue 01 dec 2026 14:05:00 cet", "01 13:05:00"),
+            ("tue, 01 dec 2026 14:05:00 +0100", "01 13:05:00"),
+            ("tue 2026-12-01 14:05:00 est", "01 19:05:00"),
+            ("dec 01 14:05:00.250000", "01 17:05:00.250"),
+            ("1796133900", "01 14:05:00"),
+            ("@1796133900.25", "01 14:05:00.250"),
             ("2026-12-01 14:05", "01 17:05:00"),
             ("2026-12-01t14:05:00.250z", "01 14:05:00.250"),
             ("2026-12-01 14:05 +0530", "01 08:35:00"),
@@ -90,8 +162,18 @@ mod tests {
         ] {
             assert_eq!(parse_at(text, &now).unwrap().to_string(), format!("2026-12-{utc} UTC"));
         }
-        for wrong in ["", "z", "ago", "25:00", "01/02/2026", "14:05 cet", "14:05 +01:00 x", "é:-é"]
-        {
+        for wrong in [
+            "",
+            "z",
+            "ago",
+            "25:00",
+            "01/02/2026",
+            "14:05 ist",
+            "1405",
+            "mon 14:05",
+            "14:05 +01:00 x",
+            "é:-é",
+        ] {
             assert!(parse_at(wrong, &now).is_err(), "{wrong}");
         }
         assert_eq!(parse(&exact(1_790_000_000_123)), Ok(1_790_000_000_123));
