@@ -116,7 +116,8 @@ pub(super) const MONITOR: &[Route] = &[
     (Method::GET, "/readyz", OPEN, Endpoint::Readyz),
     (Method::GET, "/view-logs", READ, Endpoint::ViewLogs),
     (Method::GET, "/metrics", METRICS, Endpoint::Metrics),
-    (Method::GET, "/cluster", READ, Endpoint::Cluster),
+    // Commands find the learners with it.
+    (Method::GET, "/cluster", BACKUP, Endpoint::Cluster),
     (Method::GET, "/cluster/events", READ, Endpoint::ClusterEvents),
     (Method::GET, "/", READ_KEYS, Endpoint::Page),
     (Method::GET, "/page/{file}", READ_KEYS, Endpoint::PageFile),

@@ -40,7 +40,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /readyz", ""),
     ("GET /view-logs", "read"),
     ("GET /metrics", "read monitor"),
-    ("GET /cluster", "read"),
+    ("GET /cluster", "read backup administer"),
     ("GET /cluster/events", "read"),
     ("GET /", "read prefix"),
     ("GET /page/{file}", "read prefix"),
