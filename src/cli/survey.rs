@@ -8,7 +8,7 @@ use crate::config::{Config, Env, NodeConfig, variable};
 use crate::http::HttpClient;
 use crate::node::clock::rfc3339;
 use crate::survey::capacity::size;
-use crate::survey::cluster::{Archived, Node, Severity, Votes};
+use crate::survey::cluster::{Node, Severity, Votes};
 use crate::survey::{Cluster, Kind, Plan, Surveyor, Target, closed_entrance};
 use crate::types::{NodeId, Role};
 
@@ -309,7 +309,8 @@ pub(super) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
             reasons.push_str(&wrapped(&kept, width));
         }
     }
-    let archive = cluster.archive.map(Archived::sentence);
+    let place = cluster.archives.first().map(|it| format!(" It is in {}", printable(&it.url)));
+    let archive = cluster.archive.map(|it| it.sentence() + &place.unwrap_or_default());
     for line in copies(cluster).into_iter().chain(archive).chain(store_size(cluster)) {
         reasons.push('\n');
         reasons.push_str(&wrapped(&line, width));

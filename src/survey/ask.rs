@@ -110,6 +110,7 @@ pub(super) struct State {
     pub(super) format_version_max: Option<u32>,
     pub(super) credentials: Credentials,
     pub(super) archive: Option<super::cluster::Archived>,
+    pub(super) archives: Vec<super::cluster::Destination>,
     pub(super) archive_max_age_s: u64,
     pub(super) capacity: Capacity,
     pub(super) files: FileReport,

@@ -43,6 +43,9 @@ pub struct Cluster {
     /// The newest report of an archiver, if a learner has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<Archived>,
+    /// The newest report for each place that archivers have named, the newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub archives: Vec<Destination>,
     /// What is wrong, the worst first. Empty if all is well.
     pub findings: Vec<Finding>,
     /// Whether the server that sends this can also stop and start nodes.
@@ -66,6 +69,17 @@ impl Archived {
         let age = humantime::format_duration(std::time::Duration::from_secs(self.age_s));
         format!("The archive was last known to be complete {age} ago.")
     }
+}
+
+/// An archive, and its newest report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Destination {
+    /// Its URL, or its path on the machine of its archiver.
+    pub url: String,
+    /// The report.
+    #[serde(flatten)]
+    pub archived: Archived,
 }
 
 /// A machine that runs one node of each role.

@@ -117,6 +117,7 @@ impl Surveyor {
             learners: Some(count(&nodes, Role::Learner)),
             keys: picture.key_store(),
             archive: picture.archived(),
+            archives: picture.destinations(),
             findings: certain,
             controls: plan.controls,
             send: None,

@@ -5,6 +5,8 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::Request;
 use hyper::body::Incoming;
 use tokio::sync::Semaphore;
@@ -92,7 +94,13 @@ impl ArchiveService {
                 .detail("this learner has deleted its next slots, or has another history")
         })?;
         if let Some(age_ms) = age_ms {
-            self.metrics.archive().on_report(tip.slot, age_ms, asked_ms);
+            let url = query
+                .get("to")
+                .and_then(|it| URL_SAFE_NO_PAD.decode(it.as_bytes()).ok())
+                .unwrap_or_default();
+            let reports = self.metrics.archive().clone();
+            reports.on_report_of(&String::from_utf8_lossy(&url), tip.slot, age_ms, asked_ms);
+            spawn_blocking(move || reports.save());
         }
         let source = Source::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
         Ok(backup::respond(&self.streams, &self.local, permit, head.to_part(), (contents, source)))

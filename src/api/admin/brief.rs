@@ -91,6 +91,8 @@ impl AdminService {
             let state = state.with("credentials", &credentials);
             let archive = self.shared.metrics.archive().newest(self.shared.clock.unix_ms());
             let state = state.with("archive", &archive);
+            let archives = self.shared.metrics.archive().destinations(self.shared.clock.unix_ms());
+            let state = state.with("archives", &archives);
             let state = state.with("archive_max_age_s", &self.shared.config().backup.max_age_s);
             let state = state.with("twins", &self.shared.links.twins().all());
             let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);

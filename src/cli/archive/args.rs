@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, value_parser};
 
+use crate::backup::archive::Target;
 use crate::cli::args::{InUnit, UrlArgs};
 use crate::config::Unit;
+use crate::types::Revision;
 
 /// What to do with an archive.
 #[derive(Debug, Args)]
@@ -37,6 +39,11 @@ pub(super) enum Order {
         archive: String,
         #[command(flatten)]
         moment: MomentArgs,
+        #[command(flatten)]
+        nodes: UrlArgs,
+        /// The configuration of the cluster to compare with. Default: see --url.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
     },
     /// Write the cluster's state at one moment into a backup.
     #[command(after_help = "Example:\n  \
@@ -104,7 +111,25 @@ pub struct MomentArgs {
     /// The last moment in the archive at which the keys had this revision.
     #[arg(long, value_name = "N", conflicts_with = "at_ms")]
     pub(super) revision: Option<u64>,
+    /// The last moment before this revision, such as that of a line in the audit trail.
+    #[arg(long, value_name = "REVISION", value_parser = revision, conflicts_with_all = ["at_ms", "revision"])]
+    pub(super) before: Option<u64>,
+    /// Which history, after a rollback or a clone. Without it, the error shows their ids.
+    #[arg(long, value_name = "ID")]
+    pub(super) history: Option<String>,
     /// Which cluster, if the archive has several. `paxosd archive list` shows their ids.
     #[arg(long, value_name = "ID")]
     pub(super) cluster: Option<String>,
+}
+
+impl MomentArgs {
+    pub(super) fn target(&self) -> Target {
+        let revision = self.revision.or(self.before.map(|it| it - 1)).map(Revision::new);
+        self.at_ms.map(Target::Time).or(revision.map(Target::Revision)).unwrap_or(Target::Newest)
+    }
+}
+
+fn revision(text: &str) -> Result<u64, &'static str> {
+    let number = text.trim().trim_start_matches("revision=").parse().ok().filter(|it| *it > 0);
+    number.ok_or("write the number after `revision=` in the audit line; its time is too late")
 }

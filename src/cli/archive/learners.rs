@@ -3,6 +3,8 @@
 use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf as _, Bytes};
 use http_body_util::BodyExt as _;
 use tokio::runtime::Handle;
@@ -38,10 +40,17 @@ pub(super) struct Cluster<'a> {
     round_at: Instant,
     /// The position of the learner that is asked first.
     first: usize,
+    /// Where the archive is.
+    destination: String,
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn find(args: &'a RunArgs, env: &'a Env, runtime: Handle) -> Result<Self, Failure> {
+    pub(super) fn find(
+        args: &'a RunArgs,
+        env: &'a Env,
+        runtime: Handle,
+        destination: String,
+    ) -> Result<Self, Failure> {
         let nodes =
             runtime.block_on(Nodes::find(&args.cluster.urls, args.config.as_deref(), env))?;
         Ok(Self {
@@ -52,6 +61,7 @@ impl<'a> Cluster<'a> {
             found_at: Instant::now(),
             round_at: Instant::now(),
             first: 0,
+            destination,
         })
     }
 
@@ -79,7 +89,8 @@ impl<'a> Cluster<'a> {
         silence: Duration,
     ) -> io::Result<Option<Response>> {
         if self.found_at.elapsed() > REFRESH
-            && let Ok(found) = Self::find(self.args, self.env, self.runtime.clone())
+            && let Ok(found) =
+                Self::find(self.args, self.env, self.runtime.clone(), self.destination.clone())
         {
             *self = Self { first: self.first, round_at: self.round_at, ..found };
         }
@@ -129,9 +140,11 @@ impl Learners for Cluster<'_> {
 
     fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<Response>> {
         let round_at = self.round_at;
+        let to = URL_SAFE_NO_PAD.encode(&self.destination);
         let path = || {
             let age_ms = age_ms.map(|it| u128::from(it) + round_at.elapsed().as_millis());
-            let report = age_ms.map(|age_ms| format!("&age_ms={age_ms}")).unwrap_or_default();
+            let report =
+                age_ms.map(|age_ms| format!("&age_ms={age_ms}&to={to}")).unwrap_or_default();
             format!("/backup/increment?after={tip}{report}")
         };
         self.ask(path, FIRST_TIMEOUT, TIMEOUT).or_else(|_| self.ask(path, TIMEOUT, TIMEOUT))

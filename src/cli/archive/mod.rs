@@ -1,15 +1,20 @@
 //! `paxosd archive`: continuous backup, and the state of the cluster at any moment in it.
 //!
 //! The decisions are in [`crate::backup::archive`]. `run` hosts the archiver, between `learners`
-//! and `bucket`. `seal` encrypts, `moment` reads and prints times, `progress` shows long steps.
+//! and `bucket`, which is a `folder` or `s3`. `seal` encrypts, `moment` reads and prints times,
+//! `progress` shows long steps.
 
 mod args;
 mod bucket;
+mod check;
+mod folder;
 mod learners;
 mod moment;
 mod progress;
 mod run;
+mod s3;
 mod seal;
+mod transport;
 
 use std::fs::File;
 use std::io::{self, Seek as _, Write};
@@ -26,22 +31,14 @@ use super::exit::{Exit, Failure};
 use super::output::{self, Table, printable};
 use crate::backup::archive::{ArchiveError, Catalog, Extract, Head, Span, Target};
 use crate::config::Env;
-use crate::types::Revision;
 
 /// Does what `args` say.
 pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
     match &args.order {
         Order::Run(args) => run::run(args, env),
         Order::List { archive, access } => list(archive, access, env),
-        Order::Check { archive, moment } => {
-            if replay(archive, moment, env, || Ok(io::sink()))?.avoided.is_some() {
-                return Err(Failure::new(
-                    Exit::Error,
-                    "that moment can be restored, but the archive is damaged",
-                )
-                .hint("restart the archiver, so that it begins a new chain"));
-            }
-            output::line("It can be restored.")
+        Order::Check { archive, moment, nodes, config } => {
+            check::check(archive, moment, (&nodes.urls, config.as_deref()), env)
         }
         Order::Extract { archive, file, moment } => {
             let failed = |error| Failure::io(format!("write {}", file.display()), &error);
@@ -75,26 +72,28 @@ pub(super) fn extract(
     scratch: &Path,
     env: &Env,
 ) -> Result<Extract<File>, Failure> {
-    let mut extract = replay(url, moment, env, || tempfile::tempfile_in(scratch))?;
+    let archive = Archive::open(url, &moment.access, false, env)?;
+    let mut extract = replay(&archive, moment, || tempfile::tempfile_in(scratch))?;
     extract.values.rewind().map_err(|error| Failure::io("read a temporary file", &error))?;
     Ok(extract)
 }
 
 /// Replays the archive, and says which point that has reached.
 fn replay<W: Write>(
-    url: &str,
+    archive: &Archive,
     moment: &MomentArgs,
-    env: &Env,
     scratch: impl FnMut() -> io::Result<W>,
 ) -> Result<Extract<W>, Failure> {
-    let (archive, catalog) = open(url, &moment.access, env)?;
+    let mut catalog = catalog_of(archive)?;
+    if let Some(id) = &moment.history {
+        catalog.choose_history(id);
+    }
     let cluster = moment.cluster.as_deref().map(|id| cluster_called(id, &catalog)).transpose()?;
-    let revision = moment.revision.map(|it| Target::Revision(Revision::new(it)));
-    let target = moment.at_ms.map(Target::Time).or(revision).unwrap_or(Target::Newest);
+    let target = moment.target();
     if let Some(at_ms) = moment.at_ms {
         output::line(&format!("Going back to {}.", moment::exact(at_ms)))?;
     }
-    let work = || catalog.extract(&archive, (cluster, target), scratch);
+    let work = || catalog.extract(archive, (cluster, target), scratch);
     let extract = showing("replaying the archive", Some(&archive.moved), work);
     let error = extract.as_ref().err().map(ToString::to_string);
     let avoided = extract.iter().flat_map(|it| &it.avoided);
@@ -102,7 +101,7 @@ fn replay<W: Write>(
     for fault in faults.filter(|it| Some(*it) != error.as_ref()) {
         output::complain(&format!("warning: {fault}"));
     }
-    let mut extract = extract.map_err(|error| failure(url, &catalog, &error))?;
+    let mut extract = extract.map_err(|error| failure(archive, &catalog, &error))?;
     let later = catalog.incomplete_after(extract.epoch.id().founded.0, extract.log.slot());
     if let Some((chain, is_alone)) = later.filter(|_| target == Target::Newest) {
         let fault = format!("the chain {} has later writes, but is not complete", chain.name);
@@ -124,15 +123,14 @@ fn replay<W: Write>(
     Ok(extract)
 }
 
-fn open(url: &str, access: &AccessArgs, env: &Env) -> Result<(Archive, Catalog), Failure> {
-    let archive = Archive::open(url, access, false, env)?;
-    let catalog = showing("listing the archive", None, || Catalog::read(&archive));
-    let catalog = catalog.map_err(|error| archive.failure(&error))?;
-    Ok((archive, catalog))
+fn catalog_of(archive: &Archive) -> Result<Catalog, Failure> {
+    showing("listing the archive", None, || Catalog::read(archive))
+        .map_err(|error| archive.failure(&error))
 }
 
 fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
-    let (_, catalog) = open(url, access, env)?;
+    let archive = Archive::open(url, access, false, env)?;
+    let catalog = catalog_of(&archive)?;
     for cluster in catalog.clusters() {
         let mut table =
             Table::new([("FROM", 0), ("TO", 0), ("ZONE", 0), ("REVISIONS", 0), ("SIZE", 1)]);
@@ -163,7 +161,7 @@ fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Error, format!("an object of {} is missing", chain.name)));
     }
     if catalog.clusters().is_empty() {
-        Err(failure(url, &catalog, &ArchiveError::Empty))
+        Err(failure(&archive, &catalog, &ArchiveError::Empty))
     } else {
         Ok(())
     }
@@ -195,8 +193,8 @@ fn described(cluster: u64, catalog: &Catalog) -> String {
     format!("{cluster:016x}{}", more.unwrap_or_default())
 }
 
-fn failure(url: &str, catalog: &Catalog, error: &ArchiveError) -> Failure {
-    let failure = Failure::new(Exit::Error, format!("the archive {url}: {error}"));
+fn failure(archive: &Archive, catalog: &Catalog, error: &ArchiveError) -> Failure {
+    let failure = Failure::new(Exit::Error, format!("the archive {}: {error}", archive.url));
     let nearest = |Head { at_ms, revision, .. }: &Head| {
         format!("the nearest point is --at '{}', or --revision {revision}", moment::exact(*at_ms))
     };
@@ -218,6 +216,21 @@ fn failure(url: &str, catalog: &Catalog, error: &ArchiveError) -> Failure {
         }
         ArchiveError::Broken(_, None) => {
             failure.hint("with the right key, `paxosd archive list URL` shows the other chains")
+        }
+        ArchiveError::Unreachable(error) => archive.failure(error),
+        ArchiveError::SeveralHistories(all) => {
+            let line = |(id, end): &(String, Head)| {
+                let (at, revision, index) = (moment::exact(end.at_ms), end.revision, end.index);
+                format!("\n  {id} until {at}, revision {revision}, index {index}")
+            };
+            Failure::new(
+                Exit::Usage,
+                failure.message + &all.iter().map(line).collect::<Vec<_>>().concat(),
+            )
+            .hint("name one with --history ID")
+        }
+        ArchiveError::UnknownHistory => {
+            Failure::new(Exit::Usage, failure.message).hint("leave out --history to see them")
         }
         ArchiveError::Write(_) | _ => Failure::new(Exit::Error, error.to_string()),
     }

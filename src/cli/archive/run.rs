@@ -14,7 +14,9 @@ use super::args::RunArgs;
 use super::bucket::Archive;
 use super::learners::Cluster;
 use super::showing;
-use crate::backup::archive::{Archiver, Chain, OBJECT_BYTES, discard, expire};
+use crate::backup::archive::{
+    Archiver, Bucket as _, Chain, OBJECT_BYTES, discard, expire, expire_broken,
+};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::complain;
 use crate::config::Env;
@@ -50,7 +52,7 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     }
     let archive = Arc::new(Archive::open(&args.archive, &args.access, true, env)?);
     check_key(&archive)?;
-    let cluster = Cluster::find(args, env, archive.runtime.handle().clone())?;
+    let cluster = Cluster::find(args, env, archive.runtime.handle().clone(), archive.url.clone())?;
     let (events, inbox) = sync_channel(2);
     stop_at_signal(&archive, events.clone())
         .map_err(|error| Failure::io("wait for signals", &error))?;
@@ -80,10 +82,21 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
 /// A wrong key would otherwise show only at the restore.
 fn check_key(archive: &Archive) -> Result<(), Failure> {
     let chains = Chain::all(archive).map_err(|error| archive.failure(&error))?;
+    // Without the right to read, each start would leave a base.
+    if chains.iter().all(|it| it.completed_ms.is_none())
+        && let Some(Err(error)) =
+            chains.iter().find_map(Chain::smallest_object).map(|it| archive.get(&it))
+        && error.kind() == ErrorKind::PermissionDenied
+    {
+        return Err(archive.failure(&error));
+    }
     match chains.iter().max_by_key(|it| it.completed_ms).map(|it| it.first_head(archive)) {
         Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => Err(archive
             .failure(&error)
             .hint("to change the key, write the new one above the old one; or use another folder")),
+        Some(Err(error)) if error.kind() == ErrorKind::PermissionDenied => {
+            Err(archive.failure(&error))
+        }
         Some(_) | None => Ok(()),
     }
 }
@@ -127,16 +140,18 @@ impl Host<'_> {
             complain(&format!("a new chain begins at revision {}", base.head.revision));
         }
         // One clock that is ahead must not delete everything.
-        let before_ms = self.clock.unix_ms().min(base.head.at_ms).saturating_sub(self.keep_ms);
+        let (now_ms, keep_ms) = (self.clock.unix_ms().min(base.head.at_ms), self.keep_ms);
         let (archive, events) = (self.archive.clone(), self.events.clone());
         thread::spawn(move || {
             let chain = base.chain.clone();
+            // This comes first, because the archiver may be killed during each base.
+            expire_broken(&*archive, &chain, now_ms).ok();
             let stored = showing("storing and checking a base", Some(&archive.moved), || {
                 base.store(&*archive)
             });
-            let is_complete = stored.is_ok();
-            if events.send(Event::Base(chain.clone(), stored)).is_ok() && is_complete {
-                delete_old(&archive, &chain, before_ms);
+            // Old chains may fill the space that the base has lacked.
+            if events.send(Event::Base(chain.clone(), stored)).is_ok() {
+                delete_old(&archive, &chain, now_ms.saturating_sub(keep_ms));
             }
         });
         Ok(())
@@ -144,6 +159,10 @@ impl Host<'_> {
 
     fn on_base(&mut self, chain: &str, stored: io::Result<u64>) -> Result<(), Failure> {
         self.archiver.on_base(stored.as_ref().ok().copied());
+        if stored.is_err() {
+            // If this fails too, the chain expires like any other.
+            discard(&*self.archive, chain).ok();
+        }
         match stored {
             Ok(_) => {
                 self.baseless = None;
@@ -153,8 +172,6 @@ impl Host<'_> {
             Err(error) => {
                 self.cluster.try_another();
                 warn(&mut self.baseless, format!("a base was not stored: {error}"));
-                // If this fails too, the chain expires like any other.
-                discard(&*self.archive, chain).ok();
             }
         }
         Ok(())
@@ -167,7 +184,7 @@ impl Host<'_> {
         for chain in &round.ended {
             self.behind = None;
             complain(&format!(
-                "warning: the chain {chain} ends: no learner has its next slots, or it was deleted"
+                "warning: the chain {chain} ends: no learner has its next slots, or a part is lost"
             ));
         }
         if let Some(error) = round.error {

@@ -33,6 +33,7 @@ pub fn start(
 ) -> anyhow::Result<LearnerHandle> {
     let config = shared.config();
     let mut directory = disk::open_directory(shared)?;
+    shared.metrics.archive().keep_in(directory.path());
     let (snapshots, reader) = (directory.snapshots(), directory.reader());
     let (log, Loaded { learner, marker, marks, checkpoints }) = open(shared, &mut directory)?;
     let log_writer = LogWriter::start(shared, directory, log, sender.downgrade())?;

@@ -1,12 +1,26 @@
 //! What archivers have reported to a learner.
+//! A file keeps it across restarts; its loss does no harm.
 
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::survey::cluster::Archived;
+use crate::survey::cluster::{Archived, Destination};
 use crate::types::Slot;
+
+const FILE: &str = "archives.json";
+
+/// The most places that a learner remembers, and the most characters of each.
+const PLACES_MAX: usize = 8;
+const URL_CHARS_MAX: usize = 1024;
+
+/// For each place, when it was complete in milliseconds since 1970, and its last slot.
+type Reports = BTreeMap<String, (u64, u64)>;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ArchiveMetrics {
@@ -15,11 +29,58 @@ pub(crate) struct ArchiveMetrics {
     complete_s: Gauge<u64, AtomicU64>,
     /// The setting `backup.max_age_s`.
     pub(crate) max_age_s: Gauge<u64, AtomicU64>,
+    reports: Arc<Mutex<Reports>>,
+    /// Locked while the file is written.
+    file: Arc<Mutex<Option<PathBuf>>>,
 }
 
 impl ArchiveMetrics {
+    /// Takes the reports that were saved in the learner's directory, and saves later ones there.
+    pub(crate) fn keep_in(&self, dir: &Path) {
+        let saved = fs::read(dir.join(FILE)).unwrap_or_default();
+        *lock(&self.reports) = serde_json::from_slice(&saved).unwrap_or_default();
+        if let Some(&(complete_ms, slot)) = lock(&self.reports).values().max() {
+            self.on_report(Slot::new(slot), 0, complete_ms);
+        }
+        *lock(&self.file) = Some(dir.join(FILE));
+    }
+
+    /// Writes the file, unless another thread does. This blocks.
+    pub(crate) fn save(&self) {
+        let Ok(file) = self.file.try_lock() else { return };
+        let Some(file) = file.as_ref() else { return };
+        let (beside, json) =
+            (file.with_extension("tmp"), serde_json::to_vec(&*lock(&self.reports)));
+        if let Err(error) =
+            fs::write(&beside, json.unwrap_or_default()).and_then(|()| fs::rename(&beside, file))
+        {
+            tracing::debug!(%error, "cannot save the reports of archivers");
+        }
+    }
+
+    /// A report for the archive at `url`. Older archivers leave that empty.
+    pub(crate) fn on_report_of(&self, url: &str, slot: Slot, age_ms: u64, now_ms: u64) {
+        self.on_report(slot, age_ms, now_ms);
+        let mut reports = lock(&self.reports);
+        // The clock was ahead at these.
+        reports.retain(|_, (complete_ms, _)| *complete_ms <= now_ms + 60_000);
+        let known = reports.entry(url.chars().take(URL_CHARS_MAX).collect()).or_default();
+        *known = (now_ms.saturating_sub(age_ms), slot.get()).max(*known);
+        let oldest = reports.values().min().copied().filter(|_| reports.len() > PLACES_MAX);
+        reports.retain(|_, report| Some(*report) != oldest);
+    }
+
+    pub(crate) fn destinations(&self, now_ms: u64) -> Vec<Destination> {
+        let named = |(url, &(complete_ms, slot)): (&String, &(u64, u64))| {
+            let archived =
+                Archived { age_s: (now_ms / 1000).checked_sub(complete_ms / 1000)?, slot };
+            (!url.is_empty()).then(|| Destination { url: url.clone(), archived })
+        };
+        lock(&self.reports).iter().filter_map(named).collect()
+    }
+
     /// A complete chain ends at `slot`, and has all that was confirmed `age_ms` before `now_ms`.
-    pub(crate) fn on_report(&self, slot: Slot, age_ms: u64, now_ms: u64) {
+    fn on_report(&self, slot: Slot, age_ms: u64, now_ms: u64) {
         // The clock was ahead at an earlier report.
         if self.complete_s.get() > now_ms / 1000 {
             self.complete_s.set(0);
@@ -47,6 +108,10 @@ impl ArchiveMetrics {
             self.max_age_s.clone(),
         );
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

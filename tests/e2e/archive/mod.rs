@@ -1,5 +1,7 @@
 //! Continuous backup. `machines/archive.rs` follows the manual.
 
+mod fake;
+mod stores;
 pub(crate) mod tools;
 
 use std::fs::{self, File};
@@ -78,11 +80,13 @@ fn a_wrong_key_and_a_bad_object_are_named_and_leave_no_result() {
     fails(paxosd(&cluster, "archive extract archive key --key-file key"), "is not a backup");
     wipe_all(&mut cluster);
 
+    fails(paxosd(&cluster, "restore archive --name learner1"), "key");
     let before = entries(&dir);
     let both_fail = |options: &str, error: &str| {
         for line in ["archive extract archive out", "restore archive --name learner1"] {
             fails(paxosd(&cluster, &format!("{line} {options}")), error);
             assert_eq!(entries(&dir), before);
+            assert_eq!(entries(&dir.join("learner1")), [dir.join("learner1/restoring")]);
         }
     };
     both_fail("--key-file other", "key");
@@ -141,7 +145,9 @@ fn old_chains_are_deleted_but_the_two_newest_stay() {
         old.push(chain);
     }
     ok(&cluster, "keys put later x");
-    archiver(&cluster).wait_until(|log| log.contains("old chains are deleted"));
+    let mut last = archiver(&cluster);
+    last.wait_until(|log| log.contains("old chains are deleted"));
+    last.stop();
     assert_eq!([old[0].join("complete").exists(), old[1].join("complete").exists()], [false, true]);
     let check = "archive check archive --key-file key";
     ok(&cluster, check);

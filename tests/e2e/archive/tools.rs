@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) struct Running(Process, NamedTempFile);
 
 impl Running {
-    fn start(command: &mut Command) -> Self {
+    pub(super) fn start(command: &mut Command) -> Self {
         let log = NamedTempFile::new().unwrap();
         Self(Process::start(command, log.path()).unwrap(), log)
     }

@@ -463,6 +463,14 @@ bugs! {
     AskValuesWhileArriving,
     /// A learner lets the leader propose a long lag again, although another learner has it.
     ResolveLongLag,
+    /// An archiver does not notice that the bucket has lost objects.
+    ListChainOnce,
+    /// An extract takes a bucket that does not answer for a damaged one.
+    CallOutageDamage,
+    /// An extract chooses between two histories by itself.
+    MixHistories,
+    /// After damage, an extract overlooks a chain that ends a little earlier.
+    TryOneChain,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

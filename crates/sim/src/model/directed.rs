@@ -193,6 +193,10 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::SendOldestSnapshot, play: slow::a_wiped_learner_gets_the_current_state_once },
     Case { bug: Bug::AskValuesWhileArriving, play: slow::lost_values_cross_a_slow_link_once },
     Case { bug: Bug::ResolveLongLag, play: slow::a_catch_up_outlasts_the_loss_of_a_machine },
+    Case { bug: Bug::ListChainOnce, play: archive::stores::what_is_reported_can_be_restored },
+    Case { bug: Bug::CallOutageDamage, play: archive::stores::throttling_is_no_damage },
+    Case { bug: Bug::MixHistories, play: archive::stores::two_histories_need_a_choice },
+    Case { bug: Bug::TryOneChain, play: archive::stores::the_furthest_chain_is_advised },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

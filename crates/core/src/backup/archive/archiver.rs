@@ -2,10 +2,12 @@
 //! beside them.
 
 use std::io::{self, Read};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::chains::{marker_of, name_for};
-use super::objects::{BASE, Download, Upload, Uploaded, check_parts};
+use super::inventory::Inventory;
+use super::objects::{BASE, Download, Place, Upload, Uploaded, check_parts};
 use super::{Bucket, Head, Learners, Tip};
 use crate::types::{Bug, Instant, planted};
 
@@ -57,6 +59,9 @@ struct Writer {
     doubtful: Option<(Uploaded, Tip, Instant)>,
     base_size: u64,
     increments_size: u64,
+    inventory: Inventory,
+    /// The last object of the base, once that is stored.
+    base_end: Arc<OnceLock<Place>>,
 }
 
 /// A base whose head has arrived.
@@ -68,6 +73,7 @@ pub struct Base<R> {
     pub head: Head,
     response: R,
     object_bytes: usize,
+    end: Arc<OnceLock<Place>>,
 }
 
 /// What has happened in a round.
@@ -120,6 +126,7 @@ impl Archiver {
     ) -> io::Result<Base<R>> {
         let head = Head::read(&mut response)?;
         let chain = name_for(head.tip, random);
+        let end = Arc::default();
         self.next = Some(Writer {
             chain: chain.clone(),
             begun: now,
@@ -129,14 +136,20 @@ impl Archiver {
             doubtful: None,
             base_size: 0,
             increments_size: 0,
+            inventory: Inventory::default(),
+            base_end: Arc::clone(&end),
         });
-        Ok(Base { chain, head, response, object_bytes: self.object_bytes })
+        Ok(Base { chain, head, response, object_bytes: self.object_bytes, end })
     }
 
     /// The base is stored and has this size, or has failed.
     pub fn on_base(&mut self, size: Option<u64>) {
         self.pause = if size.is_some() { 1 } else { PAUSE_MAX.min(2 * self.pause) };
-        if let Some((writer, base_size)) = self.next.take().zip(size) {
+        if let Some((mut writer, base_size)) = self.next.take().zip(size) {
+            writer.inventory.add(marker_of(&writer.chain), 1);
+            if let Some(&last) = writer.base_end.get() {
+                writer.inventory.add_response(&writer.chain, last);
+            }
             self.complete = Some(Writer { base_size, ..writer });
         }
     }
@@ -153,7 +166,11 @@ impl Archiver {
         for (writer, is_complete) in [(self.complete.as_mut(), true), (next, false)] {
             let Some(writer) = writer.filter(|writer| writer.tip.is_some()) else { continue };
             let (since, size) = (now.since(writer.as_of), writer.increments_size);
-            match writer.follow(now, is_complete, learners, (bucket, self.object_bytes)) {
+            // A chain that cannot be listed still gets its increments, but is not reported.
+            let checked = is_complete.then(|| writer.check(now, bucket));
+            let is_reported =
+                checked.is_some_and(|it| it.map_err(|error| round.error = Some(error)).is_ok());
+            match writer.follow(now, is_reported, learners, (bucket, self.object_bytes)) {
                 Err(error) => round.error = Some(error),
                 Ok(()) if writer.tip.is_none() => {
                     round.ended.push(writer.chain.clone());
@@ -175,6 +192,14 @@ impl Writer {
             || now.since(self.as_of) >= STALL_MIN.max(3 * interval)
             || now.since(self.begun) >= CHAIN_LIFE
             || self.increments_size > (BASES_MAX * self.base_size).max(INCREMENT_BYTES_MIN)
+    }
+
+    /// Ends the chain if the bucket has lost any of it.
+    fn check(&mut self, now: Instant, bucket: &impl Bucket) -> io::Result<()> {
+        if !self.inventory.is_whole(now, &self.chain, bucket)? {
+            (self.tip, self.doubtful) = (None, None);
+        }
+        Ok(())
     }
 
     fn follow(
@@ -222,6 +247,8 @@ impl Writer {
         if let Some((uploaded, tip, as_of)) = &self.doubtful {
             bucket.put(&uploaded.last.name_in(&self.chain), uploaded.last_bytes.clone())?;
             self.increments_size += uploaded.size;
+            self.inventory.add_response(&self.chain, uploaded.last);
+            self.inventory.add(uploaded.last.name_in(&self.chain), uploaded.last_bytes.len());
             (self.tip, self.as_of, self.doubtful) = (Some(*tip), *as_of, None);
         }
         Ok(())
@@ -234,7 +261,7 @@ impl<R: Read> Base<R> {
     /// # Errors
     /// When the learner or the bucket fails.
     pub fn store(self, bucket: &impl Bucket) -> io::Result<u64> {
-        let Self { chain, head, response, object_bytes } = self;
+        let Self { chain, head, response, object_bytes, end } = self;
         let mark = || bucket.put(&marker_of(&chain), head.to_part().into());
         if planted(Bug::CompleteBeforeBase) {
             mark()?;
@@ -248,6 +275,7 @@ impl<R: Read> Base<R> {
         if found.map_err(|error| stored.blame(&error))? != (head.clone(), size) {
             return Err(io::Error::other("the bucket returns another base than it has taken"));
         }
+        end.get_or_init(|| last);
         mark().map(|()| size)
     }
 }

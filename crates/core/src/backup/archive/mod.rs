@@ -5,22 +5,30 @@
 //!
 //! - `head` begins each response. `seam` is the learner's check that its log continues a chain.
 //! - `objects` cuts responses into objects, and joins them again. `chains` lists and expires them.
-//! - `archiver` writes chains. `catalog` finds the chains for a moment, and `replay` extracts it.
+//! - `archiver` writes chains, and `inventory` checks that they stay whole.
+//! - `catalog` finds the chains for a moment, `histories` tells which of them belong together, and
+//!   `replay` extracts it.
 
 mod archiver;
 mod catalog;
 mod chains;
 mod head;
+mod histories;
+mod inventory;
 mod objects;
 mod replay;
 mod seam;
 
-use std::io::{self, Read};
+use std::io::{self, ErrorKind, Read};
 
 use bytes::Bytes;
 
+use crate::types::{Bug, planted};
+
 pub use self::archiver::{Archiver, Base, Round};
 pub use self::catalog::{ArchiveError, Catalog, Span, Target};
+#[doc(hidden)]
+pub use self::chains::expire_broken;
 pub use self::chains::{Chain, discard, expire};
 pub use self::head::{Head, Tip};
 pub use self::objects::OBJECT_BYTES;
@@ -28,10 +36,10 @@ pub use self::replay::Extract;
 pub use self::seam::StoredLog;
 
 /// Where an archive is. Every call may block, and a failed one may have had its effect.
-#[expect(
-    clippy::missing_errors_doc,
-    reason = "a missing object is `NotFound`; no other kind counts"
-)]
+///
+/// A missing object is `NotFound`. `TimedOut`, `PermissionDenied`, `Unsupported` and the errors of
+/// networks say nothing about an object. Any other error of a read means that it is damaged.
+#[expect(clippy::missing_errors_doc, reason = "the errors are the same for all calls")]
 pub trait Bucket {
     /// Stores an object, whole or not at all.
     fn put(&self, name: &str, bytes: Bytes) -> io::Result<()>;
@@ -41,6 +49,39 @@ pub trait Bucket {
     fn list(&self) -> io::Result<Vec<(String, u64, u64)>>;
     /// Deletes objects.
     fn delete(&self, names: &[String]) -> io::Result<()>;
+
+    /// As [`list`](Self::list), but `count` objects of `chain` after the name `after` are enough.
+    #[doc(hidden)]
+    fn list_part(
+        &self,
+        _chain: &str,
+        _after: &str,
+        _count: usize,
+    ) -> io::Result<Vec<(String, u64, u64)>> {
+        self.list()
+    }
+
+    /// These objects, with these sizes, are probably read next and in this order.
+    #[doc(hidden)]
+    fn fetch_ahead(&self, _objects: Vec<(String, u64)>) {}
+}
+
+/// Whether `error` is one of the way to the bucket, and not one of an object.
+fn is_unreachable(error: &io::Error) -> bool {
+    let kinds = [
+        ErrorKind::TimedOut,
+        ErrorKind::PermissionDenied,
+        ErrorKind::Unsupported,
+        ErrorKind::NotConnected,
+        ErrorKind::ConnectionAborted,
+        ErrorKind::ConnectionRefused,
+        ErrorKind::ConnectionReset,
+        ErrorKind::HostUnreachable,
+        ErrorKind::NetworkDown,
+        ErrorKind::NetworkUnreachable,
+        ErrorKind::StaleNetworkFileHandle,
+    ];
+    kinds.contains(&error.kind()) && !planted(Bug::CallOutageDamage)
 }
 
 /// The learners of a cluster.

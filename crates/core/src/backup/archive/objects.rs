@@ -31,6 +31,11 @@ impl Place {
         format!("{chain}/{:010}-{:06}{end}", self.response, self.number)
     }
 
+    /// All objects of its response, through this one.
+    pub(super) fn with_earlier(self) -> impl Iterator<Item = Self> {
+        (0..self.number).map(move |number| Self { number, is_last: false, ..self }).chain([self])
+    }
+
     /// The chain and the place of the object `name`, if an archiver has written it.
     pub(super) fn of(name: &str) -> Option<(&str, Self)> {
         let (chain, rest) = name.split_once('/')?;

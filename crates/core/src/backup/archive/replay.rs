@@ -2,8 +2,8 @@
 
 use std::io::{self, Cursor, Read, Write};
 
-use super::objects::{BASE, Download, as_io, next_part};
-use super::{ArchiveError, Bucket, Chain, Head, Target};
+use super::objects::{BASE, Download, Place, as_io, next_part};
+use super::{ArchiveError, Bucket, Chain, Head, Target, is_unreachable};
 use crate::backup::{
     Backup, BackupError, Contents, END, SEEN, SLOTS, end_part, next_entry, part, snapshot_part,
     values_part,
@@ -92,6 +92,10 @@ pub(super) fn replay<W: Write>(
         let why = format!("the last object of the base of {} is missing", chain.name);
         return Err(ArchiveError::Broken(io::Error::other(why), None));
     };
+    let places = chain
+        .responses()
+        .flat_map(|last| chain.objects.range(Place { number: 0, is_last: false, ..last }..=last));
+    bucket.fetch_ahead(places.map(|(place, size)| (place.name_in(&chain.name), *size)).collect());
     let mut download = Download::new(bucket, &chain.name, base);
     let mut replay =
         Replay::begin(&mut download, target, values).map_err(|it| it.at(&download, None))?;
@@ -104,7 +108,9 @@ pub(super) fn replay<W: Write>(
         let has_revision = target == Target::Revision(replay.checked.revision);
         match replay.add(&mut download) {
             Ok(()) => {}
-            Err(Fault::Object(error)) if has_revision || planted(Bug::SkipHole) => {
+            Err(Fault::Object(error))
+                if has_revision && !is_unreachable(&error) || planted(Bug::SkipHole) =>
+            {
                 replay.extract.avoided = Some(download.blame(&error).to_string());
                 break;
             }
@@ -205,6 +211,9 @@ impl Target {
 impl Fault {
     fn at<B>(self, download: &Download<'_, B>, sound: Option<Head>) -> ArchiveError {
         let error = match self {
+            Self::Object(error) if is_unreachable(&error) => {
+                return ArchiveError::Unreachable(error);
+            }
             Self::Object(error) => error,
             Self::Differs => io::Error::other("it leads to another state than its learner had"),
             Self::Write(error) => return ArchiveError::Write(error),
@@ -214,7 +223,7 @@ impl Fault {
 }
 
 /// `None` at the end of the increment.
-fn next_slots(increment: &mut impl Read) -> io::Result<Option<Vec<StoredEntry>>> {
+pub(super) fn next_slots(increment: &mut impl Read) -> io::Result<Option<Vec<StoredEntry>>> {
     match next_part(increment)? {
         (END, _) => Ok(None),
         (SLOTS, mut payload) => {

@@ -1,6 +1,7 @@
 //! The directed cases for archives. Each extract must equal the true state at its point, and the
 //! newest slot that an archiver has reported must stay restorable.
 
+pub(super) mod stores;
 mod world;
 
 use std::io::Cursor;
@@ -31,6 +32,8 @@ type File = Cursor<Vec<u8>>;
 struct World {
     cluster: Cluster,
     bucket: SimBucket,
+    /// The id of the history that extracts take.
+    history: Option<String>,
 }
 
 /// An archiver, and the base that it is storing.
@@ -129,7 +132,11 @@ pub(super) fn revisions_rise_with_each_restore_and_stay_short() {
 impl World {
     fn new(seed: u64) -> Self {
         let rng = SimRng::of_seed(seed);
-        Self { bucket: SimBucket::new(rng.fork(1)), cluster: Cluster::new(None, START_MS, rng) }
+        Self {
+            bucket: SimBucket::new(rng.fork(1)),
+            cluster: Cluster::new(None, START_MS, rng),
+            history: None,
+        }
     }
 
     fn set_faults(&mut self, percent: u32) {
@@ -203,7 +210,11 @@ impl World {
             return 0;
         }
         for &target in targets.iter().chain([&Target::Newest]) {
-            let Ok((log, _)) = self.extract(target) else { panic!("a chain cannot be replayed") };
+            let log = match self.extract(target) {
+                Ok((log, _)) => log,
+                Err(ArchiveError::SeveralHistories(_)) if has_other_histories => continue,
+                Err(error) => panic!("a chain cannot be replayed: {error}"),
+            };
             // Then only the hashes in the archive itself tell the truth.
             if !has_other_histories {
                 self.compare(target, &log);
@@ -215,7 +226,10 @@ impl World {
     /// The state in an extracted backup of the cluster, and the highest revision that it names.
     #[expect(clippy::unwrap_in_result, reason = "these are the checks of the case")]
     fn extract(&self, target: Target) -> Result<(StateMachine, Revision), ArchiveError> {
-        let catalog = Catalog::read(&self.bucket).expect("the bucket works");
+        let mut catalog = Catalog::read(&self.bucket).map_err(ArchiveError::Unreachable)?;
+        if let Some(id) = &self.history {
+            catalog.choose_history(id);
+        }
         let wanted = (Some(self.cluster.epoch.id().founded.0), target);
         let mut extract = catalog.extract(&self.bucket, wanted, || Ok(File::default()))?;
         extract.values.set_position(0);
@@ -257,9 +271,13 @@ mod tests {
         let mut world = World::new(1);
         world.cluster.now_ms += DAY_MS;
         world.write_chain(2);
-        world.bucket.objects.borrow_mut().values_mut().for_each(|(_, at_ms)| *at_ms -= DAY_MS);
         world.cluster.now_ms -= DAY_MS;
         world.write_chain(2);
+        // A rollback looks the same.
+        let Err(ArchiveError::SeveralHistories(all)) = world.extract(Target::Newest) else {
+            panic!()
+        };
+        world.history = Some(all[0].0.clone());
         assert_eq!(world.extract(Target::Newest).unwrap().0.slot(), world.cluster.log.slot());
     }
 

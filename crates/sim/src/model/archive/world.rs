@@ -27,13 +27,15 @@ pub(super) struct SimBucket {
     pub(super) now_ms: Cell<u64>,
     /// How many of 100 calls fail. Half of those have their effect.
     pub(super) faults: Cell<u32>,
+    /// Listings end after so many objects, and do not say so.
+    pub(super) listed_max: Cell<usize>,
     rng: RefCell<SimRng>,
 }
 
 impl SimBucket {
     pub(super) fn new(rng: SimRng) -> Self {
         let (objects, now_ms, faults) = Default::default();
-        Self { objects, now_ms, faults, rng: rng.into() }
+        Self { objects, now_ms, faults, listed_max: usize::MAX.into(), rng: rng.into() }
     }
 
     fn chance(&self) -> io::Result<()> {
@@ -61,7 +63,23 @@ impl Bucket for SimBucket {
             .objects
             .borrow()
             .iter()
-            .map(|(name, (_, at_ms))| (name.clone(), 1, *at_ms))
+            .take(self.listed_max.get())
+            .map(|(name, (bytes, at_ms))| {
+                (name.clone(), bytes.len().try_into().unwrap_or(0), *at_ms)
+            })
+            .collect())
+    }
+
+    fn list_part(
+        &self,
+        chain: &str,
+        after: &str,
+        count: usize,
+    ) -> io::Result<Vec<(String, u64, u64)>> {
+        let all = self.list()?.into_iter();
+        Ok(all
+            .filter(|(name, ..)| name.starts_with(chain) && **name > *after)
+            .take(count)
             .collect())
     }
 

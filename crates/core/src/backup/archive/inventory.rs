@@ -1,0 +1,106 @@
+//! Checks that a bucket still lists all that an archiver has stored in its chain.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use super::objects::Place;
+use super::{Bucket, is_unreachable};
+use crate::types::{Bug, Instant, planted};
+
+const PERIOD: Duration = Duration::from_secs(30);
+
+/// Each check lists so many of the newest objects, and so many of the others in turn.
+const PART_OBJECTS: usize = 900;
+
+/// One in so many checks lists the whole archive: a restore lists the other chains too.
+const WHOLE_EVERY: u64 = 20;
+
+/// The objects that a restore needs.
+#[derive(Debug, Default)]
+pub(super) struct Inventory {
+    /// Each with the least size that it must have.
+    objects: BTreeMap<String, u64>,
+    checks: u64,
+    /// The position of the next part.
+    next: usize,
+    checked_at: Option<Instant>,
+}
+
+impl Inventory {
+    /// Adds all objects of the response that ends at `last`.
+    pub(super) fn add_response(&mut self, chain: &str, last: Place) {
+        last.with_earlier().for_each(|place| self.add(place.name_in(chain), 1));
+    }
+
+    pub(super) fn add(&mut self, name: String, bytes: usize) {
+        self.objects.insert(name, u64::try_from(bytes).unwrap_or(0));
+    }
+
+    /// Whether nothing of `chain` is lost. It asks the bucket only if a check is due.
+    pub(super) fn is_whole(
+        &mut self,
+        now: Instant,
+        chain: &str,
+        bucket: &impl Bucket,
+    ) -> io::Result<bool> {
+        if self.checked_at.is_some_and(|at| now.since(at) < PERIOD || planted(Bug::ListChainOnce)) {
+            return Ok(true);
+        }
+        let newest = self.objects.len().saturating_sub(PART_OBJECTS);
+        let older = if self.next < newest { self.next } else { 0 };
+        let mut parts = [newest].into_iter().chain((older < newest).then_some(older));
+        // Not every store can list a part. The whole listing decides.
+        if (self.checks.is_multiple_of(WHOLE_EVERY)
+            || !parts.all(|first| self.has_part(chain, first, bucket)))
+            && let Some((name, is_listed)) = self.first_lacking(bucket.list()?, 0, usize::MAX)
+        {
+            match bucket.get(&name) {
+                // A new chain would fare no better.
+                Ok(_) if !is_listed => {
+                    return Err(io::Error::new(
+                        ErrorKind::Unsupported,
+                        format!(
+                            "the store has {name}, but does not list it; no restore would find it"
+                        ),
+                    ));
+                }
+                Err(error) if is_unreachable(&error) => return Err(error),
+                // The bucket counts sizes in another way.
+                Ok(bytes)
+                    if u64::try_from(bytes.len()).ok().as_ref() >= self.objects.get(&name) =>
+                {
+                    self.objects.values_mut().for_each(|size| *size = 0);
+                }
+                Ok(_) | Err(_) => return Ok(false),
+            }
+        }
+        self.checks += 1;
+        (self.next, self.checked_at) = (older + PART_OBJECTS, Some(now));
+        Ok(true)
+    }
+
+    fn has_part(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> bool {
+        let after = self.objects.keys().take(first).next_back().map_or("", String::as_str);
+        // Responses that broke off have left objects in between.
+        let listed = bucket.list_part(chain, after, PART_OBJECTS + PART_OBJECTS / 9);
+        listed.is_ok_and(|listed| self.first_lacking(listed, first, PART_OBJECTS).is_none())
+    }
+
+    /// The first of `count` objects from the position `first` that is not `listed` with its size.
+    /// Also whether it is listed at all.
+    fn first_lacking(
+        &mut self,
+        listed: Vec<(String, u64, u64)>,
+        first: usize,
+        count: usize,
+    ) -> Option<(String, bool)> {
+        let sizes: BTreeMap<_, _> =
+            listed.into_iter().map(|(name, size, _)| (name, size)).collect();
+        self.objects.iter_mut().skip(first).take(count).find_map(|(name, known)| {
+            let size = sizes.get(name).copied();
+            *known = size.unwrap_or(0).max(*known);
+            (size < Some(*known)).then(|| (name.clone(), size.is_some()))
+        })
+    }
+}

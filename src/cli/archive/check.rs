@@ -1,0 +1,71 @@
+//! `paxosd archive check`: replays an archive, and compares its end with the cluster.
+
+use std::io;
+use std::path::Path;
+
+use super::bucket::Archive;
+use super::{MomentArgs, replay};
+use crate::backup::archive::Target;
+use crate::cli::endpoint::{Answers, Endpoint, Nodes, Source};
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::output::{self, printable};
+use crate::config::Env;
+use crate::survey::Cluster;
+
+const NEW_CHAIN: &str = "restart the archiver, so that it begins a new chain";
+
+pub(super) fn check(
+    url: &str,
+    moment: &MomentArgs,
+    (urls, config): (&[Endpoint], Option<&Path>),
+    env: &Env,
+) -> Result<(), Failure> {
+    let archive = Archive::open(url, &moment.access, false, env)?;
+    // The cluster comes first: the archive grows meanwhile.
+    let is_end = moment.target() == Target::Newest;
+    let cluster = is_end.then(|| archive.runtime.block_on(report(urls, config, env)));
+    let extract = replay(&archive, moment, || Ok(io::sink()))?;
+    if extract.avoided.is_some() {
+        let message = "that moment can be restored, but the archive is damaged";
+        return Err(Failure::new(Exit::Error, message).hint(NEW_CHAIN));
+    }
+    let (id, end) = (extract.epoch.id().founded.0, extract.log.slot().get());
+    match cluster.map(|it| remembered(&it?, id, &archive.url)) {
+        Some(Ok((slot, place))) if slot > end => {
+            let message = format!(
+                "the archive ends at slot {end}, but the cluster remembers slot {slot} in {place}"
+            );
+            return Err(Failure::new(Exit::Error, message)
+                .hint(format!("if it is no older copy, it has lost objects; {NEW_CHAIN}")));
+        }
+        Some(Err(why)) => {
+            output::complain(&format!(
+                "warning: could not compare its end with the cluster: {why}"
+            ));
+        }
+        Some(Ok(_)) | None => {}
+    }
+    output::line("It can be restored.")
+}
+
+async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<Cluster, String> {
+    let nodes = Nodes::find(urls, config, env).await.map_err(|failure| failure.message)?;
+    if let Source::Report(report) = nodes.source {
+        return Ok(*report);
+    }
+    let endpoints = nodes.all.into_iter().map(|node| node.api).collect();
+    let mut answers = Answers::collect(&nodes.client, endpoints, |it| it.can_write).await;
+    let why = answers.refusal.map_or_else(|| "no node answers".to_owned(), |it| it.message);
+    answers.reports.pop().map(|(_, report)| report).ok_or(why)
+}
+
+/// The last slot that was reported for the archive at `url`, or else for any, and where that is.
+fn remembered(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), String> {
+    if cluster.epoch.as_deref().and_then(|it| u64::from_str_radix(it, 16).ok()) != Some(id) {
+        return Err("another cluster answers".to_owned());
+    }
+    let named = cluster.archives.iter().find(|it| it.url == url).or(cluster.archives.first());
+    let named = named.map(|it| (it.archived.slot, printable(&it.url).to_string()));
+    let unnamed = cluster.archive.map(|it| (it.slot, "an archive".to_owned()));
+    named.or(unnamed).ok_or_else(|| "no archiver has reported to it".to_owned())
+}

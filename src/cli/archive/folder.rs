@@ -1,0 +1,208 @@
+//! The objects of an archive in a directory, which is often a mount of another machine.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+
+use super::bucket::Listing;
+use crate::backup::archive::Chain;
+use crate::cli::output::complain;
+
+/// What is mounted, and what should be.
+const MOUNTS: &str = "/proc/self/mounts";
+const FSTAB: &str = "/etc/fstab";
+
+/// How the name of an object ends while it is written.
+const UNFINISHED: &str = "#1";
+
+pub(super) struct Folder {
+    pub(super) path: PathBuf,
+    /// Without this mount, the path leads to another disk.
+    mount: Option<PathBuf>,
+    has_warned: Once,
+}
+
+impl Folder {
+    /// A missing directory is made if the command `writes`.
+    pub(super) fn open(path: &Path, writes: bool) -> io::Result<Self> {
+        let path = std::path::absolute(path)?;
+        let existing = path.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
+        // An automatic mount begins with the first access.
+        drop(fs::read_dir(&existing));
+        let mount = mount_in(MOUNTS, &existing).max(mount_in(FSTAB, &existing));
+        let folder = Self { path: existing, mount, has_warned: Once::new() };
+        folder.check_mount()?;
+        if writes {
+            DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+        }
+        fs::read_dir(&path)?;
+        Ok(Self { path: path.canonicalize()?, ..folder })
+    }
+
+    pub(super) fn put(&self, name: &str, pieces: &[Bytes]) -> io::Result<()> {
+        self.check_mount()?;
+        let [path, beside] = ["", UNFINISHED].map(|end| self.path.join(format!("{name}{end}")));
+        let chain = path.parent().unwrap_or(&self.path);
+        if !chain.is_dir() {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+            fs::create_dir_all(chain)?;
+            self.sync(&self.path)?;
+        }
+        let mut file = File::create(&beside)?;
+        let written =
+            pieces.iter().try_for_each(|it| file.write_all(it)).and_then(|()| file.sync_all());
+        // Some shares rename no open file.
+        drop(file);
+        written
+            .and_then(|()| fs::rename(&beside, &path))
+            .inspect_err(|_| drop(fs::remove_file(&beside)))?;
+        self.sync(chain)
+    }
+
+    pub(super) fn get(&self, name: &str) -> io::Result<Bytes> {
+        let mut read = fs::read(self.path.join(name));
+        // A share can give the error of a bad sector while its server is away.
+        for pause_s in [1, 3, 9] {
+            if read.as_ref().is_err_and(|it| {
+                ![ErrorKind::NotFound, ErrorKind::PermissionDenied].contains(&it.kind())
+            }) {
+                std::thread::sleep(Duration::from_secs(pause_s));
+                read = fs::read(self.path.join(name));
+            }
+        }
+        read.map(Bytes::from).or_else(|error| {
+            self.check_mount()?;
+            // If the directory fails too, the error says nothing about the object.
+            names(&self.path).map_err(|error| io::Error::new(ErrorKind::NotConnected, error))?;
+            let is_missing = error.kind() == ErrorKind::NotFound;
+            Err(if is_missing {
+                io::Error::new(ErrorKind::NotFound, "it is missing")
+            } else {
+                error
+            })
+        })
+    }
+
+    pub(super) fn list(&self) -> io::Result<Listing> {
+        self.check_mount()?;
+        let mut all = Vec::new();
+        for chain in names(&self.path)?.iter().filter(|it| Chain::is_name(it)) {
+            all.extend(self.list_part(chain, "", usize::MAX)?);
+        }
+        Ok(all)
+    }
+
+    pub(super) fn list_part(&self, chain: &str, after: &str, count: usize) -> io::Result<Listing> {
+        let names = names(&self.path.join(chain))?.into_iter().map(|it| format!("{chain}/{it}"));
+        let mut all = Vec::new();
+        for name in names.filter(|name| **name > *after).take(count) {
+            if let Some(file) =
+                present(self.path.join(&name).metadata())?.filter(fs::Metadata::is_file)
+            {
+                let since = file.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+                all.push((name, file.len(), since.as_millis().try_into().unwrap_or(u64::MAX)));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Deletes objects of one chain, and its folder with the last of them.
+    pub(super) fn delete(&self, objects: &[String]) -> io::Result<()> {
+        for name in objects {
+            present(fs::remove_file(self.path.join(name)))?;
+        }
+        let Some((chain, _)) = objects.first().and_then(|it| it.split_once('/')) else {
+            return Ok(());
+        };
+        let chain = self.path.join(chain);
+        for name in names(&chain)?.iter().filter(|it| it.ends_with(UNFINISHED)) {
+            present(fs::remove_file(chain.join(name)))?;
+        }
+        drop(fs::remove_dir(chain));
+        Ok(())
+    }
+
+    fn check_mount(&self) -> io::Result<()> {
+        match self.mount.as_ref().zip(mount_in(MOUNTS, &self.path)) {
+            Some((needed, found)) if !found.starts_with(needed) => Err(io::Error::new(
+                ErrorKind::NotConnected,
+                format!("nothing is mounted at {}; mount it", needed.display()),
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn sync(&self, dir: &Path) -> io::Result<()> {
+        match File::open(dir)?.sync_all() {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) =>
+            {
+                self.has_warned.call_once(|| {
+                    let risk = "a crash of its server can lose the newest objects";
+                    complain(&format!("warning: the archive cannot sync a directory, so {risk}"));
+                });
+                Ok(())
+            }
+            synced => synced,
+        }
+    }
+}
+
+/// Whether `place` is written like the name of something on another machine.
+pub(super) fn looks_remote(place: &str) -> bool {
+    let first = place.split('/').next().unwrap_or_default();
+    first.contains([':', '@', '\\'])
+        || place.strip_prefix(first).is_some_and(|it| it.starts_with("//"))
+}
+
+/// The innermost mount point of `path` in the file `table`.
+fn mount_in(table: &str, path: &Path) -> Option<PathBuf> {
+    let table = String::from_utf8_lossy(&fs::read(table).ok()?).into_owned();
+    let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let points = lines.filter_map(|line| line.split_whitespace().nth(1));
+    points.map(|it| PathBuf::from(it.replace("\\040", " "))).filter(|it| path.starts_with(it)).max()
+}
+
+/// The names in `dir` in order, or none if it is missing.
+fn names(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = present(fs::read_dir(dir))?.into_iter().flatten();
+    let names = entries.map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
+    let mut names = names.collect::<io::Result<Vec<_>>>()?;
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Another archiver may delete a chain at any time.
+fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
+        found => found.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_cannot_be_synced_is_no_error() {
+        let folder = Folder::open(Path::new("/proc"), false).unwrap();
+        folder.sync(&folder.path).unwrap();
+        assert!(folder.has_warned.is_completed());
+    }
+
+    #[test]
+    fn the_innermost_mount_of_a_table_counts() {
+        let table = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&table, "a / x\nb:/c\t/s\\040t/ nfs\n#d /s\\040t/u x\ne /s x\n").unwrap();
+        let found = mount_in(table.path().to_str().unwrap(), Path::new("/s t/u"));
+        assert_eq!(found, Some("/s t".into()));
+    }
+}

@@ -1,0 +1,154 @@
+//! Carries the requests of the S3 library, and does what that leaves out: it gives up a request
+//! that is silent, says when it retries, and checks listings.
+
+use std::error::Error;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
+use hyper::StatusCode;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    ReqwestConnector,
+};
+use object_store::path::Path;
+use tokio::time::timeout;
+
+use crate::cli::output::complain;
+
+/// How long the server may be silent.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// A server that has never answered is given up after this time. Its address is probably wrong.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// An upload gets one more second for so many bytes.
+const UPLOAD_BYTES_PER_SECOND: usize = 100_000;
+
+/// The least time between two warnings.
+const QUIET: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct Connector;
+
+#[derive(Debug)]
+struct Transport {
+    client: HttpClient,
+    began: Instant,
+    has_answered: AtomicBool,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(Transport {
+            client: ReqwestConnector::default().connect(options)?,
+            began: Instant::now(),
+            has_answered: AtomicBool::new(false),
+            warned_at: Mutex::default(),
+        }))
+    }
+}
+
+impl HttpService for Transport {
+    fn call<'own, 'call>(
+        &'own self,
+        request: HttpRequest,
+    ) -> BoxFuture<'call, Result<HttpResponse, HttpError>>
+    where
+        'own: 'call,
+        Self: 'call,
+    {
+        Box::pin(async move {
+            let is_listing = request.uri().query().is_some_and(|it| it.contains("list-type="));
+            let response = self.exchange(request).await.map_err(|error| self.on_error(&error))?;
+            let (status, (head, body)) = (response.status(), response.into_parts());
+            if status == StatusCode::NOT_IMPLEMENTED {
+                return Err(lasting("the store does not implement this call"));
+            } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+                self.warn(&format!("it answers {status}"));
+            }
+            let body = if is_listing && status.is_success() {
+                checked(&String::from_utf8_lossy(&body))?.into()
+            } else {
+                body
+            };
+            Ok(HttpResponse::from_parts(head, body.into()))
+        })
+    }
+}
+
+impl Transport {
+    async fn exchange(&self, request: HttpRequest) -> Result<hyper::Response<Vec<u8>>, HttpError> {
+        let silent =
+            |_| HttpError::new(HttpErrorKind::Timeout, io::Error::other("it does not answer"));
+        let upload_s = request.body().content_length() / UPLOAD_BYTES_PER_SECOND;
+        let limit = SILENCE_MAX + Duration::from_secs(upload_s.try_into().unwrap_or(0));
+        let response = timeout(limit, self.client.execute(request)).await.map_err(silent)??;
+        self.has_answered.store(true, Ordering::Relaxed);
+        let (head, body) = response.into_parts();
+        let (mut pieces, mut bytes) = (body.bytes_stream(), Vec::new());
+        while let Some(piece) = timeout(SILENCE_MAX, pieces.try_next()).await.map_err(silent)?? {
+            bytes.extend_from_slice(&piece);
+        }
+        Ok(hyper::Response::from_parts(head, bytes))
+    }
+
+    /// The error with a kind that tells the library whether to repeat the request. Every request
+    /// of an archive may be repeated.
+    fn on_error(&self, error: &HttpError) -> HttpError {
+        let first: &(dyn Error + 'static) = error;
+        let cause = std::iter::successors(Some(first), |&it| it.source())
+            .last()
+            .unwrap_or(first)
+            .to_string();
+        let is_unknown = !self.has_answered.load(Ordering::Relaxed)
+            && self.began.elapsed() > FIRST_ANSWER_TIMEOUT;
+        if is_unknown || cause.contains("certificate") {
+            return lasting(&cause);
+        }
+        self.warn(&cause);
+        HttpError::new(HttpErrorKind::Request, io::Error::other(cause))
+    }
+
+    fn warn(&self, why: &str) {
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned_at.is_none_or(|at| at.elapsed() >= QUIET) {
+            *warned_at = Some(Instant::now());
+            complain(&format!("warning: a request to S3 has failed, and is repeated: {why}"));
+        }
+    }
+}
+
+fn lasting(why: &str) -> HttpError {
+    HttpError::new(HttpErrorKind::Unknown, io::Error::other(why))
+}
+
+/// The `listing` without names on which the library fails. No archiver has written those.
+fn checked(listing: &str) -> Result<String, HttpError> {
+    // The library would take it for the last page.
+    if tag(listing, "IsTruncated") == Some("true")
+        && tag(listing, "NextContinuationToken").is_none_or(str::is_empty)
+    {
+        return Err(lasting("the store cuts its listings off; use one that has ListObjectsV2"));
+    }
+    let without = |text: &str, element, field| -> String {
+        let (open, close) = (format!("<{element}>"), format!("</{element}>"));
+        let is_foreign = |name: &str| Path::parse(name).is_err() || name.contains("&#x");
+        let kept = text.split_inclusive(&close).map(|part| match part.split_once(&open) {
+            Some((before, inside)) if tag(inside, field).is_some_and(is_foreign) => before,
+            Some(_) | None => part,
+        });
+        kept.collect()
+    };
+    Ok(without(&without(listing, "Contents", "Key"), "CommonPrefixes", "Prefix"))
+}
+
+/// The text in the first element with this `name`.
+pub(super) fn tag<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+}
