@@ -3,10 +3,13 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
+use serde_json::json;
 use testkit::documents::{commands, read};
 
+use super::etcd_flags::CERTIFY;
+use super::member::Member;
 use super::site::{Site, text};
 use crate::archive::tools::{Running, S3};
 
@@ -27,23 +30,21 @@ fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
     site.wait_for("why", "All is well.");
     run(&site, &commands(&read("docs/operate/users.md"))[..4]);
 
-    let page = commands(&read("docs/operate/archive.md"));
-    let [prepare @ .., _install, _enable, env, list, check, extract, import, restore] = &page[..]
+    let [page, _] = manual();
+    let [prepare @ .., _install, _enable, env, list, check, extract, import, certs, copy, restore] =
+        &page[..]
     else {
         panic!("{page:?}")
     };
     run(&site, prepare);
+    let caller = "cp $PAXOSD_CA_FILE old-ca.crt; paxosd users add old --may read > old.token";
+    run(&site, &[caller.to_owned()]);
     let variables = s3.variables().map(|(name, value)| format!("{name}={value}\n")).concat();
     fs::write(site.path("archiver/archive.env"), variables + "ARCHIVE=s3://backups/paxos\n")
         .unwrap();
     let archiver = start_archiver(&site);
     site.ok("keys put orders/2 paid --timeout-ms 60000");
     site.ok("keys put other x --timeout-ms 60000");
-    // Each learner notes its own time for a write.
-    for machine in MACHINES {
-        site.ok(&format!("keys get other --node {machine} --timeout-ms 60000"));
-    }
-    let before = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
     site.ok("keys delete --prefix o --timeout-ms 60000");
 
     let (mut confirmed, begin) = (Vec::new(), Instant::now());
@@ -55,7 +56,7 @@ fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
     while begin.elapsed() < LOSS_MAX {
         write(&site);
     }
-    let undo = [env, list, check, &extract.replace("14:05", &before), import];
+    let undo = [env, list, check, &extract.replace("42", &audited(&site)), import];
     assert!(run(&site, &undo.map(String::clone)).contains(" -03:00, the cluster"));
     assert_eq!(site.ok("keys list o"), "orders/1\norders/2\n");
     let undone = Instant::now();
@@ -65,7 +66,7 @@ fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
 
     let destroyed = Instant::now();
     drop(archiver);
-    destroy_and_install(&mut site);
+    destroy_and_install(&mut site, &[certs, copy].map(String::clone));
     let restore = restore.replace("sudo -u paxosd", "").replace("/etc/paxosd", "machine1");
     run(&site, &["cp archiver/* machine1".to_owned(), restore]);
     site.start(&MACHINES);
@@ -75,19 +76,96 @@ fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
     for (key, at) in confirmed {
         assert!(destroyed - at < LOSS_MAX || keys.contains(&key), "{key} is lost");
     }
+    let old_caller =
+        "PAXOSD_CA_FILE=old-ca.crt PAXOSD_TOKEN_FILE=old.token paxosd keys get orders/2";
+    assert_eq!(run(&site, &[old_caller.to_owned()]), "paid");
     // Its token has come back too.
     start_archiver(&site).stop();
     let both = shell(&site, &format!("{env}; {check}")).output().unwrap();
     assert!(text(&both).contains("--cluster ID"), "{both:?}");
 }
 
-fn destroy_and_install(site: &mut Site) {
+#[test]
+#[ignore = "needs openssl, curl and jq"]
+fn the_same_is_true_under_the_flags_of_etcd() {
+    let mut site = Site::new();
+    symlink(env!("CARGO_BIN_EXE_paxosd"), site.path("paxosd")).unwrap();
+    let [page, own] = manual();
+    let [folder, key, .., list, check, extract, import, _, _, _] = &page[..] else { panic!() };
+    let [place, login, token, env, archive, print, restore] = &own[..] else { panic!("{own:?}") };
+    let files = "cp client-ca.crt ca.crt; echo ARCHIVE=$PWD/archive > archiver/archive.env";
+    run(&site, &[CERTIFY, folder, key, files].map(str::to_owned));
+    let members @ [first, ..] = &Member::all::<3>(&mut site, "m", "https");
+    for member in members {
+        member.start(&mut site, "");
+    }
+    first.put(&site);
+    let server = first.serving(&site);
+    server.ask("/v3/auth/user/add", &json!({ "name": "root", "password": "PASSWORD" }));
+    server.ask("/v3/auth/user/grant", &json!({ "user": "root", "role": "root" }));
+    server.ask("/v3/auth/enable", &json!({}));
+    let place = place.replace("10.0.0.1:2379", &format!("127.0.0.1:{}", first.port));
+    let begin = format!("unset PAXOSD_CONFIG; {place}; {env}");
+    let as_root =
+        |site: &Site, lines: &[&str]| run(site, &[format!("{begin}; {login}"), lines.join("\n")]);
+    as_root(&site, &[token, "paxosd users add shop --may read > shop.token"]);
+    let archive = format!("{begin}; export {}", archive.replace(" paxosd ", "; exec paxosd "));
+    let archiver = Running::archiver(shell(&site, &archive));
+    as_root(&site, &["paxosd keys put orders/1 open", "paxosd keys delete --prefix orders/"]);
+    archiver.stop();
+
+    let undone = as_root(&site, &[list, check, &extract.replace("42", &audited(&site)), import]);
+    assert!(undone.contains("imported 1 key") && !undone.contains("warning"), "{undone}");
+    Running::archiver(shell(&site, &archive)).stop();
+
+    // A member has a certificate of a private CA, as a company's S3 has.
+    let s3 = "AWS_ACCESS_KEY_ID=a AWS_SECRET_ACCESS_KEY=b AWS_ENDPOINT_URL=$PAXOSD_ENDPOINTS";
+    for (more, error) in [("", "AWS_CA_BUNDLE"), ("AWS_CA_BUNDLE=ca.crt", "status code")] {
+        let said = as_root(&site, &[&format!("{s3} {more} paxosd archive list s3://a || true")]);
+        assert!(said.contains(error), "{said}");
+    }
+
+    for name in ["m1", "m2", "m3"] {
+        site.kill(name);
+        fs::remove_dir_all(site.path(&format!("{name}.etcd"))).unwrap();
+    }
+    run(&site, &[print.replace("FLAGS", &first.flags)]);
+    let printed = fs::read_to_string(site.path("member.yaml")).unwrap();
+    let name = printed.lines().nth(1).unwrap().rsplit(' ').next().unwrap();
+    run(&site, &[begin.clone(), restore.replace("NAME", name)]);
+    for member in members {
+        member.start(&mut site, "");
+    }
+    let get = format!("{begin}; PAXOSD_TOKEN_FILE=shop.token paxosd keys get orders/1");
+    site.wait("the old token reads", || text(&shell(&site, &get).output().unwrap()) == "open");
+}
+
+/// The commands of the page: for `paxosd init`, and for `paxosd etcd`.
+fn manual() -> [Vec<String>; 2] {
+    let page = read("docs/operate/archive.md");
+    <[&str; 2]>::from(page.split_once("## With `paxosd etcd`").unwrap()).map(commands)
+}
+
+/// The revision in the audit line of the deletion.
+fn audited(site: &Site) -> String {
+    let find = || {
+        let logs: String = site.running.keys().map(|name| site.log(name)).collect();
+        let line = logs.lines().find(|line| line.contains("delete_range"))?;
+        Some(line.split_once("revision=")?.1.to_owned())
+    };
+    site.wait("the deletion is logged", || find().is_some());
+    find().unwrap()
+}
+
+fn destroy_and_install(site: &mut Site, renewal: &[String]) {
     for machine in MACHINES {
         site.kill(machine);
-        fs::remove_dir_all(site.path(machine)).unwrap();
+        fs::remove_dir_all(site.path(machine).join("data")).unwrap();
+        fs::rename(site.path(machine), site.path("paxosd-cluster").join(machine)).unwrap();
     }
-    fs::remove_dir_all(site.path("paxosd-cluster")).unwrap();
-    site.ok("init 127.0.0.14 127.0.0.15 127.0.0.16");
+    let file = site.path("paxosd-cluster/admin/cluster.yaml");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("127.0.0.1", "127.0.0.2")).unwrap();
+    run(site, renewal);
     site.start(&[]);
     fs::rename(site.path("paxosd-cluster/machine1"), site.path("machine1")).unwrap();
     fs::copy(site.path("cluster.yaml"), site.path("machine1/cluster.yaml")).unwrap();

@@ -16,7 +16,7 @@ use crate::backup::done;
 use crate::rights::users_of_etcd::compare_users;
 
 /// One CA and one certificate for the callers' ports, and others for the peer ports.
-const CERTIFY: &str = "for port in client peer; do
+pub(super) const CERTIFY: &str = "for port in client peer; do
     new='openssl req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256'
     $new -subj /CN=$port-ca -keyout $port-ca.key -out $port-ca.crt
     $new -subj /CN=$port -keyout $port.key -out $port.crt -CA $port-ca.crt -CAkey $port-ca.key \
