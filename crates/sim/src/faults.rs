@@ -350,7 +350,7 @@ impl World {
     fn rot(&mut self, rng: &mut SimRng) -> bool {
         let Some(id) = self.any_up(rng, has_disk) else { return false };
         let role = self.role(id);
-        if !self.budget.is_formed || !self.spend(id) {
+        if !self.budget.is_formed || self.edit_needs(id) || !self.spend(id) {
             return false;
         }
         let Some(files) = self.nodes.get(&id).map(|node| SimStorage(Rc::clone(&node.disk))) else {

@@ -107,6 +107,25 @@ impl World {
         }
     }
 
+    /// Whether an edit that waits would leave no sound majority, if `acceptor` had hidden damage.
+    pub(crate) fn edit_needs(&self, acceptor: NodeId) -> bool {
+        let mut edits = self.files.edits.iter().rev().map(|it| it.acceptors.clone());
+        let Some(listed) = edits.next().filter(|_| self.files.applied_in.is_none()) else {
+            return false;
+        };
+        let before = edits.next().unwrap_or_else(|| self.acceptors());
+        let voters = self
+            .files
+            .log
+            .epoch
+            .as_ref()
+            .map_or_else(|| self.acceptors(), |it| Members::of(it).acceptors);
+        // An edit undoes no command.
+        let next = &(&voters - &(&before - &listed)) | &(&listed - &before);
+        let is_sound = |it: &NodeId| *it != acceptor && !self.budget.rotten.contains(it);
+        next.iter().map(|it| it.node()).filter(is_sound).count() <= next.len() / 2
+    }
+
     pub(crate) fn on_file_arrives(&mut self, proposer: NodeId) {
         let Some(members) = self.files.edits.last().cloned() else { return };
         self.files.copies.entry(proposer).or_default().push(members.clone());

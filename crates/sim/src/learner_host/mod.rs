@@ -117,6 +117,8 @@ pub(crate) struct LearnerHost {
     /// Whether the log needs a checkpoint to delete old slots.
     wants_checkpoint: bool,
     condition: Condition,
+    /// All other learners have deleted the values through this index.
+    forgotten: Index,
     space: SpaceReports,
 }
 
@@ -162,6 +164,7 @@ impl LearnerHost {
             marks: Marks::default(),
             entries_bytes,
             condition: store.condition(),
+            forgotten: Index::ZERO,
             space,
             store: Some(store),
             disk,
@@ -198,9 +201,12 @@ impl LearnerHost {
     /// What is not repaired yet, if anything.
     pub(crate) fn unrepaired(&self) -> Option<String> {
         let Condition { damaged, holes, has_aside, .. } = &self.condition;
+        // Nobody can fill such holes, and the values before them stay until their own limit.
+        let is_beyond_help = self.retention != Retention::default()
+            && holes.last().is_some_and(|hole| *hole.end() <= self.forgotten)
+            && self.marks.start().volumes.first().is_some_and(|it| !it.is_hole());
         let is_sound = damaged.is_empty()
-            && holes.is_empty()
-            && !has_aside
+            && (holes.is_empty() && !has_aside || is_beyond_help)
             && !self.disk.borrow().is_scrub_due;
         (!is_sound).then(|| format!("is not repaired: {:?}", self.condition))
     }
@@ -378,6 +384,9 @@ impl LearnerHost {
                     ));
                 }
                 Duty::Supply(supply) => {
+                    if let Supply::Forgotten(index) = supply {
+                        self.forgotten = index;
+                    }
                     if let (Supply::Stuck, Some(store)) = (&supply, &self.store) {
                         self.disk.borrow_mut().drop_state_if(|it| store.is_outdated_by(it));
                     }
