@@ -133,7 +133,13 @@ impl Bucket for Archive {
 
     fn get(&self, name: &str) -> io::Result<Bytes> {
         let fetch = self.take_expected(name).unwrap_or_else(|| self.fetch(name.to_owned()));
-        let object = self.runtime.block_on(fetch)??;
+        let object = match self.runtime.block_on(fetch)? {
+            // One server of a store may not know the object yet.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.runtime.block_on(self.fetch(name.to_owned()))??
+            }
+            fetched => fetched?,
+        };
         self.count(&object);
         self.keys.open(name, &object)
     }

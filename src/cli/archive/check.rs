@@ -12,6 +12,9 @@ use crate::cli::output::{self, printable};
 use crate::config::Env;
 use crate::survey::Cluster;
 
+/// An archiver that is so far behind another one has stopped.
+const STOPPED_S: u64 = 60;
+
 const NEW_CHAIN: &str = "restart the archiver, so that it begins a new chain";
 
 pub(super) fn check(
@@ -22,7 +25,7 @@ pub(super) fn check(
 ) -> Result<(), Failure> {
     let archive = Archive::open(url, &moment.access, false, env)?;
     // The cluster comes first: the archive grows meanwhile.
-    let is_end = moment.target() == Target::Newest;
+    let is_end = moment.target() == Target::Newest && moment.history.is_none();
     let cluster = is_end.then(|| archive.runtime.block_on(report(urls, config, env)));
     let extract = replay(&archive, moment, || Ok(io::sink()))?;
     if extract.avoided.is_some() {
@@ -36,7 +39,7 @@ pub(super) fn check(
                 "the archive ends at slot {end}, but the cluster remembers slot {slot} in {place}"
             );
             return Err(Failure::new(Exit::Error, message)
-                .hint(format!("if it is no older copy, it has lost objects; {NEW_CHAIN}")));
+                .hint(format!("it has lost objects, or is out of date; {NEW_CHAIN}")));
         }
         Some(Err(why)) => {
             output::complain(&format!(
@@ -64,8 +67,28 @@ fn remembered(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), St
     if cluster.epoch.as_deref().and_then(|it| u64::from_str_radix(it, 16).ok()) != Some(id) {
         return Err("another cluster answers".to_owned());
     }
-    let named = cluster.archives.iter().find(|it| it.url == url).or(cluster.archives.first());
+    let (newest, own) =
+        (cluster.archives.first(), cluster.archives.iter().find(|it| it.url == url));
+    let age_max_s = newest.map_or(0, |it| it.archived.age_s + STOPPED_S);
+    let named = own.filter(|it| it.archived.age_s <= age_max_s).or(newest);
     let named = named.map(|it| (it.archived.slot, printable(&it.url).to_string()));
     let unnamed = cluster.archive.map(|it| (it.slot, "an archive".to_owned()));
     named.or(unnamed).ok_or_else(|| "no archiver has reported to it".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_archive_is_compared_with_another_one_when_its_own_archiver_has_stopped() {
+        for (age_s, slot) in [(20, 5), (200, 9)] {
+            let other = json!({ "url": "/other", "age_s": 1, "slot": 9 });
+            let own = json!({ "url": "/own", "age_s": age_s, "slot": 5 });
+            let cluster = serde_json::from_value(json!({ "epoch": "a", "archives": [other, own] }));
+            assert_eq!(remembered(&cluster.unwrap(), 10, "/own").unwrap().0, slot);
+        }
+    }
 }

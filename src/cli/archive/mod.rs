@@ -16,6 +16,7 @@ mod s3;
 mod seal;
 mod transport;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Seek as _, Write};
 use std::path::Path;
@@ -98,7 +99,7 @@ fn replay<W: Write>(
     let error = extract.as_ref().err().map(ToString::to_string);
     let avoided = extract.iter().flat_map(|it| &it.avoided);
     let faults = avoided.chain(catalog.spans.iter().flat_map(|it| &it.fault));
-    for fault in faults.filter(|it| Some(*it) != error.as_ref()) {
+    for fault in faults.filter(|it| Some(*it) != error.as_ref()).collect::<BTreeSet<_>>() {
         output::complain(&format!("warning: {fault}"));
     }
     let mut extract = extract.map_err(|error| failure(archive, &catalog, &error))?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
-use hyper::StatusCode;
+use hyper::{Method, StatusCode};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -65,12 +65,26 @@ impl HttpService for Transport {
     {
         Box::pin(async move {
             let is_listing = request.uri().query().is_some_and(|it| it.contains("list-type="));
+            let is_get = request.method() == Method::GET;
             let response = self.exchange(request).await.map_err(|error| self.on_error(&error))?;
             let (status, (head, body)) = (response.status(), response.into_parts());
             if status == StatusCode::NOT_IMPLEMENTED {
                 return Err(lasting("the store does not implement this call"));
             } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
                 self.warn(&format!("it answers {status}"));
+            }
+            let has = |text| String::from_utf8_lossy(&body).contains(text);
+            // No object begins like XML or HTML. A proxy may send such a page with any status.
+            let is_wrong = if is_listing {
+                !has("</ListBucketResult>")
+            } else {
+                is_get && body.starts_with(b"<")
+            };
+            if status.is_success() && is_wrong {
+                return Err(self.passing("it answers with something else than was asked for"));
+            }
+            if status == StatusCode::BAD_REQUEST && has("<Code>RequestTimeout<") {
+                return Err(self.passing("the request has timed out"));
             }
             let body = if is_listing && status.is_success() {
                 checked(&String::from_utf8_lossy(&body))?.into()
@@ -111,8 +125,12 @@ impl Transport {
         if is_unknown || cause.contains("certificate") {
             return lasting(&cause);
         }
-        self.warn(&cause);
-        HttpError::new(HttpErrorKind::Request, io::Error::other(cause))
+        self.passing(&cause)
+    }
+
+    fn passing(&self, why: &str) -> HttpError {
+        self.warn(why);
+        HttpError::new(HttpErrorKind::Request, io::Error::other(why))
     }
 
     fn warn(&self, why: &str) {

@@ -147,13 +147,16 @@ fn old_chains_are_deleted_but_the_two_newest_stay() {
     ok(&cluster, "keys put later x");
     let mut last = archiver(&cluster);
     last.wait_until(|log| log.contains("old chains are deleted"));
+    ok(&cluster, "keys put last x");
     last.stop();
     assert_eq!([old[0].join("complete").exists(), old[1].join("complete").exists()], [false, true]);
     let check = "archive check archive --key-file key";
     ok(&cluster, check);
     let newest = chains().into_iter().find(|it| !old.contains(it)).unwrap();
     fs::remove_file(newest.join("complete")).unwrap();
-    fails(paxosd(&cluster, check), "has later writes");
+    assert!(ok(&cluster, check).contains("2 keys"));
+    fs::remove_file(&entries(&newest)[0]).unwrap();
+    assert!(format!("{:?}", paxosd(&cluster, check).output()).contains("has later writes"));
 }
 
 #[test]

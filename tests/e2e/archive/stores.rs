@@ -1,9 +1,10 @@
 //! Archives in stores that lose objects, refuse calls or are slow.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -72,6 +73,17 @@ fn a_restore_fetches_ahead_outlasts_throttling_and_marks_its_directory_first() {
     let third = s3.keys().remove(3);
     let foreign = ["paxos//a".to_owned(), format!("{third}/../b")];
     s3.objects.lock().unwrap().extend(foreign.map(|key| (key, Vec::new())));
+
+    for answer in
+        [(200, "<html></html>".to_owned()), error(400, "RequestTimeout"), error(404, "NoSuchKey")]
+    {
+        let seen = Mutex::new(BTreeSet::new());
+        s3.set_trouble(move |_, key| {
+            let is_first = seen.lock().unwrap().insert(key.to_owned());
+            (is_first && (answer.0 != 404 || !key.is_empty())).then(|| answer.clone())
+        });
+        assert!(done(&with(&s3, &cluster, "archive check").output().unwrap()).contains("10 keys"));
+    }
 
     let refused = third.clone();
     s3.set_trouble(move |_, key| (key == refused).then(|| error(400, "ExpiredToken")));

@@ -94,7 +94,7 @@ impl Catalog {
     /// # Errors
     /// When the bucket cannot be listed or reached.
     pub fn read(bucket: &impl Bucket) -> io::Result<Self> {
-        let chains = Chain::all(bucket)?;
+        let chains: Vec<_> = Chain::all(bucket)?.into_iter().map(Chain::restorable).collect();
         let ends = |it: &Chain| {
             let last =
                 it.responses().next_back().and_then(|last| it.object(last.with_earlier().next()?));

@@ -99,6 +99,13 @@ impl Chain {
         Some((place.name_in(&self.name), *self.objects.get(&place)?))
     }
 
+    /// The chain as a restore sees it. A replay checks the base, so it needs no marker.
+    pub(super) fn restorable(self) -> Self {
+        let marked =
+            Self { completed_ms: self.completed_ms.or(Some(self.written_ms)), ..self.clone() };
+        if marked.lacks_object() { self } else { marked }
+    }
+
     fn has_base(&self) -> bool {
         self.responses().next().is_some_and(|last| last.response == BASE)
     }

@@ -25,6 +25,10 @@ pub(super) struct Inventory {
     /// The position of the next part.
     next: usize,
     checked_at: Option<Instant>,
+    /// Why that check has failed.
+    failure: Option<String>,
+    /// Whether the listing of a part has failed. Not every store has that.
+    needs_whole: bool,
 }
 
 impl Inventory {
@@ -45,14 +49,24 @@ impl Inventory {
         bucket: &impl Bucket,
     ) -> io::Result<bool> {
         if self.checked_at.is_some_and(|at| now.since(at) < PERIOD || planted(Bug::ListChainOnce)) {
-            return Ok(true);
+            return self.failure.clone().map_or(Ok(true), |why| Err(io::Error::other(why)));
         }
+        // A listing that fails takes long, and the increments need the time in between.
+        self.checked_at = Some(now);
+        let checked = self.check(chain, bucket);
+        self.failure = checked.as_ref().err().map(ToString::to_string);
+        checked
+    }
+
+    fn check(&mut self, chain: &str, bucket: &impl Bucket) -> io::Result<bool> {
         let newest = self.objects.len().saturating_sub(PART_OBJECTS);
         let older = if self.next < newest { self.next } else { 0 };
-        let mut parts = [newest].into_iter().chain((older < newest).then_some(older));
-        // Not every store can list a part. The whole listing decides.
-        if (self.checks.is_multiple_of(WHOLE_EVERY)
-            || !parts.all(|first| self.has_part(chain, first, bucket)))
+        let has_parts = !self.needs_whole
+            && !self.checks.is_multiple_of(WHOLE_EVERY)
+            && self.has_part(chain, newest, bucket)?
+            && (older == newest || self.has_part(chain, older, bucket)?);
+        // In doubt, the whole listing decides.
+        if !has_parts
             && let Some((name, is_listed)) = self.first_lacking(bucket.list()?, 0, usize::MAX)
         {
             match bucket.get(&name) {
@@ -76,15 +90,16 @@ impl Inventory {
             }
         }
         self.checks += 1;
-        (self.next, self.checked_at) = (older + PART_OBJECTS, Some(now));
+        self.next = older + PART_OBJECTS;
         Ok(true)
     }
 
-    fn has_part(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> bool {
+    fn has_part(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> io::Result<bool> {
         let after = self.objects.keys().take(first).next_back().map_or("", String::as_str);
         // Responses that broke off have left objects in between.
         let listed = bucket.list_part(chain, after, PART_OBJECTS + PART_OBJECTS / 9);
-        listed.is_ok_and(|listed| self.first_lacking(listed, first, PART_OBJECTS).is_none())
+        self.needs_whole = listed.is_err();
+        Ok(self.first_lacking(listed?, first, PART_OBJECTS).is_none())
     }
 
     /// The first of `count` objects from the position `first` that is not `listed` with its size.

@@ -29,11 +29,16 @@ pub(in crate::model) fn what_is_reported_can_be_restored() {
         world.pass_seconds(&mut host, 30);
         world.set_faults(0);
         world.cluster.reported = Slot::ZERO;
-        world.pass_seconds(&mut host, 5);
+        // A check that has failed is repeated after 30 s.
+        for _ in 0..35 {
+            if world.cluster.reported == Slot::ZERO {
+                world.pass_seconds(&mut host, 1);
+            }
+        }
         if world.cluster.reported == Slot::ZERO {
             assert!(seed % 4 == 3, "no new chain replaces the damaged one");
             world.bucket.listed_max.set(usize::MAX);
-            world.pass_seconds(&mut host, 2);
+            world.pass_seconds(&mut host, 32);
         }
         let Ok((log, _)) = world.extract(Target::Newest) else {
             panic!("a complete archive cannot be restored")
