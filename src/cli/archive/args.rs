@@ -112,7 +112,8 @@ pub struct MomentArgs {
     #[arg(long, value_name = "N", conflicts_with = "at_ms")]
     pub(super) revision: Option<u64>,
     /// The last moment before this revision, such as that of a line in the audit trail.
-    #[arg(long, value_name = "REVISION", value_parser = revision, conflicts_with_all = ["at_ms", "revision"])]
+    #[arg(long, value_name = "REVISION", value_parser = revision)]
+    #[arg(conflicts_with_all = ["at_ms", "revision"])]
     pub(super) before: Option<u64>,
     /// Which history, after a rollback or a clone. Without it, the error shows their ids.
     #[arg(long, value_name = "ID")]

@@ -242,6 +242,7 @@ pub enum Verb {
     #[command(after_help = example!(
         "paxosd archive run s3://backups/paxos --key-file a.key"
         "paxosd archive extract s3://backups/paxos old --key-file a.key --at 14:05"
+        "paxosd archive extract s3://backups/paxos old --key-file a.key --before 42"
     ))]
     Archive(ArchiveArgs),
     /// Begin a new cluster with a backup, an archive, or a snapshot of etcd.
