@@ -72,15 +72,26 @@ pub(crate) fn a_wiped_learner_gets_the_current_state_once() {
     assert!(world.state_of(LEARNERS + 1) == world.state_of(LEARNERS), "it stays behind");
 }
 
+/// Both senders have hidden damage, each in other values.
+pub(crate) fn senders_hear_of_their_damaged_volumes() {
+    let (mut world, wiped) = (with_volumes(), node(LEARNERS + 1));
+    for (learner, quarter) in [(LEARNERS, 1), (LEARNERS + 2, 3)] {
+        world.harm_volumes(learner, Harm::FlippedBit, |length| length / 4 * quarter);
+    }
+    world.lose(wiped);
+    world.renew_disk(wiped);
+    world.options.bandwidth = Some(10 * BANDWIDTH);
+    world.count(|world| {
+        world.bring_back_lost();
+        world.run_for(15 * SECOND);
+    });
+    assert!(world.state_of(LEARNERS + 1) == world.state_of(LEARNERS), "damage blocks a refill");
+}
+
 pub(crate) fn lost_values_cross_a_slow_link_once() {
     let mut world = with_volumes();
-    let damaged = world.nodes.get(&node(LEARNERS + 1)).expect("there are three learners");
-    let files = SimStorage(damaged.disk.clone());
-    let [_, volumes, ..] = files.files_by_kind();
-    for volume in volumes {
-        files.harm(volume, Harm::Missing, |_| 0);
-    }
-    files.0.borrow_mut().is_scrub_due = true;
+    world.harm_volumes(LEARNERS + 1, Harm::Missing, |_| 0);
+    world.scrub(node(LEARNERS + 1));
     world.slow_links();
     world.options.bandwidth = Some(BANDWIDTH / 25);
     let counts = world.count(|world| world.run_for(140 * SECOND));
@@ -146,6 +157,15 @@ pub(crate) fn leases_expire_on_time() {
 }
 
 impl World {
+    fn harm_volumes(&self, learner: u64, harm: Harm, place: impl Fn(usize) -> usize) {
+        let damaged = self.nodes.get(&node(learner)).expect("there are three learners");
+        let files = SimStorage(damaged.disk.clone());
+        let [_, volumes, ..] = files.files_by_kind();
+        for volume in volumes {
+            files.harm(volume, harm, &place);
+        }
+    }
+
     fn lose_machine_of(&mut self, learner: u64) {
         for id in self.neighbours(node(learner)).into_iter().chain([node(learner)]) {
             self.lose(id);

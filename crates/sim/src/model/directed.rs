@@ -86,6 +86,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::FrameInValue, play: repairs::a_value_is_never_taken_for_a_batch },
     Case { bug: Bug::ZerosEndSegment, play: repairs::a_read_does_not_skip_a_lost_write },
     Case { bug: Bug::TidyWithoutStart, play: repairs::volumes_survive_a_lost_start },
+    Case { bug: Bug::RetrySameSender, play: slow::senders_hear_of_their_damaged_volumes },
     Case { bug: Bug::RetrySameSender, play: repairs::a_damaged_snapshot_is_written_again },
     Case { bug: Bug::DeleteBeforeRepair, play: repairs::three_damaged_copies_repair_each_other },
     Case {
@@ -193,6 +194,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::SendOldestSnapshot, play: slow::a_wiped_learner_gets_the_current_state_once },
     Case { bug: Bug::AskValuesWhileArriving, play: slow::lost_values_cross_a_slow_link_once },
     Case { bug: Bug::ResolveLongLag, play: slow::a_catch_up_outlasts_the_loss_of_a_machine },
+    Case { bug: Bug::MoveRefusedValues, play: archive::a_repeated_write_is_kept_once },
     Case { bug: Bug::ListChainOnce, play: archive::stores::what_is_reported_can_be_restored },
     Case { bug: Bug::CallOutageDamage, play: archive::stores::throttling_is_no_damage },
     Case { bug: Bug::MixHistories, play: archive::stores::two_histories_need_a_choice },

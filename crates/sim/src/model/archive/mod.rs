@@ -83,6 +83,18 @@ pub(super) fn a_missing_object_is_an_error() {
     }
 }
 
+/// Each batch is chosen twice, as after a retry. Backups keep values in the form of volumes.
+pub(super) fn a_repeated_write_is_kept_once() {
+    let mut world = World::new(1);
+    for _ in 0..20 {
+        world.cluster.write();
+        let (entry, _) = world.cluster.slots.values().next_back().expect("a slot is chosen");
+        world.cluster.choose(entry.batch.clone());
+    }
+    world.write_chain(0);
+    assert!(world.extract(Target::Newest).is_ok(), "a repeated write is kept twice");
+}
+
 pub(super) fn a_slow_base_loses_no_slots() {
     let (mut world, mut host) = (World::new(1), Host::new());
     for round in 0..20 {
