@@ -116,7 +116,7 @@ impl Store {
     pub(crate) fn digest(&self) -> u128 {
         let mut hash = Xxh3::new();
         let quota = self.quota.map_or([0, 0], |it| [it.max_bytes, it.history_ms]);
-        let users = self.users().is_used().then_some(self.users.digest);
+        let users = self.users().is_used().then(|| self.users.digest());
         for number in [self.revision().get()].into_iter().chain(quota).chain(users) {
             hash.update(&number.to_le_bytes());
         }

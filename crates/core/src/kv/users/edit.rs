@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{Credential, Login, Permission, ROOT, Role, Table, User};
+use super::draft::Draft;
+use super::index::Index;
+use super::{Credential, Login, Permission, ROOT, Role, TABLE_BYTES_MAX, Table, User};
 use crate::kv::{KeyRange, Refusal};
 use crate::types::{Bug, planted};
 
@@ -46,23 +48,34 @@ pub enum Edit {
 type Edited<T = ()> = Result<T, Refusal>;
 
 impl Table {
-    /// The next version of the table. `None` if `edit` changes nothing.
-    pub(super) fn edited(&self, edit: &Edit) -> Edited<Option<Self>> {
-        let mut next = self.clone();
-        next.apply(edit)?;
-        if next.is_enabled {
-            next.check_root().map_err(|_| Refusal::InvalidUsers)?;
-        }
-        Ok((next != *self).then(|| Self { version: self.version + 1, ..next }))
-    }
-
     /// Numbers the users of a table that comes from elsewhere.
     pub(super) fn adopt(&mut self) -> Edited {
         self.version = 1;
-        for (name, user) in std::mem::take(&mut self.users) {
-            self.add_user(&name, &user.credential)?.roles = user.roles;
+        let users = std::mem::take(&mut self.users);
+        let mut index = Index::of(self);
+        for (name, user) in users {
+            let mut draft = Draft::of(self, &mut index);
+            draft.add_user(&name, &user.credential)?.roles = user.roles;
+            draft.commit();
         }
-        if self.is_enabled { self.check_root() } else { Ok(()) }
+        self.check_root()
+    }
+
+    fn check_root(&self) -> Edited {
+        if !self.is_enabled {
+            return Ok(());
+        }
+        let root = self.users.get(ROOT).ok_or(Refusal::NoRootUser)?;
+        if root.is_root() { Ok(()) } else { Err(Refusal::NoRootRole) }
+    }
+}
+
+impl Draft<'_> {
+    /// Makes an edit, and checks the result. After a refusal, the draft must be undone.
+    pub(super) fn edit(&mut self, edit: &Edit) -> Edited {
+        self.apply(edit)?;
+        self.table.check_root().map_err(|_| Refusal::InvalidUsers)?;
+        if self.bytes() > TABLE_BYTES_MAX { Err(Refusal::UsersFull) } else { Ok(()) }
     }
 
     fn apply(&mut self, edit: &Edit) -> Edited {
@@ -74,7 +87,8 @@ impl Table {
             Edit::SetPassword(name, hash) => self.set_password(name, hash),
             Edit::GrantRole(name, role) => {
                 self.user(name)?.roles.insert(role.clone());
-                if role == ROOT { Ok(()) } else { self.role(role).map(|_| ()) }
+                let exists = role == ROOT || self.table.roles.contains_key(role);
+                if exists { Ok(()) } else { Err(Refusal::RoleNotFound) }
             }
             Edit::RevokeRole(name, role) => {
                 self.user(name)?.pass = self.next_number();
@@ -87,7 +101,7 @@ impl Table {
                 let permissions = &mut self.role(name)?.permissions;
                 let at = permissions.iter().position(|it| it.keys == *keys);
                 permissions.remove(at.ok_or(Refusal::PermissionNotGranted)?);
-                self.renew_passes(|user| user.roles.contains(name));
+                self.renew_passes(|user| user.roles.contains(name))?;
                 Ok(())
             }
             Edit::LogIn { .. } | Edit::ForgetLogins => Ok(()),
@@ -95,39 +109,31 @@ impl Table {
     }
 
     fn enable(&mut self, is_enabled: bool) -> Edited {
-        if std::mem::replace(&mut self.is_enabled, is_enabled) && !is_enabled {
+        if std::mem::replace(&mut self.table.is_enabled, is_enabled) && !is_enabled {
             // Open streams reach all keys from now on, so they must not outlast the next switch.
-            self.renew_passes(|_| true);
+            self.renew_passes(|_| true)?;
         }
-        if is_enabled { self.check_root() } else { Ok(()) }
-    }
-
-    fn check_root(&self) -> Edited {
-        let root = self.users.get(ROOT).ok_or(Refusal::NoRootUser)?;
-        if root.is_root() { Ok(()) } else { Err(Refusal::NoRootRole) }
+        self.table.check_root()
     }
 
     fn add_user(&mut self, name: &str, credential: &Credential) -> Edited<&mut User> {
         if name.is_empty() {
             return Err(Refusal::NoUserName);
         }
-        // A token or a certificate stands for one user.
-        let is_alike = |(other, user): (&String, &User)| match credential.common_name(name) {
-            None => user.credential == *credential,
-            common_name => user.credential.common_name(other) == common_name,
-        };
-        if self.users.contains_key(name) || self.users.iter().any(is_alike) {
+        if self.table.users.contains_key(name) || self.index.is_taken(name, credential) {
             return Err(Refusal::UserExists);
         }
         let number = self.next_number();
         let user = User { generation: number, pass: number, ..User::new(credential.clone()) };
-        Ok(self.users.entry(name.to_owned()).or_insert(user))
+        Ok(self.users_at(name).entry(name.to_owned()).or_insert(user))
     }
 
     fn add_caller(&mut self, name: &str, credential: &Credential, role: &Role) -> Edited {
         let own = own_role(name);
         let is_same = |user: &User| user.credential == *credential && user.roles.contains(&own);
-        if self.users.get(name).is_some_and(is_same) && self.roles.get(&own) == Some(role) {
+        if self.table.users.get(name).is_some_and(is_same)
+            && self.table.roles.get(&own) == Some(role)
+        {
             return Ok(());
         }
         self.add_user(name, credential)?.roles.insert(own.clone());
@@ -135,9 +141,9 @@ impl Table {
     }
 
     fn delete_user(&mut self, name: &str) -> Edited {
-        self.users.remove(name).ok_or(Refusal::UserNotFound)?;
+        self.users_at(name).remove(name).ok_or(Refusal::UserNotFound)?;
         let own = own_role(name);
-        if self.roles.contains_key(&own) { self.delete_role(&own) } else { Ok(()) }
+        if self.table.roles.contains_key(&own) { self.delete_role(&own) } else { Ok(()) }
     }
 
     fn set_password(&mut self, name: &str, hash: &Bytes) -> Edited {
@@ -159,17 +165,18 @@ impl Table {
         if name.is_empty() {
             return Err(Refusal::NoRoleName);
         }
-        self.roles.insert(name.to_owned(), role).map_or(Ok(()), |_| Err(Refusal::RoleExists))
+        self.roles_at(name)
+            .insert(name.to_owned(), role)
+            .map_or(Ok(()), |_| Err(Refusal::RoleExists))
     }
 
     fn delete_role(&mut self, name: &str) -> Edited {
-        if self.is_enabled && name == ROOT {
+        if self.table.is_enabled && name == ROOT {
             return Err(Refusal::InvalidUsers);
         }
-        self.roles.remove(name).ok_or(Refusal::RoleNotFound)?;
-        self.renew_passes(|user| user.roles.contains(name));
-        for user in self.users.values_mut() {
-            user.roles.remove(name);
+        self.roles_at(name).remove(name).ok_or(Refusal::RoleNotFound)?;
+        for user in self.renew_passes(|user| user.roles.contains(name))? {
+            self.user(&user)?.roles.remove(name);
         }
         Ok(())
     }
@@ -183,31 +190,32 @@ impl Table {
         let is_wider = |it: &&mut Permission| it.keys == permission.keys && **it != *permission;
         if let Some(wider) = role.permissions.iter_mut().find(is_wider) {
             *wider = permission.clone();
-            self.renew_passes(|user| user.roles.contains(name));
+            self.renew_passes(|user| user.roles.contains(name))?;
         }
         Ok(())
     }
 
-    /// Gives a new pass to each user that `may_lose` a right.
-    fn renew_passes(&mut self, may_lose: impl Fn(&User) -> bool) {
-        for user in self.users.values_mut().filter(|it| may_lose(it) && !planted(Bug::KeepOldPass))
-        {
-            self.last_number += 1;
-            user.pass = self.last_number;
+    /// Gives a new pass to each user that `may_lose` a right. Returns their names.
+    fn renew_passes(&mut self, may_lose: impl Fn(&User) -> bool) -> Edited<Vec<String>> {
+        let losers = self.table.users.iter().filter(|(_, user)| may_lose(user));
+        let names: Vec<String> = losers.map(|(name, _)| name.clone()).collect();
+        for name in names.iter().filter(|_| !planted(Bug::KeepOldPass)) {
+            self.user(name)?.pass = self.next_number();
         }
+        Ok(names)
     }
 
     fn next_number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
+        self.table.last_number += 1;
+        self.table.last_number
     }
 
     fn user(&mut self, name: &str) -> Edited<&mut User> {
-        self.users.get_mut(name).ok_or(Refusal::UserNotFound)
+        self.users_at(name).get_mut(name).ok_or(Refusal::UserNotFound)
     }
 
     fn role(&mut self, name: &str) -> Edited<&mut Role> {
-        self.roles.get_mut(name).ok_or(Refusal::RoleNotFound)
+        self.roles_at(name).get_mut(name).ok_or(Refusal::RoleNotFound)
     }
 }
 

@@ -1,7 +1,5 @@
 //! The tokens that users have got for their passwords.
 
-use std::collections::BTreeSet;
-
 use imbl::{OrdMap, Vector};
 
 use super::TokenHash;
@@ -76,12 +74,10 @@ impl Logins {
         is_new
     }
 
-    pub(super) fn keep_only(&mut self, generations: &BTreeSet<u64>) {
-        let ended = self.by_generation.keys().filter(|it| !generations.contains(it));
-        for generation in ended.copied().collect::<Vec<_>>() {
-            for login in self.by_generation.remove(&generation).unwrap_or_default() {
-                self.by_token.remove(&login.token);
-            }
+    /// Drops all logins of a generation.
+    pub(super) fn end(&mut self, generation: u64) {
+        for login in self.by_generation.remove(&generation).unwrap_or_default() {
+            self.by_token.remove(&login.token);
         }
     }
 }

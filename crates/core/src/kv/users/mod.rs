@@ -4,20 +4,22 @@
 //! [`Replica`], which may be old. So each request carries the caller's [`Pass`], and learners
 //! refuse a pass that is no longer valid. A user gets a new pass whenever it may have lost a right.
 
+mod draft;
 mod edit;
+mod index;
 mod logins;
 mod replica;
 mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::draft::Draft;
 pub use self::edit::Edit;
+use self::index::Index;
 pub use self::logins::Login;
 use self::logins::Logins;
 pub use self::replica::{Attempts, Fetched, Replica, Setback};
@@ -33,15 +35,22 @@ pub const TABLE_BYTES_MAX: usize = 1 << 20;
 const PIECE_LOGINS: usize = 4096;
 
 /// The table, and the logins beside it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Users {
     table: Arc<Table>,
-    /// Tells tables apart, also those of two clusters. 0 for a table that nobody has changed.
-    pub(super) digest: u64,
-    /// The passes of all users.
-    passes: Arc<BTreeSet<u64>>,
+    index: Index,
+    /// Computed at its first use, so not for each edit of a replay.
+    digest: Arc<OnceLock<u64>>,
     logins: Logins,
 }
+
+impl PartialEq for Users {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.table, &self.index, &self.logins) == (&other.table, &other.index, &other.logins)
+    }
+}
+
+impl Eq for Users {}
 
 impl Store {
     /// The users and roles.
@@ -56,7 +65,7 @@ impl Store {
         match pass {
             None => !self.users.table.is_enabled,
             Some(Pass::File) => true,
-            Some(Pass::User(number)) => self.users.passes.contains(&number),
+            Some(Pass::User(number)) => self.users.index.has_pass(number),
         }
     }
 
@@ -79,24 +88,30 @@ impl Users {
     pub(super) fn apply(&mut self, edit: &Edit) -> Result<(), Refusal> {
         if let Edit::LogIn { login, now_ms } = edit {
             // The password may have changed while the node checked it.
-            if !self.table.users.values().any(|user| user.generation == login.generation) {
+            if !self.index.has_generation(login.generation) {
                 return Err(Refusal::WrongPassword);
             }
             self.logins.add(*login, *now_ms);
         } else if *edit == Edit::ForgetLogins {
             self.logins = Logins::default();
-        } else if let Some(table) = self.table.edited(edit)? {
-            self.replace(&table)?;
-            self.logins.keep_only(&self.table.users.values().map(|it| it.generation).collect());
+        } else {
+            // Each key and hash of the edit would keep the memory of its whole batch.
+            self.edit_table(&edit.detached())?;
         }
         Ok(())
+    }
+
+    /// Tells tables apart, also those of two clusters. 0 for a table that nobody has changed.
+    pub(super) fn digest(&self) -> u64 {
+        let of_table = || if self.table.is_used() { xxh3_64(&self.table.to_bytes()) } else { 0 };
+        *self.digest.get_or_init(of_table)
     }
 
     /// The table, unless a node has `known` it already, and the logins of these `tokens`.
     pub(super) fn fetch(&self, known: Option<u64>, tokens: &[TokenHash]) -> Fetched {
         Fetched {
-            digest: self.digest,
-            table: (known != Some(self.digest)).then(|| self.table.clone()),
+            digest: self.digest(),
+            table: (known != Some(self.digest())).then(|| self.table.clone()),
             logins: tokens.iter().filter_map(|token| self.logins.get(token)).collect(),
         }
     }
@@ -123,19 +138,27 @@ impl Users {
         (self.table.is_used() && logins.into_iter().all(|it| self.logins.insert(it))).then_some(())
     }
 
-    fn replace(&mut self, table: &Table) -> Result<(), Refusal> {
-        let bytes = table.to_bytes();
-        if bytes.len() > TABLE_BYTES_MAX {
-            return Err(Refusal::UsersFull);
+    fn edit_table(&mut self, edit: &Edit) -> Result<(), Refusal> {
+        let mut draft = Draft::of(Arc::make_mut(&mut self.table), &mut self.index);
+        let edited = draft.edit(edit);
+        if edited.is_err() || !draft.is_changed() {
+            draft.undo();
+            return edited;
         }
-        self.take(table, bytes);
+        draft.table.version += 1;
+        for generation in draft.commit() {
+            self.logins.end(generation);
+        }
+        self.digest = Arc::default();
         Ok(())
     }
 
-    fn take(&mut self, table: &Table, bytes: Bytes) {
-        self.digest = xxh3_64(&bytes);
-        self.passes = Arc::new(table.users.values().map(|user| user.pass).collect());
-        // Each key and hash of an edit would keep the memory of its whole batch.
-        self.table = Arc::new(Table::decode(bytes).expect("this program reads what it writes"));
+    fn replace(&mut self, table: &Table) -> Result<(), Refusal> {
+        if table.encoded_len() > TABLE_BYTES_MAX {
+            return Err(Refusal::UsersFull);
+        }
+        (self.index, self.digest) = (Index::of(table), Arc::default());
+        self.table = Arc::new(table.detached());
+        Ok(())
     }
 }

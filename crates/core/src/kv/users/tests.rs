@@ -85,6 +85,23 @@ fn logins_are_bounded_and_survive_a_snapshot_but_not_a_new_password() {
     assert!(!store.has_logins());
 }
 
+#[test]
+fn an_edit_copies_no_other_user_and_a_refused_one_leaves_nothing() {
+    let mut store = store([user("ann")]);
+    let place = |store: &Store| store.users().users.keys().next().unwrap().as_ptr();
+    let (first, digest) = (place(&store), store.users.digest());
+    edit(&mut store, user("bob")).unwrap();
+    assert!(place(&store) == first && store.users.digest() != digest);
+    let before = store.clone();
+    for refused in [
+        Edit::GrantRole("ann".into(), "none".into()),
+        Edit::RevokeRole("ann".into(), "none".into()),
+        Edit::Enable(true),
+    ] {
+        assert!(edit(&mut store, refused).is_err() && store == before);
+    }
+}
+
 fn user(name: &str) -> Edit {
     Edit::AddUser(name.into(), Credential::Password("hash".into()))
 }

@@ -39,6 +39,38 @@ alternatives! {
     }
 }
 
+impl Table {
+    pub(crate) fn encoded_len(&self) -> usize {
+        self.size()
+    }
+
+    /// A copy that shares no memory with this one.
+    pub(crate) fn detached(&self) -> Self {
+        decode(encode(self)).expect("this program reads what it writes")
+    }
+}
+
+impl Edit {
+    /// A copy that shares no memory with this one.
+    pub(crate) fn detached(&self) -> Self {
+        decode(encode(self)).expect("this program reads what it writes")
+    }
+}
+
+impl User {
+    /// What it adds to an encoded table under this `name`.
+    pub(crate) fn encoded_len(&self, name: &str) -> usize {
+        4 + name.len() + self.size()
+    }
+}
+
+impl Role {
+    /// What it adds to an encoded table under this `name`.
+    pub(crate) fn encoded_len(&self, name: &str) -> usize {
+        4 + name.len() + self.size()
+    }
+}
+
 impl Coded for Arc<Table> {
     fn size(&self) -> usize {
         Table::size(self)

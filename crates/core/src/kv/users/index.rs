@@ -1,0 +1,65 @@
+//! What learners must know about the table without going through all users.
+
+use imbl::OrdSet;
+
+use super::{Credential, Table, TokenHash, User};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Index {
+    /// The length of the encoded table.
+    pub(super) bytes: usize,
+    facts: OrdSet<Fact>,
+}
+
+/// Something that exactly one user has.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Fact {
+    Pass(u64),
+    Generation(u64),
+    Token(TokenHash),
+    CommonName(String),
+}
+
+impl Default for Index {
+    fn default() -> Self {
+        Self::of(&Table::default())
+    }
+}
+
+impl Index {
+    pub(super) fn of(table: &Table) -> Self {
+        let facts = table.users.iter().flat_map(|(name, user)| facts_of(name, user)).collect();
+        Self { bytes: table.encoded_len(), facts }
+    }
+
+    pub(super) fn has_pass(&self, pass: u64) -> bool {
+        self.facts.contains(&Fact::Pass(pass))
+    }
+
+    pub(super) fn has_generation(&self, generation: u64) -> bool {
+        self.facts.contains(&Fact::Generation(generation))
+    }
+
+    /// Whether the token or the certificate of a new user stands for another one already.
+    pub(super) fn is_taken(&self, name: &str, credential: &Credential) -> bool {
+        self.facts.contains(&proof_of(name, credential))
+    }
+
+    pub(super) fn replace(&mut self, name: &str, old: Option<&User>, new: Option<&User>) {
+        for fact in old.into_iter().flat_map(|user| facts_of(name, user)) {
+            self.facts.remove(&fact);
+        }
+        self.facts.extend(new.into_iter().flat_map(|user| facts_of(name, user)));
+    }
+}
+
+fn facts_of(name: &str, user: &User) -> [Fact; 3] {
+    [Fact::Pass(user.pass), Fact::Generation(user.generation), proof_of(name, &user.credential)]
+}
+
+fn proof_of(name: &str, credential: &Credential) -> Fact {
+    if let Credential::Token(hash) = credential {
+        return Fact::Token(*hash);
+    }
+    Fact::CommonName(credential.common_name(name).unwrap_or_default().to_owned())
+}
