@@ -31,7 +31,7 @@ data_dir: ./data                # (restart)
 
 cluster:
   name: paxos                   # (fixed) nodes refuse messages from a cluster with another name
-  # format_max: 8               # 1 keeps the way back to the version before an upgrade open
+  # format_max: 9               # 1 keeps the way back to the version before an upgrade open
 
 # The nodes of the cluster:
 #
@@ -203,6 +203,7 @@ events:
 # etcd:
   # write_bytes: 1572864        # the largest write; up to 32 MiB, and limits.request_bytes
   # login_s: 86400              # how long the token of a login is valid
+  # prolong_logins: false       # that time begins again at each use
   # metrics: false              # /metrics has etcd's names too
   # quorum_health: false        # /health and /readyz of a client answer 503 without a quorum
 

@@ -56,6 +56,7 @@ impl Services {
             if shared.me.role == Role::Client {
                 client.restore_responses();
                 let client = KvClient::new(node(), gateway.clone(), feed);
+                client.clone().start_prolonging();
                 kv = Some(KvService {
                     settings: settings(),
                     streams: streams(),

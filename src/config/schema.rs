@@ -165,7 +165,7 @@ section! {
         name: String = "paxos".to_owned(), [text], never;
         /// The highest format version to put in force. A lower one than the default keeps the way
         /// back to an older version of paxosd open.
-        format_max: u64 = 8, [1..=8], now;
+        format_max: u64 = 9, [1..=9], now;
     }
 }
 
@@ -447,6 +447,9 @@ section! {
         write_bytes: usize = 1_572_864, [1..=33_554_432], now;
         /// Seconds for which the token of a login is valid.
         login_s: u64 = 86_400, [1..=31_536_000], now;
+        /// Whether that time begins again at each use of the token.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        prolong_logins: bool = false, [flag], now;
         /// Whether `/metrics` has etcd's names too.
         metrics: bool = false, [flag], now;
         /// Whether `/health` and `/readyz` of a client answer 503 without a quorum.

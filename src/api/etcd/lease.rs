@@ -119,6 +119,7 @@ impl Etcd {
     /// Renews a lease. One that has ended has no time left.
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
         let begin = self.service.shared.clock.uptime();
+        self.service.shared.access.use_login_of(&self.caller);
         let Some(lease) = LeaseId::new(id) else {
             let header = self.member().header(self.revision().await?);
             return Ok(LeaseKeepAliveResponse { header, ID: id, TTL: 0 });

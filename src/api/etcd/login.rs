@@ -8,8 +8,8 @@ use crate::api::admission::PATIENCE;
 use crate::etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use crate::etcd::{Code, Error};
 use crate::http::access::{LOGIN_PREFIX, Users, hash};
-use crate::kv::users::{Credential, Edit, Login};
-use crate::kv::{Refusal, Request as Change};
+use crate::kv::Refusal;
+use crate::kv::users::Credential;
 use crate::node::audit::Origin;
 use crate::node::client::confirm_users;
 use crate::types::Revision;
@@ -79,13 +79,8 @@ impl Etcd {
         let is_correct = self.service.passwords.is_correct(name, password, stored).await?;
         let Some(user) = user.filter(|_| is_correct) else { return Ok(None) };
         let token = format!("{LOGIN_PREFIX}{}", Uuid::new_v4().simple());
-        let now_ms = self.service.shared.clock.unix_ms();
-        // Its use does not extend that, unlike in etcd.
-        let expires_ms = now_ms + self.service.shared.config().etcd.login_s * 1000;
-        let login = Login::new(hash(token.as_bytes()), user.generation, expires_ms);
-        let change = Change::Users(Box::new(Edit::LogIn { login, now_ms }));
-        self.service.kv.change(change, self.timeout()).await?;
-        users.remember(&[login]);
+        let login = self.service.kv.add_login(hash(token.as_bytes()), user.generation).await?;
+        users.logins().remember(&[login]);
         Ok(Some(token))
     }
 }

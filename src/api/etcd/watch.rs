@@ -186,6 +186,7 @@ impl Stream {
         if self.unanswered.is_empty() {
             self.overdue_at = Instant::now() + self.etcd.timeout();
         }
+        self.etcd.service.shared.access.use_login_of(&self.etcd.caller);
         let allowed = match etcd::watch(request) {
             Ok(watch) => match self.etcd.check_scope(|scope| scope.check_read(&watch.keys)).await {
                 Err(error) if error.code != etcd::Code::PermissionDenied => return Err(error),

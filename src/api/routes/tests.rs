@@ -260,7 +260,7 @@ fn users_after(edits: &[Edit]) -> Option<Users> {
         store.apply(&kv::Request::Users(Box::new(edit.clone()))).ok()?;
     }
     let generation = store.users().users["roleless"].generation;
-    users.remember(&[
+    users.logins().remember(&[
         Login::new(hash(b"paxosd-login.valid"), generation, u64::MAX),
         Login::new(hash(b"paxosd-login.expired"), generation, 1),
     ]);

@@ -50,6 +50,7 @@ pub(super) fn translate(
     document.set("etcd", "metrics", true);
     document.set("etcd", "quorum_health", true);
     document.set("etcd", "login_s", login_s(flags)?);
+    document.set("etcd", "prolong_logins", flags.list("auth-token").first() != Some(&"jwt"));
     if flags.list("cors").contains(&"*") {
         flags.warn("--cors '*' is ignored: list the websites");
     } else {

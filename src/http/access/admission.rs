@@ -70,6 +70,11 @@ impl Admission {
         self.proof.token.is_some()
     }
 
+    /// The hash of its token, if that is a login.
+    pub(crate) fn login(&self) -> Option<Hash> {
+        self.proof.generation.and(self.proof.token)
+    }
+
     /// The hash of its token, if that looks like a login that this node does not know.
     pub(crate) fn unknown_login(&self) -> Option<Hash> {
         self.proof.unknown_login()

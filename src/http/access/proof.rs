@@ -65,7 +65,7 @@ impl Proof {
     /// Adds the user of its login, if `users` know it.
     pub(super) fn with_login(mut self, users: Option<&Users>) -> Self {
         if let Some((users, token)) = users.zip(self.unknown_login()) {
-            self.generation = users.logged_in(&token);
+            self.generation = users.use_login(&token);
         }
         self
     }

@@ -1,18 +1,17 @@
 //! A node's copy of the table of users, in the form that the guard needs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use tokio::sync::Notify;
 
 use super::tokens::{Account, UserRights};
 use super::{Hash, Right};
-use crate::kv::users::{Credential, Fetched, Login, Replica, Table, User};
+use crate::kv::users::{Credential, Fetched, KnownLogins, Replica, Table, User};
 
 /// Begins the token of a login. Only such tokens are looked up at a learner.
 pub(crate) const LOGIN_PREFIX: &str = "paxosd-login.";
-
-/// With more logins, a node forgets all, and looks them up again.
-const LOGINS_MAX: usize = 100_000;
 
 /// The users that a node knows. It starts without a table, and admits none then.
 #[derive(Debug, Clone, Default)]
@@ -20,7 +19,9 @@ pub struct Users {
     replica: Replica,
     index: Arc<Index>,
     /// The logins that the node has looked up. Later tables share them.
-    logins: Arc<RwLock<BTreeMap<Hash, Login>>>,
+    logins: Arc<Mutex<KnownLogins>>,
+    /// Wakes the task that prolongs logins.
+    pub(crate) used: Arc<Notify>,
 }
 
 /// Finds users, each by its generation.
@@ -47,7 +48,7 @@ impl Users {
 
     /// Keeps the logins in a learner's answer. Returns the next users if it has a newer table.
     pub(crate) fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
-        self.remember(&fetched.logins);
+        self.logins().remember(&fetched.logins);
         let replica = self.replica.after(fetched, is_linearizable)?;
         let mut index = Index::default();
         for (name, User { credential, generation, .. }) in &replica.table()?.users {
@@ -62,24 +63,27 @@ impl Users {
         let version = |it: &Replica| it.table().map(|table| table.version);
         let is_restored = version(&replica) <= version(&self.replica);
         let logins = if is_restored { Arc::default() } else { self.logins.clone() };
-        let next = Self { replica, index: Arc::new(index), logins };
-        next.remember(&fetched.logins);
+        let next = Self { replica, index: Arc::new(index), logins, used: self.used.clone() };
+        let lifetime = self.logins().lifetime;
+        next.logins().lifetime = lifetime;
+        next.logins().remember(&fetched.logins);
         Some(next)
     }
 
-    pub(crate) fn remember(&self, new: &[Login]) {
-        let mut logins = self.logins.write().unwrap_or_else(PoisonError::into_inner);
-        if logins.len() > LOGINS_MAX {
-            logins.clear();
-        }
-        logins.extend(new.iter().map(|login| (login.token, *login)));
+    pub(crate) fn logins(&self) -> MutexGuard<'_, KnownLogins> {
+        self.logins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The generation of the user that has got `token` for its password, unless it has expired.
-    pub(super) fn logged_in(&self, token: &Hash) -> Option<u64> {
-        let login = *self.logins.read().unwrap_or_else(PoisonError::into_inner).get(token)?;
+    pub(crate) fn use_login(&self, token: &Hash) -> Option<u64> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        (now.as_millis() < login.expires_ms.into()).then_some(login.generation)
+        let mut logins = self.logins();
+        let had_uses = logins.has_uses();
+        let generation = logins.on_use(token, now.as_millis().try_into().ok()?);
+        if !had_uses && logins.has_uses() {
+            self.used.notify_one();
+        }
+        generation
     }
 
     pub(super) fn of_token(&self, token: &Hash) -> Option<&Account> {

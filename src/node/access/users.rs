@@ -56,6 +56,15 @@ impl Access {
         admission.user_pass
     }
 
+    /// A further request on a stream counts as a use of its login.
+    pub(crate) fn use_login_of(&self, admission: &Admission) {
+        if let Some(token) = admission.login()
+            && let Some(users) = &self.guard.borrow().users
+        {
+            users.use_login(&token);
+        }
+    }
+
     /// Uses a learner's answer from now on.
     pub(in crate::node) fn take_users(&self, fetched: &Fetched, is_linearizable: bool) {
         let next = self.guard().users.as_ref().and_then(|it| it.take(fetched, is_linearizable));

@@ -11,6 +11,7 @@ mod kv;
 mod learners;
 mod list;
 mod local;
+mod logins;
 mod messages;
 mod ranges;
 mod responses;

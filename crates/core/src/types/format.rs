@@ -60,8 +60,11 @@ impl FormatVersion {
     /// The version in which a new store gets a cluster id of its own.
     pub const OWN_IDS: Self = Self(8);
 
+    /// The version in which the use of a login can prolong it.
+    pub const PROLONGED_LOGINS: Self = Self(9);
+
     /// The highest version that this program reads and writes.
-    pub const NEWEST: Self = Self::REPAIRS;
+    pub const NEWEST: Self = Self(9);
 
     /// The version that has this number. Programs of the first release name none, which reads as 0.
     #[must_use]

@@ -471,6 +471,12 @@ bugs! {
     MixHistories,
     /// After damage, an extract overlooks a chain that ends a little earlier.
     TryOneChain,
+    /// A use that is written late brings an expired login back.
+    ReviveLogin,
+    /// A node prolongs a login only in its own memory.
+    ProlongOnlyHere,
+    /// A learner prolongs logins before all learners can.
+    ProlongBeforeFormat,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -115,6 +115,9 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::LoginSurvivesPassword, play: users::no_call_is_judged_by_an_old_table },
     Case { bug: Bug::PreviousWithoutRead, play: users::no_call_is_judged_by_an_old_table },
     Case { bug: Bug::KeepOldPass, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::ReviveLogin, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::ProlongOnlyHere, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::ProlongBeforeFormat, play: users::no_call_is_judged_by_an_old_table },
     Case { bug: Bug::TakeOlderTable, play: users::no_call_is_judged_by_an_old_table },
     Case {
         bug: Bug::AdvanceBeforeStored,

@@ -2,13 +2,13 @@
 //! missing, while rights change, commands repeat and learners start from snapshots.
 //!
 //! The oracle keeps its own record of the rights. The outcome of a call must fit the rights at some
-//! moment between its beginning and its end.
+//! moment between its beginning and its end. Logins last while they are used at any node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use paxosd_core::kv::users::{
-    Attempts, Credential, Edit, Login, Permission, ROOT, Replica, Setback,
+    Attempts, Credential, Edit, KnownLogins, Lifetime, Login, Permission, ROOT, Replica, Setback,
 };
 use paxosd_core::kv::{
     KeyRange, Lookup, LookupContent, Op, Put, Range, Refusal, Request, Scope, Store, Txn,
@@ -29,6 +29,8 @@ const USERS: [&str; 2] = ["ann", "bob"];
 const KEYS: [&str; 2] = ["a", "b"];
 const ROLE: &str = "team";
 
+const LIFETIME: Lifetime = Lifetime { lasts_ms: 1000, is_prolonged: true };
+
 pub(super) fn no_call_is_judged_by_an_old_table() {
     let mut counts = BTreeMap::<bool, u32>::new();
     for seed in 0..40 {
@@ -38,6 +40,7 @@ pub(super) fn no_call_is_judged_by_an_old_table() {
             for node in &mut nodes {
                 world.disturb(node);
                 *counts.entry(world.call(node)).or_default() += 1;
+                world.pass_time(node);
             }
         }
     }
@@ -67,8 +70,7 @@ struct Call {
 #[derive(Default)]
 struct Node {
     replica: Replica,
-    /// The generation of each token that it has looked up.
-    logins: BTreeMap<u8, u64>,
+    logins: KnownLogins,
 }
 
 struct World {
@@ -79,6 +81,9 @@ struct World {
     sent: Vec<(Command, Option<Outcome>)>,
     rights: Rights,
     last_token: u8,
+    now_ms: u64,
+    /// For each token, until when it must be valid, and from when it must not.
+    ends: BTreeMap<u8, (u64, u64)>,
 }
 
 impl Rights {
@@ -93,7 +98,8 @@ impl Node {
     fn fetch(&mut self, from: &Store, token: u8, is_linearizable: bool) {
         let found = from.look_up(&self.replica.lookup(vec![[token; 32]])).content;
         let LookupContent::Users(fetched) = found else { panic!("a node gets no table") };
-        self.logins.extend(fetched.logins.iter().map(|login| (token, login.generation)));
+        self.logins.lifetime = LIFETIME;
+        self.logins.remember(&fetched.logins);
         if let Some(next) = self.replica.after(&fetched, is_linearizable) {
             let version = |it: &Replica| it.table().map(|table| table.version);
             assert!(version(&next) > version(&self.replica), "a node goes back to an older table");
@@ -101,12 +107,13 @@ impl Node {
         }
     }
 
-    fn admit(&self, token: u8) -> Option<(Option<Pass>, Scope)> {
+    fn admit(&mut self, token: u8, now_ms: u64) -> Option<(Option<Pass>, Scope)> {
         if self.replica.is_open() {
             return Some((None, Scope::ALL));
         }
-        let (table, generation) = (self.replica.table()?, self.logins.get(&token)?);
-        let user = table.users.values().find(|user| user.generation == *generation)?;
+        let (table, generation) =
+            (self.replica.table()?, self.logins.on_use(&[token; 32], now_ms)?);
+        let user = table.users.values().find(|user| user.generation == generation)?;
         Some((Some(user.pass()), table.scope_of(user)))
     }
 }
@@ -114,10 +121,14 @@ impl Node {
 impl World {
     fn new(rng: SimRng) -> Self {
         let log = formed_learner().log().expect("it is formed").clone();
-        let (past, sent, rights) = Default::default();
-        let mut world = Self { rng, log, past, sent, rights, last_token: 0 };
+        let (past, sent, rights, ends) = Default::default();
+        let mut world = Self { rng, log, past, sent, rights, last_token: 0, now_ms: 0, ends };
         world.choose(Operation::RaiseFormat { version: FormatVersion::USERS });
         world.choose(Operation::Open);
+        let early = world.edit(Edit::Prolong { tokens: Vec::new(), now_ms: 0, expires_ms: 1 });
+        let as_older = Some(Outcome::KeysRefused(Refusal::Malformed));
+        assert!(early == as_older, "an older learner has another outcome");
+        world.choose(Operation::RaiseFormat { version: FormatVersion::PROLONGED_LOGINS });
         for name in USERS.into_iter().chain([ROOT]) {
             world.add_user(name);
         }
@@ -131,7 +142,7 @@ impl World {
             0 => {
                 *node = Node::default();
                 // Such a call asks no learner.
-                let shows_status = node.admit(0).is_some();
+                let shows_status = node.admit(0, self.now_ms).is_some();
                 assert!(!shows_status || !self.rights.is_enabled, "a node admits everybody");
             }
             1 => node.fetch(self.past.choose(&mut self.rng).expect("there were edits"), 0, false),
@@ -156,24 +167,52 @@ impl World {
         let token = self.last_token.saturating_sub(self.rng.random_range(0..3));
         let (key, (reads, writes)) = (self.any(&KEYS), self.any_access());
         let call = Call { token, key, reads, writes };
-        let mut fitting = vec![self.rights.allow(call)];
+        let mut fitting = self.fitting(call).to_vec();
         // The node checks the caller, and then the rights may change before a learner acts.
-        let mut admitted = node.admit(token);
+        let mut admitted = node.admit(token, self.now_ms);
         if self.rng.random_ratio(1, 8) {
             self.change_rights();
-            fitting.push(self.rights.allow(call));
+            fitting.extend(self.fitting(call));
+        }
+        if let Some((_, latest)) = self.ends.get_mut(&token).filter(|it| self.now_ms < it.1) {
+            *latest = LIFETIME.end_after(self.now_ms + LIFETIME.pause_ms());
         }
         let mut attempts = Attempts::default();
-        while let Err(setback) = self.attempt(call, admitted) {
+        while let Err(setback) = self.attempt(call, admitted.clone()) {
             if !attempts.confirms_after(setback) {
                 assert!(fitting.contains(&false), "a caller with the right is refused");
                 return false;
             }
             node.fetch(self.log.store(), token, true);
-            admitted = node.admit(token);
+            admitted = node.admit(token, self.now_ms);
         }
         assert!(fitting.contains(&true), "a caller without the right is served");
+        if let Some((earliest, _)) = self.ends.get_mut(&token).filter(|it| self.now_ms < it.0)
+            && admitted.is_some_and(|(pass, _)| pass.is_some())
+        {
+            *earliest = self.now_ms + LIFETIME.lasts_ms;
+        }
         true
+    }
+
+    /// Whether the call is allowed if its login ends as early as it may, and as late.
+    fn fitting(&self, call: Call) -> [bool; 2] {
+        let ends: [u64; 2] = self.ends.get(&call.token).copied().unwrap_or_default().into();
+        ends.map(|end| {
+            self.rights.allow(if self.now_ms < end { call } else { Call { token: 0, ..call } })
+        })
+    }
+
+    /// The node writes its uses after a pause. Sometimes an outage lets all logins expire first.
+    fn pass_time(&mut self, node: &mut Node) {
+        let is_outage = self.rng.random_ratio(1, 100);
+        self.now_ms += if is_outage { 2 * LIFETIME.lasts_ms } else { LIFETIME.pause_ms() };
+        while let Some((edit, tokens)) = node.logins.take_uses(self.now_ms) {
+            self.edit(edit);
+            for [token, ..] in tokens {
+                node.fetch(self.log.store(), token, true);
+            }
+        }
     }
 
     fn attempt(
@@ -242,8 +281,10 @@ impl World {
                 self.rights.tokens.insert(self.last_token, user);
                 let generation =
                     self.log.store().users().users.get(user).expect("it is").generation;
-                let login = Login::new([self.last_token; 32], generation, 1);
-                self.edit(Edit::LogIn { login, now_ms: 0 });
+                let (now_ms, end) = (self.now_ms, LIFETIME.end_after(self.now_ms));
+                self.ends.insert(self.last_token, (now_ms + LIFETIME.lasts_ms, end));
+                let login = Login::new([self.last_token; 32], generation, end);
+                self.edit(Edit::LogIn { login, now_ms });
             }
         }
     }
@@ -252,10 +293,10 @@ impl World {
         self.edit(Edit::AddUser(name.into(), Credential::Password(Bytes::new())));
     }
 
-    fn edit(&mut self, edit: Edit) {
+    fn edit(&mut self, edit: Edit) -> Option<Outcome> {
         self.past.push(self.log.store().clone());
         let request = Request::Users(Box::new(edit)).to_bytes();
-        self.choose(Operation::Keys { request }.with_pass(Some(Pass::File)));
+        self.choose(Operation::Keys { request }.with_pass(Some(Pass::File)))
     }
 
     fn choose(&mut self, operation: Operation) -> Option<Outcome> {

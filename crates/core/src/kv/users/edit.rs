@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::draft::Draft;
 use super::index::Index;
-use super::{Credential, Login, Permission, ROOT, Role, TABLE_BYTES_MAX, Table, User};
+use super::{Credential, Login, Permission, ROOT, Role, TABLE_BYTES_MAX, Table, TokenHash, User};
 use crate::kv::{KeyRange, Refusal};
-use crate::types::{Bug, planted};
+use crate::types::{Bug, FormatVersion, planted};
 
 /// A change of the table, or of the logins. Names of users come before those of roles.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +43,23 @@ pub enum Edit {
     },
     /// Drops all logins. Only a restore writes this.
     ForgetLogins,
+    /// Lets logins last longer, unless they have ended. It needs format version 9.
+    Prolong {
+        /// The hashes of their tokens.
+        tokens: Vec<TokenHash>,
+        /// The time of the node at which they were used, in milliseconds since 1970.
+        now_ms: u64,
+        /// When they expire at the earliest.
+        expires_ms: u64,
+    },
+}
+
+impl Edit {
+    /// The first format version that has it.
+    pub(crate) fn format(&self) -> FormatVersion {
+        let is_new = matches!(self, Self::Prolong { .. }) && !planted(Bug::ProlongBeforeFormat);
+        if is_new { FormatVersion::PROLONGED_LOGINS } else { FormatVersion::USERS }
+    }
 }
 
 type Edited<T = ()> = Result<T, Refusal>;
@@ -104,7 +121,7 @@ impl Draft<'_> {
                 self.renew_passes(|user| user.roles.contains(name))?;
                 Ok(())
             }
-            Edit::LogIn { .. } | Edit::ForgetLogins => Ok(()),
+            Edit::LogIn { .. } | Edit::ForgetLogins | Edit::Prolong { .. } => Ok(()),
         }
     }
 

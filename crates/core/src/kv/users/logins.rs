@@ -1,8 +1,11 @@
 //! The tokens that users have got for their passwords.
 
+use std::collections::BTreeSet;
+
 use imbl::{OrdMap, Vector};
 
 use super::TokenHash;
+use crate::types::{Bug, planted};
 
 /// The most logins of one user. A client of etcd logs in once for each connection.
 pub(super) const PER_USER_MAX: usize = 4096;
@@ -33,7 +36,7 @@ impl Login {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Logins {
     by_token: OrdMap<TokenHash, Login>,
-    /// The logins of each generation, the oldest first.
+    /// The logins of each generation, in the order in which they were added or prolonged.
     by_generation: OrdMap<u64, Vector<Login>>,
 }
 
@@ -61,6 +64,24 @@ impl Logins {
             self.by_token.remove(&oldest.token);
             own.pop_front();
             are_too_many = false;
+        }
+    }
+
+    /// Lets those of `tokens` that are valid at `now_ms` last until `expires_ms`.
+    pub(super) fn prolong(&mut self, tokens: &[TokenHash], now_ms: u64, expires_ms: u64) {
+        let from = if planted(Bug::ReviveLogin) { 0 } else { now_ms.saturating_add(1) };
+        let found = tokens.iter().filter_map(|token| self.get(token));
+        let old: Vec<Login> =
+            found.filter(|it| (from..expires_ms).contains(&it.expires_ms)).collect();
+        for login in &old {
+            self.by_token.remove(&login.token);
+        }
+        for generation in old.iter().map(|it| it.generation).collect::<BTreeSet<_>>() {
+            let own = self.by_generation.entry(generation).or_default();
+            *own = own.iter().filter(|it| self.by_token.contains_key(&it.token)).copied().collect();
+        }
+        for login in old {
+            self.insert(Login { expires_ms, ..login });
         }
     }
 

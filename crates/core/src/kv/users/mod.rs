@@ -7,6 +7,7 @@
 mod draft;
 mod edit;
 mod index;
+mod known;
 mod logins;
 mod replica;
 mod table;
@@ -20,6 +21,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::draft::Draft;
 pub use self::edit::Edit;
 use self::index::Index;
+#[doc(hidden)]
+pub use self::known::{KnownLogins, Lifetime};
 pub use self::logins::Login;
 use self::logins::Logins;
 pub use self::replica::{Attempts, Fetched, Replica, Setback};
@@ -92,6 +95,8 @@ impl Users {
                 return Err(Refusal::WrongPassword);
             }
             self.logins.add(*login, *now_ms);
+        } else if let Edit::Prolong { tokens, now_ms, expires_ms } = edit {
+            self.logins.prolong(tokens, *now_ms, *expires_ms);
         } else if *edit == Edit::ForgetLogins {
             self.logins = Logins::default();
         } else {

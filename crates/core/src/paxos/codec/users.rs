@@ -35,7 +35,7 @@ alternatives! {
         4 = DeleteUser(name), 5 = SetPassword(name, hash), 6 = GrantRole(name, role),
         7 = RevokeRole(name, role), 8 = AddRole(name), 9 = DeleteRole(name),
         10 = Permit(name, permission), 11 = Forbid(name, keys), 12 = LogIn { login, now_ms },
-        13 = ForgetLogins
+        13 = ForgetLogins, 14 = Prolong { tokens, now_ms, expires_ms }
     }
 }
 

@@ -518,8 +518,8 @@ impl StateMachine {
     /// Whether all learners know `request`. An older program refuses an unknown one as malformed,
     /// so this one must do the same.
     fn is_in_force(&self, request: &Request) -> bool {
-        if let Request::Users(_) = request {
-            return self.format >= FormatVersion::USERS;
+        if let Request::Users(edit) = request {
+            return self.format >= edit.format();
         }
         let inner = if let Request::Within(_, inner) = request { inner } else { request };
         if let Request::LargeTxn(..) = inner {

@@ -1,0 +1,75 @@
+//! Writes logins into the log, and prolongs those that are in use.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::{CallError, KvClient};
+use crate::kv::Request as Change;
+use crate::kv::users::{Edit, Lifetime, Login, TokenHash};
+
+impl KvClient {
+    /// Adds a login for the user with this `generation`.
+    pub(crate) async fn add_login(
+        &self,
+        token: TokenHash,
+        generation: u64,
+    ) -> Result<Login, CallError> {
+        let now_ms = self.shared.clock.unix_ms();
+        let login = Login::new(token, generation, self.lifetime().end_after(now_ms));
+        self.edit_logins(Edit::LogIn { login, now_ms }).await?;
+        Ok(login)
+    }
+
+    /// Prolongs logins until the node stops.
+    pub(crate) fn start_prolonging(self) {
+        let shared = self.shared.clone();
+        shared.tracker.spawn(shared.stop.clone().run_until_cancelled_owned(async move {
+            let _guard = self.shared.failed.on_panic("task that prolongs logins");
+            Box::pin(self.prolong()).await
+        }));
+    }
+
+    async fn prolong(&self) -> Option<()> {
+        let mut changes = self.shared.config_changes();
+        loop {
+            let (users, lifetime) = (self.shared.access.guard().users.clone()?, self.lifetime());
+            users.logins().lifetime = lifetime;
+            let now_ms = self.shared.clock.unix_ms();
+            let edits: Vec<_> = std::iter::from_fn(|| users.logins().take_uses(now_ms)).collect();
+            if edits.is_empty() {
+                tokio::select! {
+                    () = users.used.notified() => {}
+                    open = changes.changed() => open.ok()?,
+                }
+                continue;
+            }
+            for (edit, tokens) in edits {
+                match self.edit_logins(edit).await {
+                    Ok(()) => {
+                        let confirmations = &self.shared.access.confirmations;
+                        join_all(tokens.into_iter().map(|it| confirmations.next(Some(it)))).await;
+                    }
+                    // Format version 9 is not in force yet.
+                    Err(CallError::Refused(_)) => {}
+                    Err(_) => {
+                        for token in &tokens {
+                            users.use_login(token);
+                        }
+                    }
+                }
+            }
+            sleep(Duration::from_millis(lifetime.pause_ms())).await;
+        }
+    }
+
+    async fn edit_logins(&self, edit: Edit) -> Result<(), CallError> {
+        self.change(Change::Users(Box::new(edit)), self.shared.client_timeout()).await.map(drop)
+    }
+
+    fn lifetime(&self) -> Lifetime {
+        let etcd = &self.shared.config().etcd;
+        Lifetime { lasts_ms: etcd.login_s * 1000, is_prolonged: etcd.prolong_logins }
+    }
+}
