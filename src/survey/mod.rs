@@ -29,6 +29,7 @@ mod fixture;
 mod hosts;
 pub(crate) mod limits;
 mod live;
+mod logins;
 mod measured;
 mod members;
 mod progress;
@@ -49,6 +50,7 @@ pub(crate) use edit::PendingEdit;
 pub(crate) use entrances::closed_entrance;
 pub use findings::Kind;
 pub use live::{Live, Source};
+pub(crate) use logins::FailingLogins;
 pub use members::id_in;
 pub use surveyor::Surveyor;
 

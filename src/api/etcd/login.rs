@@ -1,5 +1,7 @@
 //! Serves etcd's login, and tells whether callers need one.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use uuid::Uuid;
 
@@ -39,6 +41,8 @@ impl Etcd {
             let is_user = guard.table().is_some_and(|it| it.users.contains_key(&request.name));
             let whose = if is_user { format!(" of {}", request.name) } else { String::new() };
             access.audit_refusal(Origin::current(), "login", &format!("wrong password{whose}"));
+            let address = Origin::current().and_then(|origin| origin.address);
+            access.login_failures.add(is_user.then_some(request.name), address, Instant::now());
             return Err(Refusal::WrongPassword.into());
         };
         Ok(AuthenticateResponse { header: self.member().header(Revision::ZERO), token })

@@ -140,6 +140,10 @@ export const FINDINGS = {
         `${all(nodes)} ${fits(nodes, "ignora", "ignoram")} os usuários do cluster.`,
         "Escreva `users: true` na seção `api:` da configuração desses nós e reinicie-os.",
     ],
+    logins_fail: (nodes, value) => [
+        `Os logins de um usuário continuam falhando em ${all(nodes)}: ${value} até agora.`,
+        "`paxosd why` mostra o usuário. Passe a senha atual para esse programa, ou pare-o.",
+    ],
     tokens_differ: (nodes) => [
         `${all(nodes)} ${fits(nodes, "tem", "têm")} tokens ou permissões diferentes dos outros nós.`,
         "Copie o arquivo de tokens mais recente para todas as máquinas.",

@@ -5,19 +5,23 @@
 //! - `files` reads them, and says what is wrong with them; `callers` those of a separate port.
 //! - `inspection` does that for all nodes, for `paxosd check`.
 //! - `users` keeps the copy of the users in the log, and `passwords` checks theirs.
+//! - `failures` counts wrong passwords.
 
 mod callers;
+mod failures;
 mod files;
 mod inspection;
 mod passwords;
 mod users;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use self::failures::LoginFailures;
 use self::files::read_again;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
@@ -47,6 +51,7 @@ pub struct Access {
     /// Whether the node has started with `api.users`.
     pub(crate) obeys_users: bool,
     pub(super) confirmations: Confirmations,
+    pub(crate) login_failures: LoginFailures,
 }
 
 /// Why the node does not use files as they are.
@@ -143,6 +148,7 @@ impl Access {
             "tokens": self.guard().tokens.as_ref().map(Tokens::digest).unwrap_or_default(),
             "users": self.guard().table().map(|table| table.users.len()),
             "obeys_users": self.obeys_users,
+            "failing_logins": self.login_failures.report(Instant::now()),
         })
     }
 

@@ -1,7 +1,7 @@
 //! Hashes and checks passwords, one at a time, so that logins never take more than one core.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{self, Arc, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,9 @@ const WAITING_MAX: usize = 256;
 /// With more correct passwords, a queue forgets all.
 const REMEMBERED_MAX: usize = 1024;
 
+/// With more refused logins, the node forgets all. bcrypt needs an hour for so many.
+const REFUSED_MAX: usize = 16_384;
+
 /// After a wrong password, bcrypt rests for so many times as long as it has worked, up to a limit.
 const REST_FACTOR: u32 = 4;
 const REST_MAX: Duration = Duration::from_millis(300);
@@ -46,12 +49,25 @@ pub(crate) struct Passwords {
     /// Held while bcrypt runs. After a wrong password, it says when the next check may begin.
     turn: Arc<Mutex<Option<Instant>>>,
     queues: [Queue; QUEUES],
+    refused: Arc<Refused>,
+}
+
+/// The digests of the logins that bcrypt has refused. Only these skip the queue, so a new guess
+/// always waits. The name is part of a digest: otherwise all unknown users would share one, and a
+/// quick refusal would reveal that a name does not exist.
+#[derive(Debug, Default)]
+struct Refused(sync::Mutex<BTreeSet<TokenHash>>);
+
+impl Refused {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<TokenHash>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[derive(Debug)]
 struct Queue {
     places: Semaphore,
-    /// The digests of hashes with their correct passwords. Only the first login of the queue may
+    /// The digests of correct logins. Only the first login of the queue may
     /// look, so they do not make guessing faster.
     correct: Arc<Mutex<BTreeSet<TokenHash>>>,
 }
@@ -81,14 +97,18 @@ impl Passwords {
         password: &str,
         stored: Bytes,
     ) -> Result<bool, Busy> {
-        let [number, ..] = hash(name.as_bytes());
+        let name @ [number, ..] = hash(name.as_bytes());
+        let password: Vec<u8> = password.bytes().take(PASSWORD_BYTES_MAX).collect();
+        let digest = hash(&[&name, &hash(&stored), &*password].concat());
+        let refused = self.refused.clone();
+        if refused.lock().contains(&digest) {
+            return Ok(false);
+        }
         let queue = self.queues.get(usize::from(number) % QUEUES).ok_or(Busy)?;
         let _place = queue.places.try_acquire().map_err(|_| Busy)?;
-        let password: Vec<u8> = password.bytes().take(PASSWORD_BYTES_MAX).collect();
-        let digest = hash(&[&hash(&stored), &*password].concat());
         let (mut correct, turn) = (queue.correct.clone().lock_owned().await, self.turn.clone());
-        if correct.contains(&digest) {
-            return Ok(true);
+        if correct.contains(&digest) || refused.lock().contains(&digest) {
+            return Ok(correct.contains(&digest));
         }
         // It holds up the queue even if its caller goes.
         let checked = spawn_blocking(move || {
@@ -103,10 +123,11 @@ impl Passwords {
             });
             let rest = (begun.elapsed() * REST_FACTOR).min(REST_MAX);
             *rests_until = (!is_correct).then(|| Instant::now() + rest);
-            if correct.len() == REMEMBERED_MAX {
-                correct.clear();
+            if is_correct {
+                remember(&mut correct, digest, REMEMBERED_MAX);
+            } else {
+                remember(&mut refused.lock(), digest, REFUSED_MAX);
             }
-            correct.extend(is_correct.then_some(digest));
             is_correct
         });
         checked.await.map_err(|_| Busy)
@@ -118,6 +139,13 @@ fn verify(password: &[u8], stored: &[u8]) -> Option<bool> {
     let stored = str::from_utf8(stored).ok()?;
     stored.parse::<HashParts>().ok().filter(|parts| parts.get_cost() <= COST_MAX)?;
     bcrypt::verify(password, stored).ok()
+}
+
+fn remember(digests: &mut BTreeSet<TokenHash>, digest: TokenHash, most: usize) {
+    if digests.len() == most {
+        digests.clear();
+    }
+    digests.insert(digest);
 }
 
 fn bcrypt_of(password: &[u8]) -> Bytes {
@@ -166,5 +194,19 @@ mod tests {
         let mut flood: Vec<_> = (0..WAITING_MAX).map(|_| login("ann")).collect();
         assert!(flood.iter_mut().all(|it| it.now_or_never().is_none()));
         assert_eq!(["ann", "bob"].map(|it| login(it).now_or_never()), [Some(Err(Busy)), None]);
+    }
+
+    #[tokio::test]
+    async fn only_the_same_refused_login_skips_the_queue() {
+        let passwords = Passwords::default();
+        assert_eq!(passwords.is_correct("ann", "old", Bytes::new()).await, Ok(false));
+        let _turn = passwords.turn.lock().await;
+        let at_once = |name, password, stored| {
+            passwords.is_correct(name, password, Bytes::from_static(stored)).now_or_never()
+        };
+        assert_eq!(at_once("ann", "guess", b""), None);
+        assert_eq!(at_once("ann", "old", b"another hash"), None);
+        assert_eq!(at_once("bob", "old", b""), None);
+        assert_eq!(at_once("ann", "old", b""), Some(Ok(false)));
     }
 }

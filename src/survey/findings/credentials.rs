@@ -7,6 +7,7 @@ use serde::Deserialize;
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::http::tls::{Expiry, Position, Renewal};
+use crate::survey::FailingLogins;
 use crate::survey::ask::{ACCESS, AskedNode};
 use crate::survey::cluster::Finding;
 
@@ -26,6 +27,7 @@ pub(in crate::survey) struct Credentials {
     users: Option<u64>,
     /// Whether `auth enable` is in force, by the log of a learner in its process.
     users_enabled: bool,
+    failing_logins: Vec<FailingLogins>,
 }
 
 impl Picture<'_> {
@@ -33,7 +35,32 @@ impl Picture<'_> {
         found.certain.extend(self.credentials_refused());
         found.certain.extend(self.certificates_expire());
         found.certain.extend(self.users_ignored());
+        found.certain.extend(self.logins_fail());
         found.doubtful.extend(self.tokens_differ());
+    }
+
+    /// One finding for each user.
+    fn logins_fail(&self) -> Vec<Finding> {
+        let mut users = BTreeMap::new();
+        for seen in self.nodes {
+            for series in seen.state().iter().flat_map(|it| &it.credentials.failing_logins) {
+                let user = users.entry(series.user.clone());
+                let (nodes, count, _) = user.or_insert((Vec::new(), 0, series.address));
+                nodes.push(seen);
+                *count += series.count;
+            }
+        }
+        let advice = "Give that program the current name and password, or stop it. The lines with \
+                      `audit` in the log have all addresses.";
+        let findings = users.into_iter().map(|(user, (nodes, count, address))| {
+            let user = user.map_or("unknown users".to_owned(), |it| {
+                format!("the user `{}`", it.escape_debug())
+            });
+            let from = address.map(|it| format!(", for example from {it}")).unwrap_or_default();
+            let text = format!("Logins of {user} keep failing: {count} so far{from}.");
+            finding(Kind::LoginsFail, &nodes, text, advice).with_value(count)
+        });
+        findings.collect()
     }
 
     fn users_ignored(&self) -> Option<Finding> {

@@ -180,6 +180,8 @@ kinds! {
     ArchiveLate = "archive_late", Warning;
     /// The host of a node does not resolve.
     HostUnresolved = "host_unresolved", Warning;
+    /// The logins of a user keep failing.
+    LoginsFail = "logins_fail", Warning;
 }
 
 /// The findings of a survey.
