@@ -24,8 +24,9 @@ impl From<CallError> for Error {
             CallError::TooManyInFlight(_)
             | CallError::TooManyReads
             | CallError::NotApplied { why: Rejection::Busy, .. } => too_many_requests(),
-            CallError::TooManyWatches => Self::new(Code::ResourceExhausted, error.to_string()),
-            CallError::RangeAborted => Self::unavailable(error.to_string()),
+            CallError::TooManyWatches | CallError::RangeAborted => {
+                Self::unavailable(error.to_string())
+            }
             CallError::Unknown { .. } | CallError::RepeatedWithoutDetails(_) => Self::timed_out(),
             CallError::Stopping
             | CallError::NotApplied { .. }
@@ -74,6 +75,27 @@ pub(super) fn too_many_requests() -> Error {
     Error::new(Code::ResourceExhausted, "etcdserver: too many requests")
 }
 
+/// The form of `error` after which etcd's Go client repeats a call that does no harm twice. It
+/// retries only `Unavailable`.
+pub(super) fn repeatable(error: Error) -> Error {
+    if error == too_many_requests() {
+        Error::unavailable("too many requests; try again")
+    } else {
+        error
+    }
+}
+
+/// The same for a login. That client logs in for each new stream, and then drops the code of any
+/// error with one of etcd's own texts. So it would close its watches for good.
+pub(super) fn repeatable_login(error: Error) -> Error {
+    match error.text.strip_prefix("etcdserver: ") {
+        Some(why) if matches!(error.code, Code::Unavailable | Code::ResourceExhausted) => {
+            Error::unavailable(format!("cannot log in now: {why}"))
+        }
+        Some(_) | None => error,
+    }
+}
+
 /// The answer to a call that was refused before anybody looked at its message.
 pub(in crate::api) fn refused(headers: &HeaderMap, denial: &Denial) -> Response<Body> {
     Format::of(headers).refuse(&denied(denial, headers.contains_key(AUTHORIZATION)))
@@ -117,5 +139,20 @@ pub(super) fn error_of(problem: &Problem) -> Error {
         StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => Error::timed_out(),
         status if status.is_server_error() => Error::unavailable(text()),
         _ => Error::invalid(text()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_passing_failure_of_a_login_is_retried() {
+        for passing in [Busy.into(), Error::timed_out(), CallError::Stopping.into()] {
+            let Error { code, text } = repeatable_login(passing);
+            assert!(code == Code::Unavailable && !text.starts_with("etcdserver"), "{text}");
+        }
+        assert_eq!(repeatable_login(Refusal::WrongPassword.into()), Refusal::WrongPassword.into());
+        assert_eq!(repeatable(CallError::TooManyReads.into()).code, Code::Unavailable);
     }
 }

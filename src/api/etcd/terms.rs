@@ -7,6 +7,7 @@ use hyper::header::{HeaderMap, HeaderName};
 use tokio::time::{Instant, sleep_until};
 
 use super::admin::NO_LEADER;
+use super::error::{repeatable, repeatable_login};
 use super::format::Format;
 use crate::etcd::{Code, Error, Rpc};
 use crate::http::grpc;
@@ -93,7 +94,15 @@ impl Terms {
     /// at the caller's deadline, and may notice that first.
     pub(super) fn explain(&self, error: Error) -> Error {
         let is_late = self.time_left().is_some_and(|left| left.is_zero());
-        if is_late && error.code == Code::Unavailable { deadline_exceeded() } else { error }
+        if is_late && error.code == Code::Unavailable {
+            deadline_exceeded()
+        } else if is_write(self.rpc) || error.text == NO_LEADER {
+            error
+        } else if self.rpc == Rpc::Authenticate {
+            repeatable_login(error)
+        } else {
+            repeatable(error)
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Etcd;
 use super::admin::NO_LEADER;
 use super::chunks::Chunks;
+use super::error::repeatable;
 use super::format::{Answers, Format, Requests};
 use super::lease::stopped;
 use crate::budget::hold;
@@ -99,7 +100,7 @@ impl Etcd {
             () = PollOnWake::new(closing.cancelled()) => Err(stopped()),
             ended = served => ended,
         };
-        answers.end(ended).await;
+        answers.end(ended.map_err(repeatable)).await;
     }
 }
 
