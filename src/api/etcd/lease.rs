@@ -1,22 +1,17 @@
-//! Serves etcd's calls for leases: grant, revoke, keep alive, time to live and list.
+//! Serves etcd's calls for leases: grant, revoke, time to live and list.
 
-use std::collections::VecDeque;
-use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use hyper::Response;
 
-use super::format::{Answers, Format, Requests, json_stream};
+use super::format::Format;
 use super::{Etcd, unexpected};
 use crate::api::response::{answer_with, is_short};
 use crate::etcd::Error;
 use crate::etcd::messages::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use crate::http::Body;
 use crate::kv::{
@@ -25,9 +20,6 @@ use crate::kv::{
 
 /// The shortest time that a lease can last, in seconds. Its holder must have time to renew it.
 const TTL_MIN: i64 = 2;
-
-/// Leases of one stream that are renewed at the same time.
-const RENEWALS_MAX: usize = 64;
 
 impl Etcd {
     pub(super) async fn grant(
@@ -55,7 +47,7 @@ impl Etcd {
     }
 
     /// The TTL to report to the holder of a lease, whose request arrived at `begin`.
-    fn told(&self, ttl: u64, begin: Duration) -> Result<i64, Error> {
+    pub(super) fn told(&self, ttl: u64, begin: Duration) -> Result<i64, Error> {
         let elapsed = self.service.shared.clock.uptime().saturating_sub(begin);
         let ttl = told_ttl(ttl, elapsed).ok_or_else(Error::timed_out)?;
         Ok(i64::try_from(ttl).unwrap_or(i64::MAX))
@@ -68,70 +60,6 @@ impl Etcd {
         let lease = LeaseId::new(request.ID).ok_or(Refusal::LeaseNotFound)?;
         let changed = self.change(Change::Revoke(lease)).await?;
         Ok(LeaseRevokeResponse { header: self.member().header(changed.after) })
-    }
-
-    /// Renews leases for a caller that has sent all its requests. If one fails, so does the call:
-    /// clients that look for a lease in the answer would take an error there for its end.
-    pub(super) async fn keep_alive_once(&self, requests: &Bytes) -> Result<Response<Body>, Error> {
-        let mut requests = Requests::of_json(requests)?;
-        let mut renewed = Vec::new();
-        while let Some(LeaseKeepAliveRequest { ID: id }) = requests.next().await? {
-            renewed.push(self.renew(id).await?);
-        }
-        Ok(json_stream(&renewed))
-    }
-
-    /// Renews leases, many at the same time, and answers in the order in which the caller asks.
-    pub(super) async fn keep_alive(
-        self,
-        mut requests: Requests<LeaseKeepAliveRequest>,
-        mut answers: Answers,
-    ) {
-        let closing = self.service.shared.closing.clone();
-        let renewed = async {
-            let (mut renewals, mut may_ask) = (VecDeque::new(), true);
-            while may_ask || !renewals.is_empty() {
-                let is_below_max = renewals.len() < RENEWALS_MAX;
-                tokio::select! {
-                    // The first renewal begins before a bad request can end the stream.
-                    biased;
-                    renewed = first(&mut renewals) => {
-                        renewals.pop_front();
-                        answers.send(&renewed?).await;
-                    }
-                    request = requests.next(), if may_ask && is_below_max => match request? {
-                        Some(request) => {
-                            let etcd = self.clone();
-                            let renewal = async move { etcd.renew(request.ID).await }.boxed();
-                            let is_first = renewals.is_empty();
-                            renewals.push_back(if is_first { renewal } else { spawned(renewal) });
-                        }
-                        None => may_ask = false,
-                    },
-                }
-            }
-            Ok(())
-        };
-        let renewed = closing.run_until_cancelled(renewed).await;
-        answers.end(self.audited(renewed.unwrap_or_else(|| Err(stopped())))).await;
-    }
-
-    /// Renews a lease. One that has ended has no time left.
-    async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let begin = self.service.shared.clock.uptime();
-        self.service.shared.access.use_login_of(&self.caller);
-        let Some(lease) = LeaseId::new(id) else {
-            let header = self.member().header(self.revision().await?);
-            return Ok(LeaseKeepAliveResponse { header, ID: id, TTL: 0 });
-        };
-        let changed = self.change(Change::Renew(lease)).await?;
-        let ttl = match changed.answer {
-            Some(Answer::Lease(0)) => 0,
-            Some(Answer::Lease(ttl)) => self.told(ttl, begin)?,
-            Some(_) | None => return Err(Error::timed_out()),
-        };
-        let header = self.member().header(changed.after);
-        Ok(LeaseKeepAliveResponse { header, ID: id, TTL: ttl })
     }
 
     pub(super) async fn time_to_live(
@@ -179,21 +107,6 @@ impl Etcd {
         })
         .await
         .ok_or_else(stopped)
-    }
-}
-
-type Renewal = BoxFuture<'static, Result<LeaseKeepAliveResponse, Error>>;
-
-/// Gives a renewal a task, so that it goes on while an earlier one or the caller is slow.
-fn spawned(renewal: Renewal) -> Renewal {
-    tokio::spawn(renewal).map(|ended| ended.unwrap_or_else(|_| Err(Error::timed_out()))).boxed()
-}
-
-/// Waits for the first renewal, if there is one.
-async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveResponse, Error> {
-    match renewals.front_mut() {
-        Some(renewal) => renewal.await,
-        None => pending().await,
     }
 }
 

@@ -14,6 +14,7 @@ mod login;
 mod members;
 mod pace;
 mod range;
+mod renewals;
 mod request;
 mod snapshot;
 mod terms;
