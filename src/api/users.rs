@@ -44,6 +44,8 @@ pub(super) enum UsersError {
     OldFormat,
     #[error("all nodes must run with `api.users: true`, and these do not: {}", .0.join(", "))]
     Ignored(Vec<String>),
+    #[error("all nodes must run for this, and these do not answer: {}", .0.join(", "))]
+    Silent(Vec<String>),
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -146,9 +148,21 @@ impl UsersService {
     async fn check_all_obey(&self) -> Result<(), UsersError> {
         let (shared, config) = (&self.shared, self.shared.config());
         let others = config.nodes.iter().filter(|node| !shared.neighbours.has(node.id));
-        let asked: Vec<_> = others.map(|node| name_unless_obeying(&shared.http, node)).collect();
-        let names: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
-        if names.is_empty() { Ok(()) } else { Err(UsersError::Ignored(names)) }
+        let asked: Vec<_> = others.map(|node| ask_whether_obeying(&shared.http, node)).collect();
+        let answers = join_all(asked).await;
+        let [ignoring, silent] = [Some(false), None].map(|wanted| {
+            let nodes = answers.iter().filter(|(_, obeys)| *obeys == wanted);
+            nodes.map(|(name, _)| name.clone()).collect::<Vec<_>>()
+        });
+        if !ignoring.is_empty() {
+            return Err(UsersError::Ignored(ignoring));
+        }
+        // etcd's flags give every member the setting.
+        if silent.is_empty() || config.callers.separate {
+            Ok(())
+        } else {
+            Err(UsersError::Silent(silent))
+        }
     }
 
     fn is_in_file(&self, name: &str) -> bool {
@@ -192,10 +206,12 @@ const fn check_on(access: &Access) -> Result<(), UsersError> {
     if access.obeys_users { Ok(()) } else { Err(UsersError::Off) }
 }
 
-async fn name_unless_obeying(http: &HttpClient, node: &NodeConfig) -> Option<String> {
+/// The name of `node`, and its answer if it gives one.
+async fn ask_whether_obeying(http: &HttpClient, node: &NodeConfig) -> (String, Option<bool>) {
     let address = Address::new(&node.host, node.api_port);
     let reply = http.get(&address, "/peer/users", 6 * PATIENCE).await;
-    (!reply.is_ok_and(|reply| reply.status == StatusCode::OK)).then(|| node.name.clone())
+    let status = reply.ok().map(|reply| reply.status).filter(|it| !it.is_server_error());
+    (node.name.clone(), status.map(|it| it == StatusCode::OK))
 }
 
 fn not_ready(error: &UsersError) -> Problem {

@@ -58,7 +58,7 @@ impl From<UsersError> for Error {
             UsersError::Call(error) => error.into(),
             // Older versions answer with this code.
             UsersError::Off => Self::new(Code::Unimplemented, error.to_string()),
-            UsersError::OldFormat | UsersError::Ignored(_) => {
+            UsersError::OldFormat | UsersError::Ignored(_) | UsersError::Silent(_) => {
                 Self::new(Code::FailedPrecondition, error.to_string())
             }
         }

@@ -47,6 +47,8 @@ pub(super) fn translate(
     // Until `auth enable`, etcd lets every caller do everything.
     document.set("api", "users", true);
     document.set("api", "admin_calls", true);
+    // etcdctl lists the members before it logs in.
+    document.set("api", "open_member_list", true);
     document.set("etcd", "metrics", true);
     document.set("etcd", "quorum_health", true);
     document.set("etcd", "login_s", login_s(flags)?);

@@ -189,7 +189,7 @@ fn enabled_but_for_client2(change: impl FnOnce(&mut Cluster)) -> Cluster {
     let auth = |call| ask(first, "", &format!("POST /v3/auth/{call}"), &root);
     assert_eq!(["user/add", "user/grant"].map(|call| auth(call).status), [200; 2]);
     cluster.terminate("client2");
-    assert!(auth("enable").body.contains("these do not: client2"));
+    assert!(auth("enable").body.contains("these do not answer: client2"));
     cluster.start_node("client2");
     cluster.wait_healthy("client2");
     assert_eq!(auth("enable").status, 200);
