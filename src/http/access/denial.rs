@@ -32,6 +32,11 @@ fn problem_of(denial: Denial) -> Problem {
         Denial::NoTls => Problem::forbidden("TLS required")
             .detail("this node takes encrypted calls only")
             .hint("write https:// in front of its address"),
+        Denial::UnknownCertificate(name) if name.is_empty() => {
+            Problem::unauthorized("Unknown certificate")
+                .detail("the subject of the certificate has no common name in ASCII or UTF-8")
+                .hint("send a token, or use a certificate with the user's name as its CN")
+        }
         Denial::UnknownCertificate(name) => Problem::unauthorized("Unknown certificate")
             .detail(format!("no user and no entry of the file has the common name `{name}`"))
             .hint("send a token, or add an entry with the option --common-name of `paxosd token`"),

@@ -27,7 +27,7 @@ const LOCALHOST: &str = "localhost";
 pub struct Certificate {
     /// The DNS names for which it is valid.
     names: Vec<String>,
-    /// Empty unless its subject has exactly one.
+    /// Empty if its subject has none.
     common_name: Arc<str>,
     /// Whether it is good for servers. That of a caller need not be.
     is_for_servers: bool,
@@ -130,7 +130,7 @@ impl Certificate {
         })
     }
 
-    /// The common name of its subject. It is empty if there is none, or more than one.
+    /// The common name of its subject, or an empty text. Of several, the last counts, as in etcd.
     #[must_use]
     pub const fn common_name(&self) -> &Arc<str> {
         &self.common_name
@@ -224,7 +224,5 @@ pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
 }
 
 fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
-    let mut names = certificate.subject().iter_common_name();
-    let first = names.next()?;
-    names.next().is_none().then_some(first)?.as_str().ok()
+    certificate.subject().iter_common_name().last()?.as_str().ok()
 }

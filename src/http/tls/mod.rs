@@ -3,13 +3,14 @@
 //! - `certificate` finds out whose certificate a peer has shown.
 //! - `current` has the certificates that count now.
 //! - `expiry` finds out when a chain stops working.
-//! - [`pem`] explains what is wrong with a file, and `refusal` why a handshake has failed.
+//! - [`pem`] explains what is wrong with a file, and `refusal` and `verifier` why a handshake has failed.
 
 mod certificate;
 mod current;
 mod expiry;
 pub mod pem;
 mod refusal;
+mod verifier;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,6 +41,7 @@ pub(crate) use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
 pub use self::refusal::why_refused;
 use self::refusal::{cause, fault, is_about_time};
+use self::verifier::Explaining;
 use super::http2::PROTOCOLS;
 use super::stream::{Socket, Stream};
 
@@ -368,12 +370,13 @@ impl Certificates {
         let Some(rustls::Error::InvalidCertificate(wrong)) = cause(error) else { return "" };
         if matches!(wrong, InvalidPurpose | InvalidPurposeContext { .. }) {
             "; that of a caller needs only `clientAuth`"
+        } else if *wrong == UnknownIssuer && self.are_for_callers {
+            ", or the caller has left out an intermediate certificate"
         } else if matches!(wrong, UnknownIssuer | BadSignature)
             && self.pem().client_authorities.is_some()
             && !self.are_for_callers
         {
-            "; a caller needs one from tls.client_ca_file, with its intermediate certificates, and \
-             RSA keys need 2048 bits"
+            "; a caller needs one from tls.client_ca_file, with its intermediate certificates"
         } else {
             ""
         }
@@ -412,7 +415,7 @@ fn server(
 ) -> Result<ServerConfig, rustls::Error> {
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(callers)
+        .with_client_cert_verifier(Arc::new(Explaining(callers)))
         .with_single_cert(chain, key)?;
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;

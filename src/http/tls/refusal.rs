@@ -5,6 +5,8 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError};
 
+use super::verifier::ShortKey;
+
 /// Whether a certificate is only refused for the time of day.
 pub(super) fn is_about_time(wrong: &CertificateError) -> bool {
     matches!(
@@ -115,6 +117,7 @@ pub(super) fn fault(wrong: &CertificateError) -> String {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is not made for both servers and clients (extended key usage)"
         }
+        CertificateError::Other(other) if other.0.is::<ShortKey>() => return other.to_string(),
         other => {
             let name = format!("{other:?}");
             let known = OTHER_FAULTS.iter().find(|(part, _)| name.contains(part));

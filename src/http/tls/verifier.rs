@@ -1,0 +1,95 @@
+//! Checks the certificates of callers as the library does, but names a key that is too short. The
+//! library reports that as a bad signature, like a certificate from another CA.
+
+use std::sync::Arc;
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
+use x509_parser::parse_x509_certificate;
+use x509_parser::public_key::PublicKey;
+
+const RSA_BITS_MIN: usize = 2048;
+
+/// Begins the ids of all signatures with RSA.
+const RSA: &str = "1.2.840.113549.1.1.";
+
+#[derive(Debug)]
+pub(super) struct Explaining(pub(super) Arc<dyn ClientCertVerifier>);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ShortKey {
+    #[error("has an RSA key below {RSA_BITS_MIN} bits; create it again with a longer key")]
+    Own,
+    #[error("is from a CA with an RSA key below {RSA_BITS_MIN} bits; use a CA with a longer key")]
+    OfCa,
+}
+
+impl ClientCertVerifier for Explaining {
+    fn offer_client_auth(&self) -> bool {
+        self.0.offer_client_auth()
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.0.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.0.verify_client_cert(own, between, now);
+        verified.map_err(|error| between.iter().fold(explained(error, own), explained))
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls12_signature(message, own, signed).map_err(|it| explained(it, own))
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls13_signature(message, own, signed).map_err(|it| explained(it, own))
+    }
+}
+
+fn explained(error: Error, certificate: &CertificateDer<'_>) -> Error {
+    match short_key_in(certificate) {
+        Some(short) if error == CertificateError::BadSignature.into() => {
+            CertificateError::Other(OtherError(Arc::new(short))).into()
+        }
+        Some(_) | None => error,
+    }
+}
+
+fn short_key_in(certificate: &CertificateDer<'_>) -> Option<ShortKey> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    // Such a signature is as long as the key that has made it.
+    let is_signed_by_rsa = parsed.signature_algorithm.algorithm.to_id_string().starts_with(RSA);
+    if is_signed_by_rsa && parsed.signature_value.data.len() * 8 < RSA_BITS_MIN {
+        return Some(ShortKey::OfCa);
+    }
+    let PublicKey::RSA(key) = parsed.public_key().parsed().ok()? else { return None };
+    (key.key_size() < RSA_BITS_MIN).then_some(ShortKey::Own)
+}
