@@ -179,6 +179,8 @@ api:
   # certificate_file: tls/{name}.crt  # the certificate of this node
   # key_file: tls/{name}.key    # the key of this certificate
   # client_ca_file: tls/ca.crt  # callers need a certificate from this CA, or a token
+  # peer_common_names: []       # (restart) the certificate of a node must also have such a common name
+  # peer_hostnames: []          # (restart) it must also be valid for such a host
 
 # What nodes write to standard error.
 log:

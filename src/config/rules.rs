@@ -220,6 +220,11 @@ impl Rules<'_> {
             let message = format!("there is no {missing}; TLS needs all three files");
             self.refuse(&KeyPath::top("tls"), message);
         }
+        let limits_peers = !tls.peer_common_names.is_empty() || !tls.peer_hostnames.is_empty();
+        if limits_peers && !(is_on && tls.mode == TlsMode::Required) {
+            let message = "peer_common_names and peer_hostnames need TLS in the mode `required`";
+            self.refuse(&KeyPath::top("tls"), message.to_owned());
+        }
         if !is_on && !tls.client_ca_file.is_empty() {
             let message = "callers show certificates only with TLS; write ca_file, \
                            certificate_file and key_file too";

@@ -404,6 +404,12 @@ section! {
         /// The file with the certificates of the CAs that vouch for callers. If it is set, every
         /// caller needs a certificate from one of them, or a token.
         client_ca_file: String = String::new(), [text], now;
+        /// If it is not empty, the certificate of a node must also have one of these common names.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        peer_common_names: Vec<String> = Vec::new(), [texts], next_start;
+        /// If it is not empty, the certificate of a node must also be valid for one of these hosts.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        peer_hostnames: Vec<String> = Vec::new(), [texts], next_start;
     }
 }
 

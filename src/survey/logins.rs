@@ -13,3 +13,10 @@ pub(crate) struct FailingLogins {
     /// Where the last one came from.
     pub(crate) address: Option<IpAddr>,
 }
+
+/// A way in which a caller could pass for a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Opening {
+    pub(crate) text: String,
+    pub(crate) advice: String,
+}

@@ -50,7 +50,7 @@ pub(crate) use edit::PendingEdit;
 pub(crate) use entrances::closed_entrance;
 pub use findings::Kind;
 pub use live::{Live, Source};
-pub(crate) use logins::FailingLogins;
+pub(crate) use logins::{FailingLogins, Opening};
 pub use members::id_in;
 pub use surveyor::Surveyor;
 

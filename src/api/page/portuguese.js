@@ -144,6 +144,10 @@ export const FINDINGS = {
         `Os logins de um usuário continuam falhando em ${all(nodes)}: ${value} até agora.`,
         "`paxosd why` mostra o usuário. Passe a senha atual para esse programa, ou pare-o.",
     ],
+    peer_port_open: (nodes) => [
+        `Um usuário pode se passar por um nó na porta de peers de ${all(nodes)} e ter todas as permissões.`,
+        "`paxosd why` mostra como fechar essa brecha sem parar o cluster.",
+    ],
     tokens_differ: (nodes) => [
         `${all(nodes)} ${fits(nodes, "tem", "têm")} tokens ou permissões diferentes dos outros nós.`,
         "Copie o arquivo de tokens mais recente para todas as máquinas.",

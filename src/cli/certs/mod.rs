@@ -233,7 +233,7 @@ pub(super) fn for_dev(dir: &Path, config: &Config) -> Result<config::Tls, Failur
         ca_file: file(CA_FILE),
         certificate_file: file("{name}.crt"),
         key_file: file("{name}.key"),
-        client_ca_file: config.tls.client_ca_file.clone(),
+        ..config.tls.clone()
     })
 }
 

@@ -5,18 +5,12 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf, absolute};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_yaml::Value;
 
 use super::{Flags, Members};
 use crate::cli::backup::Replacement;
 use crate::cli::exit::{Exit, Failure};
 use crate::config::{Config, Env, MachineConfig, variable};
-use crate::http::access::hash;
-
-/// etcd's default of `--initial-cluster-token`.
-pub(super) const TOKEN: &str = "etcd-cluster";
 
 const MEMBERS: &str = "members.yaml";
 
@@ -172,7 +166,7 @@ impl DataDir {
             let message = format!("another process uses {}", self.0.display());
             return Err(Failure::new(Exit::Refused, message).hint("stop it, or change --data-dir"));
         }
-        self.store_key(members, flags).map_err(failed)?;
+        super::key::store(self, members, flags).map_err(failed)?;
         if flags.joins()? {
             let marker = Config::join_marker_name(&members.own_machine());
             write(&self.0.join(marker), "").map_err(failed)?;
@@ -183,26 +177,10 @@ impl DataDir {
         list.and_then(|list| write(&self.0.join(MEMBERS), &list)).map_err(failed)?;
         Ok(lock)
     }
-
-    fn store_key(&self, members: &Members, flags: &mut Flags) -> io::Result<()> {
-        let (file, token) = (self.key_file(), flags.text("initial-cluster-token"));
-        // Only members that must find each other need a key that follows from their flags.
-        let random = members.is_alone().then(|| uuid::Uuid::new_v4().to_string());
-        let secret = random.as_deref().or(token).unwrap_or(TOKEN);
-        let key = URL_SAFE_NO_PAD.encode(hash(secret.as_bytes()));
-        if self.is_new() || !file.exists() {
-            return write(&file, &key);
-        }
-        if token.is_some() && random.is_none() && fs::read(&file)? != key.as_bytes() {
-            let file = file.display();
-            flags.warn(format!("the token of the first start counts, until you delete {file}"));
-        }
-        Ok(())
-    }
 }
 
 /// Leaves a file alone that has this text, so that a machine with a full disk starts.
-fn write(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }

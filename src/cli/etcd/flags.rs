@@ -158,7 +158,8 @@ impl Flags {
         let refusal = |why: String| wrong(format!("--config-file: {why}"));
         let section = serde_yaml::from_value::<Option<BTreeMap<String, Value>>>(section);
         for (key, value) in section.map_err(|it| refusal(it.to_string()))?.unwrap_or_default() {
-            let flag = Flag::named(&format!("{}{key}", prefix.unwrap_or_default()));
+            let name = format!("{}{key}", prefix.unwrap_or_default());
+            let flag = Flag::named(&name.replace("peer-allowed-", "peer-cert-allowed-"));
             match (&*key, flag, text_of(&value)) {
                 ("client-transport-security" | "discovery-config", ..) => {
                     self.read_section(Some(""), value)?;

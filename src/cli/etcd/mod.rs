@@ -1,11 +1,12 @@
 //! `paxosd etcd`: turns the flags of etcd into a configuration, and runs one machine with it.
 //!
 //! - `table` says what happens to each flag, and `flags` reads them.
-//! - `members` has the list of the first start, and `directory` keeps it.
+//! - `members` has the list of the first start, and `directory` keeps it. `key` makes their key.
 //! - `ports` and `settings` translate the other flags.
 
 mod directory;
 mod flags;
+mod key;
 mod members;
 mod ports;
 mod settings;

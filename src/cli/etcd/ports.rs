@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 
-use super::directory::TOKEN;
+use super::key::TOKEN;
 use super::members::{Machine, PEER_URL};
 use super::settings::Document;
 use super::{DataDir, Flags, Members, wrong};
@@ -72,6 +72,12 @@ pub(super) fn translate(
             let missing = || wrong(format!("a peer URL with https needs --{flag}"));
             document.set("tls", key, flags.path(flag).ok_or_else(missing)?);
         }
+        for (key, flag) in [
+            ("peer_common_names", "peer-cert-allowed-cn"),
+            ("peer_hostnames", "peer-cert-allowed-hostname"),
+        ] {
+            document.set("tls", key, Some(flags.list(flag)).filter(|it| !it.is_empty()));
+        }
         return Ok(());
     }
     refuse_unused(flags, "peer-", "listen-peer-urls")?;
@@ -123,7 +129,14 @@ fn translate_callers(
 
 /// Refuses the flags for TLS with this `prefix`, because no URL of the flag `urls` has it.
 fn refuse_unused(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure> {
-    for name in ["client-cert-auth", "trusted-ca-file", "cert-file", "key-file"] {
+    for name in [
+        "client-cert-auth",
+        "trusted-ca-file",
+        "cert-file",
+        "key-file",
+        "cert-allowed-cn",
+        "cert-allowed-hostname",
+    ] {
         if flags.text(&format!("{prefix}{name}")).is_some_and(|value| value != "false") {
             return Err(wrong(format!("--{prefix}{name} would protect nothing"))
                 .hint(format!("write https in --{urls}, or remove the flag")));

@@ -37,7 +37,8 @@ const TABLE: &[(Fate, &str)] = &[
         Restricts,
         "listen-client-urls listen-client-http-urls listen-peer-urls listen-metrics-urls \
          cert-file key-file trusted-ca-file client-cert-auth? peer-cert-file peer-key-file \
-         peer-trusted-ca-file peer-client-cert-auth? cipher-suites auth-token auth-token-ttl",
+         peer-trusted-ca-file peer-client-cert-auth? cipher-suites auth-token auth-token-ttl \
+         peer-cert-allowed-cn peer-cert-allowed-hostname",
     ),
     (
         Ignored("paxosd manages its own files"),
@@ -76,9 +77,8 @@ const TABLE: &[(Fate, &str)] = &[
     ),
     (
         Refused("paxosd cannot enforce this; limit access with a CA, users or a firewall"),
-        "client-crl-file peer-crl-file client-cert-allowed-hostname peer-cert-allowed-cn \
-         peer-cert-allowed-hostname host-whitelist=* tls-min-version=TLS1.2 \
-         tls-max-version=TLS1.3 enable-grpc-gateway?=true",
+        "client-crl-file peer-crl-file client-cert-allowed-hostname host-whitelist=* \
+         tls-min-version=TLS1.2 tls-max-version=TLS1.3 enable-grpc-gateway?=true",
     ),
     (
         Refused("give each port one certificate, with --cert-file and --peer-cert-file"),

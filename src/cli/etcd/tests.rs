@@ -49,7 +49,7 @@ fn sizes_and_times_become_settings_that_fit_together() {
 fn a_flag_that_restricts_access_is_never_ignored() {
     for (line, why) in [
         ("--client-crl-file a", "cannot enforce"),
-        ("ETCD_PEER_CERT_ALLOWED_CN=a", "cannot enforce"),
+        ("ETCD_PEER_CERT_ALLOWED_CN=a", "would protect nothing"),
         ("--tls-min-version TLS1.3", "cannot enforce"),
         ("--cipher-suites A --listen-client-urls https://h:1", "forbids suites"),
         ("--client-cert-auth", "would protect nothing"),

@@ -7,7 +7,7 @@ use super::admission::Identity;
 use super::proof::{Proof, SeparatePort, token_for};
 use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Tokens, Users, hash};
 use crate::http::problem::Problem;
-use crate::http::tls::{Certificate, Issuers, ListedNode, OpenedPlain, Secured};
+use crate::http::tls::{AllowedPeers, Certificate, Issuers, ListedNode, OpenedPlain, Secured};
 use crate::kv::users::{ROOT, Table};
 
 /// Decides about each call. Without tokens, users and a CA for callers, it allows everything.
@@ -32,6 +32,8 @@ pub struct Guard {
     pub unlisted: UnlistedRights,
     /// The users of the cluster, with `api.users`. The file of tokens is asked first.
     pub users: Option<Users>,
+    /// What the certificate of a node must have besides.
+    pub peers: AllowedPeers,
 }
 
 /// What the certificate of a node allows if the configuration does not list that node.
@@ -85,13 +87,16 @@ impl Guard {
         }
         let proof = self.proof_in(request);
         if needs_tls && needs == Needs::Node && !self.is_node(&proof, needs) {
+            let is_excluded = proof.certificate.as_ref().is_some_and(|it| !self.peers.include(it));
             let shown = proof.certificate.map_or("none".to_owned(), |it| it.to_string());
             return Err(Problem::forbidden("Certificate required")
                 .detail(format!(
                     "only nodes make this call, and they show their certificate; this caller has \
                      {shown}"
                 ))
-                .hint(if self.unlisted == UnlistedRights::All {
+                .hint(if is_excluded {
+                    "it does not fit tls.peer_common_names or tls.peer_hostnames of this node"
+                } else if self.unlisted == UnlistedRights::All {
                     "a node's certificate has its name, its host, localhost and 127.0.0.1"
                 } else {
                     "the configuration of this node must list the caller's machine"
@@ -254,6 +259,9 @@ impl Guard {
         else {
             return false;
         };
+        if !self.peers.include(certificate) {
+            return false;
+        }
         let admits_unlisted = match self.unlisted {
             UnlistedRights::All => true,
             UnlistedRights::BetweenNodes => needs == Needs::Node,

@@ -56,6 +56,21 @@ pub struct ListedNode {
     pub hosts: [String; 2],
 }
 
+/// What the certificate of a node must have besides its names. An empty list demands nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AllowedPeers {
+    pub(crate) common_names: Vec<String>,
+    pub(crate) hostnames: Vec<String>,
+}
+
+impl AllowedPeers {
+    pub(crate) fn include(&self, certificate: &Certificate) -> bool {
+        let Self { common_names, hostnames } = self;
+        (common_names.is_empty() || common_names.iter().any(|it| **it == *certificate.common_name))
+            && (hostnames.is_empty() || hostnames.iter().any(|it| certificate.is_valid_for(it)))
+    }
+}
+
 /// CAs that vouch for the certificates of clients.
 #[derive(Debug, Clone)]
 pub struct Issuers {
@@ -221,6 +236,17 @@ pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
         }
     }
     Ok(roots)
+}
+
+/// Whether a certificate in the PEM `text` is one of the `authorities`, or names one as its issuer.
+pub(crate) fn descends_from(text: &str, authorities: &str) -> bool {
+    let names_in = |text| -> Vec<[Vec<u8>; 2]> {
+        let all = certificates("CA file", text).unwrap_or_default();
+        let parsed = all.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1));
+        parsed.map(|it| [it.subject(), it.issuer()].map(|name| name.as_raw().to_vec())).collect()
+    };
+    let names = names_in(text).concat();
+    names_in(authorities).iter().any(|[subject, _]| names.contains(subject))
 }
 
 fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {

@@ -34,8 +34,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
+pub(crate) use self::certificate::descends_from;
 use self::certificate::roots;
-pub use self::certificate::{Certificate, Issuers, ListedNode};
+pub use self::certificate::{AllowedPeers, Certificate, Issuers, ListedNode};
 pub use self::current::{Outdated, Tls};
 pub(crate) use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};

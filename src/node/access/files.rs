@@ -8,7 +8,7 @@ use super::{Credentials, callers};
 use crate::config::{self, Config, Encoding, NodeConfig};
 use crate::http::access::{NodeKeys, SecretsError, Tokens, UnlistedRights, Users};
 use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
-use crate::http::tls::{ListedNode, Pem, TlsError};
+use crate::http::tls::{AllowedPeers, ListedNode, Pem, TlsError};
 use crate::http::{Certificates, Guard, TlsMode};
 use crate::node::{own_alias, own_host};
 
@@ -194,6 +194,7 @@ pub(super) fn read_again(
         issuers: certificates.as_ref().and_then(|it| it.issuers().cloned()),
         nodes: config.nodes.iter().map(|node| listed(config, node)).collect(),
         hosts: machines.map(|machine| machine.host.clone()).collect(),
+        peers: allowed_peers(config),
         users: config.api.users.then(Users::default),
         unlisted: if config.machines.is_empty() {
             UnlistedRights::All
@@ -259,6 +260,13 @@ fn other_key(key: &NamedFile, chain: &NamedFile) -> String {
     ))
 }
 
+fn allowed_peers(Config { tls, .. }: &Config) -> AllowedPeers {
+    AllowedPeers {
+        common_names: tls.peer_common_names.clone(),
+        hostnames: tls.peer_hostnames.clone(),
+    }
+}
+
 /// The names that [`checked`] demands of the certificate of `node`.
 fn listed(config: &Config, node: &NodeConfig) -> ListedNode {
     ListedNode { name: node.name.clone(), hosts: [node.host.clone(), own_name(config, node)] }
@@ -293,6 +301,13 @@ pub(super) fn certificates_of(
 /// That of a machine needs only its host, if callers have another CA or a separate port.
 fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certificates, TlsError> {
     let certificates = Certificates::read(pem)?;
+    if let Some(own) = certificates.own().filter(|own| !allowed_peers(config).include(own)) {
+        return Err(TlsError::Refused(format!(
+            "does not fit tls.peer_common_names (--peer-cert-allowed-cn) or tls.peer_hostnames \
+             (--peer-cert-allowed-hostname); its common name is `{}`",
+            own.common_name().escape_debug()
+        )));
+    }
     if let Some(node) = node {
         // Its host may have changed in the file since it started.
         let listed = config.node(node.id);

@@ -5,12 +5,13 @@
 //! - `files` reads them, and says what is wrong with them; `callers` those of a separate port.
 //! - `inspection` does that for all nodes, for `paxosd check`.
 //! - `users` keeps the copy of the users in the log, and `passwords` checks theirs.
-//! - `failures` counts wrong passwords.
+//! - `failures` counts wrong passwords, and `openings` finds ways around the users.
 
 mod callers;
 mod failures;
 mod files;
 mod inspection;
+mod openings;
 mod passwords;
 mod users;
 
@@ -25,6 +26,7 @@ use self::failures::LoginFailures;
 use self::files::read_again;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
+pub(crate) use self::openings::guessable_key_file;
 pub(crate) use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
 use self::users::Confirmations;
 use super::audit::{self, Origin};
@@ -35,6 +37,7 @@ use crate::gossip::Admitted;
 use crate::http::access::{Tokens, UnlistedRights};
 use crate::http::tls::{Expiry, Renewal, is_not_valid_yet};
 use crate::http::{Bearer, Certificates, Guard, Tls};
+use crate::survey::Opening;
 
 const NOT_VALID_YET: &str = "the certificate of this node is not valid yet; compare the clocks";
 
@@ -52,6 +55,7 @@ pub struct Access {
     pub(crate) obeys_users: bool,
     pub(super) confirmations: Confirmations,
     pub(crate) login_failures: LoginFailures,
+    openings: watch::Sender<Vec<Opening>>,
 }
 
 /// Why the node does not use files as they are.
@@ -148,6 +152,7 @@ impl Access {
             "tokens": self.guard().tokens.as_ref().map(Tokens::digest).unwrap_or_default(),
             "users": self.guard().table().map(|table| table.users.len()),
             "obeys_users": self.obeys_users,
+            "openings": *self.openings.borrow(),
             "failing_logins": self.login_failures.report(Instant::now()),
         })
     }
@@ -282,12 +287,18 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
             warn!("{text}");
         }
         told = warning;
+        openings::update(shared).await;
         tokio::select! {
             () = next_second() => {}
             ended = changes.changed() => if ended.is_err() { return },
             Ok(()) = admitted.changed() => {}
+            () = until_enabled(shared.access.guards()), if !in_use.are_users_enabled() => {}
         }
     }
+}
+
+async fn until_enabled(mut guards: watch::Receiver<Arc<Guard>>) {
+    guards.wait_for(|guard| guard.are_users_enabled()).await.ok();
 }
 
 /// Whether a file of tokens or keys that both guards use has changed.

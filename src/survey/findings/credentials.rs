@@ -7,9 +7,9 @@ use serde::Deserialize;
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::http::tls::{Expiry, Position, Renewal};
-use crate::survey::FailingLogins;
 use crate::survey::ask::{ACCESS, AskedNode};
 use crate::survey::cluster::Finding;
+use crate::survey::{FailingLogins, Opening};
 
 /// What a node reports about these files. Older nodes report nothing.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -27,6 +27,7 @@ pub(in crate::survey) struct Credentials {
     users: Option<u64>,
     /// Whether `auth enable` is in force, by the log of a learner in its process.
     users_enabled: bool,
+    openings: Vec<Opening>,
     failing_logins: Vec<FailingLogins>,
 }
 
@@ -35,8 +36,28 @@ impl Picture<'_> {
         found.certain.extend(self.credentials_refused());
         found.certain.extend(self.certificates_expire());
         found.certain.extend(self.users_ignored());
+        found.certain.extend(self.peer_ports_open());
         found.certain.extend(self.logins_fail());
         found.doubtful.extend(self.tokens_differ());
+    }
+
+    fn peer_ports_open(&self) -> Vec<Finding> {
+        let mut kinds = BTreeMap::new();
+        for seen in self.nodes {
+            let openings = seen.state().into_iter().flat_map(|it| &it.credentials.openings);
+            for Opening { text, advice } in openings {
+                kinds.entry(text).or_insert((advice, Vec::new())).1.push(seen);
+            }
+        }
+        let findings = kinds.into_iter().map(|(text, (advice, nodes))| {
+            let name = |seen: &&AskedNode| {
+                self.machine_of(seen).map_or(&seen.target.name, |it| &it.name).clone()
+            };
+            let names: Vec<String> = nodes.iter().map(name).collect();
+            let text = format!("{text} This concerns {}.", names.join(", "));
+            finding(Kind::PeerPortOpen, &nodes, text, advice)
+        });
+        findings.collect()
     }
 
     /// One finding for each user.

@@ -182,6 +182,8 @@ kinds! {
     HostUnresolved = "host_unresolved", Warning;
     /// The logins of a user keep failing.
     LoginsFail = "logins_fail", Warning;
+    /// Users are enabled, but a caller could pass for a node at the peer port.
+    PeerPortOpen = "peer_port_open", Warning;
 }
 
 /// The findings of a survey.

@@ -1,0 +1,57 @@
+//! Makes the key of the nodes from etcd's cluster token.
+
+use std::{fs, io};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use super::directory::write;
+use super::{DataDir, Flags, Members};
+use crate::http::access::hash;
+use crate::node::access::guessable_key_file;
+
+/// etcd's default of `--initial-cluster-token`.
+pub(super) const TOKEN: &str = "etcd-cluster";
+
+/// The tokens in etcd's guides. A member may have had one only at its first start.
+const EXAMPLES: [&str; 5] = [TOKEN, "etcd-cluster-1", "token-01", "tkn", "my-etcd-token"];
+
+/// A shorter token is a label, and no secret.
+const SECRET_CHARS_MIN: usize = 20;
+
+pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::Result<()> {
+    let (file, token) = (dir.key_file(), flags.text("initial-cluster-token").map(str::to_owned));
+    // Only members that must find each other need a key that follows from their flags.
+    let random = members.is_alone().then(|| uuid::Uuid::new_v4().to_string());
+    let key = key_of(random.as_deref().or(token.as_deref()).unwrap_or(TOKEN));
+    // A member that joins may have got a copy of the file.
+    if !file.exists() || dir.is_new() && !flags.joins().unwrap_or(false) {
+        write(&file, &format!("{key}\n"))?;
+    }
+    let stored = String::from_utf8_lossy(&fs::read(&file)?).into_owned();
+    if token.is_some() && random.is_none() && !stored.contains(&key) {
+        let file = file.display();
+        flags.warn(format!("--initial-cluster-token is ignored: the key in {file} counts"));
+    }
+    let weak = token.as_deref().filter(|it| is_label(it)).into_iter().chain(EXAMPLES);
+    if let Some(key) = weak.map(key_of).find(|key| stored.contains(key)) {
+        // Neither file is worth a failed start on a full disk.
+        write(&guessable_key_file(&file), &key).ok();
+        if stored == key {
+            // Version 0.2.0 wrote no line end, so an appended key would join this one.
+            write(&file, &format!("{key}\n")).ok();
+        }
+    }
+    Ok(())
+}
+
+fn key_of(token: &str) -> String {
+    URL_SAFE_NO_PAD.encode(hash(token.as_bytes()))
+}
+
+/// Whether `token` is short, or consists of words such as in `etcd-cluster-production-1`.
+fn is_label(token: &str) -> bool {
+    let is_word = |part: &&str| part.len() < 16 && part.chars().skip(1).all(char::is_lowercase);
+    let others = token.split(['-', '_', '.', ' ']).filter(|part| !is_word(part));
+    others.map(str::len).sum::<usize>() < SECRET_CHARS_MIN
+}

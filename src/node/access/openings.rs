@@ -1,0 +1,86 @@
+//! Finds the ways in which a caller could pass for a node at a separate peer port, where users do
+//! not count. This only warns: users never decide who is a node.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use tokio::task::spawn_blocking;
+use tracing::warn;
+
+use crate::config::Config;
+use crate::http::tls::descends_from;
+use crate::http::{Certificates, Guard};
+use crate::kv::users::ROOT;
+use crate::node::Shared;
+use crate::survey::Opening;
+use crate::types::Role;
+
+/// The file in which `paxosd etcd` notes a key that follows from a weak cluster token.
+pub(crate) fn guessable_key_file(key_file: &Path) -> PathBuf {
+    key_file.with_extension("guessable")
+}
+
+/// Keeps the openings for surveys, and logs the new ones. The client speaks for its machine.
+pub(super) async fn update(shared: &Shared) {
+    let (config, guard) = (shared.config(), shared.access.guard());
+    let mut found = Vec::new();
+    if shared.me.role == Role::Client && config.callers.separate && guard.are_users_enabled() {
+        // Without a CA for callers, their authorities are the certificates of their port.
+        if let [Some(peers), Some(callers)] = shared.access.certificates()
+            && descends_from(&callers.pem().authorities, &peers.pem().authorities)
+        {
+            found.extend(by_certificate(&guard, &peers));
+        }
+        found.extend(spawn_blocking(move || by_key(&config, &guard)).await.unwrap_or_default());
+    }
+    let before = shared.access.openings.send_replace(found.clone());
+    for Opening { text, advice } in found.iter().filter(|it| !before.contains(it)) {
+        warn!("{text} {advice}");
+    }
+}
+
+fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
+    let allowed = &guard.peers;
+    let is_of_machine =
+        |name: &String| name == "localhost" || name == "127.0.0.1" || guard.hosts.contains(name);
+    if !allowed.hostnames.is_empty() && !allowed.hostnames.iter().any(is_of_machine) {
+        return None;
+    }
+    let whose = if allowed.common_names.is_empty() {
+        "a caller".to_owned()
+    } else {
+        let mut limited =
+            guard.table()?.users.iter().filter(|(_, user)| !user.roles.contains(ROOT));
+        let (name, _) = limited.find(|(name, user)| {
+            let common_name = user.credential.common_name(name);
+            allowed.common_names.iter().any(|it| Some(&**it) == common_name)
+        })?;
+        format!("the user `{}`", name.escape_debug())
+    };
+    Some(Opening {
+        text: format!(
+            "Both ports have the same CA. So the peer port gives all rights to {whose}, if its \
+             certificate names the host of a member."
+        ),
+        advice: format!(
+            "Restart the members one at a time with --peer-cert-allowed-cn \
+             (tls.peer_common_names). List the common names of all peer certificates, such as \
+             `{}`. No caller may have one of them.",
+            peers.own()?.common_name().escape_debug()
+        ),
+    })
+}
+
+fn by_key(config: &Config, guard: &Guard) -> Option<Opening> {
+    let file =
+        guard.keys.as_ref().map(|_| guessable_key_file(config.api.node_key_file.as_ref()))?;
+    guard.knows(&fs::read_to_string(file).ok()?).then(|| Opening {
+        text: "The peer port gives all rights to whoever knows --initial-cluster-token, and this \
+               one is easy to guess."
+            .to_owned(),
+        advice: "Replace the key in `node.key`, in the data directories. Do each step on all \
+                 members, and wait five seconds: add the same new key from `paxosd token` as a \
+                 second line; swap the lines; delete the old key."
+            .to_owned(),
+    })
+}
