@@ -339,6 +339,8 @@ paths:
                   revision: {$ref: "#/components/schemas/Count"}
                   count: {$ref: "#/components/schemas/Count"}
                   bytes: {$ref: "#/components/schemas/Count"}
+                  leases: {$ref: "#/components/schemas/Count"}
+                  lease_bytes: {$ref: "#/components/schemas/Count"}
                   has_more: {type: boolean}
                   largest:
                     type: array
@@ -350,6 +352,31 @@ paths:
                         name_base64: {$ref: "#/components/schemas/Base64"}
                         count: {$ref: "#/components/schemas/Count"}
                         bytes: {$ref: "#/components/schemas/Count"}
+        default: {$ref: "#/components/responses/Problem"}
+  /store/prune:
+    post:
+      operationId: pruneLeases
+      summary: End those of some leases that have no keys
+      tags: [keys]
+      parameters: [{$ref: "#/components/parameters/timeout"}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [leases]
+              additionalProperties: false
+              properties: {leases: {type: array, maxItems: 1000, items: {type: integer, format: int64}}}
+      responses:
+        "200":
+          description: How many have ended.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revoked]
+                properties: {revoked: {$ref: "#/components/schemas/Count"}}
         default: {$ref: "#/components/responses/Problem"}
   /caller:
     get:

@@ -251,6 +251,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
         | Endpoint::ReadOverview(Overview::Size)
         | Endpoint::Compact
         | Endpoint::RaiseRevision
+        | Endpoint::PruneLeases
         | Endpoint::Backup => &WHOLE_STORE,
         Endpoint::Overview(_) | Endpoint::ReadOverview(_) => &OVERVIEW,
         Endpoint::AddUser | Endpoint::RevokeUser => &CHANGE_USER,

@@ -219,6 +219,7 @@ impl Services {
             }
             Endpoint::StoreSummary => Box::pin(of(self.store.as_ref()).summary()),
             Endpoint::Txn => boxed(move || of(self.kv.as_ref()).txn(admission, request)),
+            Endpoint::PruneLeases => Box::pin(of(self.kv.as_ref()).prune(request)),
             Endpoint::RaiseRevision => {
                 Box::pin(of(self.kv.as_ref()).raise_revision(admission, request))
             }

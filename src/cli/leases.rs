@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::args::{Format, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
+use super::args::{Format, GatewayArgs, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
 use super::ask::Effect;
 use super::exit::{Exit, Failure};
 use super::keys::change::{Change, Changed};
@@ -22,6 +22,14 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// How often `--keep` renews a lease within its time.
 const RENEWALS_PER_TTL: u32 = 3;
+
+/// The most leases in one request of `prune`.
+const PRUNED_MAX: usize = 1000;
+
+#[derive(Deserialize)]
+struct Pruned {
+    revoked: u64,
+}
 
 /// What the answers say about a lease. Times are in seconds.
 #[derive(Deserialize)]
@@ -53,6 +61,7 @@ pub(super) async fn leases(args: LeasesArgs, env: &Env) -> Result<(), Failure> {
         LeasesCommand::Renew { lease, keep } => renew(&lease, keep, env).await,
         LeasesCommand::Show(args) => show(&args, env).await,
         LeasesCommand::List(args) => list(&args, env).await,
+        LeasesCommand::Prune { idle, gateways } => prune(idle, &gateways, env).await,
     }
 }
 
@@ -126,6 +135,31 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
         output::complain("there are more leases; name a prefix, or see --limit");
     }
     Ok(())
+}
+
+/// Ends the leases without keys that have been `idle` for so many seconds.
+async fn prune(idle: u64, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+    let (mut unused, mut recent, mut revoked) = (Vec::new(), 0_u64, 0);
+    let sort = |Lease { id, ttl, left, key_count, .. }| {
+        if key_count == 0 && ttl.saturating_sub(left) >= idle {
+            unused.push(id);
+        } else if key_count == 0 {
+            recent += 1;
+        }
+        Ok(id.to_string().into_bytes())
+    };
+    let mut nodes = nodes(args, env).await?;
+    Overview::whole("/store/leases").for_each(&mut nodes, sort).await?;
+    for some in unused.chunks(PRUNED_MAX) {
+        let body = json!({ "leases": some }).to_string().into();
+        let reply = nodes.call(Effect::None, Method::POST, "/store/prune", body).await?;
+        revoked += read::<Pruned>(&reply)?.revoked;
+    }
+    output::line(&match args.output {
+        Format::Json => json!({ "revoked": revoked, "recent": recent }).to_string(),
+        Format::Text if recent == 0 => format!("ok: {revoked} ended"),
+        Format::Text => format!("ok: {revoked} ended; {recent} more are too recent, see --idle"),
+    })
 }
 
 fn path(args: &LeaseArgs) -> String {

@@ -4,9 +4,18 @@
 use serde::{Deserialize, Serialize};
 
 use super::Kind;
+use crate::kv::LEASE_BYTES;
 
 /// From so many percent on, the store or a disk counts as nearly full.
 const WARNING_PERCENT: u64 = 80;
+
+/// From this share of the store on, its warning is about the leases.
+const LEASES_PERCENT: u64 = 10;
+
+const FREE_KEYS: &str = "Delete keys, or raise `keys.max_bytes` if the learners have the memory. \
+                         `paxosd keys usage` shows what fills the store.";
+const FREE_LEASES: &str = "A program may leak leases. `paxosd leases prune` ends those without \
+                           keys, and `paxosd keys usage` shows what else fills the store.";
 
 /// Memory that a learner needs beside its store; see docs/operate/sizing.md.
 const OTHER_MEMORY_BYTES: u64 = 200 << 20;
@@ -106,7 +115,17 @@ impl KeyStore {
     #[must_use]
     pub fn shortage(&self) -> Option<Shortage> {
         let value = percent(self.bytes, self.bytes_max);
-        let taken = format!("the keys take {} of {}", size(self.bytes), size(self.bytes_max));
+        let lease_bytes = self.leases.saturating_mul(LEASE_BYTES).min(self.bytes);
+        let [all, keys, leases, most] =
+            [self.bytes, self.bytes - lease_bytes, lease_bytes, self.bytes_max].map(size);
+        let (taken, advice) = if percent(lease_bytes, self.bytes) < LEASES_PERCENT {
+            (format!("the keys take {all} of {most}"), FREE_KEYS)
+        } else {
+            (
+                format!("{} leases take {leases} of {most}, and the keys {keys}", self.leases),
+                FREE_LEASES,
+            )
+        };
         let (kind, text) = if self.is_full {
             (
                 Kind::StoreFull,
@@ -115,8 +134,6 @@ impl KeyStore {
         } else {
             (Kind::StoreFilling, format!("The store is {value}% full: {taken}."))
         };
-        let advice = "Delete keys, or raise `keys.max_bytes` if the learners have the memory. \
-                      `paxosd keys usage` shows what fills the store.";
         (value >= WARNING_PERCENT).then_some(Shortage { kind, text, advice, value })
     }
 }

@@ -9,6 +9,7 @@ mod json;
 mod leases;
 mod lookups;
 mod overview;
+mod pruning;
 mod reads;
 mod revision;
 mod saved;

@@ -11,7 +11,7 @@ use super::{KvService, StoreService, allowed};
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
-use crate::kv::{Entry, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share};
+use crate::kv::{Entry, LEASE_BYTES, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share};
 use crate::node::client::UseHttp;
 
 /// The longest value of a holder or a waiter that is shown, in bytes.
@@ -95,6 +95,7 @@ impl StoreService {
         let read = move || {
             let (total, largest) = store.shares(&prefix, limit + 1);
             let (largest, has_more) = page(largest.into_iter(), limit, |it| it.name.len());
+            let leases = if prefix.is_empty() { store.usage().leases } else { 0 };
             let share = |Share { name, count, bytes, .. }| {
                 with_bytes(json!({ "count": count, "bytes": bytes }), "name", name)
             };
@@ -102,6 +103,8 @@ impl StoreService {
                 "revision": store.revision().get(),
                 "count": total.count,
                 "bytes": total.bytes,
+                "leases": leases,
+                "lease_bytes": leases * LEASE_BYTES,
                 "has_more": has_more,
                 "largest": largest.into_iter().map(share).collect::<Value>(),
             })

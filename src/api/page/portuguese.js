@@ -193,11 +193,11 @@ export const FINDINGS = {
     ],
     store_full: () => [
         "O armazenamento de chaves está cheio e recusa gravações que não cabem.",
-        "Apague chaves, ou aumente `keys.max_bytes` se os learners tiverem memória. Veja `paxosd keys usage`.",
+        "Apague chaves ou leases, ou aumente `keys.max_bytes` se houver memória. Veja `paxosd keys usage`.",
     ],
     store_filling: (nodes, value) => [
         `O armazenamento de chaves está ${value}% cheio.`,
-        "Apague chaves, ou aumente `keys.max_bytes` se os learners tiverem memória. Veja `paxosd keys usage`.",
+        "Apague chaves ou leases, ou aumente `keys.max_bytes` se houver memória. Veja `paxosd keys usage`.",
     ],
     disk_filling: (nodes, value) => [
         `O disco de ${all(nodes)} está ${value}% cheio.`,

@@ -89,6 +89,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /store", "read prefix"),
     ("GET /store/leases", "read prefix"),
     ("GET /store/locks", "read prefix"),
+    ("POST /store/prune", "write"),
     ("GET /store/usage", "read prefix"),
     ("GET /caller", "read write prefix"),
     ("GET /watch/keys", "read prefix"),

@@ -206,6 +206,17 @@ pub enum LeasesCommand {
     /// End a lease, and delete its keys.
     #[command(after_help = example!("paxosd leases revoke 4711"))]
     Revoke(LeaseArgs),
+    /// End the idle leases that have no keys.
+    #[command(after_help = example!("paxosd leases prune --idle 10m"))]
+    Prune {
+        /// Keep those that were granted or renewed within so many seconds.
+        #[arg(long, default_value = "60", value_name = "SECONDS")]
+        #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64)))]
+        idle: u64,
+        /// The nodes to ask.
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
 }
 
 /// One lease.

@@ -32,6 +32,11 @@ impl<'a> Overview<'a> {
         Self { path, prefix: &args.prefix, limit: args.limit, is_stale: args.stale }
     }
 
+    /// All of the overview at `path`.
+    pub(in crate::cli) const fn whole(path: &'a str) -> Self {
+        Self { path, prefix: "", limit: u64::MAX, is_stale: false }
+    }
+
     /// Passes the leases or locks to `visit`, up to the limit. That can take several pages, because
     /// long keys end a page early. `visit` returns the id or name of its item.
     ///

@@ -13,6 +13,10 @@ use crate::config::Env;
 struct Usage {
     count: u64,
     bytes: u64,
+    #[serde(default)]
+    leases: u64,
+    #[serde(default)]
+    lease_bytes: u64,
     largest: Vec<Share>,
     has_more: bool,
 }
@@ -43,8 +47,14 @@ pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
     for Share { name, name_base64, count, bytes } in all.largest {
         row(bytes, count, shown(&bytes_of(name.as_deref(), name_base64.as_deref())?));
     }
-    row(all.bytes, all.count, "(total)".to_owned());
+    if all.leases > 0 {
+        row(all.lease_bytes, 0, format!("(leases: {})", all.leases));
+    }
+    row(all.bytes + all.lease_bytes, all.count, "(total)".to_owned());
     output::line(&table.render(output::takes_colour(env), output::width()))?;
+    if all.leases > all.count {
+        output::complain("some leases have no keys; `paxosd leases prune` ends them");
+    }
     if all.has_more {
         output::complain("smaller ones count only in the total; see --limit");
     }

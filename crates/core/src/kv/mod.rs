@@ -72,7 +72,8 @@ pub const RAISE_MAX: u64 = 1 << 52;
 pub(super) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 
 /// Memory that a lease takes, in bytes.
-const LEASE_BYTES: u64 = 256;
+#[doc(hidden)]
+pub const LEASE_BYTES: u64 = 256;
 
 /// Each request frees compacted versions for so many steps, and for one more step for each
 /// [`FREE_STEP_BYTES`] that it adds. Two steps free at least 128 bytes, so what waits to be freed

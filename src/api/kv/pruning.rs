@@ -1,0 +1,55 @@
+//! `POST /store/prune`: ends leases, but only those that have no keys at that moment.
+
+use futures_util::{StreamExt as _, stream};
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::KvService;
+use crate::api::request::{json_body, timeout_of};
+use crate::api::response::HttpResult;
+use crate::http::access::Admission;
+use crate::http::body::{json as json_answer, parse_json};
+use crate::http::{Problem, Query};
+use crate::kv::{LeaseId, Refusal, Request as Change, Scope};
+use crate::node::client::CallError;
+
+/// The most leases in one request.
+const LEASES_MAX: usize = 1000;
+
+/// How many of them are revoked at the same time.
+const IN_FLIGHT_MAX: usize = 128;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PruneBody {
+    leases: Vec<i64>,
+}
+
+impl KvService {
+    /// The route has checked that the caller may write all keys.
+    pub(in crate::api) async fn prune(&self, mut request: Request<Incoming>) -> HttpResult {
+        let config = self.settings.config();
+        let PruneBody { leases } = parse_json(&json_body(&config, &mut request).await?)?;
+        if leases.len() > LEASES_MAX {
+            let hint = format!("send at most {LEASES_MAX} in one request");
+            return Err(Problem::bad_request("Bad lease").detail("there are too many").hint(hint));
+        }
+        let timeout = timeout_of(&config, Query::of(request.uri()))?;
+        // Learners let a caller end a lease only if it may write all of its keys.
+        let mut without_keys = Admission::of_node();
+        without_keys.scope = Scope::of(&[], &[]);
+        let revoke = |lease| self.kv.change_for(&without_keys, Change::Revoke(lease), timeout);
+        let leases = stream::iter(leases.into_iter().filter_map(LeaseId::new));
+        let (mut outcomes, mut revoked) = (leases.map(revoke).buffer_unordered(IN_FLIGHT_MAX), 0);
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
+                Ok(_) => revoked += 1,
+                Err(CallError::Refused(Refusal::SharedLease | Refusal::LeaseNotFound)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(json_answer(StatusCode::OK, &json!({ "revoked": revoked })))
+    }
+}
