@@ -121,12 +121,12 @@ async fn reconsider(
     shared: &Shared,
     guards: &mut Guards,
     route @ (needs, endpoint): (Needs, Endpoint),
-    request: &Request<Incoming>,
+    request: &mut Request<Incoming>,
     denial: Denial,
 ) -> Result<Admission, Denial> {
     let guard = shared.access.guard();
     if matches!(denial, Denial::NoTls) || !guard.could_admit(needs, request) {
-        return Err(report(shared, route, request, denial));
+        return Err(report(shared, route, request, denial).await);
     }
     if !check_of(endpoint).takes_copy(request) {
         return confirm(shared, guards, route, request).await;
@@ -136,22 +136,35 @@ async fn reconsider(
     if guard.table().is_none() || guard.unknown_login(request).is_some() {
         confirmed.map_err(Problem::from)?;
     }
-    guard.authorize(needs, request).map_err(|denial| report(shared, route, request, denial))
+    decide(shared, &guard, route, request).await
 }
 
 /// Decides by every change of the users that was answered before.
 async fn confirm(
     shared: &Shared,
     guards: &mut Guards,
-    route @ (needs, _): (Needs, Endpoint),
-    request: &Request<Incoming>,
+    route: (Needs, Endpoint),
+    request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
     let login = shared.access.guard().unknown_login(request);
     let timeout = timeout_of(&shared.config(), Query::of(request.uri()));
     let patience = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
     confirm_users(shared, login, patience).await.map_err(Problem::from)?;
-    let authorized = guards.borrow_and_update().authorize(needs, request);
-    authorized.map_err(|denial| report(shared, route, request, denial))
+    let guard = guards.borrow_and_update().clone();
+    decide(shared, &guard, route, request).await
+}
+
+/// Asks `guard` for the last time.
+async fn decide(
+    shared: &Shared,
+    guard: &Guard,
+    route @ (needs, _): (Needs, Endpoint),
+    request: &mut Request<Incoming>,
+) -> Result<Admission, Denial> {
+    match guard.authorize(needs, request) {
+        Ok(admission) => Ok(admission),
+        Err(denial) => Err(report(shared, route, request, denial).await),
+    }
 }
 
 /// While the users are enabled, a node that does not check them must not be a way in. Repeat this
@@ -182,10 +195,10 @@ fn is_unchecked(
 }
 
 /// Logs a refusal, and returns it.
-fn report(
+async fn report(
     shared: &Shared,
     route @ (needs, endpoint): (Needs, Endpoint),
-    request: &Request<Incoming>,
+    request: &mut Request<Incoming>,
     denial: Denial,
 ) -> Denial {
     if needs == Needs::Node {
@@ -193,7 +206,7 @@ fn report(
     }
     // Nodes try their links and their gossip again and again.
     if !matches!(endpoint, Endpoint::Peer | Endpoint::Gossip) {
-        audit::refused(&shared.access, route, request, &denial);
+        audit::refused(&shared.access, route, request, &denial).await;
     }
     denial
 }

@@ -1,15 +1,20 @@
 //! Puts refusals into the audit trail, and the calls whose route says what they do.
 
-use hyper::{Request, Response, StatusCode};
+use std::sync::Arc;
 
+use hyper::body::Incoming;
+use hyper::{Request, Response, StatusCode, Uri};
+use percent_encoding::percent_decode_str;
+
+use super::etcd;
 use super::response::{HttpResult, counted_status};
 use super::revocation::REVOKED;
 use super::routes::{ADMINISTER, Endpoint};
 use crate::etcd::Rpc;
-use crate::http::access::Denial;
-use crate::http::{Body, Caller, Needs, Problem, called_from};
+use crate::http::access::{Admission, Denial};
+use crate::http::{Body, Caller, Needs, Problem, Query, called_from};
 use crate::node::access::Access;
-use crate::node::audit::{Line, Origin};
+use crate::node::audit::{Line, Origin, quoted};
 
 const MEMBER_LIST: &str = "it lists the members without a login; `api.open_member_list: true` \
                            allows that, for Patroni up to 4.1.0 and `etcdctl --cluster`";
@@ -24,12 +29,13 @@ impl Audited {
     /// `audits_writes` reads `api.audit_writes`. Most calls do not need that setting.
     pub(super) fn begin<B>(
         (needs, endpoint): (Needs, Endpoint),
-        caller: &Caller,
+        admission: &Admission,
         request: &Request<B>,
         audits_writes: impl FnOnce() -> bool,
     ) -> Self {
         // A change of the users has a line of its own.
-        let is_about_users = matches!(endpoint, Endpoint::Etcd(_)) || endpoint.label() == "/users";
+        let is_about_users = matches!(endpoint, Endpoint::Etcd(rpc) if rpc != Rpc::MoveLeader)
+            || endpoint.label() == "/users";
         let action = if needs == ADMINISTER && !is_about_users {
             Some("administer")
         } else if matches!(
@@ -41,11 +47,12 @@ impl Audited {
             let appends = matches!(endpoint, Endpoint::Send | Endpoint::Propose);
             (appends && audits_writes()).then_some("write")
         };
-        let origin = origin_of(endpoint, caller.clone(), request);
+        let mut origin = origin_of(endpoint, admission.caller.clone(), request);
+        origin.object = (action.is_some() || admission.scope.is_limited()).then(Arc::default);
         Self { line: action.map(|action| origin.clone().line(action, None)), origin }
     }
 
-    pub(super) fn end(self, access: &Access, answer: &HttpResult) {
+    pub(super) fn end(self, access: &Access, uri: &Uri, answer: &HttpResult) {
         let status = answer.as_ref().map_or_else(Problem::status, counted_status);
         if let Some(mut line) = self.line {
             let goes_on =
@@ -59,18 +66,18 @@ impl Audited {
             };
         } else if status == StatusCode::FORBIDDEN {
             let why = "the request goes beyond the caller's rights or prefixes";
-            access.audit_refusal(Some(self.origin), "call", why);
+            access.audit_refusal(Some(self.origin.or_about(object_in(uri))), "call", why);
         } else if status == StatusCode::UNAUTHORIZED {
-            access.audit_refusal(Some(self.origin), "call", REVOKED);
+            access.audit_refusal(Some(self.origin.or_about(object_in(uri))), "call", REVOKED);
         }
     }
 }
 
 /// The guard has refused `request`.
-pub(super) fn refused<B>(
+pub(super) async fn refused(
     access: &Access,
     (needs, endpoint): (Needs, Endpoint),
-    request: &Request<B>,
+    request: &mut Request<Incoming>,
     denial: &Denial,
 ) {
     let origin = origin_of(endpoint, access.guard().caller_of(needs, request), request);
@@ -78,10 +85,34 @@ pub(super) fn refused<B>(
     let is_too_early =
         endpoint == Endpoint::Etcd(Rpc::MemberList) && problem.status() == StatusCode::UNAUTHORIZED;
     let why = if is_too_early { MEMBER_LIST.to_owned() } else { problem.to_string() };
-    access.audit_refusal(Some(origin), "call", &why);
+    // The bodies of strangers stay unread.
+    let object = match (endpoint, &origin.caller) {
+        (Endpoint::Etcd(rpc), Caller::Named(_)) => etcd::object_in(rpc, request).await,
+        (Endpoint::AddUser, Caller::Named(_)) => etcd::object_in(Rpc::UserAdd, request).await,
+        _ => object_in(request.uri()),
+    };
+    access.audit_refusal(Some(origin.or_about(object)), "call", &why);
+}
+
+/// The user or the keys that `uri` names.
+fn object_in(uri: &Uri) -> Option<String> {
+    let after = |route| {
+        let rest = uri.path().strip_prefix(route).filter(|it| !it.is_empty())?;
+        Some(quoted(&percent_decode_str(rest).collect::<Vec<_>>()))
+    };
+    let option = |name| Query::of(uri).bytes(name).map(|it| quoted(&it));
+    (after("/keys/").or_else(|| option("key")))
+        .or_else(|| option("prefix").map(|it| format!("prefix {it}")))
+        .or_else(|| after("/users/").map(|it| format!("user {it}")))
 }
 
 fn origin_of<B>(endpoint: Endpoint, caller: Caller, request: &Request<B>) -> Origin {
     let address = called_from().map(|address| address.to_canonical());
-    Origin { caller, address, method: request.method().clone(), route: endpoint.label() }
+    Origin {
+        caller,
+        address,
+        method: request.method().clone(),
+        route: endpoint.label(),
+        object: None,
+    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::header::ORIGIN;
-use hyper::{Method, Request, Response};
+use hyper::{Method, Request, Response, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -181,7 +181,7 @@ impl Service for PortService {
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
                 (
                     endpoint.label(),
-                    self.serve(route, param.unwrap_or(""), &mut guards, request).await,
+                    self.serve(route, (&uri, param.unwrap_or("")), &mut guards, request).await,
                 )
             }
         };
@@ -215,7 +215,7 @@ impl PortService {
     async fn serve(
         &self,
         route @ (needs, endpoint): (Needs, Endpoint),
-        param: &str,
+        (uri, param): (&Uri, &str),
         guards: &mut watch::Receiver<Arc<Guard>>,
         mut request: Request<Incoming>,
     ) -> (HttpResult, Option<Admission>) {
@@ -244,7 +244,7 @@ impl PortService {
         }
         let format = is_etcd.then(|| etcd::Format::of(request.headers()));
         let audits_writes = || self.shared.config().api.audit_writes;
-        let audited = Audited::begin(route, &admission.caller, &request, audits_writes);
+        let audited = Audited::begin(route, &admission, &request, audits_writes);
         let call = self.services.call(endpoint, param, self.send, &admission, request);
         let answer = tokio::select! {
             biased;
@@ -256,7 +256,7 @@ impl PortService {
         let is_read = needs == Needs::Node || audited.origin.method.is_safe();
         let answer =
             if is_read { refuse_unchecked(&self.shared, &admission).and(answer) } else { answer };
-        audited.end(&self.shared.access, &answer);
+        audited.end(&self.shared.access, uri, &answer);
         (answer, Some(admission))
     }
 

@@ -16,6 +16,7 @@ use crate::api::response::HttpResult;
 use crate::http::body::{check_json, json as json_answer};
 use crate::http::{Caller, Problem, Query};
 use crate::node::Shared;
+use crate::node::audit::Origin;
 use crate::node::gossip::{Call, GossipHandle};
 use crate::node::proposer::{ProposerHandle, file};
 use crate::paxos::edits::{Edit, Edits};
@@ -108,6 +109,7 @@ impl MembersService {
         let renewed = acceptors(&wanted.renewed)?;
         let epoch = wanted.epoch.unwrap_or_else(|| present.number());
 
+        self.audit(&Members::of(&present), &members, &renewed);
         let request = ChangeMembers { epoch, members, renewed };
         let elected_by = deadline.min(Instant::now() + ELECTION_MAX);
         loop {
@@ -156,6 +158,7 @@ impl MembersService {
                 return self.members().await;
             };
             let Edit { next, waits_for } = plan.edit.clone();
+            self.audit(&present, &next, &BTreeSet::new());
             let is_under_way = status.change.is_some_and(|it| !it.is_over && it.members == next)
                 && next != present;
             let begun = self.proposer.follow_file(plan.confirmed()).await.ok_or_else(stopping)?;
@@ -195,6 +198,7 @@ impl MembersService {
             parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
         let successor = self.proposer_called(&leader)?;
         let name = self.shared.name_of(successor);
+        Origin::name_object(Some(self.located([successor].into_iter())));
         let before = self.shared.leader();
         if let Err(refusal) =
             self.proposer.hand_over(ProposerId(successor)).await.ok_or_else(stopping)?
@@ -222,6 +226,21 @@ impl MembersService {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Tells the audit trail which members a call changes.
+    fn audit(&self, old: &Members, new: &Members, renewed: &BTreeSet<AcceptorId>) {
+        let only_in = |one: &Members, other: &Members| {
+            let acceptors = one.acceptors.difference(&other.acceptors).map(|it| it.node());
+            self.located(
+                acceptors.chain(one.learners.difference(&other.learners).map(|it| it.node())),
+            )
+        };
+        let renewed = self.located(renewed.iter().map(|it| it.node()));
+        let parts = [("add", only_in(new, old)), ("remove", only_in(old, new)), ("renew", renewed)];
+        let parts = parts.iter().filter(|(_, nodes)| !nodes.is_empty());
+        let parts: Vec<_> = parts.map(|(verb, nodes)| format!("{verb} {nodes}")).collect();
+        Origin::name_object((!parts.is_empty()).then(|| parts.join("; ")));
     }
 
     /// The proposer with this name or id, or that of the machine with this name.

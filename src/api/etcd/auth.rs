@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Response;
 
+use super::object::named;
 use super::{Etcd, Format, unexpected};
 use crate::etcd::auth::{
     EditResponse, GrantPermissionRequest, GrantRoleRequest, NameRequest, PasswordRequest,
@@ -18,6 +19,7 @@ use crate::http::{Body, Caller};
 use crate::kv::users::{self, Credential, Edit, ROOT, Table};
 use crate::kv::{KeyRange, Refusal};
 use crate::node::access::PASSWORD_BYTES_MAX;
+use crate::node::audit::Origin;
 
 impl Etcd {
     pub(super) async fn manage_users(
@@ -113,6 +115,7 @@ impl Etcd {
 
     fn roles_of(&self, table: &Table, user: &str) -> Result<Vec<String>, Error> {
         if !self.caller.may_administer && self.user_name() != Some(user) {
+            Origin::name_object(Some(named("user", user)));
             return Err(Error::permission_denied());
         }
         let user = table.users.get(user).ok_or(Refusal::UserNotFound)?;
@@ -122,6 +125,7 @@ impl Etcd {
     fn permissions_of(&self, table: &Table, name: &str) -> Result<Vec<Permission>, Error> {
         let user = self.user_name().and_then(|it| table.users.get(it));
         if !self.caller.may_administer && !user.is_some_and(|user| user.roles.contains(name)) {
+            Origin::name_object(Some(named("role", name)));
             return Err(Error::permission_denied());
         }
         let role = table.roles.get(name).ok_or(Refusal::RoleNotFound)?;

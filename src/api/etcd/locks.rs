@@ -225,7 +225,7 @@ impl Etcd {
     ) -> Result<(Waiter, Revision), Error> {
         // First, so that a refused caller gets no lease.
         let queue = KeyRange::prefix(queue_prefix(name));
-        self.check_scope(|scope| scope.check_write(&queue).and(scope.check_read(&queue))).await?;
+        self.check_scope(&queue, |it, keys| it.check_write(keys).and(it.check_read(keys))).await?;
         // In a task of its own: if the caller goes meanwhile, the key is written all the same, and
         // somebody must delete it.
         let entering =

@@ -14,6 +14,7 @@ use crate::etcd::messages::{
 use crate::etcd::{Code, Error};
 use crate::http::{Address, Caller};
 use crate::node::advertised::client_urls;
+use crate::node::audit::Origin;
 use crate::node::client::reason;
 use crate::node::gossip::Call;
 use crate::types::{NodeId, Role};
@@ -86,6 +87,7 @@ impl Etcd {
         let target = target.filter(|it| self.beside(*it, Role::Client) == Some(*it));
         let successor = target.and_then(|it| self.beside(it, Role::Proposer));
         let successor = successor.ok_or_else(|| refused("etcdserver: bad leader transferee"))?;
+        Origin::name_object(Some(shared.name_of(successor)));
         let body = json!({ "leader": shared.name_of(successor) }).to_string().into();
         let to = Address::new(&leader.host, leader.api_port);
         let reply = shared.http.post_json(&to, "/members/leader", body, self.timeout()).await;

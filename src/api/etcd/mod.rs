@@ -12,6 +12,7 @@ mod lease;
 mod locks;
 mod login;
 mod members;
+mod object;
 mod pace;
 mod range;
 mod renewals;
@@ -36,6 +37,7 @@ use self::chunks::Chunks;
 pub(super) use self::error::{refused, revoked};
 pub(super) use self::format::Format;
 use self::format::{Answers, Requests};
+pub(super) use self::object::object_in;
 use self::terms::{Terms, is_write};
 use super::users::UsersService;
 use crate::budget::Permit;
@@ -45,10 +47,10 @@ use crate::etcd::{Code, Error, Member, Rpc};
 use crate::http::access::Admission;
 use crate::http::body::json_bytes;
 use crate::http::{Body, MayWait, PollOnWake};
-use crate::kv::{Lookup, LookupResult, OutOfScope, Request as Change, Scope};
+use crate::kv::{KeyRange, Lookup, LookupResult, OutOfScope, Request as Change, Scope};
 use crate::node::Shared;
 use crate::node::access::Passwords;
-use crate::node::audit::Origin;
+use crate::node::audit::{Origin, range_of};
 use crate::node::client::{Changed, KvClient};
 use crate::node::gossip::GossipHandle;
 use crate::node::metrics::CountedCall;
@@ -269,9 +271,11 @@ impl Etcd {
     /// Checks keys that no single change or lookup names.
     async fn check_scope(
         &self,
-        check: impl Fn(&Scope) -> Result<(), OutOfScope>,
+        keys: &KeyRange,
+        check: fn(&Scope, &KeyRange) -> Result<(), OutOfScope>,
     ) -> Result<(), Error> {
-        Ok(self.service.kv.rights(&self.caller).check(check).await?)
+        let mut rights = self.service.kv.rights(&self.caller);
+        Ok(rights.check(|scope| check(scope, keys), |_| Some(range_of(keys))).await?)
     }
 
     /// Begins an answer with any number of messages.

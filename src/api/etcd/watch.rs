@@ -19,7 +19,7 @@ use crate::etcd::events::WatchWriter;
 use crate::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::{self, Error, Member};
 use crate::http::PollOnWake;
-use crate::kv::Watch;
+use crate::kv::{Scope, Watch};
 use crate::node::client::{Batch, WatchStream};
 use crate::types::Revision;
 use crate::watch::client::{Notice, Reason};
@@ -189,7 +189,7 @@ impl Stream {
         }
         self.etcd.service.shared.access.use_login_of(&self.etcd.caller);
         let allowed = match etcd::watch(request) {
-            Ok(watch) => match self.etcd.check_scope(|scope| scope.check_read(&watch.keys)).await {
+            Ok(watch) => match self.etcd.check_scope(&watch.keys, Scope::check_read).await {
                 Err(error) if error.code != etcd::Code::PermissionDenied => return Err(error),
                 checked => {
                     self.etcd.audited(checked).map(|()| watch).map_err(|_| DENIED.to_owned())

@@ -24,7 +24,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let mut rights = self.kv.rights(caller);
-        rights.check(|scope| check_uri(scope, request.uri())).await?;
+        rights.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
         let key = key_in(request.uri());
@@ -37,7 +37,7 @@ impl KvService {
         };
         if is_linearizable(query).unwrap_or(true) {
             rights.confirm().await?;
-            rights.check(|scope| check_uri(scope, request.uri())).await?;
+            rights.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
         }
         self.forward(use_http, request.uri()).await
     }

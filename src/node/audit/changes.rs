@@ -113,7 +113,7 @@ fn permission_of(permission: &Permission) -> String {
     format!("{verbs} {}", range_of(&permission.keys))
 }
 
-fn range_of(keys: &KeyRange) -> String {
+pub(crate) fn range_of(keys: &KeyRange) -> String {
     match keys {
         KeyRange::One(key) => quoted(key),
         KeyRange::From(first) => format!("all from {}", quoted(first)),
@@ -124,7 +124,7 @@ fn range_of(keys: &KeyRange) -> String {
     }
 }
 
-fn quoted(key: &[u8]) -> String {
+pub(crate) fn quoted(key: &[u8]) -> String {
     let (shown, rest) = key.split_at(key.len().min(KEY_BYTES_MAX));
     let text = str::from_utf8(shown)
         .map_or_else(|_| shown.escape_ascii().to_string(), |text| text.escape_debug().to_string());

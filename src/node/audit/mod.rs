@@ -3,21 +3,26 @@
 //!
 //! The port runs each call [within](Origin::within) its origin, so no handler can change keys
 //! without a trace. `changes` describes these changes, and `refusals` keeps a flood out of the log.
+//! `objects` finds the key for which a request was refused.
 
 mod changes;
+mod objects;
 mod refusals;
 
 use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use hyper::Method;
 use tokio::task::futures::TaskLocalFuture;
 use tracing::{field, info};
 
+pub(crate) use self::changes::{quoted, range_of};
+pub(super) use self::objects::{refused_by_change, refused_by_lookup};
 pub(super) use self::refusals::Refusals;
 use crate::http::Caller;
 
 /// The target of all lines, for `RUST_LOG` and for logs in JSON.
-const TARGET: &str = "paxosd::audit";
+pub(super) const TARGET: &str = "paxosd::audit";
 
 tokio::task_local! {
     static ORIGIN: Option<Origin>;
@@ -30,6 +35,8 @@ pub(crate) struct Origin {
     pub(crate) address: Option<IpAddr>,
     pub(crate) method: Method,
     pub(crate) route: &'static str,
+    /// What the call is about, once a handler has said so. Absent if no line could need it.
+    pub(crate) object: Option<Arc<Mutex<Option<String>>>>,
 }
 
 impl Origin {
@@ -46,6 +53,18 @@ impl Origin {
         ORIGIN.scope(origin, call)
     }
 
+    /// Says what the current call is about, for its next line.
+    pub(crate) fn name_object(object: Option<String>) {
+        if let Some(origin) = Self::current() {
+            origin.replace_object(object);
+        }
+    }
+
+    /// The same call, about `object` unless a handler has named one.
+    pub(crate) fn or_about(self, object: Option<String>) -> Self {
+        Self { object: Some(Arc::new(self.replace_object(None).or(object).into())), ..self }
+    }
+
     /// Begins the line about an action of this call.
     pub(crate) fn line(self, action: &'static str, detail: Option<String>) -> Box<Line> {
         Box::new(Line {
@@ -56,6 +75,11 @@ impl Origin {
             revision: None,
             branch: None,
         })
+    }
+
+    fn replace_object(&self, new: Option<String>) -> Option<String> {
+        let mut object = self.object.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut object, new)
     }
 
     fn name(&self) -> &str {
@@ -85,9 +109,10 @@ impl Drop for Line {
         let Self { origin, action, detail, outcome, revision, branch } = &*self;
         let (caller, address) = (origin.name(), origin.address.map(field::display));
         let call = format!("{} {}", origin.method, origin.route);
+        let object = origin.replace_object(None);
         info!(
             target: TARGET,
-            caller, address, action, outcome, call, detail, branch, revision, "audit"
+            caller, address, action, outcome, call, object, detail, branch, revision, "audit"
         );
     }
 }

@@ -68,7 +68,7 @@ mod tests {
         let mut refusals = Refusals::default();
         let logged = (0..=255).cycle().take(10_000).filter(|host| {
             let (caller, address) = (Caller::Anybody, Some([127, 0, 0, *host].into()));
-            refusals.add(&Origin { caller, address, method: Method::GET, route: "/" })
+            refusals.add(&Origin { object: None, caller, address, method: Method::GET, route: "/" })
         });
         assert_eq!((logged.count(), refusals.counts.len()), (250, CALLERS_MAX));
         assert_eq!(refusals.counts.values().sum::<u64>() + refusals.of_others, 10_000);

@@ -19,7 +19,7 @@ use crate::kv::{
     Answer, Lookup, LookupContent, LookupResult, Refusal, Request as Change, TxnLimits,
 };
 use crate::node::Shared;
-use crate::node::audit::Line;
+use crate::node::audit::{Line, refused_by_change, refused_by_lookup};
 use crate::node::gateway::{Call, GatewayHandle, WriteReply};
 use crate::paxos::state_machine::Outcome;
 use crate::reads::{Attempt, Read, Route};
@@ -107,7 +107,7 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<Changed, CallError> {
         let mut rights = self.rights(caller);
-        rights.check(|scope| scope.check_request(&change)).await?;
+        rights.check(|it| it.check_request(&change), |it| refused_by_change(it, &change)).await?;
         let config = self.shared.config();
         let limits = config.txn_limits();
         change = within(limits, change).map_err(CallError::Refused)?;
@@ -132,7 +132,9 @@ impl KvClient {
                 if grows && let Change::Txn(txn) = change {
                     change = Change::LargeTxn(limits, txn);
                 }
-                rights.check(|scope| scope.check_request(&change)).await?;
+                rights
+                    .check(|it| it.check_request(&change), |it| refused_by_change(it, &change))
+                    .await?;
             }
         }
         .await;
@@ -212,7 +214,7 @@ impl KvClient {
         let limits = self.shared.config().txn_limits();
         let mut asked = lookup.clone();
         let found = loop {
-            rights.check(|scope| scope.check_lookup(lookup)).await?;
+            rights.check(|it| it.check_lookup(lookup), |it| refused_by_lookup(it, lookup)).await?;
             if let Lookup::Txn(txn) = lookup {
                 txn.check_within(limits).map_err(CallError::Refused)?;
             }
@@ -226,7 +228,7 @@ impl KvClient {
                 break found?;
             }
         };
-        rights.check(|scope| scope.check_found(&found.content)).await?;
+        rights.check(|scope| scope.check_found(&found.content), |_| None).await?;
         Ok(found)
     }
 

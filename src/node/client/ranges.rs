@@ -24,6 +24,7 @@ use crate::budget::{Budgets, hold};
 use crate::http::Body;
 use crate::http::access::Admission;
 use crate::kv::{Extent, Lookup, LookupContent, LookupResult, Range, RangeAnswer, Refusal};
+use crate::node::audit;
 use crate::reads::{Aborted, Attempt, Cursor, Need, Read, Route};
 use crate::types::{LearnerId, Pass, Revision};
 
@@ -195,7 +196,9 @@ impl KvClient {
     ) -> Result<RangeRead, CallError> {
         let mut rights = self.rights(caller);
         loop {
-            rights.check(|scope| scope.check_read(&range.keys)).await?;
+            rights
+                .check(|it| it.check_read(&range.keys), |_| Some(audit::range_of(&range.keys)))
+                .await?;
             let lookup = Lookup::Range(range.clone()).with_pass(rights.pass());
             let read = self.read(is_linearizable || rights.is_renewed(), true, timeout);
             let opened = self.open(&lookup, read).await;

@@ -6,6 +6,7 @@ use crate::http::access::{Admission, Denial, out_of_scope};
 use crate::kv::users::{Attempts, Setback};
 use crate::kv::{OutOfScope, Refusal, Scope};
 use crate::node::Shared;
+use crate::node::audit::Origin;
 use crate::types::Pass;
 
 pub(crate) struct Rights<'a> {
@@ -30,13 +31,16 @@ impl<'a> Rights<'a> {
         self.shared.access.pass_of(self.admission())
     }
 
-    /// Checks the keys of a request. Repeat this before each attempt.
+    /// Checks the keys of a request. Repeat this before each attempt. `object` names the refused
+    /// ones for the audit trail.
     pub(crate) async fn check(
         &mut self,
         check: impl Fn(&Scope) -> Result<(), OutOfScope>,
+        object: impl FnOnce(&Scope) -> Option<String>,
     ) -> Result<(), CallError> {
         while let Err(why) = check(self.scope()) {
             if !self.confirms_after(Setback::Denied) {
+                Origin::name_object(object(self.scope()));
                 return Err(self.denied(out_of_scope(self.scope(), why).into()));
             }
             self.renew().await?;

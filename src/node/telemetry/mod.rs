@@ -17,6 +17,7 @@ use tracing_subscriber::reload::{Error, Handle};
 
 pub use self::queue::LINES_DROPPED;
 use self::queue::Queue;
+use super::audit::TARGET;
 use crate::config::{Log, LogFormat, LogLevel};
 
 /// How long the process waits at its end until the last lines are written.
@@ -36,7 +37,7 @@ impl LogControl {
     /// is set, which has precedence.
     #[must_use]
     pub fn set_level(&self, level: LogLevel) -> bool {
-        self.set.as_ref().is_some_and(|set| set(EnvFilter::new(level.as_str())).is_ok())
+        self.set.as_ref().is_some_and(|set| set(EnvFilter::new(with_audit(level.as_str()))).is_ok())
     }
 }
 
@@ -68,9 +69,10 @@ pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
     log_panics(queue.clone());
     // An empty variable counts as unset, because Docker Compose passes unset variables that way.
     let directives = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|it| !it.trim().is_empty());
-    let directives = directives.and_then(|directives| EnvFilter::try_new(directives).ok());
+    let directives =
+        directives.and_then(|directives| EnvFilter::try_new(with_audit(&directives)).ok());
     let is_free = directives.is_none();
-    let filter = directives.unwrap_or_else(|| EnvFilter::new(log.level.as_str()));
+    let filter = directives.unwrap_or_else(|| EnvFilter::new(with_audit(log.level.as_str())));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // Files and pipes are read later, where colour codes only disturb.
@@ -92,6 +94,15 @@ pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
         tracing::debug!(%error, "another log is already set up");
     }
     Ok((LogControl { set: (is_free && done.is_ok()).then_some(set) }, LastLines(queue)))
+}
+
+/// Adds the audit trail to the `directives` of a filter, unless they name it.
+fn with_audit(directives: &str) -> String {
+    if directives.contains(TARGET) {
+        directives.to_owned()
+    } else {
+        format!("{directives},{TARGET}=info")
+    }
 }
 
 /// Writes panics into `queue`, in the format that Rust uses. Standard error could block the thread
