@@ -145,7 +145,8 @@ mod tests {
             let options = Options::draw(&mut SimRng::new(*seed, Of::Options), false);
             options.restored.is_some_and(|slots| slots > 5) && !options.wipes_early
         };
-        for seed in (0..).filter(restored).take(25) {
+        // In the last one, the members change before the restored learner has stored an epoch.
+        for seed in (0..).filter(restored).take(25).chain([81_848_905_659]) {
             let report = runner::run(seed, false);
             assert_eq!(report.violation, None, "seed {seed}");
             assert!(report.counters.writes > 0, "seed {seed}");

@@ -477,6 +477,8 @@ bugs! {
     ProlongOnlyHere,
     /// A learner prolongs logins before all learners can.
     ProlongBeforeFormat,
+    /// A restored learner passes its backup on before it has stored the first epoch.
+    ShareBackupEarly,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

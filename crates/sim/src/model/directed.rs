@@ -29,7 +29,8 @@ use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
 use super::{
-    addresses, archive, files, journals, renewals, repairs, rollbacks, stalls, upgrades, users,
+    addresses, archive, files, journals, renewals, repairs, restores, rollbacks, stalls, upgrades,
+    users,
 };
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
@@ -79,6 +80,10 @@ pub const CASES: &[Case] = &[
     Case {
         bug: Bug::ShutOutMember,
         play: addresses::a_machine_is_out_when_it_is_neither_listed_nor_a_member,
+    },
+    Case {
+        bug: Bug::ShareBackupEarly,
+        play: restores::a_backup_is_passed_on_only_with_a_stored_epoch,
     },
     Case { bug: Bug::FormBesideRestored, play: a_restored_log_is_not_left_out },
     Case { bug: Bug::ReportReceived, play: a_snapshot_counts_when_it_is_on_disk },

@@ -26,6 +26,7 @@ mod lexicon;
 mod proposer;
 mod renewals;
 mod repairs;
+mod restores;
 mod rollbacks;
 mod stalls;
 mod upgrades;

@@ -34,7 +34,7 @@ const fn raise(format: u32) -> Operation {
 }
 
 /// A learner that has delivered one slot for each of these operations.
-fn after(operations: impl IntoIterator<Item = Operation>) -> Learner {
+pub(super) fn after(operations: impl IntoIterator<Item = Operation>) -> Learner {
     let mut learner = formed_learner();
     for (number, operation) in (1..).zip(operations) {
         let origin = ground::gateway();

@@ -70,6 +70,9 @@ impl Learner {
         from_slot: Slot,
         part: Option<SnapshotPart>,
     ) -> Effect {
+        if self.withholds_backup() {
+            return Effect::Send(Outbound::Learner(to, self.entries_message(Vec::new())));
+        }
         let (deleted, deleted_index) = self.deleted;
         if self.audit.may_copy_to(to)
             && let Some(part) = self.offer(now, (to, from_slot), part)

@@ -52,6 +52,7 @@ pub(super) struct Repairs {
 /// The state of a learner's files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub struct Condition {
     /// The damaged files that are not replaced yet.
     pub damaged: Vec<FileId>,
@@ -65,6 +66,8 @@ pub struct Condition {
     pub is_at_risk: bool,
     /// Whether files are set aside.
     pub has_aside: bool,
+    /// Whether the log has a restored backup, but not yet the epoch that has begun with it.
+    pub awaits_epoch: bool,
 }
 
 /// What a learner has found out for the repair of its log.
@@ -196,6 +199,7 @@ impl<S: Storage> LogFile<S> {
             needs_others: self.arrived.is_none() && aside.values().all(Option::is_some),
             is_at_risk: *is_at_risk || self.arrived.is_some() && self.start().holes().count() > 0,
             has_aside: !aside.is_empty(),
+            awaits_epoch: self.epoch.as_ref().is_some_and(|epoch| !epoch.has_members()),
         }
     }
 
