@@ -23,7 +23,7 @@ pub(super) const CERTIFY: &str = "for port in client peer; do
         -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1
 done";
 
-fn shell(site: &Site, script: &str) -> String {
+pub(super) fn shell(site: &Site, script: &str) -> String {
     done(&Command::new("sh").args(["-ec", script]).current_dir(site.path("")).output().unwrap())
 }
 

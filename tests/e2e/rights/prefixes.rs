@@ -2,15 +2,40 @@
 
 use std::process::Command;
 
+use paxosd::etcd::messages::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use paxosd::kv::Store;
 use serde_json::{Value, json};
 use testkit::etcd::generator::Generator;
 use testkit::etcd::json;
+use testkit::grpc::blocking::Connection;
 use testkit::http::TOKEN;
 use testkit::secured::{ask_for_tokens, without_tls};
 
 use super::removal::Stream;
 use super::{TEAM_A, TEAM_B, ask, base64, cluster_of, paxosd, prepare, set_callers};
+
+#[test]
+fn a_lease_with_keys_of_others_ends_no_other_renewal_and_is_not_pruned() {
+    let cluster = cluster_of(&[TEAM_A]);
+    let port = cluster.node("client1").api_port;
+    let call = |call, body| assert_eq!(ask(port, TOKEN, call, &body).status, 200, "{call}");
+    call("POST /v3/lease/grant", json!({ "ID": 1, "TTL": 600 }));
+    call("POST /v3/lease/grant", json!({ "ID": 2, "TTL": 600 }));
+    call("POST /v3/kv/put", json!({ "key": base64("b"), "lease": 1 }));
+    let connection = Connection::to(&cluster, "client1").with("token", "a");
+    let [shared, own] = [1, 2].map(|id| LeaseKeepAliveRequest { ID: id });
+    let begin = |first| connection.stream("/etcdserverpb.Lease/LeaseKeepAlive", first);
+    assert_eq!(begin(&shared).status().0, 7);
+    let mut stream = begin(&own);
+    stream.send_all(&[shared.clone(), own.clone()]);
+    let mut lasts = || stream.next::<LeaseKeepAliveResponse>().unwrap().TTL > 0;
+    assert_eq!([lasts(), lasts(), lasts()], [true, false, true]);
+
+    call("POST /store/prune", json!({ "leases": [1, 2, 3] }));
+    let shown =
+        ["GET /leases/1", "GET /leases/2"].map(|it| ask(port, TOKEN, it, &Value::Null).status);
+    assert_eq!(shown, [200, 404]);
+}
 
 /// `etcdctl endpoint health` reads this key, and takes "permission denied" for a sign of health.
 #[test]

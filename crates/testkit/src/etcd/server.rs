@@ -65,6 +65,11 @@ impl Server {
         Self { token: self.token.clone(), ..Self::trusting(port, self.ca_file.clone()) }
     }
 
+    /// The token of its login, or an empty text.
+    pub fn token(&self) -> &str {
+        self.token.as_deref().unwrap_or_default()
+    }
+
     /// Its port.
     pub const fn port(&self) -> u16 {
         self.port

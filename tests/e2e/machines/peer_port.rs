@@ -1,0 +1,80 @@
+//! With etcd's flags, a caller that could pass for a node causes a warning, and its cure works.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::etcd_flags::{CERTIFY, shell};
+use super::logins::{enable, start};
+use super::member::Member;
+use super::site::Site;
+use crate::raw;
+
+const WARNING: &str = "port gives all rights";
+const WHY: &str = "why --config m1.etcd/from-flags.yaml";
+
+#[test]
+fn a_key_from_a_label_is_replaced_while_the_members_run() {
+    let mut site = Site::new();
+    let [a, _] = &start(&mut site, "--initial-cluster-token etcd-cluster-1");
+    enable(&a.serving(&site));
+    site.wait("the log warns", || site.log("m1").contains(WARNING));
+    site.wait_for(WHY, WARNING);
+    let old = fs::read_to_string(site.path("m1.etcd/node.key")).unwrap();
+    let new = String::from_utf8(site.run("token").stdout).unwrap();
+    for keys in [format!("{old}{new}"), format!("{new}{old}"), new.clone()] {
+        for name in ["m1", "m2"] {
+            fs::write(site.path(&format!("{name}.etcd/node.key")), &keys).unwrap();
+        }
+        sleep(Duration::from_secs(2));
+    }
+    site.wait_until(WHY, |said| !said.contains(WARNING));
+    let read = |key: String| {
+        let shown = format!("authorization: Bearer {}", key.trim());
+        raw::call(a.peer_port, "GET", "/keys", &[&shown], b"").status
+    };
+    assert_eq!([old, new].map(read), [403, 200]);
+}
+
+#[test]
+#[ignore = "needs openssl and curl"]
+fn the_certificate_of_a_team_stands_for_its_user_and_for_no_node() {
+    let mut site = Site::new();
+    let certify = |name: &str, key: &str| {
+        format!(
+            "openssl req -x509 -noenc -newkey {key} -subj /CN=Users/CN=ann -keyout {name}.key \
+             -out {name}.crt -CA peer-ca.crt -CAkey peer-ca.key \
+             -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+        )
+    };
+    shell(&site, &[CERTIFY, &certify("ann", "rsa:2048"), &certify("short", "rsa:1024")].join("\n"));
+    let [member] = Member::all(&mut site, "m", "https");
+    member.start(&mut site, "");
+    enable(&member.serving(&site));
+    let get = |site: &Site, name: &str, port: u16, prefix: &str| {
+        let curl = format!(
+            "curl -sk --noproxy '*' --cert {name}.crt --key {name}.key \
+             https://127.0.0.1:{port}/keys?prefix={prefix} || :"
+        );
+        serde_json::from_str::<Value>(&shell(site, &curl)).is_ok_and(|it| it["error"].is_null())
+    };
+    for (more, is_open) in [("", true), ("--peer-cert-allowed-cn other,peer", false)] {
+        site.kill("m1");
+        member
+            .start(&mut site, &format!("--client-cert-auth --trusted-ca-file peer-ca.crt {more}"));
+        site.wait("ann reads her keys", || get(&site, "ann", member.port, "a/"));
+        assert!(
+            !get(&site, "ann", member.port, "b/") && get(&site, "peer", member.peer_port, "b/")
+        );
+        assert_eq!(get(&site, "ann", member.peer_port, "b/"), is_open);
+        site.wait("only an opening is logged", || site.log("m1").contains(WARNING) == is_open);
+    }
+    let old = "openssl s_client -cipher DEFAULT@SECLEVEL=0 -cert short.crt -key short.key -tls1_2";
+    shell(&site, &format!("{old} -connect 127.0.0.1:{} </dev/null || :", member.port));
+    site.wait("the reason is logged", || site.log("m1").contains("RSA key below 2048 bits"));
+    site.kill("m1");
+    member.start(&mut site, "--peer-cert-allowed-hostname peers.example");
+    site.wait("its own does not fit", || site.log("m1").contains("does not fit"));
+}
