@@ -86,7 +86,7 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
     if chains.iter().all(|it| it.completed_ms.is_none())
         && let Some(Err(error)) =
             chains.iter().find_map(Chain::smallest_object).map(|it| archive.get(&it))
-        && error.kind() == ErrorKind::PermissionDenied
+        && lacks_right(&error)
     {
         return Err(archive.failure(&error));
     }
@@ -94,11 +94,14 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
         Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => Err(archive
             .failure(&error)
             .hint("to change the key, write the new one above the old one; or use another folder")),
-        Some(Err(error)) if error.kind() == ErrorKind::PermissionDenied => {
-            Err(archive.failure(&error))
-        }
+        Some(Err(error)) if lacks_right(&error) => Err(archive.failure(&error)),
         Some(_) | None => Ok(()),
     }
+}
+
+/// S3 also refuses an object in cold storage with 403. That does not keep a new chain from working.
+fn lacks_right(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::PermissionDenied && !error.to_string().contains("InvalidObjectState")
 }
 
 fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()> {

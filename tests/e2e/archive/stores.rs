@@ -116,6 +116,12 @@ fn an_old_chain_in_cold_storage_blocks_only_its_own_moments() {
     s3.set_trouble(move |_, key| key.starts_with(&old).then(|| error(403, "InvalidObjectState")));
     done(&with(&s3, &cluster, "archive check").output().unwrap());
     fails(with(&s3, &cluster, "archive check --revision 1"), "cannot be used: the chain");
+    let all = s3.keys();
+    s3.set_trouble(move |method, key| {
+        let is_cold = method == "GET" && all.iter().any(|it| it == key);
+        is_cold.then(|| error(403, "InvalidObjectState"))
+    });
+    Running::archiver(with(&s3, &cluster, "archive run")).stop();
 }
 
 #[test]
