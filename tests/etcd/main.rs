@@ -91,8 +91,9 @@ fn compare_restored(store: &mut Store) {
             (Some(&*lease.ttl.to_string()), lease.keys.len())
         );
     }
-    // The earlier revisions are missing, and the next one follows.
-    let old = json!({ "key": "AA==", "revision": store.revision().previous().get() });
+    compare_events(&etcd, store);
+    // The compacted revisions are missing, and the next one follows.
+    let old = json!({ "key": "AA==", "revision": store.compacted().previous().get() });
     assert!(etcd.ask("/v3/kv/range", &old)["error"].as_str().unwrap().contains("compacted"));
     let put = json!({ "key": "YQ==" });
     let next = answers::answer(store, "/v3/kv/put", &put);

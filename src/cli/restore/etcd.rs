@@ -33,7 +33,7 @@ pub(super) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     }
     // A large file takes long to read.
     founder.check(Index::ZERO)?;
-    let store = read(file, config)?;
+    let store = read(file, founder, &mut |text| output::complain(&format!("warning: {text}")))?;
     let max_bytes = store.usage().total_bytes_max;
     let backup = Backup::of_keys(store, config.log_limits());
     founder.begin_with(backup, |error| unusable(file, &error))?;
@@ -49,30 +49,25 @@ pub(super) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     output::line("etcd's users and roles are not taken over, because api.users is not set.")
 }
 
-fn read(file: &Path, config: &Config) -> Result<Store, Failure> {
+fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<Store, Failure> {
+    let config = &founder.config;
     let damaged = |error: SavedError| failure(file, &error).hint(error.hint());
-    let refused = |error| refusal(file, &error);
     let opened = File::open(file);
     let opened = opened.map_err(|error| Failure::io(format!("open {}", file.display()), &error))?;
     let mut saved = Saved::open(opened).map_err(damaged)?;
     if !saved.has_checksum() {
-        output::complain(&format!(
-            "warning: {} has no checksum, so damage may go unnoticed",
-            file.display()
-        ));
+        warn(format!("{} has no checksum, so damage may go unnoticed", file.display()));
     }
-    let grants = saved.leases().iter().filter_map(|(id, ttl)| {
-        Some(Grant { lease: LeaseId::new(*id)?, ttl: u64::try_from(*ttl).unwrap_or(0) })
-    });
-    let mut adoption = Adoption::begin(Revision::new(saved.revision()), grants).map_err(refused)?;
-    for key in saved.keys().map_err(damaged)? {
-        let key = key.map_err(damaged)?;
-        check_length(file, &key, config.limits.request_bytes)?;
-        adoption.add(&key.key, key.head(), &key.value).map_err(refused)?;
-    }
-    let history_ms = config.keys.history_minutes.map(|minutes| minutes * 60_000);
-    let quota = NamedQuota { max_bytes: config.keys.max_bytes, history_ms };
-    let mut store = adoption.finish(quota).map_err(refused)?;
+    // After a jump of the revisions, nobody could read the history.
+    let has_history = founder.continuation.keeps_revisions;
+    let mut store = match adopt(file, &mut saved, config, has_history) {
+        Err(failure) if has_history => {
+            let store = adopt(file, &mut saved, config, false)?;
+            warn(format!("the history is left out; with it, {}", failure.message));
+            store
+        }
+        adopted => adopted?,
+    };
     // No node before format version 8 takes a file with `api.users`.
     if config.api.users && config.cluster.format_max >= u64::from(FormatVersion::OWN_IDS.get()) {
         store.begin_with_own_id();
@@ -87,6 +82,35 @@ fn read(file: &Path, config: &Config) -> Result<Store, Failure> {
     }
     let hint = "without api.users, the users and roles are left out";
     store.with_users(users).map_err(|error| failure(file, &error).hint(hint))
+}
+
+fn adopt(
+    file: &Path,
+    saved: &mut Saved<File>,
+    config: &Config,
+    has_history: bool,
+) -> Result<Store, Failure> {
+    let damaged = |error: SavedError| failure(file, &error).hint(error.hint());
+    let refused = |error| refusal(file, &error);
+    let grants = saved.leases().iter().filter_map(|(id, ttl)| {
+        Some(Grant { lease: LeaseId::new(*id)?, ttl: u64::try_from(*ttl).unwrap_or(0) })
+    });
+    let last = Revision::new(saved.revision()).max(Revision::FIRST);
+    let first = if has_history { Revision::new(saved.compacted()) } else { last };
+    let mut adoption = Adoption::with_history(first, last, grants).map_err(refused)?;
+    let versions: Box<dyn Iterator<Item = _>> = if has_history {
+        Box::new(saved.history().map_err(damaged)?)
+    } else {
+        Box::new(saved.keys().map_err(damaged)?.map(|key| Ok((key?, true))))
+    };
+    for version in versions {
+        let (key, is_current) = version.map_err(damaged)?;
+        check_length(file, &key, config.limits.request_bytes)?;
+        let add = if is_current { Adoption::add } else { Adoption::add_past };
+        add(&mut adoption, &key.key, key.head(), &key.value).map_err(refused)?;
+    }
+    let history_ms = config.keys.history_minutes.map(|minutes| minutes * 60_000);
+    adoption.finish(NamedQuota { max_bytes: config.keys.max_bytes, history_ms }).map_err(refused)
 }
 
 /// A key that no request can contain may not fit into a message to another learner either.

@@ -154,4 +154,33 @@ mod tests {
         let file: Vec<u8> = Snapshot::of(&store).flatten().collect();
         assert_eq!(Saved::open(Cursor::new(file)).unwrap().revision(), 70_000);
     }
+
+    #[test]
+    fn a_snapshot_has_the_history_since_the_last_compaction() {
+        let mut store = store();
+        for compacted in [0, 700, store.revision().get()] {
+            store.apply(&Request::Compact(Revision::new(compacted))).ok();
+            let file: Vec<u8> = Snapshot::of(&store).flatten().collect();
+            let mut read = Saved::open(Cursor::new(file)).unwrap();
+            assert_eq!(read.compacted(), compacted);
+            let mut all: Vec<KeyValue> = store.all_versions().map(|it| (&it).into()).collect();
+            all.sort_by_key(|it| it.mod_revision);
+            assert!(read.history().unwrap().map(|it| it.unwrap().0).eq(all), "{compacted}");
+        }
+    }
+
+    #[test]
+    fn a_bumped_revision_is_no_key_and_hides_the_history() {
+        let at = |revision| place(Revision::new(revision), 0);
+        let version = |version| KeyValue { key: "a".into(), version, ..KeyValue::default() };
+        let pairs = [(2, version(1)), (3, version(2)), (900, KeyValue::default())];
+        let pairs =
+            pairs.map(|(revision, it)| (at(revision), prost::Message::encode_to_vec(&it).into()));
+        let meta = vec![(META, vec![(COMPACTED[1].into(), at(900))])];
+        let file: Vec<u8> =
+            Database::new(meta, vec![(KEYS, pairs.into_iter())]).flatten().collect();
+        assert_eq!(saved(&file).unwrap(), [version(2)]);
+        let mut read = Saved::open(Cursor::new(file)).unwrap();
+        assert!(read.history().unwrap().map(Result::unwrap).eq([(version(2), true)]));
+    }
 }

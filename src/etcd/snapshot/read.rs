@@ -80,6 +80,8 @@ pub struct Saved<R> {
     newest: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The newest revision.
     revision: u64,
+    /// The first revision that can be read.
+    compacted: u64,
     /// The time of each lease, in seconds.
     leases: BTreeMap<i64, i64>,
     has_checksum: bool,
@@ -106,8 +108,8 @@ impl<R: Read + Seek> Saved<R> {
             last = place.clone();
             let key = KeyValue::decode(value)?.key.to_vec();
             revision = place.clone().try_get_u64().unwrap_or(revision);
-            if place.len() > self::place(Revision::ZERO, 0).len() && place.last() == Some(&DELETED)
-            {
+            // `--bump-revision` leaves a version without a key.
+            if is_deletion(&place) || key.is_empty() {
                 newest.remove(&key);
             } else {
                 newest.insert(key, place.to_vec());
@@ -115,18 +117,20 @@ impl<R: Read + Seek> Saved<R> {
         }
         // A compaction removes the newest revision if that was a deletion, and a restore can raise
         // the revision without a change.
+        let mut compacted = 0;
         for pair in database.bucket(META)? {
             let (name, mut place) = pair?;
             if COMPACTED.iter().any(|it| name == it.as_bytes()) {
-                revision = revision.max(place.try_get_u64().unwrap_or(0));
+                compacted = compacted.max(place.try_get_u64().unwrap_or(0));
             }
         }
+        let revision = revision.max(compacted);
         let mut leases = BTreeMap::new();
         for pair in database.bucket(LEASES)? {
             let lease = StoredLease::decode(pair?.1)?;
             leases.insert(lease.ID, lease.TTL);
         }
-        Ok(Self { database, newest, revision, leases, has_checksum })
+        Ok(Self { database, newest, revision, compacted, leases, has_checksum })
     }
 
     /// Whether the file has a checksum. Without one, a changed value is not noticed.
@@ -145,6 +149,42 @@ impl<R: Read + Seek> Saved<R> {
     #[must_use]
     pub const fn leases(&self) -> &BTreeMap<i64, i64> {
         &self.leases
+    }
+
+    /// The first revision that can be read.
+    pub(crate) const fn compacted(&self) -> u64 {
+        self.compacted
+    }
+
+    /// The last version of each key before the compacted revision, and then all changes. Each comes
+    /// with whether it is the current version of its key.
+    pub(crate) fn history(
+        &mut self,
+    ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
+        // etcd compacts in the background, so the file may still have earlier versions.
+        let (first, mut oldest) = (place(Revision::new(self.compacted), 0), BTreeMap::new());
+        for pair in self.database.bucket(KEYS)? {
+            let (place, value) = pair?;
+            if place >= first {
+                break;
+            }
+            oldest.insert(KeyValue::decode(value)?.key.to_vec(), place.to_vec());
+        }
+        let newest = &self.newest;
+        let read = move |(mut place, value): (Bytes, Bytes)| {
+            let mut version = KeyValue::decode(value)?;
+            let is_in = |all: &BTreeMap<Vec<u8>, Vec<u8>>| {
+                all.get(&version.key[..]).is_some_and(|it| place == it)
+            };
+            let is_kept = place >= first || is_in(&oldest) && !is_deletion(&place);
+            let is_current = is_in(newest);
+            if is_deletion(&place) {
+                version.mod_revision = place.get_i64();
+            }
+            Ok((is_kept && !version.key.is_empty()).then_some((version, is_current)))
+        };
+        let pairs = self.database.bucket(KEYS)?;
+        Ok(pairs.filter_map(move |pair| pair.map_err(SavedError::from).and_then(&read).transpose()))
     }
 
     /// The users and roles.
@@ -169,6 +209,10 @@ impl<R: Read + Seek> Saved<R> {
             read.transpose()
         }))
     }
+}
+
+fn is_deletion(at: &[u8]) -> bool {
+    at.len() > place(Revision::ZERO, 0).len() && at.last() == Some(&DELETED)
 }
 
 /// Checks that the file is a whole database, and compares the checksum at its end. Returns whether

@@ -1,7 +1,6 @@
 //! Writes the keys as a file that etcd can restore.
 //!
-//! It has the keys and leases of one revision, without earlier versions: for etcd, these are
-//! compacted.
+//! It has the keys with their history, the leases and the users.
 
 use std::iter;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
 use crate::etcd::bolt::{Database, Pair};
 use crate::etcd::messages::{KeyValue, StoredLease};
-use crate::kv::{Entry, KeyRange, LeaseId, Store, Watch};
+use crate::kv::{Entry, LeaseId, Store};
 use crate::types::Revision;
 
 /// The buckets that etcd has besides those with keys, leases, revisions and users.
@@ -30,24 +29,21 @@ impl Snapshot {
     /// The keys of `store` as they are now.
     #[must_use]
     pub fn of(store: &Store) -> Self {
-        let now = store.revision();
-        let all = KeyRange::From(Bytes::from_static(&[0]));
-        let mut entries: Vec<Entry> =
-            store.entries(&all, None).map(|entries| entries.cloned().collect()).unwrap_or_default();
+        let mut entries: Vec<Entry> = store.all_versions().collect();
         entries.sort_by_key(Entry::modified);
-        // With the deletions of this revision, the file shows that it is the newest one.
-        let newest = store.events(&Watch { puts: false, ..Watch::of(all) }, now, 0);
-        let deletions = newest.map(|found| found.events).unwrap_or_default();
-        entries.extend(deletions.into_iter().map(|event| event.entry));
+        // etcd continues after the last change, or after the compacted revision if that is higher.
+        let last = entries.last().map_or(Revision::FIRST, Entry::modified);
+        let first = if last < store.revision() { store.revision() } else { store.compacted() };
         let lease = |id| Some((id, store.lease(id)?.ttl));
         let mut leases: Vec<(LeaseId, u64)> = store.leases().filter_map(lease).collect();
         leases.sort_by_key(|(id, _)| id.get().to_be_bytes());
-        let compacted = place(now, 0);
+        let compacted = place(first, 0);
         let revisions =
             COMPACTED.map(|name| (Bytes::from_static(name.as_bytes()), compacted.clone()));
-        let small = iter::once((META, revisions.into()))
-            .chain(EMPTY.map(|name| (name, Vec::new())))
-            .collect();
+        let small =
+            iter::once((META, if first > Revision::ZERO { revisions.into() } else { Vec::new() }))
+                .chain(EMPTY.map(|name| (name, Vec::new())))
+                .collect();
         let keys = Rows::Keys { entries: entries.into(), next: 0, last: (Revision::ZERO, 0) };
         let leases = Rows::Leases { leases: leases.into(), next: 0 };
         let mut large = vec![(KEYS, keys), (LEASES, leases)];

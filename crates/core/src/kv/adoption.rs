@@ -1,7 +1,6 @@
 //! Builds a store from the keys and leases of another one, such as an etcd.
 //!
-//! The keys keep their revisions, versions and leases. The store has no history: everything before
-//! its revision is compacted.
+//! The keys keep their revisions, versions and leases. The store can get their history too.
 
 use xxhash_rust::xxh3::Xxh3;
 
@@ -59,7 +58,22 @@ impl Adoption {
         grants: impl IntoIterator<Item = Grant>,
     ) -> Result<Self, AdoptionError> {
         let revision = revision.max(Revision::FIRST);
-        let versions = versions::Restoring::new(revision, revision)
+        Self::with_history(revision, revision, grants)
+    }
+
+    /// The same for a store that can be read from the revision `compacted` on. Add one version of
+    /// each key from before that revision, and then all changes in their order.
+    ///
+    /// # Errors
+    /// As [`Self::begin`].
+    #[doc(hidden)]
+    pub fn with_history(
+        compacted: Revision,
+        revision: Revision,
+        grants: impl IntoIterator<Item = Grant>,
+    ) -> Result<Self, AdoptionError> {
+        let revision = revision.max(Revision::FIRST);
+        let versions = versions::Restoring::new(revision, compacted)
             .filter(|_| revision.get() <= REVISION_MAX)
             .ok_or(AdoptionError::Revision(revision))?;
         let mut leases = Leases::default();
@@ -93,6 +107,16 @@ impl Adoption {
         Ok(())
     }
 
+    /// Adds a version that a later one replaces, or with the version number 0 a deletion.
+    ///
+    /// # Errors
+    /// As [`Self::add`].
+    #[doc(hidden)]
+    pub fn add_past(&mut self, key: &[u8], head: Head, value: &[u8]) -> Result<(), AdoptionError> {
+        let key = Key::new(key);
+        self.versions.add(Entry::new(key.clone(), head, value)).ok_or(AdoptionError::Key(key))
+    }
+
     /// The store, with the quota that the configuration has `named`. If that names no size, the
     /// store gets the size of a new one, or more if its keys need it.
     ///
@@ -107,18 +131,29 @@ impl Adoption {
         if store.usage().is_full() {
             return Err(AdoptionError::NoSpace { bytes, enough_bytes });
         }
+        store.trim_history();
         Ok(store)
     }
 }
 
 impl Store {
-    /// A hash over the newest keys, the leases, the quota and the users.
+    /// One version of each key from before the compacted revision, and then all changes.
+    #[doc(hidden)]
+    pub fn all_versions(&self) -> impl Iterator<Item = Entry> + use<> {
+        self.versions.clone().into_entries()
+    }
+
+    /// A hash over the newest keys, the leases, the quota, the users and the extent of the history.
     pub(crate) fn digest(&self) -> u128 {
         let mut hash = Xxh3::new();
         let quota = self.quota.map_or([0, 0], |it| [it.max_bytes, it.history_ms]);
         let users = self.users().is_used().then(|| self.users.digest());
         for number in [self.revision().get()].into_iter().chain(quota).chain(users) {
             hash.update(&number.to_le_bytes());
+        }
+        if self.compacted() < self.revision() {
+            hash.update(&self.compacted().get().to_le_bytes());
+            hash.update(&self.history_bytes().to_le_bytes());
         }
         for (id, lease) in self.leases.iter() {
             hash.update(&id.get().to_le_bytes());
