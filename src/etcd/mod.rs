@@ -25,6 +25,7 @@ pub mod ranges;
 mod requests;
 mod schema;
 mod snapshot;
+pub(crate) mod wal;
 mod weight;
 
 pub use self::answers::{Member, event, fragments};

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf, absolute};
 
 use serde_yaml::Value;
 
+use super::restored::Restored;
 use super::{Flags, Members};
 use crate::cli::backup::Replacement;
 use crate::cli::exit::{Exit, Failure};
@@ -20,17 +21,13 @@ const DATA_DIR: &str = "PAXOSD__DATA_DIR";
 const WITHOUT_DATA: &str =
     "this member has run before, but starts without data; version 0.2.0 kept that in";
 
-const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
-    etcdctl snapshot save etcd.db
-  Stop etcd, and move the directory away, on all members. Then, on one of them:
-    paxosd etcd FLAGS --print-config > cluster.yaml
-    paxosd restore etcd.db --config cluster.yaml --name NAME
-  Line 2 of cluster.yaml has the NAME. Start all members as a new cluster.";
-
-pub(super) struct DataDir(PathBuf);
+pub(super) struct DataDir {
+    path: PathBuf,
+    pub(super) restored: Option<Restored>,
+}
 
 impl DataDir {
-    /// The directory of the flags, unless it has the data of an etcd.
+    /// The directory of the flags, unless an etcd has run in it.
     pub(super) fn of(flags: &Flags) -> Result<Self, Failure> {
         let usual = || absolute(format!("{}.etcd", flags.text("name").unwrap_or("default")));
         // The configuration is a text, and has this directory in its paths.
@@ -39,18 +36,7 @@ impl DataDir {
         }
         let path = flags.path("data-dir").map_or_else(usual, Ok);
         let path = path.map_err(|error| Failure::io("find the working directory", &error))?;
-        let has_log = |dir: &PathBuf| {
-            let mut files = fs::read_dir(dir).into_iter().flatten().flatten();
-            files.any(|file| file.path().extension().is_some_and(|it| it == "wal"))
-        };
-        let is_used = ["member/snap", "member/wal"].iter().any(|it| path.join(it).exists());
-        match is_used.then(|| path.clone()).or_else(|| flags.path("wal-dir").filter(has_log)) {
-            Some(dir) => {
-                let message = format!("{} has the data of an etcd", dir.display());
-                Err(Failure::new(Exit::Refused, message).hint(HOW_TO_MOVE))
-            }
-            None => Ok(Self(path)),
-        }
+        Ok(Self { restored: Restored::find(&path, flags)?, path })
     }
 
     /// Takes the image's directory out of `env` if a flag names this one. Version 0.2.0 obeyed the
@@ -63,8 +49,9 @@ impl DataDir {
         own: &str,
     ) -> Result<(), Failure> {
         let place = |dir: &Path| fs::metadata(dir).ok().map(|it| (it.dev(), it.ino()));
-        let is_same =
-            |dir: &Path| dir == self.0 || place(dir).is_some_and(|it| Some(it) == place(&self.0));
+        let is_same = |dir: &Path| {
+            dir == self.path || place(dir).is_some_and(|it| Some(it) == place(&self.path))
+        };
         let other = variable(env, DATA_DIR).map(PathBuf::from).filter(|it| !is_same(it));
         let nodes = config.machine(own).map(MachineConfig::node_names);
         let stored_in = |dir: &Path| {
@@ -76,14 +63,16 @@ impl DataDir {
             nodes.iter().flatten().filter(has_data).cloned().collect::<Vec<_>>().join(" and ")
         };
         let Some(other) = other.filter(|_| flags.path("data-dir").is_some()) else {
-            if variable(env, DATA_DIR).is_none() && !self.is_new() && stored_in(&self.0).is_empty()
+            if variable(env, DATA_DIR).is_none()
+                && !self.is_new()
+                && stored_in(&self.path).is_empty()
             {
                 flags.warn(format!("{WITHOUT_DATA} the directory of {DATA_DIR}, if that was set"));
             }
             return Ok(());
         };
-        let (folders, here, there) = (stored_in(&other), self.0.display(), other.display());
-        match (stored_in(&self.0).is_empty(), folders.is_empty()) {
+        let (folders, here, there) = (stored_in(&other), self.path.display(), other.display());
+        match (stored_in(&self.path).is_empty(), folders.is_empty()) {
             (false, false) => {
                 let message =
                     format!("both {here} (--data-dir) and {there} ({DATA_DIR}) have data");
@@ -110,25 +99,25 @@ impl DataDir {
     }
 
     pub(super) fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// Each start writes it again.
     pub(super) fn config_file(&self) -> PathBuf {
-        self.0.join("from-flags.yaml")
+        self.path.join("from-flags.yaml")
     }
 
     pub(super) fn key_file(&self) -> PathBuf {
-        self.0.join("node.key")
+        self.path.join("node.key")
     }
 
     pub(super) fn is_new(&self) -> bool {
-        !self.0.join(MEMBERS).exists()
+        !self.path.join(MEMBERS).exists()
     }
 
     /// Whether `paxosd restore` has prepared it for a single member.
     pub(super) fn is_restored(&self) -> bool {
-        self.0.join("learner1").exists()
+        self.path.join("learner1").exists()
     }
 
     /// The `limits.frame_bytes_max` of the last start, if that has raised it.
@@ -139,7 +128,7 @@ impl DataDir {
 
     /// The members of the first start, if there was one.
     pub(super) fn members(&self) -> Result<Option<Members>, Failure> {
-        let file = self.0.join(MEMBERS);
+        let file = self.path.join(MEMBERS);
         let bytes = match fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|it| Failure::io(format_args!("read {}", file.display()), &it))?,
@@ -156,25 +145,28 @@ impl DataDir {
         &self,
         members: &Members,
         flags: &mut Flags,
-        config: &str,
+        (config, env): (&str, &Env),
     ) -> Result<File, Failure> {
-        let failed = |error| Failure::io(format_args!("write in {}", self.0.display()), &error);
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(failed)?;
-        let lock = File::open(&self.0).map_err(failed)?;
+        let failed = |error| Failure::io(format_args!("write in {}", self.path.display()), &error);
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(failed)?;
+        let lock = File::open(&self.path).map_err(failed)?;
         // Some file systems lock no directories. The nodes still lock their own files.
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
-            let message = format!("another process uses {}", self.0.display());
+            let message = format!("another process uses {}", self.path.display());
             return Err(Failure::new(Exit::Refused, message).hint("stop it, or change --data-dir"));
         }
         super::key::store(self, members, flags).map_err(failed)?;
         if flags.joins()? {
             let marker = Config::join_marker_name(&members.own_machine());
-            write(&self.0.join(marker), "").map_err(failed)?;
+            write(&self.path.join(marker), "").map_err(failed)?;
         }
         write(&self.config_file(), config).map_err(failed)?;
+        if let Some(restored) = &self.restored {
+            restored.import_once(self, &members.own_machine(), env, flags)?;
+        }
         // The list comes last, so an interrupted first start is repeated.
         let list = serde_yaml::to_string(members).map_err(io::Error::other);
-        list.and_then(|list| write(&self.0.join(MEMBERS), &list)).map_err(failed)?;
+        list.and_then(|list| write(&self.path.join(MEMBERS), &list)).map_err(failed)?;
         Ok(lock)
     }
 }

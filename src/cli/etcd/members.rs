@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::restored::Restored;
 use super::{DataDir, Flags, wrong};
 use crate::cli::exit::Failure;
 use crate::config::{MachineConfig, Url, not_a_label};
+use crate::etcd::wal::RestoredMember;
 use crate::types::Role;
 
 /// Where etcd listens for its peers, unless a flag says otherwise.
@@ -34,6 +36,9 @@ impl Members {
     pub(super) fn of(flags: &mut Flags, dir: &DataDir) -> Result<Self, Failure> {
         let (given, joins) = (Self::given(flags), flags.joins()?);
         let Some(stored) = dir.members()? else {
+            if let Some(restored) = &dir.restored {
+                return Self::restored(&restored.members, flags);
+            }
             if joins && given.as_ref().is_ok_and(Self::is_alone) && !dir.is_restored() {
                 return Err(wrong(
                     "the state is `existing`, but there is no data and no other member",
@@ -42,7 +47,8 @@ impl Members {
             }
             return given;
         };
-        if joins && stored.is_alone() && given.as_ref().is_ok_and(|it| !it.is_alone()) {
+        let wants_others = joins && given.as_ref().is_ok_and(|it| !it.is_alone());
+        if wants_others && stored.is_alone() && !Restored::is_recorded_in(dir) {
             return Err(wrong("this member has formed a cluster alone, so it cannot join others")
                 .hint("to join, give it an empty --data-dir; to grow, see --print-config"));
         }
@@ -75,10 +81,27 @@ impl Members {
             return Err(wrong(format!("--initial-cluster does not list this member, `{name}`"))
                 .hint("it must have --name with the URL of --initial-advertise-peer-urls"));
         }
+        Self::new(&name, listed)
+    }
+
+    /// As in etcd, the list of a restore wins over the flags, which need not have one.
+    fn restored(all: &[RestoredMember], flags: &Flags) -> Result<Self, Failure> {
+        let own = all.iter().find(|it| it.is_own).map_or("default", |it| &it.name);
+        // A lone member is often restored with the default name and URL.
+        if let ([_], Some(url)) = (all, flags.urls("initial-advertise-peer-urls")?.pop()) {
+            let name = flags.text("name").unwrap_or(own);
+            return Self::new(name, vec![(name, url)]);
+        }
+        let urls =
+            all.iter().flat_map(|it| it.peer_urls.iter().map(|url| Ok((&*it.name, url.parse()?))));
+        Self::new(own, urls.collect::<Result<_, String>>().map_err(wrong)?)
+    }
+
+    fn new(name: &str, mut listed: Vec<(&str, Url)>) -> Result<Self, Failure> {
         // Of several URLs of a member, all members pick the same.
         listed.sort_by_key(|(_, url)| (!url.is_loopback(), url.clone()));
         let peer_urls = listed.iter().map(|(name, url)| ((*name).to_owned(), url.to_string()));
-        let members = Self { peer_urls: peer_urls.collect(), name: name.clone() };
+        let members = Self { peer_urls: peer_urls.collect(), name: name.to_owned() };
         if members.machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
             return Err(wrong("--initial-cluster has too many members; five are enough"));
         }

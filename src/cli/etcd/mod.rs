@@ -2,6 +2,7 @@
 //!
 //! - `table` says what happens to each flag, and `flags` reads them.
 //! - `members` has the list of the first start, and `directory` keeps it. `key` makes their key.
+//! - `restored` takes over what etcd's tools have restored.
 //! - `ports` and `settings` translate the other flags.
 
 mod directory;
@@ -9,6 +10,7 @@ mod flags;
 mod key;
 mod members;
 mod ports;
+mod restored;
 mod settings;
 mod table;
 #[cfg(test)]
@@ -48,7 +50,7 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     if dir.is_new() {
         ports::check_free(&config)?;
     }
-    let _lock = dir.store(&members, &mut flags, &text)?;
+    let _lock = dir.store(&members, &mut flags, (&text, &env))?;
     let (config, name) = (Some(dir.config_file()), vec![members.own_machine()]);
     daemon::run(&RunArgs { config, name, host: None, parent: None }, &env, &flags.warnings)
 }

@@ -49,6 +49,16 @@ pub(super) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     output::line("etcd's users and roles are not taken over, because api.users is not set.")
 }
 
+/// The same for the start of a member, which prints nothing. `warn` gets what belongs in the log.
+pub(in crate::cli) fn import(
+    file: &Path,
+    founder: &Founder,
+    warn: &mut dyn FnMut(String),
+) -> Result<(), Failure> {
+    let backup = Backup::of_keys(read(file, founder, warn)?, founder.config.log_limits());
+    founder.write(backup, |error| unusable(file, &error)).map(drop)
+}
+
 fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<Store, Failure> {
     let config = &founder.config;
     let damaged = |error: SavedError| failure(file, &error).hint(error.hint());

@@ -7,6 +7,7 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+pub(super) use self::etcd::import;
 use super::archive::{extract, is_archive, showing};
 use super::args::{FounderArgs, MomentArgs, RestoreArgs};
 use super::backup::{input, keys_in, unusable};
@@ -14,6 +15,7 @@ use super::endpoint::{config_file, own_machine};
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::{Config, Env};
+use crate::kv::Store;
 use crate::kv::users::Table;
 use crate::paxos::state_machine::Jump;
 use crate::storage::{
@@ -154,10 +156,7 @@ impl Founder {
         let next = self.next(backup.contents().index);
         let backup = backup.continuing_above(self.above.unwrap_or_default());
         let seen = backup.seen().or(self.above);
-        let restored = showing("writing the directory", None, || {
-            restore_directory(&self.path, &self.identity, backup, self.continuation, self.settings)
-        });
-        let keys = restored.map_err(|error| refused(error, broken))?;
+        let keys = self.write(backup, broken)?;
         output::line(&format!(
             "{} has everything now. Start all nodes of the new cluster; the next value gets index \
              {next}.\nIt has {}. {}",
@@ -166,6 +165,17 @@ impl Founder {
             self.revisions_above(seen, keys.revision(), &format!("delete {}", self.path.display()))
         ))?;
         self.tell_users(keys.users())
+    }
+
+    fn write<R: Read>(
+        &self,
+        backup: Backup<R>,
+        broken: impl Fn(BackupError) -> Failure,
+    ) -> Result<Store, Failure> {
+        let restored = showing("writing the directory", None, || {
+            restore_directory(&self.path, &self.identity, backup, self.continuation, self.settings)
+        });
+        restored.map_err(|error| refused(error, broken))
     }
 
     fn tell_users(&self, table: &Table) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ const TLS_FLAGS: &str = "--cert-file client.crt --key-file client.key --peer-cer
 
 /// A member of a cluster, with its command line.
 pub(super) struct Member {
-    name: String,
+    pub(super) name: String,
     pub(super) port: u16,
     pub(super) peer_port: u16,
     pub(super) flags: String,

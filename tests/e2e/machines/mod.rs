@@ -4,6 +4,7 @@ mod archive;
 mod busy;
 mod certificates;
 mod etcd_flags;
+mod etcd_restore;
 mod logins;
 mod member;
 mod moving;
