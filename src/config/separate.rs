@@ -9,6 +9,14 @@ use super::schema::{Callers, Config, TlsMode};
 use super::url::Url;
 
 impl Config {
+    /// The name of the file that `paxosd etcd` writes.
+    pub(crate) const FROM_FLAGS: &str = "from-flags.yaml";
+
+    /// Whether it was made from etcd's flags.
+    pub(crate) fn is_from_flags(&self) -> bool {
+        self.source.file.ends_with(Self::FROM_FLAGS)
+    }
+
     /// Whether callers use TLS at a port whose URLs the file does not list.
     pub(crate) const fn callers_encrypt(&self) -> bool {
         let Callers { separate, certificate_file, .. } = &self.callers;

@@ -117,6 +117,8 @@ pub(super) struct State {
     pub(super) limits: Vec<Used>,
     /// Whether a learner lacks slots that only other learners have, and none sends them.
     pub(super) is_stranded: bool,
+    /// Whether `paxosd etcd` has started it. Older nodes do not say.
+    pub(super) has_etcd_flags: Option<bool>,
     /// The file that tells a learner to form no empty cluster.
     pub(super) join_marker: Option<String>,
     /// The second processes that the node refuses.

@@ -94,6 +94,7 @@ impl AdminService {
             let archives = self.shared.metrics.archive().destinations(self.shared.clock.unix_ms());
             let state = state.with("archives", &archives);
             let state = state.with("archive_max_age_s", &self.shared.config().backup.max_age_s);
+            let state = state.with("has_etcd_flags", &self.shared.config().is_from_flags());
             let state = state.with("twins", &self.shared.links.twins().all());
             let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);
             let state = state.with("files", &*self.shared.disk.report());

@@ -104,7 +104,7 @@ impl DataDir {
 
     /// Each start writes it again.
     pub(super) fn config_file(&self) -> PathBuf {
-        self.path.join("from-flags.yaml")
+        self.path.join(Config::FROM_FLAGS)
     }
 
     pub(super) fn key_file(&self) -> PathBuf {

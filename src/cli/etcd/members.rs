@@ -21,6 +21,9 @@ pub(super) struct Members {
     pub(super) name: String,
     /// By the names of the members, whose order gives the machines their numbers.
     peer_urls: BTreeMap<String, String>,
+    /// What `--initial-cluster` last said, if that was something else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    overruled: Option<BTreeMap<String, String>>,
 }
 
 /// One member as a machine.
@@ -35,9 +38,10 @@ impl Members {
     /// The members that `dir` has stored, or else those of the flags.
     pub(super) fn of(flags: &mut Flags, dir: &DataDir) -> Result<Self, Failure> {
         let (given, joins) = (Self::given(flags), flags.joins()?);
-        let Some(stored) = dir.members()? else {
+        let Some(mut stored) = dir.members()? else {
             if let Some(restored) = &dir.restored {
-                return Self::restored(&restored.members, flags);
+                let overruled = given.ok().map(|it| it.peer_urls);
+                return Ok(Self { overruled, ..Self::restored(&restored.members, flags)? });
             }
             if joins && given.as_ref().is_ok_and(Self::is_alone) && !dir.is_restored() {
                 return Err(wrong(
@@ -52,10 +56,32 @@ impl Members {
             return Err(wrong("this member has formed a cluster alone, so it cannot join others")
                 .hint("to join, give it an empty --data-dir; to grow, see --print-config"));
         }
-        if flags.text("initial-cluster").is_some() && !given.is_ok_and(|it| it == stored) {
+        if flags.text("initial-cluster").is_none() {
+            return Ok(stored);
+        }
+        let given = given.ok().filter(|it| it.name == stored.name);
+        if let Some(given) =
+            given.as_ref().filter(|it| it.peer_urls.keys().eq(stored.peer_urls.keys()))
+        {
+            stored.move_to(&given.peer_urls, flags);
+        }
+        if given.is_none_or(|it| it.peer_urls != stored.peer_urls) {
             flags.warn("--name and --initial-cluster are ignored: those of the first start count");
         }
         Ok(stored)
+    }
+
+    /// Takes the addresses that somebody has changed in the flags. Addresses decide no quorum.
+    fn move_to(&mut self, given: &BTreeMap<String, String>, flags: &mut Flags) {
+        let before = self.overruled.take().unwrap_or_default();
+        for (name, url) in given.iter().filter(|(name, url)| before.get(*name) != Some(url)) {
+            if let Some(old) =
+                self.peer_urls.insert(name.clone(), url.clone()).filter(|it| it != url)
+            {
+                flags.warn(format!("by --initial-cluster, {name} has moved from {old} to {url}"));
+            }
+        }
+        self.overruled = (*given != self.peer_urls).then(|| given.clone());
     }
 
     fn given(flags: &Flags) -> Result<Self, Failure> {
@@ -101,7 +127,8 @@ impl Members {
         // Of several URLs of a member, all members pick the same.
         listed.sort_by_key(|(_, url)| (!url.is_loopback(), url.clone()));
         let peer_urls = listed.iter().map(|(name, url)| ((*name).to_owned(), url.to_string()));
-        let members = Self { peer_urls: peer_urls.collect(), name: name.to_owned() };
+        let members =
+            Self { peer_urls: peer_urls.collect(), name: name.to_owned(), overruled: None };
         if members.machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
             return Err(wrong("--initial-cluster has too many members; five are enough"));
         }

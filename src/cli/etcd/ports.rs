@@ -38,7 +38,8 @@ pub(super) fn translate(
             return Err(wrong(format!(
                 "the peer URLs mix http and https; that of {member} is {url}"
             ))
-            .hint("use one of them in --listen-peer-urls and --initial-cluster"));
+            .hint("use one of them in --listen-peer-urls and --initial-cluster")
+            .also_hint("the stored URLs count unless that list has the names of the first start"));
         }
         let mut entry = Document::default();
         entry.top("name", &name);

@@ -92,6 +92,10 @@ fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
     let (printed, warnings) = start("three", &format!("{existing} --print-config")).unwrap();
     assert!(!printed.acceptor.replace_on_root_disk && warnings.contains("create a.joins"));
 
+    let (moved, warnings) = start("three", &THREE.replace("h:3", "new:3")).unwrap();
+    assert!(moved.cluster == first.cluster && warnings.contains("c has moved"));
+    assert_eq!(start("three", "").unwrap().0.machine("c").unwrap().host, "new");
+
     start("one", "").unwrap();
     assert!(start("one", &existing).unwrap_err().message.contains("formed a cluster alone"));
 }

@@ -39,6 +39,18 @@ impl Picture<'_> {
         start + " If that does not help, check the network."
     }
 
+    /// Says how to replace a machine, in the way in which the cluster was started.
+    fn replace(&self, name: &str) -> String {
+        if self.nodes.iter().filter_map(AskedNode::state).any(|it| it.has_etcd_flags == Some(true))
+        {
+            return "start another machine with its etcd flags and `--initial-cluster-state \
+                    existing`. If that has another address, write it into `--initial-cluster` \
+                    on all members, and restart them."
+                .to_owned();
+        }
+        format!("`paxosd init HOST --replace {name}` prepares another machine.")
+    }
+
     fn is_down(&self, machine: &Machine) -> bool {
         machine.nodes.iter().all(|name| self.named(name).is_some_and(AskedNode::is_silent))
     }
@@ -65,11 +77,7 @@ impl Picture<'_> {
         let mut advice = format!("Start paxosd on {names}, or check the network.");
         // Without a quorum, the members cannot change.
         if self.has_quorum() {
-            advice = format!(
-                "{advice} If {0} is lost, `paxosd init HOST --replace {0}` prepares another \
-                 machine.",
-                first.name
-            );
+            advice = format!("{advice} If {} is lost, {}", first.name, self.replace(&first.name));
         }
         let nodes: Vec<&AskedNode> =
             self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();
