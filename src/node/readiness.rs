@@ -38,25 +38,33 @@ impl QuorumProbe {
     /// Why the machine is no part of a working quorum. Whoever waits for its health may stop the
     /// next machine then, so it is not enough that the others serve its reads.
     pub(crate) async fn fault(&self) -> Option<&'static str> {
-        let (shared, neighbours) = (&self.shared, &self.shared.neighbours);
+        let shared = &self.shared;
         let can_read = shared.leader().is_some()
             && !shared.is_cut_off()
             && matches!(timeout(TIMEOUT, self.kv.revision(true, TIMEOUT)).await, Ok(Ok(_)));
-        let state = neighbours.acceptor.get().map(|(acceptor, _)| acceptor.status().state);
-        if !can_read {
-            Some("this node reaches no leader with a quorum")
-        } else if shared.config().machines.is_empty() || neighbours.count() == 1 {
-            None
-        } else if !matches!(state, Some(AcceptorState::Voting(_))) {
-            Some(
-                "this machine does not vote; `paxosd why` says what to do. With etcd's flags, \
-                 set `initial-cluster-state` to `existing` if the machine has lost its data",
-            )
-        } else if neighbours.learner().is_none_or(|(_, learner)| !learner.has_caught_up()) {
-            Some(NOT_CAUGHT_UP)
+        if can_read {
+            machine_fault(shared)
         } else {
-            None
+            Some("this node reaches no leader with a quorum")
         }
+    }
+}
+
+/// Why the machine of this node could not stand in for another one.
+pub(crate) fn machine_fault(shared: &Shared) -> Option<&'static str> {
+    let neighbours = &shared.neighbours;
+    let state = neighbours.acceptor.get().map(|(acceptor, _)| acceptor.status().state);
+    if shared.config().machines.is_empty() || neighbours.count() == 1 {
+        None
+    } else if !matches!(state, Some(AcceptorState::Voting(_))) {
+        Some(
+            "this machine does not vote; `paxosd why` says what to do. With etcd's flags, set \
+             `initial-cluster-state` to `existing` if the machine has lost its data",
+        )
+    } else if neighbours.learner().is_none_or(|(_, learner)| !learner.has_caught_up()) {
+        Some(NOT_CAUGHT_UP)
+    } else {
+        None
     }
 }
 

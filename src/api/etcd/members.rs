@@ -47,8 +47,8 @@ impl Etcd {
             };
             if let Some(machine) = config.machine_of(&member.name) {
                 member.name.clone_from(machine.member_name.as_ref().unwrap_or(&machine.name));
-                let advertised = client_urls((&config, me), &view, machine);
-                member.clientURLs = advertised.iter().map(ToString::to_string).collect();
+                let last = self.service.last_urls.borrow();
+                member.clientURLs = client_urls((&config, me), &view, machine, &last);
             }
             member
         });

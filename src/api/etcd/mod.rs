@@ -32,6 +32,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode, Version};
 use serde_json::json;
 use tokio::sync::OnceCell;
+use tokio::sync::watch::Receiver;
 
 use self::chunks::Chunks;
 pub(super) use self::error::{refused, revoked};
@@ -50,6 +51,7 @@ use crate::http::{Body, MayWait, PollOnWake};
 use crate::kv::{KeyRange, Lookup, LookupResult, OutOfScope, Request as Change, Scope};
 use crate::node::Shared;
 use crate::node::access::Passwords;
+use crate::node::advertised::{self, LastUrls};
 use crate::node::audit::{Origin, range_of};
 use crate::node::client::{Changed, KvClient};
 use crate::node::gossip::GossipHandle;
@@ -96,6 +98,7 @@ pub(super) struct EtcdService {
     users: UsersService,
     passwords: Passwords,
     gossip: GossipHandle,
+    last_urls: Receiver<LastUrls>,
     /// A learner tells it.
     cluster_id: OnceCell<u64>,
 }
@@ -104,6 +107,7 @@ impl EtcdService {
     pub(super) fn new(shared: Arc<Shared>, kv: KvClient, gossip: GossipHandle) -> Self {
         let users = UsersService::new(shared.clone(), kv.clone());
         Self {
+            last_urls: advertised::remember(&shared, gossip.clone()),
             shared,
             kv,
             users,

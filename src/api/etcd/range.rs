@@ -21,6 +21,7 @@ use crate::http::body::{BodyError, BodySender, JSON};
 use crate::http::{Body, PollOnWake, grpc};
 use crate::kv::{Entry, Range, RangeAnswer};
 use crate::node::client::{CallError, Parts, RangeRead, permit_for};
+use crate::node::readiness::machine_fault;
 
 /// A JSON answer of up to this size in protobuf is sent in one piece, which `?pretty` needs.
 const WHOLE_JSON_BYTES_MAX: u64 = 256 << 10;
@@ -30,6 +31,9 @@ const MESSAGE_BYTES: usize = 64 << 10;
 
 /// Chunks of an answer that wait for the connection.
 const CHUNKS_WAITING_MAX: usize = 2;
+
+/// `etcdctl endpoint health` reads this key.
+const HEALTH_KEY: &str = "health";
 
 impl EtcdService {
     /// The answer to a `Range` whose caller may read nothing.
@@ -53,7 +57,12 @@ impl EtcdService {
     /// `etcdctl endpoint health` takes that error for a sign of health.
     async fn check_quorum(&self) -> Result<(), Error> {
         self.kv.revision(true, self.shared.client_timeout()).await?;
-        Ok(())
+        self.check_vote()
+    }
+
+    /// After that command has passed, a rolling restart stops the next machine.
+    fn check_vote(&self) -> Result<(), Error> {
+        machine_fault(&self.shared).map_or(Ok(()), |why| Err(Error::unavailable(why)))
     }
 }
 
@@ -103,6 +112,9 @@ impl Etcd {
 
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {
         let is_linearizable = !request.serializable;
+        if is_linearizable && request.key == HEALTH_KEY && request.range_end.is_empty() {
+            self.service.check_vote()?;
+        }
         let range = Range::try_from(request)?;
         let read =
             self.service.kv.range_for(&self.caller, range, is_linearizable, self.timeout()).await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use testkit::http::Http;
 
+use super::logins::{must, start};
 use super::member::Member;
 use super::site::{Site, text};
 use crate::backup::done;
@@ -80,6 +81,31 @@ fn members_keep_their_first_list_and_a_wiped_one_joins_again() {
     b.assert_has_key(&site);
     assert!(site.log("m2").contains("those of the first start count"));
     site.wait("it is healthy again", || c.status_of("/health") == Some(200));
+}
+
+#[test]
+fn neither_a_dead_member_nor_one_without_a_vote_passes_for_healthy() {
+    let mut site = Site::new();
+    let [a, b, c] = &start(&mut site, "");
+    c.put(&site);
+    let url = format!("http://127.0.0.1:{}", c.port);
+    let stored = || fs::read_to_string(site.path("m1.etcd/client-urls.json")).unwrap_or_default();
+    site.wait("m1 has heard of m3", || stored().contains(&url));
+    for name in ["m1", "m2", "m3"] {
+        site.kill(name);
+    }
+    a.start(&mut site, "");
+    b.start(&mut site, "");
+    let listed = must(&a.serving(&site), "cluster/member/list", &json!({}));
+    assert_eq!(listed["members"][2]["clientURLs"], json!([url]));
+    site.wait_for("why --config m1.etcd/from-flags.yaml", "--initial-cluster-state");
+
+    site.ok("members remove acceptor3 --config m1.etcd/from-flags.yaml");
+    c.start(&mut site, "");
+    let check =
+        |member: &Member| member.serving(&site).ask("/v3/kv/range", &json!({ "key": "aGVhbHRo" }));
+    site.wait("m3 fails the check", || check(c).to_string().contains("does not vote"));
+    assert_eq!(check(a)["error"], Value::Null);
 }
 
 #[test]
