@@ -75,6 +75,7 @@ RUN set -eu; \
         fi; \
     fi; \
     install -D -m 0755 dist/paxosd /image/usr/local/bin/paxosd; \
+    ln -s paxosd /image/usr/local/bin/etcd; \
     install -d -m 0755 /image/etc/paxosd /image/var/lib; \
     mkdir /data
 

@@ -190,6 +190,7 @@ data:
       # client_ca_file: tls/ca.crt  # callers need a certificate from this CA, or a token
       # peer_common_names: []       # (restart) the certificate of a node must also have such a common name
       # peer_hostnames: []          # (restart) it must also be valid for such a host
+      # cipher_suites: []           # (restart) the only ones for TLS 1.2; [none] leaves only TLS 1.3
 
     # What nodes write to standard error.
     log:
@@ -225,6 +226,8 @@ data:
       # key_file: server.key        # (restart) its key
       # ca_file: callers.crt        # (restart) every caller with TLS needs a certificate from this CA
       # common_names: false         # (restart) the common name of that certificate names the caller
+      # sockets: []                 # (restart) Unix sockets for callers
+      # only_grpc: false            # (restart) callers do not get etcd's API as JSON
 
     # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
     keys:

@@ -1,19 +1,18 @@
 //! Opens the ports of a node, and those of its machine.
 
 use anyhow::Context as _;
-use tokio::net::TcpListener;
 use tracing::info;
 
 use super::files::Port;
 use super::machine::Audience;
 use crate::config::{Config, NodeConfig, Url};
-use crate::http::{self, Address};
+use crate::http::{self, Address, Listener};
 use crate::node::Shared;
 use crate::types::Role;
 
 /// The listeners of a node, each with its URL and the service that it leads to.
 #[derive(Debug)]
-pub struct Listeners(pub(super) Vec<(TcpListener, Url, Leads)>);
+pub struct Listeners(pub(super) Vec<(Listener, Url, Leads)>);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Leads {
@@ -48,8 +47,13 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
                 http::bind(&Address::new(&url.host, url.port)).await
             };
             let listener = bound.with_context(|| format!("open the {} port", leads.name()))?;
-            listeners.push((listener, url, leads));
+            listeners.push((Listener::Tcp(listener), url, leads));
         }
+    }
+    for path in config.callers.sockets.iter().filter(|_| shared.me.role == Role::Client) {
+        let listener = Listener::unix(path).with_context(|| format!("listen at {path}"))?;
+        let url = Url { is_https: false, host: "localhost".to_owned(), port: 0 };
+        listeners.push((listener, url, Leads::Shared(Audience::Callers)));
     }
     let is_guarded = shared.access.guard().is_on() || config.api.users;
     let is_open = |(_, url, _): &(_, Url, _)| !url.is_loopback();
@@ -73,7 +77,11 @@ fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Leads, Option<u16>, &'
         return vec![(callers, Some(me.api_port), &[]), monitor];
     };
     vec![
-        (callers, Some(machine.caller_port()), &machine.listen_urls),
+        (
+            callers,
+            config.callers.sockets.is_empty().then(|| machine.caller_port()),
+            &machine.listen_urls,
+        ),
         monitor,
         (Leads::Shared(Audience::Machines), machine.open_peer_port(), &machine.peer_listen_urls),
         (Leads::Shared(Audience::Monitoring), machine.monitor_port, &machine.monitor_listen_urls),

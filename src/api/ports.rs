@@ -9,7 +9,6 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::header::ORIGIN;
 use hyper::{Method, Request, Response, Uri};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
@@ -29,8 +28,8 @@ use crate::etcd::{Rpc, route_of};
 use crate::http::access::{Admission, SeparatePort};
 use crate::http::body::{pretty, within_budget};
 use crate::http::{
-    Body, Claim, ConnectionSlots, Guard, Needs, OfCluster, Problem, Query, Router, ServerLimits,
-    Service, Tls, serve_fairly,
+    Body, Claim, ConnectionSlots, Guard, Listener, Needs, OfCluster, Problem, Query, Router,
+    ServerLimits, Service, Tls, serve_fairly,
 };
 use crate::node::Shared;
 use crate::node::audit::Origin;
@@ -102,12 +101,12 @@ pub fn start(
 
 fn spawn(
     shared: &Arc<Shared>,
-    (port, listener): (Port, TcpListener),
+    (port, listener): (Port, Listener),
     service: Arc<impl Service>,
     tracker: &TaskTracker,
 ) {
     let (node, slots) = (shared.clone(), ConnectionSlots::default());
-    let number = listener.local_addr().map_or(0, |address| address.port());
+    let number = listener.port();
     let most = shared.ports.add(number, slots.clone());
     let limits = move || {
         let limits = limits(&node, port);

@@ -4,9 +4,10 @@ use hyper::Request;
 
 use super::machine::Audience;
 use crate::config::Config;
+use crate::etcd::route_of;
 use crate::http::access::{Denial, SeparatePort};
 use crate::http::tls::Secured;
-use crate::http::{Problem, Tls};
+use crate::http::{Problem, Tls, grpc};
 use crate::node::access::Access;
 
 /// What a port for monitoring serves. It may be open to all, so it shows no keys and no values.
@@ -18,7 +19,16 @@ pub(super) struct Separation {
     port: SeparatePort,
     needs_tls: bool,
     needs_certificate: bool,
-    only_probes: bool,
+    offer: Offer,
+}
+
+/// Which calls a listener serves.
+#[derive(PartialEq, Eq)]
+enum Offer {
+    All,
+    /// All but etcd's API as JSON.
+    NoGateway,
+    Probes,
 }
 
 impl Separation {
@@ -38,8 +48,12 @@ impl Separation {
             (_, false) => (of_callers, Tls::default(), false),
         };
         let needs_certificate = needs_tls && !callers.ca_file.is_empty();
-        let only_probes = audience == Audience::Monitoring;
-        callers.separate.then_some(Self { tls, port, needs_tls, needs_certificate, only_probes })
+        let offer = match audience {
+            Audience::Monitoring => Offer::Probes,
+            Audience::Callers if callers.only_grpc => Offer::NoGateway,
+            Audience::Callers | Audience::Machines => Offer::All,
+        };
+        callers.separate.then_some(Self { tls, port, needs_tls, needs_certificate, offer })
     }
 
     /// Lets `request` on to the guard. `picked` is its path after the prefix of a role, if any.
@@ -57,7 +71,15 @@ impl Separation {
                 .detail("this port needs a certificate from the CA of the callers")
                 .hint("set PAXOSD_CERT_FILE and PAXOSD_KEY_FILE, or give your client both files"));
         }
-        if self.only_probes && !PROBES.contains(&picked.unwrap_or(request.uri().path())) {
+        let path = picked.unwrap_or(request.uri().path());
+        if self.offer == Offer::NoGateway
+            && route_of(path).starts_with("/v3")
+            && !grpc::is_declared(request.headers())
+        {
+            return Err(Problem::forbidden("Not allowed")
+                .detail("this port serves etcd's API only over gRPC"));
+        }
+        if self.offer == Offer::Probes && !PROBES.contains(&path) {
             return Err(Problem::forbidden("Not allowed")
                 .detail(format!("this port serves only {}", PROBES.join(", "))));
         }

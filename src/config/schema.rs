@@ -410,6 +410,10 @@ section! {
         /// If it is not empty, the certificate of a node must also be valid for one of these hosts.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         peer_hostnames: Vec<String> = Vec::new(), [texts], next_start;
+        /// If it is not empty, TLS 1.2 uses only these cipher suites, at all ports. With `[none]`,
+        /// only TLS 1.3 is left.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        cipher_suites: Vec<String> = Vec::new(), [texts], next_start;
     }
 }
 
@@ -478,6 +482,13 @@ section! {
         ca_file: String = String::new(), [text], next_start;
         /// Whether the common name of such a certificate names the caller.
         common_names: bool = false, [flag], next_start;
+        /// The paths of Unix sockets for callers, without TLS. With them, only `listen_urls` opens
+        /// a port for callers.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        sockets: Vec<String> = Vec::new(), [texts], next_start;
+        /// Whether callers get etcd's API only over gRPC, and not as JSON.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        only_grpc: bool = false, [flag], next_start;
     }
 }
 

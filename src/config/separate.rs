@@ -46,7 +46,8 @@ impl Config {
     }
 
     fn callers_fault(&self) -> Option<&'static str> {
-        let Callers { separate, certificate_file, key_file, ca_file, common_names } = &self.callers;
+        let Callers { separate, certificate_file, key_file, ca_file, common_names, .. } =
+            &self.callers;
         let peers_encrypt = !self.tls.ca_file.is_empty() && self.tls.mode == TlsMode::Required;
         Some(if self.callers == Callers::default() {
             return None;

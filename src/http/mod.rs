@@ -49,7 +49,9 @@ pub use query::Query;
 #[expect(deprecated, reason = "the former name stays")]
 pub use routes::Found;
 pub use routes::{Missed, RouteMatch, Router};
-pub(crate) use server::{Claim, ConnectionSlots, Holder, RESERVE, called_from, serve_fairly};
+pub(crate) use server::{
+    Claim, ConnectionSlots, Holder, Listener, RESERVE, called_from, serve_fairly,
+};
 pub use server::{REFUSALS_MAX, ServerLimits, Service, serve};
 pub use shared_ports::SharedPorts;
 pub use stream::Stream;

@@ -46,7 +46,7 @@ async fn follow(
     loop {
         let (view, config) = (gossip.ask(Call::View).await?, shared.config());
         let urls_of = |machine: &MachineConfig| {
-            let urls = client_urls((&config, &shared.me), &view, machine, &stored);
+            let urls = listed_urls((&config, &shared.me), &view, machine, &stored);
             (machine.name.clone(), urls)
         };
         let known: LastUrls = config.machines.iter().map(urls_of).collect();
@@ -72,12 +72,21 @@ pub(super) fn facts(config: &Config, me: &NodeConfig) -> Vec<(&'static str, Stri
     if !config.callers.separate || me.role != Role::Client {
         return Vec::new();
     }
-    let mut urls = config.machine_of(&me.name).into_iter().flat_map(|it| config.client_urls(it));
-    KEYS.map(|key| (key, urls.next().map(|url| url.to_string()).unwrap_or_default())).into()
+    let mut urls = config.machine_of(&me.name).into_iter().flat_map(|it| in_file(config, it));
+    KEYS.map(|key| (key, urls.next().unwrap_or_default())).into()
+}
+
+/// The ports at which callers reach `machine` now.
+pub(crate) fn client_urls(
+    me: (&Config, &NodeConfig),
+    view: &View,
+    machine: &MachineConfig,
+) -> Vec<Url> {
+    Url::all_in(&listed_urls(me, view, machine, &LastUrls::new())).collect()
 }
 
 /// The URLs of `machine`, as the node `me` knows them. There are none until it has heard of them.
-pub(crate) fn client_urls(
+pub(crate) fn listed_urls(
     (config, me): (&Config, &NodeConfig),
     view: &View,
     machine: &MachineConfig,
@@ -87,11 +96,19 @@ pub(crate) fn client_urls(
         || !machine.client_urls.is_empty()
         || machine.node_names().contains(&me.name);
     if is_in_file {
-        return config.client_urls(machine).iter().map(Url::to_string).collect();
+        return in_file(config, machine);
     }
     let id = config.named(&machine.node_name(Role::Client)).map(|client| client.id);
     let told = view.nodes.iter().find(|node| Some(node.member.id) == id);
-    let urls = KEYS.iter().filter_map(|key| told?.metadata.get(*key)?.parse::<Url>().ok());
-    let urls: Vec<String> = urls.map(|url| url.to_string()).collect();
+    let urls = KEYS.iter().filter_map(|key| told?.metadata.get(*key));
+    let urls: Vec<String> = urls.filter(|url| !url.is_empty()).cloned().collect();
     last.get(&machine.name).filter(|_| urls.is_empty()).cloned().unwrap_or(urls)
+}
+
+fn in_file(config: &Config, machine: &MachineConfig) -> Vec<String> {
+    let sockets = &config.callers.sockets;
+    if !sockets.is_empty() && machine.client_urls.is_empty() && machine.listen_urls.is_empty() {
+        return sockets.iter().map(|path| format!("unix://{path}")).collect();
+    }
+    config.client_urls(machine).iter().map(Url::to_string).collect()
 }

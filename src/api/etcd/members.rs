@@ -13,7 +13,7 @@ use crate::etcd::messages::{
 };
 use crate::etcd::{Code, Error};
 use crate::http::{Address, Caller};
-use crate::node::advertised::client_urls;
+use crate::node::advertised::listed_urls;
 use crate::node::audit::Origin;
 use crate::node::client::reason;
 use crate::node::gossip::Call;
@@ -48,7 +48,7 @@ impl Etcd {
             if let Some(machine) = config.machine_of(&member.name) {
                 member.name.clone_from(machine.member_name.as_ref().unwrap_or(&machine.name));
                 let last = self.service.last_urls.borrow();
-                member.clientURLs = client_urls((&config, me), &view, machine, &last);
+                member.clientURLs = listed_urls((&config, me), &view, machine, &last);
             }
             member
         });

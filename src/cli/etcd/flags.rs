@@ -51,6 +51,11 @@ impl Flags {
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
+    /// Gives a flag the value that follows from others.
+    pub(super) fn replace(&mut self, name: &'static str, value: String) {
+        self.values.insert(name, value);
+    }
+
     pub(super) fn is_on(&self, name: &str) -> bool {
         self.text(name) == Some("true")
     }

@@ -3,8 +3,9 @@
 //! - `table` says what happens to each flag, and `flags` reads them.
 //! - `members` has the list of the first start, and `directory` keeps it. `key` makes their key.
 //! - `restored` takes over what etcd's tools have restored.
-//! - `ports` and `settings` translate the other flags.
+//! - `ports` and `settings` translate the other flags, after `urls` and `auto_tls`.
 
+mod auto_tls;
 mod directory;
 mod flags;
 mod key;
@@ -15,6 +16,7 @@ mod settings;
 mod table;
 #[cfg(test)]
 mod tests;
+mod urls;
 
 use self::directory::DataDir;
 use self::flags::Flags;
@@ -36,6 +38,7 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     // Variables such as PORT and NODE_ID were not meant for paxosd.
     let mut env = env.clone();
     env.retain(|name, _| name.starts_with("PAXOSD__"));
+    urls::pick_ports(&mut flags)?;
     let dir = DataDir::of(&flags)?;
     let members = Members::of(&mut flags, &dir)?;
     let text = translate(&mut flags, &members, &dir)?;
@@ -51,6 +54,9 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
         ports::check_free(&config)?;
     }
     let _lock = dir.store(&members, &mut flags, (&text, &env))?;
+    if let Some(own) = config.machine(&members.own_machine()) {
+        auto_tls::store(&flags, &dir, own).map_err(|it| Failure::io("make a certificate", &it))?;
+    }
     let (config, name) = (Some(dir.config_file()), vec![members.own_machine()]);
     daemon::run(&RunArgs { config, name, host: None, parent: None }, &env, &flags.warnings)
 }
@@ -59,6 +65,7 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
 fn translate(flags: &mut Flags, members: &Members, dir: &DataDir) -> Result<String, Failure> {
     let mut document = settings::Document::default();
     document.top("data_dir", dir.path());
+    auto_tls::name_files(flags, dir);
     ports::translate(flags, members, dir, &mut document)?;
     settings::translate(flags, dir, &mut document)?;
     document.set("cluster", "name", members.cluster_name());

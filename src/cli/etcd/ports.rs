@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 use super::key::TOKEN;
 use super::members::{Machine, PEER_URL};
 use super::settings::Document;
+use super::urls::take_sockets;
 use super::{DataDir, Flags, Members, wrong};
 use crate::cli::exit::Failure;
 use crate::config::{Config, Url};
@@ -20,7 +21,9 @@ pub(super) fn translate(
     dir: &DataDir,
     document: &mut Document,
 ) -> Result<(), Failure> {
-    let mut callers = listen_urls(flags, "listen-client-urls", Some(CLIENT_URL))?;
+    let sockets = take_sockets(flags);
+    let usual = sockets.is_empty().then_some(CLIENT_URL);
+    let mut callers = listen_urls(flags, "listen-client-urls", usual)?;
     callers.extend(listen_urls(flags, "listen-client-http-urls", None)?);
     let peers = listen_urls(flags, "listen-peer-urls", Some(PEER_URL))?;
     let monitors = listen_urls(flags, "listen-metrics-urls", None)?;
@@ -61,10 +64,20 @@ pub(super) fn translate(
     }
     document.top("machines", machines);
     if peers_encrypt || callers.iter().chain(&monitors).any(|url| url.is_https) {
-        check_ciphers(flags)?;
+        document.set("tls", "cipher_suites", cipher_suites(flags)?);
     }
     translate_callers(flags, (&callers, &monitors), document)?;
-    if peers_encrypt {
+    document.set("callers", "sockets", Some(sockets).filter(|it| !it.is_empty()));
+    translate_peers(flags, (members, &peers), dir, document)
+}
+
+fn translate_peers(
+    flags: &mut Flags,
+    (members, peers): (&Members, &[Url]),
+    dir: &DataDir,
+    document: &mut Document,
+) -> Result<(), Failure> {
+    if peers.iter().any(|url| url.is_https) {
         for (key, flag) in [
             ("ca_file", "peer-trusted-ca-file"),
             ("certificate_file", "peer-cert-file"),
@@ -79,13 +92,16 @@ pub(super) fn translate(
         ] {
             document.set("tls", key, Some(flags.list(flag)).filter(|it| !it.is_empty()));
         }
-        return Ok(());
+        if !flags.is_on("peer-auto-tls") {
+            return Ok(());
+        }
+    } else {
+        refuse_unused(flags, "peer-", "listen-peer-urls")?;
     }
-    refuse_unused(flags, "peer-", "listen-peer-urls")?;
     let has_secret =
         members.is_alone() || flags.text("initial-cluster-token").is_some_and(|it| it != TOKEN);
     if !has_secret && !peers.iter().all(Url::is_loopback) {
-        flags.warn("the peer port has no TLS and no secret token: who reaches it has all rights");
+        flags.warn("the peer port has no CA and no secret token: who reaches it has all rights");
     }
     document.set("api", "node_key_file", dir.key_file());
     Ok(())
@@ -108,6 +124,8 @@ fn translate_callers(
     document: &mut Document,
 ) -> Result<(), Failure> {
     document.set("callers", "separate", true);
+    let only_grpc = flags.text("enable-grpc-gateway") == Some("false");
+    document.set("callers", "only_grpc", only_grpc.then_some(true));
     if !callers.iter().chain(monitors).any(|url| url.is_https) {
         return refuse_unused(flags, "", "listen-client-urls");
     }
@@ -146,17 +164,24 @@ fn refuse_unused(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure>
     Ok(())
 }
 
-/// A list of cipher suites holds if paxosd offers no other.
-fn check_ciphers(flags: &Flags) -> Result<(), Failure> {
-    let allowed = flags.list("cipher-suites");
-    let of = |key| CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
-    let mut missing = [of("ECDSA"), of("RSA")].concat();
-    missing.retain(|offered| !allowed.iter().any(|it| it.starts_with(offered)));
-    if allowed.is_empty() || missing.is_empty() {
-        return Ok(());
+/// The cipher suites that are left for TLS 1.2, if the flags limit them.
+fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
+    match flags.text("tls-min-version") {
+        Some("TLS1.3") => return Ok(Some(vec!["none".to_owned()])),
+        Some("TLS1.2") | None => {}
+        Some(_) => return Err(flags.invalid("tls-min-version", "TLS1.2 or TLS1.3")),
     }
-    Err(wrong("--cipher-suites forbids suites that paxosd offers")
-        .hint(format!("add these:\n    {}", missing.join("\n    "))))
+    let allowed: Vec<String> = flags.list("cipher-suites").into_iter().map(str::to_owned).collect();
+    let of = |key| CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
+    let offered = [of("ECDSA"), of("RSA")].concat();
+    // A list may have only those of TLS 1.3, whose names lack the key exchange.
+    let is_usable =
+        |it: &String| offered.iter().any(|name| it.starts_with(name)) || it.starts_with("TLS_AES_");
+    if allowed.is_empty() || allowed.iter().any(is_usable) {
+        return Ok(Some(allowed).filter(|it| !it.is_empty()));
+    }
+    Err(wrong("--cipher-suites has none that paxosd offers")
+        .hint(format!("add some of these:\n    {}", offered.join("\n    "))))
 }
 
 fn listen_urls(flags: &Flags, name: &str, usual: Option<&str>) -> Result<Vec<Url>, Failure> {

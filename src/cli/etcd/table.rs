@@ -38,7 +38,8 @@ const TABLE: &[(Fate, &str)] = &[
         "listen-client-urls listen-client-http-urls listen-peer-urls listen-metrics-urls \
          cert-file key-file trusted-ca-file client-cert-auth? peer-cert-file peer-key-file \
          peer-trusted-ca-file peer-client-cert-auth? cipher-suites auth-token auth-token-ttl \
-         peer-cert-allowed-cn peer-cert-allowed-hostname",
+         peer-cert-allowed-cn peer-cert-allowed-hostname tls-min-version enable-grpc-gateway? \
+         auto-tls? peer-auto-tls?",
     ),
     (
         Ignored("paxosd manages its own files"),
@@ -78,11 +79,11 @@ const TABLE: &[(Fate, &str)] = &[
     (
         Refused("paxosd cannot enforce this; limit access with a CA, users or a firewall"),
         "client-crl-file peer-crl-file client-cert-allowed-hostname host-whitelist=* \
-         tls-min-version=TLS1.2 tls-max-version=TLS1.3 enable-grpc-gateway?=true",
+         tls-max-version=TLS1.3",
     ),
     (
         Refused("give each port one certificate, with --cert-file and --peer-cert-file"),
-        "auto-tls?=false peer-auto-tls?=false peer-client-cert-file peer-client-key-file",
+        "peer-client-cert-file peer-client-key-file",
     ),
     (
         Refused("list the members in --initial-cluster"),

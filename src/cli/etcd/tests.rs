@@ -50,8 +50,8 @@ fn a_flag_that_restricts_access_is_never_ignored() {
     for (line, why) in [
         ("--client-crl-file a", "cannot enforce"),
         ("ETCD_PEER_CERT_ALLOWED_CN=a", "would protect nothing"),
-        ("--tls-min-version TLS1.3", "cannot enforce"),
-        ("--cipher-suites A --listen-client-urls https://h:1", "forbids suites"),
+        ("--tls-max-version TLS1.2", "cannot enforce"),
+        ("--cipher-suites A --listen-client-urls https://h:1", "has none"),
         ("--client-cert-auth", "would protect nothing"),
         ("--peer-trusted-ca-file a", "would protect nothing"),
         ("--client-cert-auth=false ETCD_CLIENT_CERT_AUTH=1", "contradicts"),

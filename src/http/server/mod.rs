@@ -5,6 +5,7 @@
 
 mod connection;
 mod handshake;
+mod listener;
 mod seat;
 mod slots;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use tracing::{Instrument as _, debug, warn};
 
 use self::connection::Connection;
 pub(super) use self::connection::{drain, record_tls, too_many_connections};
+pub(crate) use self::listener::Listener;
 pub(super) use self::seat::Seat;
 pub(crate) use self::seat::{Claim, Holder, called_from};
 pub(super) use self::slots::Answering;
@@ -92,13 +94,13 @@ pub async fn serve<S: Service>(
     shutdown: CancellationToken,
     tracker: TaskTracker,
 ) {
-    serve_fairly(listener, limits, service, None, (shutdown, tracker)).await;
+    serve_fairly(Listener::Tcp(listener), limits, service, None, (shutdown, tracker)).await;
 }
 
 /// The same. With `shared` slots, the service also gets the requests above the limit, and must make
 /// the [`Claim`] of each request that has one.
 pub(crate) async fn serve_fairly<S: Service>(
-    listener: TcpListener,
+    listener: Listener,
     limits: impl Fn() -> ServerLimits + Send + 'static,
     service: Arc<S>,
     shared: Option<ConnectionSlots>,
@@ -132,7 +134,7 @@ pub(crate) async fn serve_fairly<S: Service>(
             }
         };
         let stream = match accepted {
-            Ok((stream, _)) => {
+            Ok(stream) => {
                 is_failing = false;
                 stream
             }
@@ -167,7 +169,7 @@ pub(crate) async fn serve_fairly<S: Service>(
             refusals.add(task).await;
         }
     }
-    let limits = limits();
+    let (Listener::Tcp(listener), limits) = (listener, limits()) else { return };
     for (stream, slot) in last_connections(listener, || slots.take(limits.connections_max)) {
         start(stream, limits, Some(slot));
     }

@@ -161,18 +161,23 @@ impl Certificates {
     /// # Errors
     /// When one is damaged, or the key belongs to another certificate.
     pub fn read(pem: Pem) -> Result<Self, TlsError> {
-        Self::read_for(pem, false)
+        Self::read_with(pem, &[])
+    }
+
+    /// The same with only these `suites` for TLS 1.2, unless the list is empty.
+    pub(crate) fn read_with(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
+        Self::read_for(pem, suites, false)
     }
 
     /// The same for a separate port for callers. It asks for their certificates only if `pem` has
     /// authorities for them.
-    pub(crate) fn read_for_callers(pem: Pem) -> Result<Self, TlsError> {
-        Self::read_for(pem, true)
+    pub(crate) fn read_for_callers(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
+        Self::read_for(pem, suites, true)
     }
 
-    fn read_for(pem: Pem, are_for_callers: bool) -> Result<Self, TlsError> {
+    fn read_for(pem: Pem, suites: &[String], are_for_callers: bool) -> Result<Self, TlsError> {
         let unusable = |error: &dyn fmt::Display| TlsError::Unusable(error.to_string());
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(provider_with(suites));
         let roots = Arc::new(roots(&[&pem.authorities])?);
         let servers = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
         let servers = servers.build().map_err(|error| unusable(&error))?;
@@ -405,6 +410,17 @@ impl Certificates {
         let stream = connecting.await?;
         Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
     }
+}
+
+/// Go leaves out the hash at the end of two names.
+fn provider_with(suites: &[String]) -> CryptoProvider {
+    let mut provider = default_provider();
+    provider.cipher_suites.retain(|suite| {
+        let name = suite.suite().as_str().unwrap_or_default();
+        let is_it = |it: &String| matches!(name.strip_prefix(it), Some("" | "_SHA256"));
+        suites.is_empty() || suite.tls13().is_some() || suites.iter().any(is_it)
+    });
+    provider
 }
 
 /// Sessions are not resumed: that would skip the check of the caller's certificate.

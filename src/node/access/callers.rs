@@ -39,6 +39,6 @@ pub(super) fn certificates(
     if let Some(known) = known.filter(|known| *known.pem() == pem) {
         return Ok(Some(known));
     }
-    let read = Certificates::read_for_callers(pem.clone());
+    let read = Certificates::read_for_callers(pem.clone(), &config.tls.cipher_suites);
     Ok(Some(Arc::new(read.map_err(|error| files.explain(&pem, &error))?)))
 }

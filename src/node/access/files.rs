@@ -300,7 +300,7 @@ pub(super) fn certificates_of(
 /// list the node, its name does not count, but the certificate must not be that of another node.
 /// That of a machine needs only its host, if callers have another CA or a separate port.
 fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certificates, TlsError> {
-    let certificates = Certificates::read(pem)?;
+    let certificates = Certificates::read_with(pem, &config.tls.cipher_suites)?;
     if let Some(own) = certificates.own().filter(|own| !allowed_peers(config).include(own)) {
         return Err(TlsError::Refused(format!(
             "does not fit tls.peer_common_names (--peer-cert-allowed-cn) or tls.peer_hostnames \

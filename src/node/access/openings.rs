@@ -72,15 +72,23 @@ fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
 }
 
 fn by_key(config: &Config, guard: &Guard) -> Option<Opening> {
-    let file =
-        guard.keys.as_ref().map(|_| guessable_key_file(config.api.node_key_file.as_ref()))?;
-    guard.knows(&fs::read_to_string(file).ok()?).then(|| Opening {
+    let noted =
+        |file: &str| fs::read_to_string(guessable_key_file(file.as_ref())).unwrap_or_default();
+    let then = if !noted(&config.tls.ca_file).is_empty() {
+        "restart them one at a time"
+    } else if guard.knows(&noted(&config.api.node_key_file)) {
+        "wait five seconds"
+    } else {
+        return None;
+    };
+    Some(Opening {
         text: "The peer port gives all rights to whoever knows --initial-cluster-token, and this \
                one is easy to guess."
             .to_owned(),
-        advice: "Replace the key in `node.key`, in the data directories. Do each step on all \
-                 members, and wait five seconds: add the same new key from `paxosd token` as a \
-                 second line; swap the lines; delete the old key."
-            .to_owned(),
+        advice: format!(
+            "Replace the key in `node.key`, in the data directories. Do each step on all members, \
+             and {then}: add the same new key from `paxosd token` as a second line; swap the \
+             lines; delete the old key."
+        ),
     })
 }

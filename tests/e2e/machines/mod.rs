@@ -14,6 +14,7 @@ mod replacing;
 mod site;
 mod stored;
 mod tokens;
+mod usual_flags;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

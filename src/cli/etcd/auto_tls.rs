@@ -1,0 +1,90 @@
+//! Makes the certificates for `--auto-tls` and `--peer-auto-tls` (ADR 0060).
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+use super::directory::write;
+use super::{DataDir, Flags};
+use crate::config::MachineConfig;
+use crate::http::access::hash;
+use crate::node::access::guessable_key_file;
+
+/// Begins an Ed25519 key in PKCS #8 (RFC 8410). Its 32 bytes follow.
+const ED25519: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// Names the files in the flags. As in etcd, a switch has no effect beside a certificate, or
+/// without https.
+pub(super) fn name_files(flags: &mut Flags, dir: &DataDir) {
+    for (switch, urls, files) in [
+        ("auto-tls", "listen-client-urls", &["cert-file", "key-file"][..]),
+        (
+            "peer-auto-tls",
+            "listen-peer-urls",
+            &["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"],
+        ),
+    ] {
+        let is_needed = flags.list(urls).iter().any(|it| it.starts_with("https"))
+            && files.iter().all(|it| flags.text(it).is_none());
+        if !is_needed {
+            flags.replace(switch, String::new());
+        } else if flags.is_on(switch) {
+            for name in files {
+                flags.replace(name, file(dir, name).display().to_string());
+            }
+        }
+    }
+}
+
+/// Writes the files for the `own` machine. The key of the nodes must be there already.
+pub(super) fn store(flags: &Flags, dir: &DataDir, own: &MachineConfig) -> io::Result<()> {
+    if flags.is_on("auto-tls") && !file(dir, "cert-file").exists() {
+        let urls = flags.urls("advertise-client-urls").unwrap_or_default();
+        let usual = [&own.host, "localhost", "127.0.0.1"].map(str::to_owned);
+        let hosts: Vec<String> = urls.into_iter().map(|url| url.host).chain(usual).collect();
+        let made = rcgen::generate_simple_self_signed(hosts).map_err(io::Error::other)?;
+        write(&file(dir, "key-file"), &made.signing_key.serialize_pem())?;
+        write(&file(dir, "cert-file"), &made.cert.pem())?;
+    }
+    if flags.is_on("peer-auto-tls") {
+        let keys = fs::read_to_string(dir.key_file())?;
+        for (name, text) in of_peer(&keys, own).map_err(io::Error::other)? {
+            write(&file(dir, name), &text)?;
+        }
+        // The warning must last until a restart has replaced the CA too.
+        let weak = fs::read_to_string(guessable_key_file(&dir.key_file())).ok();
+        let note = guessable_key_file(&file(dir, "peer-trusted-ca-file"));
+        write(&note, &weak.filter(|it| keys.contains(it)).unwrap_or_default())?;
+    }
+    Ok(())
+}
+
+/// Each of the `keys` stands for a CA, and the first one signs. The result is always the same.
+fn of_peer(keys: &str, own: &MachineConfig) -> Result<[(&'static str, String); 3], rcgen::Error> {
+    let derive = |purpose: &str, key: &str| {
+        KeyPair::try_from([ED25519, &hash(format!("{purpose} {key}").as_bytes())].concat())
+    };
+    let keys: Vec<&str> = keys.split_whitespace().collect();
+    let mut authorities = Vec::new();
+    for key in &keys {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "paxosd CA of the peers");
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        authorities.push(CertifiedIssuer::self_signed(params, derive("the CA", key)?)?);
+    }
+    let (key, ca) =
+        keys.first().zip(authorities.first()).ok_or(rcgen::Error::CouldNotParseKeyPair)?;
+    let (key, mut params) = (derive(&own.name, key)?, CertificateParams::new([own.host.clone()])?);
+    params.distinguished_name.push(DnType::CommonName, &own.name);
+    Ok([
+        ("peer-trusted-ca-file", authorities.iter().map(CertifiedIssuer::pem).collect()),
+        ("peer-key-file", key.serialize_pem()),
+        ("peer-cert-file", params.signed_by(&key, ca)?.pem()),
+    ])
+}
+
+/// The file that stands in for the flag `name`.
+fn file(dir: &DataDir, name: &str) -> PathBuf {
+    dir.path().join(format!("auto-{}.pem", name.trim_end_matches("-file")))
+}

@@ -1,0 +1,44 @@
+//! A port or a Unix socket at which connections arrive.
+
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::net::UnixStream;
+use std::{fs, io};
+
+use tokio::net::{TcpListener, TcpStream, UnixListener};
+
+#[derive(Debug)]
+pub(crate) enum Listener {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Listener {
+    /// Listens at `path`. It replaces a socket that an ended process has left, but no other file.
+    pub(crate) fn unix(path: &str) -> io::Result<Self> {
+        if fs::metadata(path).is_ok_and(|it| it.file_type().is_socket())
+            && UnixStream::connect(path)
+                .is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused)
+        {
+            fs::remove_file(path)?;
+        }
+        UnixListener::bind(path).map(Self::Unix)
+    }
+
+    /// 0 for a Unix socket.
+    pub(crate) fn port(&self) -> u16 {
+        let Self::Tcp(listener) = self else { return 0 };
+        listener.local_addr().map_or(0, |address| address.port())
+    }
+
+    /// Both kinds of connections are read and written alike, so they share one type. That of a Unix
+    /// socket has no address, and takes no options of TCP.
+    pub(super) async fn accept(&self) -> io::Result<TcpStream> {
+        match self {
+            Self::Tcp(listener) => Ok(listener.accept().await?.0),
+            Self::Unix(listener) => {
+                TcpStream::from_std(OwnedFd::from(listener.accept().await?.0.into_std()?).into())
+            }
+        }
+    }
+}
