@@ -158,7 +158,7 @@ impl UsersService {
             return Err(UsersError::Ignored(ignoring));
         }
         // etcd's flags give every member the setting.
-        if silent.is_empty() || config.callers.separate {
+        if silent.is_empty() || config.is_from_flags() {
             Ok(())
         } else {
             Err(UsersError::Silent(silent))

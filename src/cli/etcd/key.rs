@@ -24,8 +24,8 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
     // Only members that must find each other need a key that follows from their flags.
     let random = members.is_alone().then(|| uuid::Uuid::new_v4().to_string());
     let key = key_of(random.as_deref().or(token.as_deref()).unwrap_or(TOKEN));
-    // A member that joins may have got a copy of the file.
-    if !file.exists() || dir.is_new() && !flags.joins().unwrap_or(false) {
+    // A member with a new disk may have got a copy of the file.
+    if !file.exists() {
         write(&file, &format!("{key}\n"))?;
     }
     let stored = String::from_utf8_lossy(&fs::read(&file)?).into_owned();
@@ -37,10 +37,10 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
     if let Some(key) = weak.map(key_of).find(|key| stored.contains(key)) {
         // Neither file is worth a failed start on a full disk.
         write(&guessable_key_file(&file), &key).ok();
-        if stored == key {
-            // Version 0.2.0 wrote no line end, so an appended key would join this one.
-            write(&file, &format!("{key}\n")).ok();
-        }
+    }
+    if stored.is_ascii() && !stored.contains('\n') && !file.is_symlink() {
+        // Version 0.2.0 wrote no line end, so an appended key would join this one.
+        write(&file, &format!("{stored}\n")).ok();
     }
     Ok(())
 }

@@ -96,7 +96,11 @@ fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
     assert!(moved.cluster == first.cluster && warnings.contains("c has moved"));
     assert_eq!(start("three", "").unwrap().0.machine("c").unwrap().host, "new");
 
+    let copied = root.path().join("one/node.key");
+    fs::create_dir(root.path().join("one")).unwrap();
+    fs::write(&copied, "copy").unwrap();
     start("one", "").unwrap();
+    assert_eq!(fs::read_to_string(copied).unwrap(), "copy\n");
     assert!(start("one", &existing).unwrap_err().message.contains("formed a cluster alone"));
 }
 

@@ -240,13 +240,17 @@ pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
 
 /// Whether a certificate in the PEM `text` is one of the `authorities`, or names one as its issuer.
 pub(crate) fn descends_from(text: &str, authorities: &str) -> bool {
-    let names_in = |text| -> Vec<[Vec<u8>; 2]> {
-        let all = certificates("CA file", text).unwrap_or_default();
-        let parsed = all.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1));
-        parsed.map(|it| [it.subject(), it.issuer()].map(|name| name.as_raw().to_vec())).collect()
+    let [own, authorities] =
+        [text, authorities].map(|it| certificates("CA file", it).unwrap_or_default());
+    let [own, authorities] = [&own, &authorities].map(|all| {
+        all.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1)).collect::<Vec<_>>()
+    });
+    let is_below = |it: &X509Certificate<'_>, ca: &X509Certificate<'_>| {
+        // Two roots may have the same name.
+        it.public_key().raw == ca.public_key().raw
+            || it.issuer().as_raw() == ca.subject().as_raw() && it.issuer() != it.subject()
     };
-    let names = names_in(text).concat();
-    names_in(authorities).iter().any(|[subject, _]| names.contains(subject))
+    own.iter().any(|it| authorities.iter().any(|ca| is_below(it, ca)))
 }
 
 fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {

@@ -41,8 +41,8 @@ pub(super) async fn update(shared: &Shared) {
 
 fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     let allowed = &guard.peers;
-    let is_of_machine =
-        |name: &String| name == "localhost" || name == "127.0.0.1" || guard.hosts.contains(name);
+    let hosts = || guard.hosts.iter().map(String::as_str).chain(["localhost", "127.0.0.1"]);
+    let is_of_machine = |name: &String| hosts().any(|it| it.eq_ignore_ascii_case(name));
     if !allowed.hostnames.is_empty() && !allowed.hostnames.iter().any(is_of_machine) {
         return None;
     }
