@@ -37,6 +37,14 @@ impl Confirmations {
         confirmed.await.is_ok()
     }
 
+    /// Lets the next lookup fetch `login` too, unless many calls wait.
+    fn look_up_later(&self, login: TokenHash) {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        if waiting.len() < WAITING_MAX / 16 {
+            waiting.push((Some(login), oneshot::channel().0));
+        }
+    }
+
     pub(in crate::node) fn take(&self) -> Vec<Waiting> {
         std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -60,8 +68,10 @@ impl Access {
     pub(crate) fn use_login_of(&self, admission: &Admission) {
         if let Some(token) = admission.login()
             && let Some(users) = &self.guard.borrow().users
+            && users.use_login(&token).is_none()
         {
-            users.use_login(&token);
+            // Another node may have prolonged it.
+            self.confirmations.look_up_later(token);
         }
     }
 
