@@ -43,12 +43,16 @@ impl Audited {
             Endpoint::Backup | Endpoint::Base | Endpoint::Etcd(Rpc::Snapshot)
         ) {
             Some("backup")
+        } else if endpoint == Endpoint::PruneLeases {
+            Some("prune")
         } else {
             let appends = matches!(endpoint, Endpoint::Send | Endpoint::Propose);
             (appends && audits_writes()).then_some("write")
         };
         let mut origin = origin_of(endpoint, admission.caller.clone(), request);
-        origin.object = (action.is_some() || admission.scope.is_limited()).then(Arc::default);
+        let may_be_refused = admission.scope.is_limited()
+            || matches!(endpoint, Endpoint::Etcd(Rpc::UserGet | Rpc::RoleGet));
+        origin.object = (action.is_some() || may_be_refused).then(Arc::default);
         Self { line: action.map(|action| origin.clone().line(action, None)), origin }
     }
 

@@ -209,7 +209,8 @@ pub enum LeasesCommand {
     /// End the idle leases that have no keys.
     #[command(after_help = example!("paxosd leases prune --idle 10m"))]
     Prune {
-        /// Keep those that were granted or renewed within so many seconds.
+        /// Keep those that were granted or renewed within so many seconds. A holder that renews
+        /// less often loses its lease.
         #[arg(long, default_value = "60", value_name = "SECONDS")]
         #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64)))]
         idle: u64,
