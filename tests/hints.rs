@@ -30,11 +30,15 @@ fn every_option_is_one_of_the_command_that_names_it() {
     // A unit test compares this page with the table of the flags.
     let etcd_flags = fs::read_to_string(root().join("docs/operate/etcd-flags.md")).unwrap();
     check(20, options, |file, option| {
-        if file.contains("/etcd/") || option == "print-config" {
+        let is_of_etcd = ["print-config", "initial-cluster", "peer-cert-"]
+            .iter()
+            .any(|it| option.starts_with(it));
+        if file.contains("/etcd/") || is_of_etcd {
             // `--initial-*` stands for several.
             let end = if option.ends_with('-') { "" } else { "`" };
-            let is_known =
-                etcd_flags.contains(&format!("`{option}{end}")) || has_option(&program, option);
+            let is_listed = |dashes| etcd_flags.contains(&format!("`{dashes}{option}{end}"));
+            // The page also names options of etcd's tools.
+            let is_known = is_listed("") || is_listed("--") || has_option(&program, option);
             return (!is_known).then(|| "`etcd` has no such flag".to_owned());
         }
         // A file of one verb speaks about that verb. Other files speak about any.
@@ -68,6 +72,8 @@ fn every_setting_is_in_the_configuration() {
     // It is written only if it is set.
     config.api.open_member_list = true;
     config.api.users = true;
+    config.tls.peer_common_names.push(String::new());
+    config.tls.peer_hostnames.push(String::new());
     config.backup.max_age_s = 1;
     config.txn.operations += 1;
     config.callers.separate = true;

@@ -118,7 +118,6 @@ fn an_upgraded_cluster_records_its_file_and_changes_nothing() {
         cluster.config.cluster.format_max = 8;
         add(cluster, "acceptor1", "acceptor4", 11);
     });
-    cluster.wait_for_format();
     let reports = |cluster: &Cluster| cluster.health(&cluster.leader_now()?);
     cluster.poll("the leader knows the format", || {
         (reports(&cluster)?.1["format_version"] == 8).then_some(())

@@ -48,6 +48,7 @@ fn refilled(release: Option<&str>) -> (Cluster, u64) {
     let mut cluster = Cluster::ten_with(|config| {
         small(config);
         config.keys.max_bytes = None;
+        config.cluster.format_max = release.map_or(config.cluster.format_max, |_| 8);
     });
     cluster.wait_for_format();
     let (client, value, count) = (cluster.client(1), "v".repeat(30_000), 1200);

@@ -173,11 +173,14 @@ impl<C: Schema, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
         });
     }
 
-    /// Waits until the newest format version is in force: its command takes a slot of its own.
+    /// Waits until the newest allowed format version is in force: its command takes a slot.
     pub fn wait_for_format(&self) {
+        let config = serde_json::to_value(&self.config).unwrap();
         self.poll("the newest format version is in force", || {
             let health = self.health("learner1")?.1;
-            (health["format_version"] == health["format_version_max"]).then_some(())
+            let newest = [&health["format_version_max"], &config["cluster"]["format_max"]];
+            (health["format_version"].is_u64() && newest.contains(&&health["format_version"]))
+                .then_some(())
         });
     }
 
