@@ -145,7 +145,7 @@ mod tests {
             let options = Options::draw(&mut SimRng::new(*seed, Of::Options), false);
             options.restored.is_some_and(|slots| slots > 5) && !options.wipes_early
         };
-        // In the last one, the members change before the restored learner has stored an epoch.
+        // In the last one, the members change, and then the restored learner loses its segments.
         for seed in (0..).filter(restored).take(25).chain([81_848_905_659]) {
             let report = runner::run(seed, false);
             assert_eq!(report.violation, None, "seed {seed}");

@@ -479,6 +479,8 @@ bugs! {
     ProlongBeforeFormat,
     /// A restored learner passes its backup on before it has stored the first epoch.
     ShareBackupEarly,
+    /// A restored learner that has lost its segments takes its cluster for another one.
+    DisownRestored,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -85,6 +85,7 @@ pub const CASES: &[Case] = &[
         bug: Bug::ShareBackupEarly,
         play: restores::a_backup_is_passed_on_only_with_a_stored_epoch,
     },
+    Case { bug: Bug::DisownRestored, play: restores::only_damage_excuses_a_later_epoch },
     Case { bug: Bug::FormBesideRestored, play: a_restored_log_is_not_left_out },
     Case { bug: Bug::ReportReceived, play: a_snapshot_counts_when_it_is_on_disk },
     Case { bug: Bug::ProgressFalls, play: progress_does_not_fall_at_a_failover },
@@ -718,7 +719,7 @@ pub(super) fn formed_learner() -> Learner {
 }
 
 /// The second epoch, with the acceptors at these places, whose seal stands in this slot.
-fn second(places: &[usize], seal: u64) -> Epoch {
+pub(super) fn second(places: &[usize], seal: u64) -> Epoch {
     let first = ground::epoch();
     let founded = first.id().founded;
     let acceptors = places.iter().map(|&it| (ground::acceptor(it), ground::directory(it)));

@@ -26,6 +26,7 @@ mod read_queue;
 mod reads;
 mod repair;
 mod reports;
+mod restored;
 mod snapshots;
 mod tally;
 #[cfg(test)]
@@ -671,7 +672,7 @@ impl Learner {
         }
         self.discovery.hear(identity);
         let Some(found) = self.discovery.found(&self.config.cluster) else { return };
-        if self.restored.as_ref().is_some_and(|it| *it != found.epoch().without_members()) {
+        if self.is_restored_unlike(found.epoch()) {
             // It was restored into a cluster that exists already, or that has another beginning.
             if !std::mem::replace(&mut self.diverged, true) {
                 out.push(Effect::Event(Event::RestoredUnlike { learner: self.config.me }));

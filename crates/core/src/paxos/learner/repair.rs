@@ -113,12 +113,6 @@ impl Learner {
         self.mending.condition = condition;
     }
 
-    /// Whether this learner must not pass on its restored backup yet. With a copy, the others could
-    /// change the members. After a crash, it could not tell that their cluster began with it.
-    pub(super) fn withholds_backup(&self) -> bool {
-        self.mending.condition.awaits_epoch && !planted(Bug::ShareBackupEarly)
-    }
-
     /// What the host must do for repairs. Call this after [`Learner::flush`].
     pub fn take_duties(&mut self) -> Vec<Duty> {
         std::mem::take(&mut self.mending.duties)
