@@ -285,6 +285,10 @@ impl Gossip {
                 return Err(Refusal::Impostor(sender));
             }
         }
+        if self.neighbours.contains(&sender) {
+            // Two rounds of the speaker can fall between two of this node.
+            self.table.beat();
+        }
         let updates = self.merge(now, message.digest.as_ref(), &message.nodes, out);
         if let Some(hint) = message.leader {
             self.on_leader(hint, out);

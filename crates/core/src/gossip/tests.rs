@@ -152,7 +152,7 @@ fn nodes_that_share_a_process_send_little_and_suspect_nobody() {
         net.far_requests
     };
     let (shared, alone) = (requests(Net::of_machines(1)), requests(Net::of_ten(1)));
-    assert!(shared.len() * 6 < alone.len(), "{} against {}", shared.len(), alone.len());
+    assert!(shared.len() * 14 < alone.len(), "{} against {}", shared.len(), alone.len());
     assert_eq!(BTreeSet::from_iter(shared).len(), 10, "each address is still called");
 }
 
