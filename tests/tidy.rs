@@ -22,7 +22,7 @@ const FLOORS: Floors = &[
     ("etcd", &["types", "kv", "watch", "paxos", "backup"]),
     ("budget", &["types"]),
     ("http", &["types", "kv", "paxos", "gossip", "budget"]),
-    ("survey", &["types", "config", "http"]),
+    ("survey", &["types", "kv", "config", "http"]),
     ("node", ALL_BELOW),
     ("api", ALL_BELOW),
     ("daemon", ALL_BELOW),

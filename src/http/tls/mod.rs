@@ -3,7 +3,8 @@
 //! - `certificate` finds out whose certificate a peer has shown.
 //! - `current` has the certificates that count now.
 //! - `expiry` finds out when a chain stops working.
-//! - [`pem`] explains what is wrong with a file, and `refusal` and `verifier` why a handshake has failed.
+//! - [`pem`] explains what is wrong with a file.
+//! - `refusal` and `verifier` explain why a handshake has failed.
 
 mod certificate;
 mod current;
