@@ -155,7 +155,6 @@ impl DataDir {
             let message = format!("another process uses {}", self.path.display());
             return Err(Failure::new(Exit::Refused, message).hint("stop it, or change --data-dir"));
         }
-        super::key::store(self, members, flags).map_err(failed)?;
         if flags.joins()? {
             let marker = Config::join_marker_name(&members.own_machine());
             write(&self.path.join(marker), "").map_err(failed)?;
@@ -164,6 +163,7 @@ impl DataDir {
         if let Some(restored) = &self.restored {
             restored.import_once(self, &members.own_machine(), env, flags)?;
         }
+        super::key::store(self, members, flags).map_err(failed)?;
         // The list comes last, so an interrupted first start is repeated.
         let list = serde_yaml::to_string(members).map_err(io::Error::other);
         list.and_then(|list| write(&self.path.join(MEMBERS), &list)).map_err(failed)?;

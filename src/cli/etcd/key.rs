@@ -11,7 +11,7 @@ use crate::http::access::hash;
 use crate::node::access::guessable_key_file;
 
 /// etcd's default of `--initial-cluster-token`.
-pub(super) const TOKEN: &str = "etcd-cluster";
+const TOKEN: &str = "etcd-cluster";
 
 /// The tokens in etcd's guides. A member may have had one only at its first start.
 const EXAMPLES: [&str; 5] = [TOKEN, "etcd-cluster-1", "token-01", "tkn", "my-etcd-token"];
@@ -43,6 +43,16 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
         write(&file, &format!("{stored}\n")).ok();
     }
     Ok(())
+}
+
+/// Whether the key that counts, or that a first start would store, follows from etcd's default.
+pub(super) fn is_default(dir: &DataDir, members: &Members, flags: &Flags) -> bool {
+    match fs::read_to_string(dir.key_file()) {
+        Ok(stored) => stored.contains(&key_of(TOKEN)),
+        Err(_) => {
+            !members.is_alone() && flags.text("initial-cluster-token").is_none_or(|it| it == TOKEN)
+        }
+    }
 }
 
 fn key_of(token: &str) -> String {

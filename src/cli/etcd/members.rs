@@ -21,9 +21,9 @@ pub(super) struct Members {
     pub(super) name: String,
     /// By the names of the members, whose order gives the machines their numbers.
     peer_urls: BTreeMap<String, String>,
-    /// What `--initial-cluster` last said, if that was something else.
+    /// What `--initial-cluster` last said. Version 0.2.0 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    overruled: Option<BTreeMap<String, String>>,
+    last_given: Option<BTreeMap<String, String>>,
 }
 
 /// One member as a machine.
@@ -40,8 +40,7 @@ impl Members {
         let (given, joins) = (Self::given(flags), flags.joins()?);
         let Some(mut stored) = dir.members()? else {
             if let Some(restored) = &dir.restored {
-                let overruled = given.ok().map(|it| it.peer_urls);
-                return Ok(Self { overruled, ..Self::restored(&restored.members, flags)? });
+                return Self::restored(&restored.members, flags)?.beside(given.ok(), flags, dir);
             }
             if joins && given.as_ref().is_ok_and(Self::is_alone) && !dir.is_restored() {
                 return Err(wrong(
@@ -49,10 +48,10 @@ impl Members {
                 )
                 .hint("check --data-dir; for a new cluster, write --initial-cluster-state new"));
             }
-            return given;
+            return given.map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
         };
         let wants_others = joins && given.as_ref().is_ok_and(|it| !it.is_alone());
-        if wants_others && stored.is_alone() && !Restored::is_recorded_in(dir) {
+        if wants_others && stored.is_alone() {
             return Err(wrong("this member has formed a cluster alone, so it cannot join others")
                 .hint("to join, give it an empty --data-dir; to grow, see --print-config"));
         }
@@ -73,7 +72,7 @@ impl Members {
 
     /// Takes the addresses that somebody has changed in the flags. Addresses decide no quorum.
     fn move_to(&mut self, given: &BTreeMap<String, String>, flags: &mut Flags) {
-        let before = self.overruled.take().unwrap_or_default();
+        let Some(before) = self.last_given.replace(given.clone()) else { return };
         for (name, url) in given.iter().filter(|(name, url)| before.get(*name) != Some(url)) {
             if let Some(old) =
                 self.peer_urls.insert(name.clone(), url.clone()).filter(|it| it != url)
@@ -81,7 +80,6 @@ impl Members {
                 flags.warn(format!("by --initial-cluster, {name} has moved from {old} to {url}"));
             }
         }
-        self.overruled = (*given != self.peer_urls).then(|| given.clone());
     }
 
     fn given(flags: &Flags) -> Result<Self, Failure> {
@@ -110,7 +108,7 @@ impl Members {
         Self::new(&name, listed)
     }
 
-    /// As in etcd, the list of a restore wins over the flags, which need not have one.
+    /// The members of a restore. As in etcd, the flags need not list them.
     fn restored(all: &[RestoredMember], flags: &Flags) -> Result<Self, Failure> {
         let own = all.iter().find(|it| it.is_own).map_or("default", |it| &it.name);
         // A lone member is often restored with the default name and URL.
@@ -123,12 +121,29 @@ impl Members {
         Self::new(own, urls.collect::<Result<_, String>>().map_err(wrong)?)
     }
 
+    /// Compares restored members with those that are `given`. A restore without a list, on each
+    /// machine, would otherwise make several clusters.
+    fn beside(self, given: Option<Self>, flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
+        let given = given.filter(|it| !it.is_alone());
+        if given.as_ref().is_some_and(|it| it.peer_urls.keys().ne(self.peer_urls.keys()))
+            || !self.is_alone() && flags.text("name").is_some_and(|it| it != self.name)
+        {
+            return Err(wrong(
+                "the restore had other members, or another --name, than these flags",
+            )
+            .hint("restore on each member with its --name and --initial-* flags"));
+        }
+        let last_given = given.as_ref().map(|it| it.peer_urls.clone());
+        // If the stored list was deleted, members may have moved since the restore.
+        Ok(Self { last_given, ..given.filter(|_| Restored::is_recorded_in(dir)).unwrap_or(self) })
+    }
+
     fn new(name: &str, mut listed: Vec<(&str, Url)>) -> Result<Self, Failure> {
         // Of several URLs of a member, all members pick the same.
         listed.sort_by_key(|(_, url)| (!url.is_loopback(), url.clone()));
         let peer_urls = listed.iter().map(|(name, url)| ((*name).to_owned(), url.to_string()));
         let members =
-            Self { peer_urls: peer_urls.collect(), name: name.to_owned(), overruled: None };
+            Self { peer_urls: peer_urls.collect(), name: name.to_owned(), last_given: None };
         if members.machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
             return Err(wrong("--initial-cluster has too many members; five are enough"));
         }

@@ -2,11 +2,10 @@
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 
-use super::key::TOKEN;
 use super::members::{Machine, PEER_URL};
 use super::settings::Document;
 use super::urls::take_sockets;
-use super::{DataDir, Flags, Members, wrong};
+use super::{DataDir, Flags, Members, key, wrong};
 use crate::cli::exit::Failure;
 use crate::config::{Config, Url};
 
@@ -67,6 +66,9 @@ pub(super) fn translate(
         document.set("tls", "cipher_suites", cipher_suites(flags)?);
     }
     translate_callers(flags, (&callers, &monitors), document)?;
+    if !sockets.is_empty() && flags.text("trusted-ca-file").is_some() {
+        flags.warn("callers need no certificate at a Unix socket, as in etcd");
+    }
     document.set("callers", "sockets", Some(sockets).filter(|it| !it.is_empty()));
     translate_peers(flags, (members, &peers), dir, document)
 }
@@ -98,9 +100,7 @@ fn translate_peers(
     } else {
         refuse_unused(flags, "peer-", "listen-peer-urls")?;
     }
-    let has_secret =
-        members.is_alone() || flags.text("initial-cluster-token").is_some_and(|it| it != TOKEN);
-    if !has_secret && !peers.iter().all(Url::is_loopback) {
+    if key::is_default(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
         flags.warn("the peer port has no CA and no secret token: who reaches it has all rights");
     }
     document.set("api", "node_key_file", dir.key_file());
@@ -175,8 +175,10 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
     let of = |key| CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
     let offered = [of("ECDSA"), of("RSA")].concat();
     // A list may have only those of TLS 1.3, whose names lack the key exchange.
-    let is_usable =
-        |it: &String| offered.iter().any(|name| it.starts_with(name)) || it.starts_with("TLS_AES_");
+    let is_usable = |it: &String| {
+        offered.iter().any(|name| it.starts_with(name))
+            || it.starts_with("TLS_") && !it.contains("_WITH_")
+    };
     if allowed.is_empty() || allowed.iter().any(is_usable) {
         return Ok(Some(allowed).filter(|it| !it.is_empty()));
     }

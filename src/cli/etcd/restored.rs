@@ -3,7 +3,7 @@
 //! A directory in which etcd has run is refused: one member's files may lack confirmed writes.
 
 use std::fs::{self, File};
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -46,10 +46,19 @@ impl Restored {
         let mut logs: Vec<_> =
             files.filter(|it| it.extension().is_some_and(|it| it == "wal")).collect();
         logs.dedup();
+        // After a restore as root, the member must not begin empty.
+        let database = dir.join("member/snap/db");
+        for file in [&database, &dir.join("member/wal")].into_iter().chain(&logs) {
+            if let Some(error) =
+                File::open(file).err().filter(|it| it.kind() != ErrorKind::NotFound)
+            {
+                return Err(Failure::io(format_args!("read {}", file.display()), &error));
+            }
+        }
         let is_used = ["member/snap", "member/wal"].iter().any(|it| dir.join(it).exists());
         let place = is_used.then(|| dir.to_owned()).or(apart.filter(|_| !logs.is_empty()));
         let Some(place) = place else { return Ok(None) };
-        Self::read(dir.join("member/snap/db"), &logs).map(Some).ok_or_else(|| {
+        Self::read(database, &logs).map(Some).ok_or_else(|| {
             let message = format!("{} has the data of an etcd", place.display());
             Failure::new(Exit::Refused, message).hint(HOW_TO_MOVE)
         })
@@ -76,9 +85,14 @@ impl Restored {
             Err(failure) if failure.exit != Exit::Refused => return Err(failure),
             checked => checked.is_err(),
         };
-        if is_occupied || !dir.is_new() {
+        let folders = fs::read_dir(&founder.config.data_dir).into_iter().flatten().flatten();
+        let mut acceptors =
+            folders.filter(|it| it.file_name().to_string_lossy().starts_with("acceptor"));
+        if is_occupied || !dir.is_new() || acceptors.any(|it| it.path().join("segments").exists()) {
+            // Only other members can refill an empty learner.
+            let is_lost = !is_occupied && founder.config.machines.len() == 1;
             let is_same = fs::read_to_string(&record).is_ok_and(|it| it == self.stamp);
-            return if is_same { Ok(()) } else { Err(conflict(dir.path())) };
+            return if is_same && !is_lost { Ok(()) } else { Err(conflict(dir.path())) };
         }
         let written = write(&record, &self.stamp);
         written.map_err(|it| Failure::io(format_args!("write {}", record.display()), &it))?;
@@ -100,8 +114,11 @@ impl Restored {
 }
 
 fn conflict(dir: &Path) -> Failure {
-    let message = format!("{} has data of paxosd, and another restore in member/", dir.display());
+    let message = format!(
+        "paxosd has run in {}, and its data does not fit the restore in member/",
+        dir.display()
+    );
     Failure::new(Exit::Refused, message)
-        .hint("to keep the data, move member/ away")
-        .also_hint("to begin with the restore, move all else away, on all members")
+        .hint("to keep the data, move member/ away; a copy of the directory needs that too")
+        .also_hint("to go back to the snapshot, move all else away, on all members")
 }

@@ -96,12 +96,28 @@ fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
     assert!(moved.cluster == first.cluster && warnings.contains("c has moved"));
     assert_eq!(start("three", "").unwrap().0.machine("c").unwrap().host, "new");
 
+    let list = root.path().join("three/members.yaml");
+    let text = fs::read_to_string(&list).unwrap();
+    fs::write(list, text.split_once("last_given").unwrap().0).unwrap();
+    for _ in 0..2 {
+        let (upgraded, _) = start("three", THREE).unwrap();
+        assert_eq!(upgraded.machine("c").unwrap().host, "new", "stale flags move nobody");
+    }
+
     let copied = root.path().join("one/node.key");
     fs::create_dir(root.path().join("one")).unwrap();
     fs::write(&copied, "copy").unwrap();
     start("one", "").unwrap();
     assert_eq!(fs::read_to_string(copied).unwrap(), "copy\n");
     assert!(start("one", &existing).unwrap_err().message.contains("formed a cluster alone"));
+}
+
+#[test]
+fn files_of_etcd_that_cannot_be_read_stop_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink("member", dir.path().join("member")).unwrap();
+    let failure = translated(&format!("--data-dir {}", dir.path().display())).unwrap_err();
+    assert!(failure.message.contains("member/snap/db"), "{failure}");
 }
 
 #[test]

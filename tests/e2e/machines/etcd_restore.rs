@@ -48,7 +48,7 @@ fn the_history_moves_to_etcd_and_back_and_is_imported_once() {
     site.kill("m1");
     shell(&site, "touch -d tomorrow m1.etcd/member/snap/db");
     a.start(&mut site, "");
-    site.wait("it asks which data counts", || site.log("m1").contains("another restore"));
+    site.wait("it asks which data counts", || site.log("m1").contains("does not fit the restore"));
 }
 
 #[test]
@@ -60,6 +60,9 @@ fn members_from_different_snapshots_form_no_cluster() {
     save(&site, a, "early.db");
     a.put(&site);
     save_and_restore(&mut site, [a, b]);
+    shell(&site, "rm -r m2.etcd; etcdctl snapshot restore saved.db --data-dir m2.etcd");
+    b.start(&mut site, "");
+    site.wait("it forms no cluster alone", || site.log("m2").contains("had other members"));
     restore(&site, b, "early.db");
     a.start(&mut site, "");
     b.start(&mut site, "");
