@@ -62,7 +62,8 @@ impl EtcdService {
 
     /// After that command has passed, a rolling restart stops the next machine.
     fn check_vote(&self) -> Result<(), Error> {
-        machine_fault(&self.shared).map_or(Ok(()), |why| Err(Error::unavailable(why)))
+        let fault = machine_fault(&self.shared).filter(|_| self.shared.config().etcd.quorum_health);
+        fault.map_or(Ok(()), |why| Err(Error::unavailable(why)))
     }
 }
 
