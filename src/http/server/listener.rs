@@ -3,9 +3,11 @@
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 use std::{fs, io};
 
 use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::time::{sleep, timeout};
 
 #[derive(Debug)]
 pub(crate) enum Listener {
@@ -40,5 +42,35 @@ impl Listener {
                 TcpStream::from_std(OwnedFd::from(listener.accept().await?.0.into_std()?).into())
             }
         }
+    }
+}
+
+/// Completes when the caller at a Unix `socket` has made no room for `limit`. For TCP, the kernel
+/// has such a timeout.
+pub(super) async fn stalled(socket: OwnedFd, limit: Duration) {
+    let mut socket = Ok(UnixStream::from(socket));
+    // A new registration tells whether there is room now.
+    while let Ok(polled) = socket.and_then(tokio::net::UnixStream::from_std)
+        && timeout(limit, polled.writable()).await.is_ok()
+    {
+        socket = polled.into_std();
+        sleep(limit / 4).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_full_socket_is_stalled() {
+        let ((mut own, _caller), limit) = (UnixStream::pair().unwrap(), Duration::from_millis(100));
+        own.set_nonblocking(true).unwrap();
+        let mut watched = Box::pin(stalled(own.try_clone().unwrap().into(), limit));
+        assert!(timeout(3 * limit, &mut watched).await.is_err());
+        while own.write(&[0; 4096]).is_ok() {}
+        timeout(100 * limit, watched).await.unwrap();
     }
 }

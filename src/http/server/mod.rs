@@ -14,9 +14,11 @@ mod wire;
 
 use std::collections::VecDeque;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::select;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tokio::net::{TcpListener, TcpStream};
@@ -29,6 +31,7 @@ use tracing::{Instrument as _, debug, warn};
 use self::connection::Connection;
 pub(super) use self::connection::{drain, record_tls, too_many_connections};
 pub(crate) use self::listener::Listener;
+use self::listener::stalled;
 pub(super) use self::seat::Seat;
 pub(crate) use self::seat::{Claim, Holder, called_from};
 pub(super) use self::slots::Answering;
@@ -118,7 +121,11 @@ pub(crate) async fn serve_fairly<S: Service>(
             tracker: tracker.clone(),
             seat,
         };
-        (tracker.spawn(connection.run(stream, from).in_current_span()), place)
+        let unix = from.is_none().then(|| stream.as_fd().try_clone_to_owned().ok()).flatten();
+        let served = connection.run(stream, from).in_current_span();
+        let Some(socket) = unix else { return (tracker.spawn(served), place) };
+        let ends = select(Box::pin(served), Box::pin(stalled(socket, limits.stall_timeout)));
+        (tracker.spawn(async { drop(ends.await) }), place)
     };
     let mut refusals = Refusals::default();
     let mut is_full = false;
