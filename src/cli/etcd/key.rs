@@ -61,7 +61,25 @@ fn key_of(token: &str) -> String {
 
 /// Whether `token` is short, or consists of words such as in `etcd-cluster-production-1`.
 fn is_label(token: &str) -> bool {
-    let is_word = |part: &&str| part.len() < 16 && part.chars().skip(1).all(char::is_lowercase);
+    let is_word = |part: &&str| {
+        part.len() < 16 && part.chars().skip(1).all(char::is_lowercase)
+            || ["etcd", "cluster"].iter().any(|it| part.to_lowercase().contains(it))
+    };
     let others = token.split(['-', '_', '.', ' ']).filter(|part| !is_word(part));
     others.map(str::len).sum::<usize>() < SECRET_CHARS_MIN
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_random_token_is_a_secret() {
+        assert!(
+            ["x9", "our-production-store-in-europe-1", "EtcdProductionEuropeWest1"]
+                .into_iter()
+                .all(is_label)
+        );
+        assert!(!is_label(&key_of("a")) && !is_label("etcd-5f0c1d7e-93ab-4c55-8e21-07d6b3a9f412"));
+    }
 }

@@ -205,7 +205,11 @@ impl Guard {
         if proof.port == Some(SeparatePort::Peers) {
             let is_key =
                 proof.token.zip(self.keys.as_ref()).is_some_and(|(it, keys)| keys.accepts(&it));
-            return if is_key { Ok(Identity::Node) } else { Err(only_for_nodes()) };
+            return match proof.certificate.as_ref().filter(|it| !self.peers.include(it)) {
+                _ if is_key => Ok(Identity::Node),
+                Some(shown) => Err(not_an_allowed_peer(shown)),
+                None => Err(only_for_nodes()),
+            };
         }
         if proof.is_at_callers_port() && needs == Needs::Node {
             return Err(only_for_nodes());
@@ -311,6 +315,15 @@ impl Guard {
             ))
             .hint("set PAXOSD_CERT_FILE and PAXOSD_KEY_FILE, or give your client both files")
     }
+}
+
+fn not_an_allowed_peer(shown: &Certificate) -> Denial {
+    let why = format!(
+        "the certificate of `{}` does not fit --peer-cert-allowed-cn or \
+         --peer-cert-allowed-hostname",
+        shown.common_name().escape_debug()
+    );
+    Problem::forbidden("Not allowed").detail(why).hint("callers use the other port").into()
 }
 
 fn only_for_nodes() -> Denial {

@@ -67,7 +67,7 @@ impl AllowedPeers {
     pub(crate) fn include(&self, certificate: &Certificate) -> bool {
         let Self { common_names, hostnames } = self;
         (common_names.is_empty() || common_names.iter().any(|it| **it == *certificate.common_name))
-            && (hostnames.is_empty() || hostnames.iter().any(|it| certificate.is_valid_for(it)))
+            && (hostnames.is_empty() || hostnames.iter().any(|it| certificate.is_of(it)))
     }
 }
 

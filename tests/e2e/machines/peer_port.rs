@@ -46,7 +46,7 @@ fn the_certificate_of_a_team_stands_for_its_user_and_for_no_node() {
         format!(
             "openssl req -x509 -noenc -newkey {key} -subj /CN=Users/CN=ann -keyout {name}.key \
              -out {name}.crt -CA peer-ca.crt -CAkey peer-ca.key \
-             -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+             -addext basicConstraints=CA:FALSE -addext subjectAltName='IP:127.0.0.1,DNS:*.a.test'"
         )
     };
     shell(&site, &[CERTIFY, &certify("ann", "rsa:2048"), &certify("short", "rsa:1024")].join("\n"));
@@ -75,6 +75,9 @@ fn the_certificate_of_a_team_stands_for_its_user_and_for_no_node() {
     shell(&site, &format!("{old} -connect 127.0.0.1:{} </dev/null || :", member.port));
     site.wait("the reason is logged", || site.log("m1").contains("RSA key below 2048 bits"));
     site.kill("m1");
-    member.start(&mut site, "--peer-cert-allowed-hostname peers.example");
-    site.wait("its own does not fit", || site.log("m1").contains("does not fit"));
+    member.start(
+        &mut site,
+        "--peer-cert-file ann.crt --peer-key-file ann.key --peer-cert-allowed-hostname p.a.test",
+    );
+    site.wait("a wildcard does not fit", || site.log("m1").contains("does not fit"));
 }
