@@ -376,7 +376,7 @@ impl Certificates {
         };
         let Some(rustls::Error::InvalidCertificate(wrong)) = cause(error) else { return "" };
         if matches!(wrong, InvalidPurpose | InvalidPurposeContext { .. }) {
-            "; that of a caller needs only `clientAuth`"
+            "; that of a caller needs only `clientAuth`, by that name"
         } else if *wrong == UnknownIssuer && self.are_for_callers {
             ", or the caller has left out an intermediate certificate"
         } else if matches!(wrong, UnknownIssuer | BadSignature)

@@ -5,7 +5,7 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError};
 
-use super::verifier::ShortKey;
+use super::verifier::Flaw;
 
 /// Whether a certificate is only refused for the time of day.
 pub(super) fn is_about_time(wrong: &CertificateError) -> bool {
@@ -86,7 +86,10 @@ const OTHER_FAULTS: [(&str, &str); 7] = [
         "UnsupportedSignatureAlgorithm",
         "has a signature that this node does not take, such as SHA-1; sign it again with SHA-256",
     ),
-    ("CriticalExtension", "has an unknown critical extension; sign it again without that"),
+    (
+        "CriticalExtension",
+        "has an unknown critical extension, or critical policies; sign it again without that",
+    ),
     ("EndEntityUsedAsCa", "is signed by a certificate without `CA:TRUE`; let a CA sign it"),
     ("ConstraintViolat", "has a name or a chain that its CA forbids; let another CA sign it"),
     ("BadEncoding", "is malformed; create a new one"),
@@ -117,7 +120,7 @@ pub(super) fn fault(wrong: &CertificateError) -> String {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is not made for both servers and clients (extended key usage)"
         }
-        CertificateError::Other(other) if other.0.is::<ShortKey>() => return other.to_string(),
+        CertificateError::Other(other) if other.0.is::<Flaw>() => return other.to_string(),
         other => {
             let name = format!("{other:?}");
             let known = OTHER_FAULTS.iter().find(|(part, _)| name.contains(part));

@@ -1,5 +1,5 @@
-//! Checks the certificates of callers as the library does, but names a key that is too short. The
-//! library reports that as a bad signature, like a certificate from another CA.
+//! Checks the certificates of callers as the library does, but gives more exact reasons. For
+//! example, the library reports a short key like a certificate from another CA.
 
 use std::sync::Arc;
 
@@ -12,6 +12,8 @@ use rustls::{
 use x509_parser::parse_x509_certificate;
 use x509_parser::public_key::PublicKey;
 
+use super::refusal::is_about_time;
+
 const RSA_BITS_MIN: usize = 2048;
 
 /// Begins the ids of all signatures with RSA.
@@ -21,11 +23,13 @@ const RSA: &str = "1.2.840.113549.1.1.";
 pub(super) struct Explaining(pub(super) Arc<dyn ClientCertVerifier>);
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ShortKey {
+pub(super) enum Flaw {
     #[error("has an RSA key below {RSA_BITS_MIN} bits; create it again with a longer key")]
-    Own,
+    ShortKey,
     #[error("is from a CA with an RSA key below {RSA_BITS_MIN} bits; use a CA with a longer key")]
-    OfCa,
+    ShortKeyOfCa,
+    #[error("has an intermediate certificate that has expired, or is not valid yet")]
+    DatesOfCa,
 }
 
 impl ClientCertVerifier for Explaining {
@@ -52,6 +56,12 @@ impl ClientCertVerifier for Explaining {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.0.verify_client_cert(own, between, now);
+        if let Err(Error::InvalidCertificate(wrong)) = &verified
+            && is_about_time(wrong)
+            && parse_x509_certificate(own).is_ok_and(|(_, it)| it.validity().is_valid())
+        {
+            return Err(CertificateError::Other(OtherError(Arc::new(Flaw::DatesOfCa))).into());
+        }
         verified.map_err(|error| between.iter().fold(explained(error, own), explained))
     }
 
@@ -83,13 +93,13 @@ fn explained(error: Error, certificate: &CertificateDer<'_>) -> Error {
     }
 }
 
-fn short_key_in(certificate: &CertificateDer<'_>) -> Option<ShortKey> {
+fn short_key_in(certificate: &CertificateDer<'_>) -> Option<Flaw> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     // Such a signature is as long as the key that has made it.
     let is_signed_by_rsa = parsed.signature_algorithm.algorithm.to_id_string().starts_with(RSA);
     if is_signed_by_rsa && parsed.signature_value.data.len() * 8 < RSA_BITS_MIN {
-        return Some(ShortKey::OfCa);
+        return Some(Flaw::ShortKeyOfCa);
     }
     let PublicKey::RSA(key) = parsed.public_key().parsed().ok()? else { return None };
-    (key.key_size() < RSA_BITS_MIN).then_some(ShortKey::Own)
+    (key.key_size() < RSA_BITS_MIN).then_some(Flaw::ShortKey)
 }
