@@ -1256,6 +1256,7 @@ components:
         id: {type: integer, format: int64}
         ttl: {$ref: "#/components/schemas/Count"}
         left: {type: integer, description: Roughly the seconds that are left.}
+        idle: {$ref: "#/components/schemas/Count"}
         key_count: {$ref: "#/components/schemas/Count"}
         keys:
           type: array

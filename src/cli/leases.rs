@@ -39,6 +39,8 @@ struct Lease {
     #[serde(default)]
     left: u64,
     #[serde(default)]
+    idle: u64,
+    #[serde(default)]
     key_count: u64,
     #[serde(default)]
     keys: Vec<KeyFields>,
@@ -117,7 +119,7 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
         return output::raw(overview::first_page(path, args, env).await);
     }
     let mut table = Table::new([("ID", 0), ("LEFT", 0), ("TTL", 2), ("KEYS", 1), ("FIRST KEY", 0)]);
-    let add_row = |Lease { id, ttl, left, key_count, keys }| {
+    let add_row = |Lease { id, ttl, left, key_count, keys, .. }| {
         let first = keys.first().map(KeyFields::bytes_of_key).transpose()?;
         table.row([
             id.to_string().into(),
@@ -137,11 +139,12 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Ends the leases without keys that have been `idle` for so many seconds.
-async fn prune(idle: u64, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+/// Ends the leases without keys that have been idle for at `least` so many seconds.
+async fn prune(least: Option<u64>, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
     let (mut unused, mut recent, mut revoked) = (Vec::new(), 0_u64, 0);
-    let sort = |Lease { id, ttl, left, key_count, .. }| {
-        if key_count == 0 && ttl.saturating_sub(left) >= idle {
+    let sort = |Lease { id, ttl, idle, key_count, .. }| {
+        // Holders renew after a third of the time.
+        if key_count == 0 && idle >= least.unwrap_or(ttl.div_ceil(2)) {
             unused.push(id);
         } else if key_count == 0 {
             recent += 1;
@@ -158,7 +161,10 @@ async fn prune(idle: u64, args: &GatewayArgs, env: &Env) -> Result<(), Failure> 
     output::line(&match args.output {
         Format::Json => json!({ "revoked": revoked, "recent": recent }).to_string(),
         Format::Text if recent == 0 => format!("ok: {revoked} ended"),
-        Format::Text => format!("ok: {revoked} ended; {recent} more are too recent, see --idle"),
+        Format::Text => format!(
+            "ok: {revoked} ended; {recent} more without keys may still have holders\n  hint: \
+             --idle 60 ends all that were not renewed for 60 s"
+        ),
     })
 }
 

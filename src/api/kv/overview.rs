@@ -119,7 +119,8 @@ impl StoreService {
         let read = move || {
             let bytes = |it: &LeaseSummary| it.keys.iter().map(|key| key.as_bytes().len()).sum();
             let (leases, has_more) = page(store.lease_summaries(&prefix, after), limit, bytes);
-            let leases: Value = leases.iter().map(lease).collect();
+            let leases: Value =
+                leases.iter().map(|it| lease(it, store.idle_seconds(it.id))).collect();
             json!({ "revision": store.revision().get(), "has_more": has_more, "leases": leases })
         };
         self.read_blocking(query, read).await
@@ -150,9 +151,12 @@ fn is_short(entry: &Entry) -> bool {
     entry.value().len() <= VALUE_BYTES_MAX
 }
 
-fn lease(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary) -> Value {
+fn lease(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary, idle: u64) -> Value {
     let keys: Value = keys.iter().map(|key| name(key.as_bytes())).collect();
-    json!({ "id": id.get(), "ttl": ttl, "left": left, "key_count": key_count, "keys": keys })
+    let id = id.get();
+    json!({
+        "id": id, "ttl": ttl, "left": left, "idle": idle, "key_count": key_count, "keys": keys,
+    })
 }
 
 fn lock(LockSummary { name, queue, queue_length }: &LockSummary<'_>) -> Value {

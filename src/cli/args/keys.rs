@@ -209,11 +209,11 @@ pub enum LeasesCommand {
     /// End the idle leases that have no keys.
     #[command(after_help = example!("paxosd leases prune --idle 10m"))]
     Prune {
-        /// Keep those that were granted or renewed within so many seconds. A holder that renews
-        /// less often loses its lease.
-        #[arg(long, default_value = "60", value_name = "SECONDS")]
+        /// How long nobody must have renewed a lease. Default: half of its time. With less, a
+        /// holder can lose its lease.
+        #[arg(long, value_name = "SECONDS")]
         #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64)))]
-        idle: u64,
+        idle: Option<u64>,
         /// The nodes to ask.
         #[command(flatten)]
         gateways: GatewayArgs,

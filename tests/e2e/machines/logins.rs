@@ -75,20 +75,22 @@ fn leaked_leases_are_named_and_pruned() {
     must(&root, "kv/put", &json!({ "key": base64("kept"), "lease": 1 }));
     scope(|threads| {
         for server in [(); 16].map(|()| root.also_at(member.port)) {
-            let grant = move || server.ask("/v3/lease/grant", &json!({ "TTL": 600 }));
+            let grant = move || server.ask("/v3/lease/grant", &json!({ "TTL": 31_536_000 }));
             threads.spawn(move || while grant()["error"].is_null() {});
         }
     });
     for (line, wanted) in [
         ("why", "`paxosd leases prune`"),
         ("keys usage", "(leases: "),
-        ("leases prune --idle 9m", "ok: 0 ended"),
-        ("leases prune --idle 0", " ended"),
-        ("keys usage", "(leases: 1)"),
+        ("leases prune", "ok: 0 ended"),
     ] {
         let said = paxosd(&site, &root, line);
         assert!(said.contains(wanted), "{line}: {said}");
     }
+    site.wait("only the lease with a key is left", || {
+        paxosd(&site, &root, "leases prune --idle 1");
+        paxosd(&site, &root, "keys usage").contains("(leases: 1)")
+    });
 }
 
 pub(super) fn start<const N: usize>(site: &mut Site, more: &str) -> [Member; N] {

@@ -116,8 +116,7 @@ impl Leases {
 
     /// When a lease of `ttl` seconds ends whose time begins now.
     fn end_of(&self, ttl: u64) -> Due {
-        let lasts_us = (ttl * 1_000_000).saturating_add(ttl * 1_000_000 / DRIFT) + GRACE_US;
-        Due::Time(self.time_us + lasts_us)
+        Due::Time(self.time_us + lasts_us(ttl))
     }
 
     pub(super) fn set(&mut self, id: LeaseId, lease: Lease) {
@@ -220,6 +219,12 @@ impl Leases {
         })
     }
 
+    /// How long nobody has renewed a lease, in seconds, rounded down.
+    pub(super) fn idle(&self, lease: &Lease) -> u64 {
+        let Due::Time(at) = lease.due else { return 0 };
+        lasts_us(lease.ttl).saturating_sub(at.saturating_sub(self.time_us)) / 1_000_000
+    }
+
     /// How much is left of a lease, in seconds, rounded down.
     pub(super) fn left(&self, lease: &Lease) -> u64 {
         match lease.due {
@@ -227,6 +232,10 @@ impl Leases {
             Due::Time(at) => (at.saturating_sub(self.time_us) / 1_000_000).min(lease.ttl),
         }
     }
+}
+
+fn lasts_us(ttl: u64) -> u64 {
+    (ttl * 1_000_000).saturating_add(ttl * 1_000_000 / DRIFT) + GRACE_US
 }
 
 /// What a gateway may tell the holder of a lease `elapsed` after it received the request. It

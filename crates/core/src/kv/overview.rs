@@ -123,6 +123,13 @@ impl Store {
         })
     }
 
+    /// How long nobody has renewed `lease`, in seconds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn idle_seconds(&self, lease: LeaseId) -> u64 {
+        self.leases.get(lease).map_or(0, |it| self.leases.idle(it))
+    }
+
     /// The first `limit` locks after the name `after` whose keys have `prefix`. It looks only at
     /// keys with a lease.
     #[must_use]
