@@ -6,6 +6,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::Etcd;
+use super::object::named;
 use crate::api::admission::PATIENCE;
 use crate::etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use crate::etcd::{Code, Error};
@@ -39,8 +40,11 @@ impl Etcd {
         let Some(token) = token else {
             // Only the name of a user: people type their password there by mistake.
             let is_user = guard.table().is_some_and(|it| it.users.contains_key(&request.name));
-            let whose = if is_user { format!(" of {}", request.name) } else { String::new() };
-            access.audit_refusal(Origin::current(), "login", &format!("wrong password{whose}"));
+            let whose =
+                if is_user { format!(" of {}", request.name) } else { " or name".to_owned() };
+            let object = is_user.then(|| named("user", &request.name));
+            let origin = Origin::current().map(|it| it.or_about(object));
+            access.audit_refusal(origin, "login", &format!("wrong password{whose}"));
             let address = Origin::current().and_then(|origin| origin.address);
             access.login_failures.add(is_user.then_some(request.name), address, Instant::now());
             return Err(Refusal::WrongPassword.into());

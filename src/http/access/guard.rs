@@ -236,7 +236,11 @@ impl Guard {
             // Before there is a file, callers may send their future tokens.
             if self.tokens.is_some() || users.is_some() {
                 return Err(Problem::unauthorized("Unknown token")
-                    .detail("no token of this cluster is like this one")
+                    .detail(if proof.is_login {
+                        "this login has ended; log in again"
+                    } else {
+                        "no token of this cluster is like this one"
+                    })
                     .into());
             }
         }

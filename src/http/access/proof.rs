@@ -33,7 +33,7 @@ pub(super) struct Proof {
     /// page of another website makes it call here.
     pub(super) is_password: bool,
     /// Whether the token looks like that of a login.
-    is_login: bool,
+    pub(super) is_login: bool,
     /// The user of that login. It is kept, so a stream outlasts the login.
     pub(super) generation: Option<u64>,
     pub(super) certificate: Option<Arc<Certificate>>,
