@@ -481,6 +481,8 @@ bugs! {
     ShareBackupEarly,
     /// A restored learner that has lost its segments takes its cluster for another one.
     DisownRestored,
+    /// A proposer answers each refusal to form a cluster with new requests.
+    FormAtEachAnswer,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -86,6 +86,7 @@ pub const CASES: &[Case] = &[
         play: restores::a_backup_is_passed_on_only_with_a_stored_epoch,
     },
     Case { bug: Bug::DisownRestored, play: restores::only_damage_excuses_a_later_epoch },
+    Case { bug: Bug::FormAtEachAnswer, play: refusals_to_form_cause_no_more_requests },
     Case { bug: Bug::FormBesideRestored, play: a_restored_log_is_not_left_out },
     Case { bug: Bug::ReportReceived, play: a_snapshot_counts_when_it_is_on_disk },
     Case { bug: Bug::ProgressFalls, play: progress_does_not_fall_at_a_failover },
@@ -474,6 +475,23 @@ fn a_restored_log_is_not_left_out() {
     };
     let formed = out.iter().find_map(seal_of);
     assert_eq!(formed, Some(Slot::new(5)), "the cluster begins without the restored log");
+}
+
+/// No node can read its files for a while, so none knows of the cluster.
+fn refusals_to_form_cause_no_more_requests() {
+    let (mut proposer, mut out) =
+        (Proposer::new(ground::proposer_config(0, 1), NOW, [0; 32]), Vec::new());
+    let refusals = (0..ground::ACCEPTORS).cycle().take(100).map(|place| {
+        let identity = ground::identity(place, None);
+        (ground::acceptor(place).node(), ToProposer::Identity(identity))
+    });
+    for (from, message) in
+        [(ground::learner().node(), ToProposer::Epoch(None))].into_iter().chain(refusals)
+    {
+        proposer.step(NOW, Input::Received { from, epoch: None, message }, &mut out);
+    }
+    out.retain(|it| matches!(it, Effect::Send(Outbound::Acceptor(_, ToAcceptor::Form { .. }))));
+    assert!((1..50).contains(&out.len()), "requests to form a cluster multiply");
 }
 
 /// Acceptor 0 on its disk.

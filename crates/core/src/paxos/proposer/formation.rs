@@ -25,6 +25,9 @@ use super::{Effect, Event, Phase, Proposer, Stranger};
 use crate::paxos::epochs::{Discovery, ask, tell};
 use crate::paxos::message::{Identity, Outbound, ToAcceptor};
 
+/// After more answers without an epoch, an acceptor is asked to join only in the next round.
+const ANSWERS_MAX: u32 = 4;
+
 /// The other nodes' answers while the epoch is not known.
 #[derive(Debug)]
 pub(super) struct Formation {
@@ -35,6 +38,8 @@ pub(super) struct Formation {
     restored: BTreeMap<LearnerId, Epoch>,
     /// The learners that were made to join a cluster.
     joining: BTreeSet<LearnerId>,
+    /// How often each acceptor has answered in this round.
+    answers: BTreeMap<AcceptorId, u32>,
     pub(super) ask_at: Instant,
     rounds: u64,
     /// The last reported event, to avoid reporting the same one again.
@@ -48,6 +53,7 @@ impl Formation {
             unformed: BTreeSet::new(),
             restored: BTreeMap::new(),
             joining: BTreeSet::new(),
+            answers: BTreeMap::new(),
             ask_at: now,
             rounds: 0,
             told: None,
@@ -103,6 +109,7 @@ impl Proposer {
         let late = formation.discovery.tell_late_members(&self.config.cluster);
         out.extend(late.into_iter().map(Effect::Send));
         formation.rounds += 1;
+        formation.answers.clear();
         // The first answers may still be on their way, so report who is missing only from the third
         // question on.
         if formation.rounds > 2 {
@@ -139,6 +146,7 @@ impl Proposer {
         self.hear(identity.acceptor, now);
         match &mut self.phase {
             Phase::Forming(formation) => {
+                *formation.answers.entry(identity.acceptor).or_default() += 1;
                 formation.discovery.hear(identity);
                 self.try_to_form(now, out);
             }
@@ -207,6 +215,11 @@ impl Proposer {
             match &identity.epoch {
                 Some(theirs) if *theirs == epoch => joined += 1,
                 None if epoch.names(identity.acceptor, identity.storage) => {
+                    // One that has lost its votes refuses, and each answer leads here again.
+                    let refuses = formation.answers.get(&identity.acceptor) > Some(&ANSWERS_MAX);
+                    if refuses && !planted(Bug::FormAtEachAnswer) {
+                        continue;
+                    }
                     let form = ToAcceptor::Form { epoch: epoch.clone() };
                     out.push(Effect::Send(Outbound::Acceptor(identity.acceptor, form)));
                 }
