@@ -79,8 +79,9 @@ fn machines_with_little_cpu_form_a_cluster_over_few_connections() {
         sleep(Duration::from_millis(500));
     }
     // With a connection for each link and each gossiping pair, they were over 150.
+    // Until its own learner serves, each of the twelve nodes also asks all three for the users.
     let connections = || hosts.desk.tool("ss -Htn state established sport = 7001").lines().count();
-    assert!((2..60).contains(&connections()), "{} connections", connections());
+    assert!((2..100).contains(&connections()), "{} connections", connections());
     // Those that only the start has needed time out.
     while connections() > 24 {
         assert!(began.elapsed() < PATIENCE, "{} connections stay", connections());
