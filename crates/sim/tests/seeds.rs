@@ -22,3 +22,11 @@ fn the_same_seed_gives_the_same_trace() {
         assert_eq!(one.hash, runner::run(seed, false).hash, "seed {seed}: reading changes it");
     }
 }
+
+#[test]
+fn a_catch_up_from_votes_neither_waits_for_a_dead_learner_nor_repeats_pages() {
+    for seed in [99_576_074_976, 99_576_077_231] {
+        let violation = runner::run(seed, false).violation;
+        assert!(violation.is_none(), "seed {seed}: {violation:?}");
+    }
+}

@@ -91,6 +91,11 @@ struct Pace {
     /// Since when a page has been wanted, and how long the last one took.
     wanted_since: Option<Instant>,
     page_took: Duration,
+    /// Since when the acceptors have been asked for it. The wait for a dead learner before that says
+    /// nothing about the length of their pages.
+    votes_wanted_since: Option<Instant>,
+    /// Whether the last request to a learner has no response.
+    awaits_learner: bool,
     /// Whether another learner was asked since the learner fell behind, or a node came back.
     has_asked_learner: bool,
     /// Whether more than one page was missing.
@@ -112,6 +117,8 @@ impl Pace {
             paused: Duration::ZERO,
             wanted_since: None,
             page_took: Duration::ZERO,
+            votes_wanted_since: None,
+            awaits_learner: false,
             has_asked_learner: false,
             has_more_pages: false,
             pages: None,
@@ -255,13 +262,14 @@ impl CatchUp {
     pub(super) fn on_link_up(&mut self, now: Instant, resend: Duration) {
         self.attempts %= FETCHES_PER_ROUND;
         self.fetch_at = self.fetch_at.min(now + resend);
-        self.pace.wanted_since = None;
+        (self.pace.wanted_since, self.pace.votes_wanted_since) = (None, None);
         self.pace.has_asked_learner = false;
     }
 
     /// Votes have brought the next slots.
     pub(super) fn on_voted(&mut self, now: Instant) {
         self.pace.pages = None;
+        self.pace.wanted_since = self.pace.votes_wanted_since.or(self.pace.wanted_since);
         self.on_progress(now);
     }
 
@@ -269,6 +277,7 @@ impl CatchUp {
         if let Some(since) = self.pace.wanted_since.take() {
             self.pace.page_took = now.since(since);
         }
+        self.pace.votes_wanted_since = None;
         self.expects_until = self.expects_until.max(self.fetch_at).max(now);
         self.stuck_since = now;
         self.attempts = 0;
@@ -393,6 +402,12 @@ impl Learner {
         if is_learners_turn && !self.learners.is_empty() {
             return self.ask_next_learner(now, out);
         }
+        self.fetch_votes(now, out);
+    }
+
+    fn fetch_votes(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        self.catch_up.pace.votes_wanted_since.get_or_insert(now);
+        let from_slot = self.delivered_slot().next();
         out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: None }));
         for acceptor in self.acceptors() {
             out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Fetch { from_slot })));
@@ -427,6 +442,7 @@ impl Learner {
         self.catch_up.on_request(now, self.config.settings.resend);
         self.catch_up.pace.asked_at = now;
         self.catch_up.pace.has_asked_learner = true;
+        self.catch_up.pace.awaits_learner = true;
         self.catch_up.pace.next_page = None;
         let from_slot = self.delivered_slot().next();
         out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: Some(learner.node()) }));
@@ -450,12 +466,11 @@ impl Learner {
             self.catch_up.aim(more);
         }
         let before = self.delivered_slot();
-        let window_end = before.next().plus(self.window_slots());
-        let mut has_more = next_slot.is_some();
+        let has_more = next_slot.is_some();
+        // The window does not apply: a page is bounded, and what is dropped here would come again.
         for accepted in votes {
-            has_more |= accepted.slot >= window_end;
             self.catch_up.aim(accepted.slot);
-            if accepted.slot <= before || accepted.slot >= window_end {
+            if accepted.slot <= before || self.mending.is_paused {
                 continue;
             }
             let Accepted { slot, ballot, ref batch } = accepted;
@@ -472,6 +487,9 @@ impl Learner {
                 || now.since(asked_at) >= self.config.settings.resend * WAIT_FACTOR_MAX;
             if is_due && !self.learners.is_empty() && !planted(Bug::FetchFromAll) {
                 self.ask_next_learner(now, out);
+            } else if self.catch_up.pace.awaits_learner {
+                self.catch_up.on_request(now, self.config.settings.resend);
+                self.fetch_votes(now, out);
             } else {
                 self.fetch(now, out);
             }
@@ -487,6 +505,7 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) {
         self.catch_up.aim(delivered_slot);
+        self.catch_up.pace.awaits_learner = false;
         if self.mending.is_paused && learner != self.config.me {
             return;
         }
