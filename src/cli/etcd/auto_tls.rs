@@ -65,7 +65,7 @@ fn of_peer(keys: &str, own: &MachineConfig) -> Result<[(&'static str, String); 3
     let derive = |purpose: &str, key: &str| {
         KeyPair::try_from([ED25519, &hash(format!("{purpose} {key}").as_bytes())].concat())
     };
-    let keys: Vec<&str> = keys.split_whitespace().collect();
+    let keys: Vec<&str> = keys.lines().map(str::trim).filter(|it| !it.is_empty()).collect();
     let mut authorities = Vec::new();
     for key in &keys {
         let mut params = CertificateParams::default();
@@ -87,4 +87,17 @@ fn of_peer(keys: &str, own: &MachineConfig) -> Result<[(&'static str, String); 3
 /// The file that stands in for the flag `name`.
 fn file(dir: &DataDir, name: &str) -> PathBuf {
     dir.path().join(format!("auto-{}.pem", name.trim_end_matches("-file")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_is_one_key_also_if_it_has_spaces() {
+        let own = serde_yaml::from_str("{name: a, host: a}").unwrap();
+        let [(_, trusted), ..] =
+            of_peer("a key of many short words\n\nanother-key\r\n", &own).unwrap();
+        assert_eq!(trusted.matches("BEGIN CERTIFICATE").count(), 2);
+    }
 }
