@@ -69,6 +69,7 @@ pub(crate) fn epoch_with(storage: StorageId) -> Epoch {
         learners: learners(),
         limits: LIMITS,
         succession: None,
+        machines: None,
     };
     epoch.acceptors.insert(acceptor(4), storage);
     epoch

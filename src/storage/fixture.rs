@@ -57,6 +57,7 @@ pub(super) fn backup_of(slots: u64) -> (Vec<u8>, StateMachine) {
         learners: [].into(),
         limits: LIMITS,
         succession: None,
+        machines: None,
     };
     let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
     let mut bytes = Contents { epoch, slot, index, format, hash }.to_bytes();

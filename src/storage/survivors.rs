@@ -402,6 +402,7 @@ mod tests {
                 learners: [].into(),
                 limits: LIMITS,
                 succession: None,
+                machines: None,
             };
             Self { dir, epoch, entries }
         }

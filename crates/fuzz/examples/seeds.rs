@@ -454,6 +454,7 @@ fn epoch() -> Epoch {
         learners: BTreeSet::from([LearnerId(node(7)), LearnerId(node(8))]),
         limits: LogLimits { idempotency_window: 10, session_window: 20, sessions_max: 30 },
         succession: None,
+        machines: None,
     }
 }
 

@@ -316,6 +316,7 @@ fn epoch(which: u8) -> Epoch {
         learners: learners(&LEARNERS),
         limits: LogLimits { idempotency_window: 10, session_window: 10, sessions_max: 10 },
         succession: None,
+        machines: None,
     };
     match which {
         0 => Epoch { cluster: "other".to_owned(), ..mine },

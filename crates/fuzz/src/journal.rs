@@ -348,5 +348,6 @@ fn epoch() -> Epoch {
         learners: std::collections::BTreeSet::new(),
         limits: LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 },
         succession: None,
+        machines: None,
     }
 }

@@ -13,6 +13,7 @@
 //! - `member_file`: edits of the members in the configuration file, and the rules for these.
 //! - `world`, `happening`, `queue`: the events in their order, and the starts and stops of nodes.
 //! - `machines`: nodes that share a process.
+//! - `fleet`: whole machines that come, move and go by calls and edits.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
 //! - `mishaps`: faults that destroy no byte, but mislead a machine.
 //! - `split`: partitions that last, and what must work meanwhile.
@@ -34,6 +35,7 @@ pub mod costs;
 mod detours;
 pub mod disk;
 mod faults;
+mod fleet;
 mod formats;
 mod gossip;
 mod happening;

@@ -117,6 +117,7 @@ fn backup_of(log: &StateMachine, entries: &[Entry], limits: LogLimits) -> Vec<u8
         learners: [].into(),
         limits,
         succession: None,
+        machines: None,
     };
     let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
     let mut backup = Contents { epoch, slot, index, format, hash }.to_bytes();

@@ -74,6 +74,7 @@ pub fn run_plan(plan: &Plan, keeps: Keeps) -> Report {
     let outcome = catch(|| {
         world.run();
         crate::reads::run(plan.seed);
+        crate::fleet::run(plan.seed);
     });
     let mut report = world.into_report();
     if let Err(violation) = outcome {

@@ -48,5 +48,12 @@ fn epoch(acceptors: &[u64], learners: &[u64], limits: LogLimits) -> Epoch {
     let acceptors: BTreeMap<_, _> =
         acceptors.iter().map(|&id| (AcceptorId(node(id)), storage(id))).collect();
     let learners = learners.iter().map(|&id| LearnerId(node(id))).collect();
-    Epoch { cluster: "paxos".to_owned(), acceptors, learners, limits, succession: None }
+    Epoch {
+        cluster: "paxos".to_owned(),
+        acceptors,
+        learners,
+        limits,
+        succession: None,
+        machines: None,
+    }
 }

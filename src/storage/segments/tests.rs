@@ -248,6 +248,7 @@ fn a_journal_full_of_short_votes_takes_its_segments_and_the_spares() {
         learners: [LearnerId(NodeId::new(7).unwrap())].into(),
         limits: LogLimits { idempotency_window: 9, session_window: 9, sessions_max: 9 },
         succession: None,
+        machines: None,
     };
     let id = Some(epoch.id());
     let request = |message| [((), Request { from: proposer, epoch: id, message })];

@@ -85,6 +85,7 @@ pub(super) fn epoch() -> Epoch {
         learners: learners(),
         limits: LIMITS,
         succession: None,
+        machines: None,
     }
 }
 

@@ -622,7 +622,7 @@ impl Message {
         };
         let is_later = |epoch: &Epoch| epoch.succession.is_some();
         match self {
-            // An older program would drop the file, and compute another digest.
+            // An older program would drop the file or the table, and compute another digest.
             Self::Acceptor(ToAcceptor::Begun { epoch })
             | Self::Proposer(
                 ToProposer::Epoch(Some(epoch))
@@ -631,7 +631,7 @@ impl Message {
             | Self::Learner(
                 ToLearner::Epoch(Some(epoch))
                 | ToLearner::Identity(Identity { epoch: Some(epoch), .. }),
-            ) if epoch.file().is_some() => FormatVersion::RECORDS,
+            ) if epoch.format() > FormatVersion::MEMBERS => epoch.format(),
             Self::Proposer(ToProposer::Identity(identity))
             | Self::Learner(ToLearner::Identity(identity))
                 if identity.epoch.as_ref().is_some_and(is_later) =>

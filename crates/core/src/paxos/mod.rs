@@ -35,6 +35,8 @@ pub mod gateway;
 pub mod journal;
 pub mod learner;
 pub mod log_file;
+#[doc(hidden)]
+pub mod machines;
 pub mod message;
 pub mod proposer;
 mod recall;

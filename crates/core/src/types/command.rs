@@ -264,9 +264,8 @@ impl Operation {
         match self {
             Self::Open | Self::Write { .. } | Self::Cancel { .. } => FormatVersion::FIRST,
             Self::RaiseFormat { .. } => FormatVersion::new(2),
-            Self::Seal { epoch } if epoch.file().is_some() => FormatVersion::RECORDS,
+            Self::Seal { epoch } => epoch.format(),
             Self::RecordFile { .. } => FormatVersion::RECORDS,
-            Self::Seal { .. } => FormatVersion::MEMBERS,
             Self::Skip { .. } => FormatVersion::SNAPSHOTS,
             Self::Keys { .. } => FormatVersion::KEYS,
             Self::WithPass { .. } => FormatVersion::USERS,

@@ -10,7 +10,10 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{AcceptorId, Ballot, LearnerId, Listing, Quorum, QuorumError, Slot, StorageId};
+use super::machines::SealedTable;
+use super::{
+    AcceptorId, Ballot, FormatVersion, LearnerId, Listing, Quorum, QuorumError, Slot, StorageId,
+};
 
 /// The voting members of the cluster. Gossip cannot change them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub struct Epoch {
     /// How the epoch before this one ended. The first epoch has none, unless the cluster was
     /// restored from a backup.
     pub succession: Option<Succession>,
+    /// The machines and their addresses, from the first call that has changed them.
+    pub machines: Option<SealedTable>,
 }
 
 /// How an epoch follows the one before it.
@@ -125,6 +130,10 @@ impl Epoch {
                 hash.update(file.bytes());
             }
         }
+        if let Some(table) = &self.machines {
+            hash.update(b"m");
+            hash.update(table.bytes());
+        }
         EpochDigest(hash.digest())
     }
 
@@ -146,14 +155,14 @@ impl Epoch {
         let succession =
             Some(Succession { number: 1, founded: restored, seal, ballot, file: None });
         let (acceptors, learners) = (BTreeMap::new(), BTreeSet::new());
-        Self { cluster, acceptors, learners, limits, succession }
+        Self { cluster, acceptors, learners, limits, succession, machines: None }
     }
 
     /// The same without the members, as [`Epoch::restored`] makes it.
     #[must_use]
     pub fn without_members(&self) -> Self {
         let (acceptors, learners) = (BTreeMap::new(), BTreeSet::new());
-        Self { acceptors, learners, cluster: self.cluster.clone(), ..*self }
+        Self { acceptors, learners, cluster: self.cluster.clone(), machines: None, ..*self }
     }
 
     /// Whether this epoch has members. Without them it is not formed yet.
@@ -181,6 +190,17 @@ impl Epoch {
     #[must_use]
     pub const fn file(&self) -> Option<Listing> {
         if let Some(succession) = self.succession { succession.file } else { None }
+    }
+
+    /// The first format version that has the seal of this epoch.
+    pub(crate) const fn format(&self) -> FormatVersion {
+        if self.machines.is_some() {
+            FormatVersion::MACHINES
+        } else if self.file().is_some() {
+            FormatVersion::RECORDS
+        } else {
+            FormatVersion::MEMBERS
+        }
     }
 
     /// Whether the acceptor with this directory votes in this epoch.
@@ -301,6 +321,7 @@ mod tests {
             learners: BTreeSet::new(),
             limits: LogLimits { idempotency_window: 1, session_window: 2, sessions_max: 3 },
             succession,
+            machines: None,
         }
     }
 

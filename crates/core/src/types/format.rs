@@ -63,6 +63,9 @@ impl FormatVersion {
     /// The version in which the use of a login can prolong it.
     pub const PROLONGED_LOGINS: Self = Self(9);
 
+    /// The version in which an epoch can have a table of machines.
+    pub const MACHINES: Self = Self(9);
+
     /// The highest version that this program reads and writes.
     pub const NEWEST: Self = Self(9);
 

@@ -6,6 +6,8 @@ mod command;
 mod epoch;
 mod format;
 mod listing;
+#[doc(hidden)]
+pub mod machines;
 mod node;
 mod planted;
 mod quorum;

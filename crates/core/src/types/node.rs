@@ -3,11 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Deserializer, Serialize, de};
 use uuid::Uuid;
 
 /// A node's number, 1 to 99. It fits in the last two digits of a `proposal_number`, which name the
 /// proposer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct NodeId(u8);
 
 /// The number is not between 1 and 99.
@@ -34,6 +35,12 @@ impl NodeId {
     #[must_use]
     pub const fn get(self) -> u8 {
         self.0
+    }
+}
+
+impl<'de> Deserialize<'de> for NodeId {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Self::new(u64::deserialize(from)?).map_err(de::Error::custom)
     }
 }
 

@@ -483,6 +483,36 @@ bugs! {
     DisownRestored,
     /// A proposer answers each refusal to form a cluster with new requests.
     FormAtEachAnswer,
+    /// A new machine votes before it runs.
+    AddAsVoter,
+    /// A machine gets its vote before its own learner has caught up.
+    PromoteBehind,
+    /// A call ends before a quorum has joined the new epoch.
+    AnswerRemoveAtSeal,
+    /// A leader answers a call without asking a quorum.
+    JoinFromOldTable,
+    /// A new machine gets the number of a removed one.
+    ReuseNumber,
+    /// A machine that does not vote can lead.
+    LeadWithoutVote,
+    /// Machines dial an entry that has not joined.
+    DialBeforeStart,
+    /// The leader sends the key to the address of a machine that has joined before.
+    KeyAfterStart,
+    /// The first table is made from the leader's file alone.
+    TableFromOneFile,
+    /// A file that lags behind the table counts as an edit.
+    OldFileIsAnEdit,
+    /// One machine's file or flags change the table.
+    CopyMovesItself,
+    /// Machines leave an old address before the new one answers.
+    MoveAtOnce,
+    /// A removed machine is let in when a new one has its node ids.
+    AdmitByNodeId,
+    /// Nobody tells the epoch to a machine that knows none of the living.
+    LeaveSleeperAlone,
+    /// A machine takes the table of another cluster.
+    EpochFromStranger,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

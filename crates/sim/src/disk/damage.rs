@@ -142,6 +142,7 @@ pub(crate) fn journal_piece(number: u64) -> Vec<u8> {
         learners: [].into(),
         limits,
         succession: None,
+        machines: None,
     };
     let (mut log, _) = LogFile::open(id, files.clone(), None).expect("the disk is empty");
     loop {

@@ -35,7 +35,7 @@ use super::{
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
-use crate::slow;
+use crate::{fleet, slow};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +48,21 @@ pub struct Case {
 
 /// All cases.
 pub const CASES: &[Case] = &[
+    Case {
+        bug: Bug::PromoteBehind,
+        play: fleet::a_machine_that_is_behind_gets_no_vote_and_blocks_nothing,
+    },
+    Case { bug: Bug::JoinFromOldTable, play: fleet::a_deposed_leader_answers_no_call },
+    Case { bug: Bug::TableFromOneFile, play: fleet::the_first_table_needs_most_files },
+    Case { bug: Bug::EpochFromStranger, play: fleet::the_table_of_another_cluster_is_ignored },
+    Case {
+        bug: Bug::AdmitByNodeId,
+        play: fleet::a_removed_machine_stays_out_when_its_ids_are_used_again,
+    },
+    Case {
+        bug: Bug::LeaveSleeperAlone,
+        play: fleet::a_machine_that_slept_finds_a_cluster_of_strangers,
+    },
     Case {
         bug: Bug::SkipUntrimmedSegment,
         play: journals::damage_in_a_closed_segment_is_harmless_only_if_that_is_trimmed,

@@ -103,6 +103,7 @@ pub(super) fn epoch() -> Epoch {
         learners: BTreeSet::from([learner()]),
         limits: LIMITS,
         succession: None,
+        machines: None,
     }
 }
 

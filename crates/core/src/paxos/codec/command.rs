@@ -6,7 +6,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::record::{
-    LATER_EPOCH, RecordError, WITH_FILE, file_record_bytes, put_epoch, take_epoch, take_file_record,
+    LATER_EPOCH, RecordError, WITH_FILE, WITH_MACHINES, file_record_bytes, layout_of, put_epoch,
+    take_epoch, take_file_record,
 };
 use crate::types::{
     Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey, Index, NodeId, Operation,
@@ -56,6 +57,7 @@ const KEYS: u8 = 8;
 const SEAL_WITH_FILE: u8 = 9;
 const RECORD_FILE: u8 = 10;
 const WITH_PASS: u8 = 11;
+const SEAL_WITH_MACHINES: u8 = 12;
 
 /// A pass stands before its operation: [`WITH_PASS`], and the user's number or 0.
 const PASS_BYTES: usize = 1 + 8;
@@ -125,8 +127,12 @@ impl Command {
                     version => Operation::RaiseFormat { version: FormatVersion::new(version) },
                 }
             }
-            seal @ (SEAL | SEAL_WITH_FILE) => {
-                let layout = if seal == SEAL { LATER_EPOCH } else { WITH_FILE };
+            seal @ (SEAL | SEAL_WITH_FILE | SEAL_WITH_MACHINES) => {
+                let layout = match seal {
+                    SEAL => LATER_EPOCH,
+                    SEAL_WITH_FILE => WITH_FILE,
+                    _ => WITH_MACHINES,
+                };
                 let epoch = take_epoch(&mut bytes, layout).map_err(DecodeError::Epoch)?;
                 Operation::Seal { epoch }
             }
@@ -187,7 +193,10 @@ impl Batch {
     /// The epoch that this batch begins, if it is a seal.
     #[must_use]
     pub fn sealed(&self) -> Option<Epoch> {
-        if !matches!(self.bytes().get(OPERATION_AT), Some(&(SEAL | SEAL_WITH_FILE))) {
+        if !matches!(
+            self.bytes().get(OPERATION_AT),
+            Some(&(SEAL | SEAL_WITH_FILE | SEAL_WITH_MACHINES))
+        ) {
             return None;
         }
         match self.commands().next()?.ok()?.operation {
@@ -345,7 +354,11 @@ fn put_operation(out: &mut BytesMut, operation: &Operation) {
             out.put_u32_le(version.get());
         }
         Operation::Seal { epoch } => {
-            out.put_u8(if epoch.file().is_some() { SEAL_WITH_FILE } else { SEAL });
+            out.put_u8(match layout_of(epoch) {
+                WITH_MACHINES => SEAL_WITH_MACHINES,
+                WITH_FILE => SEAL_WITH_FILE,
+                _ => SEAL,
+            });
             put_epoch(out, epoch);
         }
         Operation::Skip { to } => {

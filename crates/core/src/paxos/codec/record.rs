@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use uuid::Uuid;
 
+use crate::types::machines::SealedTable;
 use crate::types::{
     AcceptorId, Ballot, Batch, Epoch, EpochDigest, FileRecord, FormatVersion, Incarnation, Index,
     LearnerId, Listing, LogLimits, NodeId, ProposerId, Slot, StorageId, Succession,
@@ -167,6 +168,9 @@ pub(super) const LATER_EPOCH: u8 = 3;
 /// The layout of a record with an epoch whose seal has applied a configuration file.
 pub(super) const WITH_FILE: u8 = 4;
 
+/// The layout of a record with an epoch that has a table of machines, and so no file.
+pub(super) const WITH_MACHINES: u8 = 5;
+
 const ACCEPTOR_SUMMARY: u8 = 1;
 const LEARNER_SUMMARY: u8 = 2;
 const EPOCH: u8 = 3;
@@ -227,7 +231,7 @@ impl Record {
             VERSION => true,
             WITH_FORMAT => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY),
             LATER_EPOCH => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH | VOTE),
-            WITH_FILE => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH),
+            WITH_FILE | WITH_MACHINES => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH),
             _ => false,
         };
         if !is_known {
@@ -293,11 +297,9 @@ impl Record {
     fn layout(&self) -> u8 {
         match self {
             Self::Summary(summary) => summary.layout(),
-            Self::Epoch { epoch, .. } if epoch.file().is_some() => WITH_FILE,
-            Self::Epoch { epoch, .. } if epoch.succession.is_some() => LATER_EPOCH,
+            Self::Epoch { epoch, .. } => layout_of(epoch),
             Self::Vote { epoch, .. } if *epoch > 1 => LATER_EPOCH,
-            Self::Epoch { .. }
-            | Self::Promise { .. }
+            Self::Promise { .. }
             | Self::Vote { .. }
             | Self::Trim { .. }
             | Self::Entry { .. }
@@ -320,15 +322,18 @@ impl Summary {
             Self::Acceptor { epoch, .. } => epoch.as_ref().map(|(epoch, _)| epoch),
             Self::Learner { epoch, .. } => epoch.as_ref(),
         };
-        if epoch.is_some_and(|epoch| epoch.file().is_some()) {
-            WITH_FILE
-        } else if epoch.is_some_and(|epoch| epoch.succession.is_some()) {
-            LATER_EPOCH
-        } else if self.format() > FormatVersion::FIRST {
-            WITH_FORMAT
-        } else {
-            VERSION
-        }
+        let least = if self.format() > FormatVersion::FIRST { WITH_FORMAT } else { VERSION };
+        epoch.map_or(least, |epoch| least.max(layout_of(epoch)))
+    }
+}
+
+/// The oldest layout that has all of `epoch`.
+pub(super) const fn layout_of(epoch: &Epoch) -> u8 {
+    match (epoch.succession, &epoch.machines) {
+        (None, _) => VERSION,
+        (Some(_), Some(_)) => WITH_MACHINES,
+        (Some(Succession { file: Some(_), .. }), None) => WITH_FILE,
+        (Some(_), None) => LATER_EPOCH,
     }
 }
 
@@ -430,10 +435,15 @@ pub(super) fn put_epoch(out: &mut BytesMut, epoch: &Epoch) {
         if let Some(file) = file {
             out.put_slice(file.bytes());
         }
+        if let Some(table) = &epoch.machines {
+            assert!(file.is_none(), "a table replaces the record of the file");
+            out.put_u32_le(u32::try_from(table.bytes().len()).expect("there are few machines"));
+            out.put_slice(table.bytes());
+        }
     }
 }
 
-/// Reads an epoch. The `layout` says whether it has a succession, and whether that has a file.
+/// Reads an epoch. The `layout` says whether it has a succession, and a file or a table.
 pub(super) fn take_epoch(bytes: &mut Bytes, layout: u8) -> Result<Epoch, RecordError> {
     let length = usize::from(bytes.try_get_u16_le()?);
     if bytes.len() < length {
@@ -463,7 +473,17 @@ pub(super) fn take_epoch(bytes: &mut Bytes, layout: u8) -> Result<Epoch, RecordE
         sessions_max: bytes.try_get_u64_le()?,
     };
     let succession = (layout >= LATER_EPOCH).then(|| take_succession(bytes, layout)).transpose()?;
-    Ok(Epoch { cluster, acceptors, learners, limits, succession })
+    let machines = (layout == WITH_MACHINES).then(|| take_table(bytes)).transpose()?;
+    Ok(Epoch { cluster, acceptors, learners, limits, succession, machines })
+}
+
+fn take_table(bytes: &mut Bytes) -> Result<SealedTable, RecordError> {
+    let length = usize::try_from(bytes.try_get_u32_le()?).unwrap_or(usize::MAX);
+    if bytes.len() < length {
+        return Err(RecordError::Truncated(length - bytes.len()));
+    }
+    SealedTable::decode(&bytes.split_to(length))
+        .ok_or(RecordError::Version { kind: EPOCH, version: WITH_MACHINES })
 }
 
 fn take_succession(bytes: &mut Bytes, layout: u8) -> Result<Succession, RecordError> {
@@ -564,7 +584,7 @@ mod tests {
         fn garbage_is_refused_without_a_panic(
             mut bytes in prop::collection::vec(any::<u8>(), 0..200),
             kind in 0..9_u8,
-            layout in VERSION..=WITH_FILE,
+            layout in VERSION..=WITH_MACHINES,
         ) {
             if let [first, version, ..] = &mut bytes[..] {
                 (*first, *version) = (kind, layout);
@@ -652,6 +672,7 @@ mod tests {
                         sessions_max: most,
                     },
                     succession,
+                    machines: None,
                 },
             )
     }

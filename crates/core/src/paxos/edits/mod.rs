@@ -267,6 +267,7 @@ mod tests {
             learners,
             limits: LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 },
             succession: None,
+            machines: None,
         }
     }
 

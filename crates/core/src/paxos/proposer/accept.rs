@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::paxos::message::Space;
 use crate::types::{
-    AcceptorId, Ballot, Batch, BatchDigest, Bug, CommandId, Instant, LearnerId, NodeId, Quorum,
-    Slot, Tally, planted,
+    AcceptorId, Ballot, Batch, BatchDigest, Bug, CommandId, FormatVersion, Instant, LearnerId,
+    NodeId, Quorum, Slot, Tally, planted,
 };
 
 use super::change::Change;
@@ -65,6 +65,8 @@ pub(super) struct Leading {
     in_flight_bytes: usize,
     /// The slot that was chosen last, and when. Later ones have waited behind it until then.
     last_chosen: (Slot, Instant),
+    /// The highest slot for which this leader has counted a quorum itself.
+    pub(super) confirmed: Slot,
     /// Commands that are in flight, or chosen but not delivered yet. If a gateway repeats one of
     /// them, it is not proposed again. Otherwise slow learners would fall behind more and more.
     ids: BTreeSet<CommandId>,
@@ -103,6 +105,7 @@ impl Leading {
             in_flight: BTreeMap::new(),
             in_flight_bytes: 0,
             last_chosen: (Slot::ZERO, now),
+            confirmed: Slot::ZERO,
             ids: BTreeSet::new(),
             undelivered: BTreeMap::new(),
             delivered: Slot::ZERO,
@@ -357,7 +360,7 @@ impl Proposer {
             self.refuse(source, ids, reason, out);
             return;
         }
-        let (reads_keys, is_soon) = (self.reads_keys(), self.reads_keys_soon(now));
+        let (reads_keys, is_soon) = (self.reads_keys(), self.reads_soon(now, FormatVersion::KEYS));
         let (mut busy, mut unreadable, mut too_large) = (Vec::new(), Vec::new(), Vec::new());
         let (shortage, mut adding) = (self.lacks_space(now, Space::Short), Vec::new());
         for Submission { id, command } in commands {
@@ -556,6 +559,7 @@ impl Proposer {
             return;
         }
         leading.last_chosen = (vote.slot, now);
+        leading.confirmed = leading.confirmed.max(vote.slot);
         let (votes, since) = (proposal.votes, proposal.sent_at);
         if !spare_delay.is_zero() && leading.spares.is_front_late(&votes, since, now, spare_delay) {
             leading.spares.tell(membership.quorum(), out);
@@ -658,6 +662,7 @@ impl Proposer {
         self.raise_format();
         self.resize();
         self.readmit(now, out);
+        self.promote(now);
         self.send_heartbeats(now, out);
     }
 

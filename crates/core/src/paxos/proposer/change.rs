@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::types::machines::{SealedTable, Table};
 use crate::types::{
     AcceptorId, Batch, Bug, Epoch, FormatVersion, Instant, LearnerId, Listing, Membership, NodeId,
     Quorum, Role, Slot, StorageId, Succession, planted,
@@ -34,6 +35,12 @@ const DRAINS_DOUBLING: u32 = 6;
 /// keeps others waiting.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
+/// How long a call waits for the first sign that the machine to promote has caught up.
+const PROMOTED_ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// How long one attempt at an automatic promotion lasts.
+const PROMOTION_MAX: Duration = Duration::from_secs(30);
+
 /// Who votes, and whose copies count.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Members {
@@ -51,6 +58,13 @@ impl Members {
             acceptors: epoch.acceptors.keys().copied().collect(),
             learners: epoch.learners.clone(),
         }
+    }
+
+    /// Whether each of them runs on a machine of `table` that has joined.
+    pub(super) fn are_in(&self, table: &Table) -> bool {
+        let acceptors = self.acceptors.iter().map(|it| it.node());
+        let mut nodes = acceptors.chain(self.learners.iter().map(|it| it.node()));
+        nodes.all(|node| table.of_node(node).is_some_and(|it| it.has_started))
     }
 }
 
@@ -110,6 +124,12 @@ pub(super) struct Change {
     renewed: BTreeSet<AcceptorId>,
     /// The configuration file that the seal records.
     pub(super) file: Option<Listing>,
+    /// The next table of machines, if it changes.
+    pub(super) table: Option<SealedTable>,
+    /// The learner of the machine that gets its vote, and whether it has answered in any round.
+    promoted: Option<(LearnerId, bool)>,
+    /// When the call ends that waits for it.
+    deadline: Option<Instant>,
     began: Instant,
     /// The number of the round of questions. Answers to earlier rounds do not count.
     nonce: u64,
@@ -135,6 +155,9 @@ impl Change {
             members,
             renewed,
             file: None,
+            table: None,
+            promoted: None,
+            deadline: None,
             began: now,
             nonce: 0,
             asked_at: now,
@@ -151,6 +174,33 @@ impl Change {
 
     pub(super) const fn is_draining(&self) -> bool {
         self.draining_until.is_some()
+    }
+
+    pub(super) fn set_table(
+        &mut self,
+        table: SealedTable,
+        promoted: Option<LearnerId>,
+        deadline: Option<Instant>,
+    ) {
+        (self.file, self.table, self.deadline) = (None, Some(table), deadline);
+        self.promoted = promoted.filter(|_| !planted(Bug::PromoteBehind)).map(|it| (it, false));
+    }
+
+    /// Whether any other change may take its place: it only waits for a new machine to catch up.
+    pub(super) const fn yields(&self) -> bool {
+        matches!(self.promoted, Some((_, false))) && self.deadline.is_none()
+    }
+
+    /// Whether nobody waits for it any more.
+    fn has_lapsed(&self, now: Instant) -> bool {
+        let age = now.since(self.began);
+        match self.deadline {
+            Some(deadline) => {
+                now >= deadline
+                    || matches!(self.promoted, Some((_, false))) && age > PROMOTED_ANSWER_MAX
+            }
+            None => self.promoted.is_some() && age > PROMOTION_MAX,
+        }
     }
 
     fn lengthen_drain(&mut self) {
@@ -176,8 +226,11 @@ impl Change {
     }
 
     /// Whether a majority of the next learners has everything on disk that this round asked for.
+    /// That of a promoted machine must be among them.
     fn is_stored(&self) -> bool {
-        self.learners.len() > self.members.learners.len() / 2 || planted(Bug::SealBeforeStored)
+        self.learners.len() > self.members.learners.len() / 2
+            && self.promoted.is_none_or(|(it, _)| self.learners.contains(&it))
+            || planted(Bug::SealBeforeStored)
     }
 
     fn status(&self) -> ChangeStatus {
@@ -198,6 +251,21 @@ impl Proposer {
     /// # Errors
     /// When this proposer cannot begin it now.
     pub fn change(&mut self, now: Instant, request: ChangeMembers) -> Result<(), ChangeRefusal> {
+        // A new line of the file must reach the table first.
+        let table = self.formed().and_then(|epoch| epoch.machines.as_ref());
+        if matches!(self.phase, Phase::Leading(_))
+            && table.is_some_and(|it| !request.members.are_in(it))
+        {
+            return Err(ChangeRefusal::Busy);
+        }
+        self.begin_change(now, request).map(drop)
+    }
+
+    pub(super) fn begin_change(
+        &mut self,
+        now: Instant,
+        request: ChangeMembers,
+    ) -> Result<&mut Change, ChangeRefusal> {
         let format = self.formats.in_force.unwrap_or_default();
         let file = self.record_of_command(&request.members);
         let (Phase::Leading(leading), Some(membership)) = (&mut self.phase, &self.membership)
@@ -209,7 +277,7 @@ impl Proposer {
             return Err(ChangeRefusal::OtherEpoch(membership.id().number));
         }
         // A change that waits in vain must not block all others.
-        let is_stuck = |change: &Change| now.since(change.began) > ANSWER_MAX;
+        let is_stuck = |change: &Change| now.since(change.began) > ANSWER_MAX || change.yields();
         let is_busy = leading.change.as_ref().is_some_and(|change| !is_stuck(change));
         if is_busy || leading.is_sealed || leading.is_draining() {
             return Err(ChangeRefusal::Busy);
@@ -220,9 +288,8 @@ impl Proposer {
         if members.acceptors.is_empty() || members.learners.is_empty() {
             return Err(ChangeRefusal::Nobody);
         }
-        leading.change = Some(Box::new(Change { file, ..Change::new(now, members, renewed) }));
         self.given_up = None;
-        Ok(())
+        Ok(leading.change.insert(Box::new(Change { file, ..Change::new(now, members, renewed) })))
     }
 
     /// Lets acceptors that came back with an empty directory vote again. Their old directories have
@@ -310,8 +377,12 @@ impl Proposer {
             identity.epoch.as_ref().is_none_or(|epoch| epoch.id().shares_cluster(&membership.id()));
         // Nor can an older program join an epoch that it cannot read.
         let format = self.formats.readable.get(&identity.acceptor.node());
-        let is_too_old =
-            change.file.is_some() && format.is_some_and(|it| *it < FormatVersion::RECORDS);
+        let needed = if change.table.is_some() || membership.epoch().machines.is_some() {
+            Some(FormatVersion::MACHINES)
+        } else {
+            change.file.map(|_| FormatVersion::RECORDS)
+        };
+        let is_too_old = format.is_some_and(|it| Some(*it) < needed);
         // One that has missed its readmission is about to give up the identity that it names.
         let named = membership.epoch().acceptors.get(&identity.acceptor);
         let is_replaced = named.is_some_and(|it| *it != identity.storage)
@@ -334,6 +405,9 @@ impl Proposer {
             && change.members.learners.contains(&learner)
         {
             change.learners.insert(learner);
+            if let Some((promoted, has_answered)) = &mut change.promoted {
+                *has_answered |= *promoted == learner;
+            }
         }
     }
 
@@ -344,6 +418,7 @@ impl Proposer {
             return;
         };
         let is_idle = leading.in_flight() == 0;
+        leading.change.take_if(|change| change.has_lapsed(now));
         let Some(change) = &mut leading.change else { return };
         let next = change.next_acceptors(membership.epoch()).filter(|_| change.is_stored());
         if let Some(until) = change.draining_until {
@@ -406,6 +481,7 @@ impl Proposer {
             learners: change.members.learners,
             limits: present.limits,
             succession: Some(succession),
+            machines: change.table.or_else(|| present.machines.clone()),
         };
         leading.propose_alone(Batch::seal(&epoch));
         leading.is_sealed = true;
@@ -428,6 +504,11 @@ impl Proposer {
             out.extend(tell(role, node, membership.epoch()).map(Effect::Send));
         }
         if self.leaving {
+            self.follow(now, out);
+        } else if let Some(seal) = membership.epoch().succession
+            && !self.counts(self.config.me.node())
+        {
+            self.call_successor(seal.ballot, out);
             self.follow(now, out);
         } else {
             self.prepare(now, out);

@@ -31,19 +31,24 @@ impl Proposer {
         now: Instant,
         successor: ProposerId,
     ) -> Result<(), HandOverRefusal> {
+        let can_succeed = self.can_succeed(successor);
         let Phase::Leading(leading) = &mut self.phase else {
             return Err(HandOverRefusal::NotLeader);
         };
         if successor == self.config.me {
             return Ok(());
         }
-        if leading.is_draining() || leading.is_sealed || leading.change.is_some() {
+        if leading.is_draining()
+            || leading.is_sealed
+            || leading.change.as_ref().is_some_and(|it| !it.yields())
+        {
             return Err(HandOverRefusal::Busy);
         }
-        if !self.peers.proposers.contains(&successor) || !self.up.contains(&successor.node()) {
+        if !self.peers.proposers.contains(&successor) || !can_succeed {
             return Err(HandOverRefusal::Unreachable);
         }
         leading.drain_until(now + self.config.settings.drain);
+        leading.change = None;
         self.successor = Some(successor);
         Ok(())
     }
@@ -89,7 +94,9 @@ impl Proposer {
     pub(super) fn tick_election(&mut self, now: Instant, out: &mut Vec<Effect>) {
         match self.phase {
             Phase::Following { ask_at } if now >= ask_at => {
-                if self.followed.is_some() && self.stalls.puts_off(now, ask_at) {
+                if self.followed.is_some() && self.stalls.puts_off(now, ask_at)
+                    || !self.counts(self.config.me.node())
+                {
                     let ask_at = now + self.config.settings.timeout / 2;
                     self.phase = Phase::Following { ask_at };
                 } else {
@@ -183,6 +190,7 @@ impl Proposer {
             self.followed = None;
         }
         match self.phase {
+            _ if !self.counts(self.config.me.node()) => {}
             Phase::Following { .. } | Phase::Asking { .. } => {
                 self.prepare(now, out);
                 if planted(Bug::HandOverWithoutPhase1) {
@@ -278,12 +286,7 @@ impl Proposer {
         for acceptor in self.candidates() {
             out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::Resign { ballot })));
         }
-        let mut others = self.successor.into_iter().chain(self.peers.proposers.iter().copied());
-        let successor = others.find(|other| self.up.contains(&other.node()));
-        if let Some(successor) = successor {
-            let resign = ToProposer::Resign { ballot };
-            out.push(Effect::Send(Outbound::Proposer(successor, resign)));
-        }
+        self.call_successor(ballot, out);
         self.step_down(now, StepDown::Resigned, out);
         let reason = self.reject_reason(now);
         self.return_queue(&reason, out);
@@ -293,6 +296,14 @@ impl Proposer {
             // The successor goes first.
             let timeout = self.config.settings.timeout;
             self.phase = Phase::Following { ask_at: now + timeout + self.jitter(timeout / 2) };
+        }
+    }
+
+    /// Asks another proposer to take over from `ballot` at once.
+    pub(super) fn call_successor(&self, ballot: Ballot, out: &mut Vec<Effect>) {
+        let mut others = self.successor.into_iter().chain(self.peers.proposers.iter().copied());
+        if let Some(successor) = others.find(|other| self.can_succeed(*other)) {
+            out.push(Effect::Send(Outbound::Proposer(successor, ToProposer::Resign { ballot })));
         }
     }
 

@@ -51,10 +51,12 @@ impl Proposer {
         *differs = first.with_role(Role::Proposer) != listed.with_role(Role::Proposer);
     }
 
-    /// This proposer's file and the recorded one. Absent until it knows the epoch.
+    /// This proposer's file and the recorded one. Absent until it knows the epoch, and once a
+    /// table of machines has replaced the record.
     #[must_use]
     pub fn file(&self) -> Option<KnownFile> {
-        let founded = self.epoch()?.founded;
+        let has_table = self.formed()?.machines.is_some();
+        let founded = self.epoch().filter(|_| !has_table)?.founded;
         let record = self.files.reported.1.filter(|record| record.founded == founded);
         let first = self.files.first.and_then(|(first, differs)| differs.then_some(first));
         Some(KnownFile { me: self.config.me.node(), listed: self.files.listed?, record, first })

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::types::{
-    Batch, Bug, Command, CommandId, FormatVersion, Instant, NodeId, Operation, Sequence, SessionId,
-    planted,
+    Batch, Bug, Command, CommandId, FormatVersion, Instant, LearnerId, NodeId, Operation, Sequence,
+    SessionId, planted,
 };
 
 use super::{Effect, Phase, Proposer};
@@ -46,13 +46,13 @@ impl Proposer {
         self.formats.in_force >= Some(FormatVersion::KEYS)
     }
 
-    /// Whether that may be only a matter of a moment. Callers get the refusal as an error, so a
+    /// Whether `version` may be in force in a moment. Callers get the refusal as an error, so a
     /// leader gives it only when it knows the version in force, and cannot raise it.
-    pub(super) fn reads_keys_soon(&self, now: Instant) -> bool {
-        if self.reads_keys() {
+    pub(super) fn reads_soon(&self, now: Instant, version: FormatVersion) -> bool {
+        if self.formats.in_force >= Some(version) {
             return false;
         }
-        let is_readable = |absent| self.readable_with(absent) >= Some(FormatVersion::KEYS);
+        let is_readable = |absent| self.readable_with(absent) >= Some(version);
         if planted(Bug::RefuseUnknownFormat) {
             return is_readable(FormatVersion::FIRST);
         }
@@ -60,7 +60,7 @@ impl Proposer {
         let expects_links = now.since(leading.elected_at) < LINKS_TIMEOUT;
         // A learner that is behind reports an earlier version than the one in force.
         !leading.are_earlier_slots_delivered()
-            || self.formats.proposed >= FormatVersion::KEYS
+            || self.formats.proposed >= version
             || is_readable(if expects_links { FormatVersion::NEWEST } else { FormatVersion::FIRST })
     }
 
@@ -68,7 +68,7 @@ impl Proposer {
     /// about to come.
     pub(super) fn admit_early(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if self.early.is_empty()
-            || self.reads_keys_soon(now) && self.refuses_commands(now).is_none()
+            || self.reads_soon(now, FormatVersion::KEYS) && self.refuses_commands(now).is_none()
         {
             return;
         }
@@ -115,6 +115,8 @@ impl Proposer {
         let learners = learners.filter(|_| !planted(Bug::RaiseFormatTooEarly));
         let others =
             acceptors.chain(learners).chain(proposers).filter(|&id| id != self.config.me.node());
+        let others =
+            others.filter(|&id| self.counts(id) || epoch.learners.contains(&LearnerId(id)));
         let readable = |id| self.formats.readable.get(&id).copied().unwrap_or(absent);
         Some(others.map(readable).min()?.min(self.config.settings.format_max))
     }

@@ -203,6 +203,7 @@ impl Proposer {
             // The same commands must have the same outcomes as in the backup.
             limits: beginning.map_or(self.config.limits, |epoch| epoch.limits),
             succession: beginning.and_then(|epoch| epoch.succession),
+            machines: None,
         });
         let is_empty = epoch.succession.is_none() && !planted(Bug::FormWhileJoining);
         if let Some(&learner) = formation.joining.first().filter(|_| is_empty) {

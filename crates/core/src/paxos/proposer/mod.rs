@@ -5,8 +5,10 @@
 //! `spares` are the acceptors that get phase-2 requests a little later. `stuck` tells learners
 //! what is chosen if they do not see the votes. `quota` sets the size of the store of keys.
 //! `file` keeps the log's record of the configuration file. `stalls` avoids needless elections.
+//! `calls` changes the table of machines.
 
 mod accept;
+mod calls;
 mod change;
 mod election;
 mod file;
@@ -36,6 +38,7 @@ use crate::types::{
 };
 
 use self::accept::Leading;
+pub use self::calls::Calling;
 pub use self::change::{ChangeMembers, ChangeRefusal, ChangeStatus, Members};
 pub use self::election::HandOverRefusal;
 use self::file::Files;
@@ -230,6 +233,8 @@ pub struct Proposer {
     herald: Herald,
     /// The last change of the members that this leader gave up.
     given_up: Option<ChangeStatus>,
+    /// How many automatic promotions it has tried.
+    promotions: usize,
     /// What the acceptors have answered in this epoch.
     memory: Memory,
     /// The acceptors with another directory than the epoch's, or without the epoch.
@@ -348,6 +353,7 @@ impl Proposer {
             membership: None,
             herald: Herald::default(),
             given_up: None,
+            promotions: 0,
             memory: Memory::default(),
             strangers: BTreeMap::new(),
             highest_round: 0,

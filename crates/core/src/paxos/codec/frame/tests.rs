@@ -451,6 +451,7 @@ fn epoch() -> impl Strategy<Value = Epoch> {
             learners,
             limits,
             succession,
+            machines: None,
         })
 }
 

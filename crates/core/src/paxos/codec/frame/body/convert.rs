@@ -14,6 +14,7 @@ use crate::kv;
 use crate::paxos::codec::frame::WireError;
 use crate::paxos::codec::record::take_listing;
 use crate::paxos::state_machine;
+use crate::types::machines::SealedTable;
 use crate::types::{
     self, AcceptorId, BatchDigest, EpochDigest, Incarnation, Index, LearnerId, LogLimits, NodeId,
     ProposerId, Revision, Sequence, SessionId, Slot, StorageId,
@@ -160,6 +161,7 @@ impl From<&types::Epoch> for Epoch {
             session_window,
             sessions_max,
             succession: epoch.succession.as_ref().map(Into::into),
+            machines: epoch.machines.as_ref().map(|table| table.bytes().clone()),
         }
     }
 }
@@ -213,8 +215,15 @@ impl TryFrom<Epoch> for types::Epoch {
             let storage = StorageId(uuid(member.storage, "storage")?);
             Ok::<_, WireError>((AcceptorId(node(member.acceptor)?), storage))
         };
+        let may_have_table = epoch.succession.as_ref().is_some_and(|it| it.file.is_none());
+        let table = |json: Bytes| {
+            SealedTable::decode(&json)
+                .filter(|_| may_have_table)
+                .ok_or(WireError::Missing("machines"))
+        };
         Ok(Self {
             cluster: epoch.cluster,
+            machines: epoch.machines.map(table).transpose()?,
             acceptors: epoch.acceptors.into_iter().map(member).collect::<Result<_, _>>()?,
             learners: learners(&epoch.learners)?,
             limits: LogLimits {

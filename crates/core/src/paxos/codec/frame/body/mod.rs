@@ -59,6 +59,8 @@ pub(super) struct Epoch {
     /// Absent in the first epoch.
     #[prost(message, optional, tag = "7")]
     succession: Option<Succession>,
+    #[prost(bytes = "bytes", optional, tag = "8")]
+    machines: Option<Bytes>,
 }
 
 /// How an epoch follows the one before it.

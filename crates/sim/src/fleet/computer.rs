@@ -1,0 +1,282 @@
+//! One machine of a fleet: its disks, its file, its roster, and the nodes of its process.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use paxosd_core::paxos::acceptor::AcceptorConfig;
+use paxosd_core::paxos::gateway::{GatewayConfig, GatewaySettings};
+use paxosd_core::paxos::learner::{LearnerConfig, LearnerSettings};
+use paxosd_core::paxos::log_file::Retention;
+use paxosd_core::paxos::machines::{Roster, file_report};
+use paxosd_core::paxos::message::{Envelope, Message, Outbound};
+use paxosd_core::paxos::proposer::{Members, Proposer, ProposerConfig, ProposerSettings};
+use paxosd_core::types::machines::Machine;
+use paxosd_core::types::{
+    Epoch, FormatVersion, Incarnation, Instant, LogLimits, NodeId, StorageId,
+};
+use rand::RngExt;
+
+use crate::acceptor_host::AcceptorHost;
+use crate::disk::Disk;
+use crate::gossip::CLOCK_MS;
+use crate::host::{Arrival, ClientHost, Host, Known, Output, SharedDisk, start_proposer};
+use crate::learner_host::LearnerHost;
+use crate::rng::SimRng;
+use crate::roles::CLUSTER;
+
+const TIMEOUT: Duration = Duration::from_millis(600);
+const RESEND: Duration = Duration::from_millis(300);
+const JOURNAL_BYTES: u64 = 1 << 22;
+
+pub(super) struct Computer {
+    /// Who it is, and where it really listens.
+    pub(super) own: Machine,
+    pub(super) file: Vec<Machine>,
+    pub(super) roster: Option<Roster>,
+    /// Whom it dials and admits. That follows the roster a moment later.
+    pub(super) listed: Vec<Machine>,
+    /// The number of the computer to which the link of each node id leads.
+    pub(super) links: BTreeMap<NodeId, u64>,
+    /// Empty while it is down.
+    pub(super) nodes: BTreeMap<NodeId, Node>,
+    pub(super) starts_at: Option<Instant>,
+    pub(super) cut_until: Instant,
+    /// The epoch of its acceptor's last reply.
+    pub(super) voted_in: u64,
+    disks: [SharedDisk; 2],
+}
+
+pub(super) struct Node {
+    pub(super) host: Host,
+    pub(super) is_stalled: bool,
+    inbox: Vec<Arrival>,
+    is_syncing: bool,
+}
+
+impl Computer {
+    pub(super) fn new(own: Machine, file: Vec<Machine>, rng: &mut SimRng) -> Self {
+        let disk = |()| {
+            Rc::new(RefCell::new(Disk::new(
+                StorageId(uuid::Uuid::from_u128(rng.random())),
+                16 << 10,
+            )))
+        };
+        Self {
+            own,
+            file,
+            roster: None,
+            listed: Vec::new(),
+            links: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            starts_at: Some(Instant::default()),
+            cut_until: Instant::default(),
+            voted_in: 0,
+            disks: [(); 2].map(disk),
+        }
+    }
+
+    pub(super) fn start(&mut self, now: Instant, rng: &mut SimRng) {
+        let listed = self.machines();
+        let members = Members {
+            acceptors: listed.iter().map(Machine::acceptor).collect(),
+            learners: listed.iter().map(Machine::learner).collect(),
+        };
+        let settings =
+            GatewaySettings { retry: TIMEOUT, in_flight_max: 64, message_bytes_max: 1024 };
+        let client = GatewayConfig { me: self.own.client(), settings };
+        let hosts = [
+            self.new_proposer(members.clone(), now, rng),
+            self.new_acceptor(now),
+            self.new_learner(members, now, rng),
+            Host::Client(Box::new(ClientHost::start(
+                client,
+                Known::default(),
+                (now, TIMEOUT),
+                rng.random(),
+            ))),
+        ];
+        let nodes = hosts.map(|host| Node {
+            host,
+            is_stalled: false,
+            inbox: Vec::new(),
+            is_syncing: false,
+        });
+        self.nodes = self.own.nodes.into_iter().zip(nodes).collect();
+        self.tell_epoch();
+    }
+
+    pub(super) fn crash(&mut self, starts_at: Option<Instant>, rng: &mut SimRng) {
+        (self.nodes, self.links, self.listed) = Default::default();
+        self.starts_at = starts_at;
+        for disk in &self.disks {
+            disk.borrow_mut().crash(rng);
+        }
+    }
+
+    pub(super) fn machines(&self) -> Vec<Machine> {
+        self.roster.as_ref().map_or_else(|| self.file.clone(), Roster::machines)
+    }
+
+    pub(super) fn report(&self) -> String {
+        self.roster.as_ref().map_or_else(|| file_report(&self.file), Roster::report)
+    }
+
+    pub(super) fn set_file(&mut self, file: &[Machine]) {
+        self.file = file.to_vec();
+        if let Some(roster) = &mut self.roster {
+            roster.on_file(file);
+        }
+    }
+
+    pub(super) fn on_epoch(&mut self, epoch: &Epoch) {
+        let before = self.epoch_number();
+        match &mut self.roster {
+            Some(roster) => roster.on_epoch(epoch),
+            None => self.roster = Roster::new(epoch.clone(), self.own.clone(), &self.file),
+        }
+        if self.epoch_number() > before {
+            self.tell_epoch();
+        }
+    }
+
+    pub(super) fn epoch_number(&self) -> u64 {
+        self.roster.as_ref().map_or(0, |it| it.epoch().number())
+    }
+
+    pub(super) fn proposer(&mut self) -> Option<&mut Proposer> {
+        let node = self.nodes.get_mut(&self.own.proposer().node()).filter(|it| !it.is_stalled)?;
+        if let Host::Proposer(host) = &mut node.host { Some(&mut host.proposer) } else { None }
+    }
+
+    pub(super) fn give(&mut self, to: NodeId, arrival: Arrival) {
+        if let Some(node) = self.nodes.get_mut(&to) {
+            node.inbox.push(arrival);
+        }
+    }
+
+    /// Tells its nodes which others there are, and which of them they reach.
+    pub(super) fn connect(&mut self, listed: Vec<Machine>, links: BTreeMap<NodeId, u64>) {
+        for (me, Node { inbox, .. }) in &mut self.nodes {
+            if listed != self.listed {
+                let others = listed.iter().flat_map(|it| it.nodes).filter(|it| it != me);
+                inbox.push(Arrival::Known(Known::of(others)));
+            }
+            let down = self.links.iter().filter(|(id, to)| links.get(id) != Some(to));
+            inbox.extend(down.map(|(id, _)| Arrival::LinkDown(*id)));
+            for (id, _) in
+                links.iter().filter(|(id, to)| *id != me && self.links.get(id) != Some(to))
+            {
+                inbox.extend([Arrival::LinkUp(*id), Arrival::Readable(*id, FormatVersion::NEWEST)]);
+            }
+        }
+        (self.listed, self.links) = (listed, links);
+    }
+
+    /// Gives each node a turn. A sync lasts until the next one.
+    pub(super) fn turn(&mut self, now: Instant) -> Vec<(NodeId, Output)> {
+        let mut all = Vec::new();
+        for (id, node) in self.nodes.iter_mut().filter(|(_, it)| !it.is_stalled) {
+            let mut out = if node.is_syncing { node.host.on_disk_done(now) } else { Vec::new() };
+            node.inbox.extend(node.host.deadline().filter(|at| *at <= now).map(|_| Arrival::Timer));
+            if let Host::Acceptor(host) = &mut node.host {
+                for arrival in &node.inbox {
+                    if let Arrival::Message(Envelope {
+                        from,
+                        epoch,
+                        message: Message::Witness(message),
+                    }) = arrival
+                    {
+                        out.extend(host.on_witness(now, (*from, *epoch), message));
+                    }
+                }
+            }
+            if !node.inbox.is_empty() {
+                out.extend(node.host.turn(now, std::mem::take(&mut node.inbox)));
+            }
+            node.is_syncing = out.iter().any(|it| matches!(it, Output::DiskStarted));
+            all.extend(out.into_iter().map(|it| (*id, it)));
+        }
+        all
+    }
+
+    fn tell_epoch(&mut self) {
+        let Some(roster) = &self.roster else { return };
+        let (from, epoch) = (self.own.proposer().node(), Some(roster.epoch().id()));
+        for (to, message) in roster.announcements().map(Outbound::into_parts) {
+            self.give(to, Arrival::Message(Envelope::new(from, epoch, message)));
+        }
+    }
+
+    fn new_proposer(&self, members: Members, now: Instant, rng: &mut SimRng) -> Host {
+        let config = ProposerConfig {
+            me: self.own.proposer(),
+            incarnation: Incarnation(rng.random_range(1..=u64::MAX)),
+            cluster: CLUSTER.to_owned(),
+            acceptors: members.acceptors.clone(),
+            learners: members.learners.clone(),
+            limits: LogLimits { idempotency_window: 100, session_window: 1000, sessions_max: 100 },
+            clock_ms_at_zero: CLOCK_MS,
+            settings: ProposerSettings {
+                heartbeat: TIMEOUT / 4,
+                timeout: TIMEOUT,
+                resend: RESEND,
+                drain: TIMEOUT,
+                window_slots: 8,
+                spare_delay: Duration::ZERO,
+                batch_bytes_min: 1,
+                batch_bytes_max: 1024,
+                batch_commands_max: 8,
+                queue_commands_max: 64,
+                queue_bytes_max: 16 << 10,
+                fill_slots_max: 1000,
+                replace_after: Some(TIMEOUT),
+                format_max: FormatVersion::NEWEST,
+            },
+        };
+        let proposer = Proposer::new(config, now, rng.random());
+        start_proposer(proposer, members, self.own.nodes.into(), Known::default(), now)
+    }
+
+    fn new_acceptor(&self, now: Instant) -> Host {
+        let [disk, _] = self.disks.clone();
+        let config = AcceptorConfig {
+            me: self.own.acceptor(),
+            cluster: CLUSTER.to_owned(),
+            storage: disk.borrow().id,
+            page_bytes: 8192,
+            accept_window_slots: 512,
+            trim_slots: 8,
+            asks_to_vote: true,
+        };
+        let host =
+            AcceptorHost::start(config, disk, Known::default(), JOURNAL_BYTES, (now, TIMEOUT));
+        Host::Acceptor(Box::new(host.expect("the journal is intact")))
+    }
+
+    fn new_learner(&self, members: Members, now: Instant, rng: &mut SimRng) -> Host {
+        let ([_, disk], nonce) = (self.disks.clone(), rng.random_range(0..=u64::MAX / 2));
+        let config = LearnerConfig {
+            me: self.own.learner(),
+            cluster: CLUSTER.to_owned(),
+            storage: disk.borrow().id,
+            acceptors: members.acceptors,
+            first_nonce: nonce,
+            clock: nonce,
+            settings: LearnerSettings {
+                window_slots: 64,
+                gap: RESEND / 2,
+                fill_after: TIMEOUT * 2,
+                resend: RESEND,
+                report: RESEND,
+                checkpoint_indices: 16,
+                prompt_bytes: 1 << 20,
+                kept_bytes_max: LearnerSettings::kept_bytes_of(JOURNAL_BYTES),
+            },
+        };
+        let host =
+            LearnerHost::start(config, disk, Known::default(), (8192, Retention::default()), now);
+        Host::Learner(Box::new(host.expect("the log is intact")))
+    }
+}

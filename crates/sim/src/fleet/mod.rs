@@ -1,0 +1,334 @@
+//! Whole machines that come, move and go, while others crash or are cut off.
+//!
+//! In the main world every node id has one node for ever, and links need no address. Here a link
+//! exists only if the rosters of both machines allow it, and ids and addresses are used again.
+//! `computer` is one machine, `operator` draws the changes, and `cases` has the directed ones.
+
+mod cases;
+mod computer;
+mod operator;
+
+use std::collections::BTreeMap;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use paxosd_core::paxos::event::Event;
+use paxosd_core::paxos::machines::{CallRefusal, MemberCall, first_table};
+use paxosd_core::paxos::message::Envelope;
+use paxosd_core::paxos::proposer::Calling;
+use paxosd_core::types::machines::{Machine, PeerAddress};
+use paxosd_core::types::{BatchDigest, Epoch, Index, Instant, NodeId, Slot};
+use rand::RngExt;
+
+pub(crate) use self::cases::*;
+use self::computer::Computer;
+pub(crate) use self::operator::run;
+use crate::host::{Arrival, Host, Output};
+use crate::oracle::OperationId;
+use crate::report::{ACCEPTORS, CLIENTS, LEARNERS, PROPOSERS};
+use crate::rng::SimRng;
+
+/// The time between two turns of a node.
+const STEP: Duration = Duration::from_millis(10);
+
+/// Links follow the rosters after so many steps.
+const STEPS_PER_ROUND: u32 = 10;
+
+/// How many machines can have node ids at once. They are few, so that ids are soon used again.
+const GROUPS: u64 = 6;
+
+/// How long anything may take.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+struct Fleet {
+    now: Instant,
+    steps: u32,
+    rng: SimRng,
+    /// By their numbers. Removed machines may still run.
+    computers: BTreeMap<u64, Computer>,
+    /// Messages, each with the computer and the node that get it.
+    flights: Vec<(u64, NodeId, Envelope)>,
+    /// Until then, machines crash and links fail.
+    faults_until: Instant,
+    /// The call for an edit that most machines report.
+    editing: Option<Calling>,
+    log: BTreeMap<Slot, BatchDigest>,
+    /// The epoch of the last response to a call.
+    answered: u64,
+    /// The machines that the operator expects in the table.
+    expected: Vec<Machine>,
+    last_number: u64,
+}
+
+impl Fleet {
+    /// A cluster of `size` machines that works, and has no table yet.
+    fn new(seed: u64, size: u64) -> Self {
+        let mut rng = SimRng::of_seed(seed);
+        let file: Vec<_> = (1..=size).map(|it| line(it, group(it - 1), address(it))).collect();
+        let new = |it: &Machine| (it.number, Computer::new(it.clone(), file.clone(), &mut rng));
+        let (now, computers) = (Instant::default(), file.iter().map(new).collect());
+        let mut fleet = Self {
+            now,
+            steps: 0,
+            rng,
+            computers,
+            flights: Vec::new(),
+            faults_until: now,
+            editing: None,
+            log: BTreeMap::new(),
+            answered: 0,
+            expected: file,
+            last_number: size,
+        };
+        fleet.write();
+        fleet
+    }
+
+    fn computer(&mut self, number: u64) -> &mut Computer {
+        self.computers.get_mut(&number).expect("the machine exists")
+    }
+
+    fn crash(&mut self, number: u64, starts_at: Option<Instant>) {
+        if let Some(computer) = self.computers.get_mut(&number) {
+            computer.crash(starts_at, &mut self.rng);
+        }
+    }
+
+    fn host(&self, number: u64, node: NodeId) -> Option<&Host> {
+        Some(&self.computers.get(&number)?.nodes.get(&node)?.host)
+    }
+
+    /// Runs until `result` has one.
+    fn until<T>(&mut self, rule: &str, mut result: impl FnMut(&mut Self) -> Option<T>) -> T {
+        let end = self.now + WAIT_MAX;
+        loop {
+            if let Some(result) = result(self) {
+                return result;
+            }
+            assert!(self.now < end, "{rule}");
+            self.step();
+        }
+    }
+
+    fn pass(&mut self, span: Duration) {
+        let end = self.now + span;
+        while self.now < end {
+            self.step();
+        }
+    }
+
+    /// Writes until the learners of all running members have a new value.
+    fn write(&mut self) {
+        let newest = self.indices().max().unwrap_or_default();
+        self.until("a change of the machines never stops writes", |fleet| {
+            fleet.submit();
+            (fleet.indices().min() > Some(newest)).then_some(())
+        });
+    }
+
+    fn indices(&self) -> impl Iterator<Item = Index> {
+        self.expected.iter().filter_map(|it| {
+            let Host::Learner(host) = self.host(it.number, it.learner().node())? else {
+                return None;
+            };
+            Some(host.learner().status().delivered_index)
+        })
+    }
+
+    /// Now and then, a caller writes at any machine.
+    fn submit(&mut self) {
+        let (turn, deadline) = (self.rng.random_range(0..60), self.now + Duration::from_secs(1));
+        if let Some(computer) = self.computers.values_mut().nth(turn) {
+            let (id, values) =
+                (OperationId(self.steps.into()), vec![Bytes::from(self.steps.to_string())]);
+            computer
+                .give(computer.own.client(), Arrival::Submit { id, values, key: None, deadline });
+        }
+    }
+
+    /// Makes a call at whoever leads, until it has a final response.
+    fn call(&mut self, call: MemberCall) -> Result<Epoch, CallRefusal> {
+        let mut calling = Calling::new(call, self.now + WAIT_MAX * 2);
+        let epoch = self.until("a call gets its response", |fleet| {
+            fleet.submit();
+            fleet
+                .poll(&mut calling)
+                .filter(|it| !matches!(it, Err(CallRefusal::NoQuorum | CallRefusal::Format)))
+        })?;
+        assert!(epoch.number() >= self.answered, "a response has all earlier changes");
+        self.answered = epoch.number();
+        let has_joined = |it: &&Computer| it.own.votes_in(&epoch) && it.voted_in >= epoch.number();
+        let joined = self.computers.values().filter(has_joined).count();
+        assert!(2 * joined > epoch.acceptors.len(), "a quorum has the epoch of a response");
+        Ok(epoch)
+    }
+
+    fn poll(&mut self, calling: &mut Calling) -> Option<Result<Epoch, CallRefusal>> {
+        let now = self.now;
+        for number in self.computers.keys().copied().collect::<Vec<_>>() {
+            let Some(proposer) = self.computer(number).proposer() else { continue };
+            if let Some(epoch) = proposer.formed().filter(|it| it.machines.is_none()).cloned()
+                && proposer.status(now).is_leader
+            {
+                let reports = self.reports(number);
+                let file = (&*self.computer(number).file, (0..GROUPS).map(group).collect());
+                calling.first = first_table(&epoch, file, &borrowed(&reports));
+            }
+            let computer = self.computer(number);
+            match computer.proposer()?.poll_call(now, calling) {
+                Poll::Ready(Err(CallRefusal::NotLeader)) => {}
+                Poll::Ready(result) => return Some(result),
+                Poll::Pending => {
+                    computer.give(computer.own.proposer().node(), Arrival::Timer);
+                    return None;
+                }
+            }
+        }
+        None
+    }
+
+    fn step(&mut self) {
+        (self.now, self.steps) = (self.now + STEP, self.steps + 1);
+        for (number, to, envelope) in self.flights.extract_if(.., |_| self.rng.random_bool(0.8)) {
+            if let Some(computer) = self.computers.get_mut(&number) {
+                computer.give(to, Arrival::Message(envelope));
+            }
+        }
+        for number in self.computers.keys().copied().collect::<Vec<_>>() {
+            let now = self.now;
+            if self.steps.is_multiple_of(STEPS_PER_ROUND) {
+                self.start_or_fail(number);
+                self.connect(number);
+                self.follow_roster(number);
+            }
+            for (node, output) in self.computer(number).turn(now) {
+                self.carry_out(number, node, output);
+            }
+        }
+        if let Some(mut calling) = self.editing.take() {
+            self.editing = self.poll(&mut calling).is_none().then_some(calling);
+        }
+    }
+
+    fn start_or_fail(&mut self, number: u64) {
+        let Some(computer) = self.computers.get_mut(&number) else { return };
+        if computer.starts_at.take_if(|at| *at <= self.now).is_some() {
+            computer.start(self.now, &mut self.rng);
+        } else if self.now < self.faults_until && !computer.nodes.is_empty() {
+            let until = self.now + self.rng.millis(100..=1200);
+            match self.rng.random_range(0..50) {
+                0 => computer.crash(Some(until), &mut self.rng),
+                1 => computer.cut_until = until,
+                _ => {}
+            }
+        }
+    }
+
+    /// The computer that answers when `from` dials `to`.
+    fn reach(&self, from: &Computer, to: &Machine) -> Option<&Computer> {
+        let is_there = |it: &&Computer| it.own.address == to.address && !it.nodes.is_empty();
+        let found = self.computers.values().find(is_there).filter(|it| it.own.nodes == to.nodes)?;
+        (from.cut_until.max(found.cut_until) <= self.now).then_some(found)
+    }
+
+    fn connect(&mut self, number: u64) {
+        let Some(from) = self.computers.get(&number).filter(|it| !it.nodes.is_empty()) else {
+            return;
+        };
+        let listed = from.machines();
+        let admits = |it: &&Computer| {
+            it.listed.iter().any(|line| line.nodes == from.own.nodes)
+                && it.roster.as_ref().is_none_or(|it| it.accepts(from.own.client(), Some(number)))
+        };
+        let reached =
+            listed.iter().filter_map(|to| self.reach(from, to)).filter(admits).chain([from]);
+        let links = reached.flat_map(|it| it.own.nodes.map(|node| (node, it.own.number))).collect();
+        self.computer(number).connect(listed, links);
+    }
+
+    /// What gossip has brought to a computer.
+    fn reports(&self, number: u64) -> BTreeMap<NodeId, String> {
+        let heard = self.computers.values().filter(|it| it.links.values().any(|to| *to == number));
+        heard.map(|it| (it.own.proposer().node(), it.report())).collect()
+    }
+
+    /// Does what the daemon's task for the roster does.
+    fn follow_roster(&mut self, number: u64) -> Option<()> {
+        let from = self.computers.get(&number).filter(|it| !it.nodes.is_empty())?;
+        let (roster, reports) = (from.roster.as_ref()?, self.reports(number));
+        let answers =
+            |it: &&Machine| self.reach(from, it).is_some_and(|to| to.own.number == it.number);
+        let arrived: Vec<_> = roster.moving().filter(answers).cloned().collect();
+        let sleepers = roster.sleepers(&borrowed(&reports));
+        let sleepers: Vec<_> = sleepers.iter().filter(answers).map(|it| it.number).collect();
+        let (epoch, edit) = (roster.epoch().clone(), roster.confirmed_edit(&borrowed(&reports)));
+        self.editing = self.editing.take().or(edit.map(|it| Calling::new(it, self.now + WAIT_MAX)));
+        for sleeper in sleepers {
+            self.computer(sleeper).on_epoch(&epoch);
+        }
+        for machine in arrived {
+            self.computer(number).roster.as_mut()?.on_arrived(&machine);
+        }
+        Some(())
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the main world checks the other outputs")]
+    fn carry_out(&mut self, number: u64, node: NodeId, output: Output) {
+        let computer = self.computer(number);
+        match output {
+            Output::Send(epoch, outbound) => {
+                let (to, message) = outbound.into_parts();
+                if let Some(&number) = computer.links.get(&to) {
+                    self.flights.push((number, to, Envelope::new(node, epoch, message)));
+                }
+            }
+            Output::Epoch(epoch) => computer.on_epoch(&epoch),
+            Output::Replied(reply) => computer.voted_in = reply.epoch.map_or(0, |it| it.number),
+            Output::Event(Event::Elected { .. }) => {
+                let epoch = computer
+                    .proposer()
+                    .filter(|it| it.status(Instant::default()).is_leader)
+                    .and_then(|it| it.formed().cloned());
+                assert!(
+                    epoch.is_none_or(|it| computer.own.votes_in(&it)),
+                    "only a voting machine leads"
+                );
+            }
+            Output::Delivered(slot) => {
+                let digest = slot.batch.digest();
+                assert!(*self.log.entry(slot.slot).or_insert(digest) == digest, "learners agree");
+            }
+            Output::Failed(_) | Output::Forgetful | Output::Foreign | Output::Diverged(..) => {
+                panic!("no node of a fleet fails: {output:?}");
+            }
+            _ => {}
+        }
+    }
+}
+
+fn borrowed(reports: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, &str> {
+    reports.iter().map(|(node, report)| (*node, &**report)).collect()
+}
+
+fn group(place: u64) -> [NodeId; 4] {
+    [PROPOSERS, ACCEPTORS, LEARNERS, CLIENTS]
+        .map(|first| NodeId::new(first + place).expect("there are few groups"))
+}
+
+fn address(host: u64) -> PeerAddress {
+    PeerAddress { host: format!("host{host}"), port: 7001 }
+}
+
+fn line(number: u64, nodes: [NodeId; 4], address: PeerAddress) -> Machine {
+    let name = format!("machine{number}");
+    Machine {
+        number,
+        name,
+        member_name: None,
+        nodes,
+        address,
+        caller_port: None,
+        monitor_port: None,
+    }
+}
