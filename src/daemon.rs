@@ -53,7 +53,7 @@ pub async fn run(
         let (config, neighbours) = (config.clone(), neighbours.clone());
         let other_roles = other_roles.clone();
         let node = async move {
-            let prepared = PreparedNode::new(config, me, incarnation, neighbours, failed.clone());
+            let prepared = PreparedNode::new(&config, me, incarnation, neighbours, failed.clone());
             let started = async { start(prepared?, reloads, &other_roles).await };
             started.await.map_err(|error| failed.named(error))
         };

@@ -103,7 +103,7 @@ const fn check_of(endpoint: Endpoint) -> Check {
         | E::Backup => Check::ConfirmUnlessStale,
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
-        | E::ObeysUsers | E::StoreSummary
+        | E::ObeysUsers | E::StoreSummary | E::TakeEpoch
         | E::Etcd(Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment) => Check::Copy,
         _ => Check::Confirm,
     }

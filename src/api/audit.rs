@@ -34,7 +34,7 @@ impl Audited {
         audits_writes: impl FnOnce() -> bool,
     ) -> Self {
         // A change of the users has a line of its own.
-        let is_about_users = matches!(endpoint, Endpoint::Etcd(rpc) if rpc != Rpc::MoveLeader)
+        let is_about_users = matches!(endpoint, Endpoint::Etcd(rpc) if rpc.path().starts_with("/v3/auth/"))
             || endpoint.label() == "/users";
         let action = if needs == ADMINISTER && !is_about_users {
             Some("administer")

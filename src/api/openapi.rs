@@ -48,7 +48,12 @@ fn describe(roles: &[Role]) -> Value {
 
 fn routes(roles: &[Role]) -> impl Iterator<Item = &'static Route> {
     let own = roles.iter().copied().flat_map(role_routes);
-    MONITOR.iter().chain(EVERY_ROLE).chain(own).filter(|route| route.2 != Needs::Node)
+    MONITOR.iter().chain(EVERY_ROLE).chain(own).filter(|route| !is_internal(route))
+}
+
+/// Whether only paxosd itself makes this call.
+fn is_internal((_, _, needs, endpoint): &Route) -> bool {
+    *needs == Needs::Node || matches!(endpoint, Endpoint::ChangeMachines | Endpoint::Join)
 }
 
 fn operation((method, path, _, endpoint): &Route) -> Option<Value> {

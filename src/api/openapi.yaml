@@ -955,6 +955,7 @@ paths:
                   is_leader: {type: boolean}
                   change: {type: [object, "null"]}
                   file: {type: [object, "null"]}
+                  machines: {type: [array, "null"], items: {type: object}}
                   unlisted: {type: object, additionalProperties: {type: integer}}
         default: {$ref: "#/components/responses/Problem"}
     post:

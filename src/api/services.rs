@@ -153,6 +153,11 @@ impl Services {
             Endpoint::ChangeMembers => Box::pin(of(self.members.as_ref()).change_members(request)),
             Endpoint::ApplyFile => Box::pin(of(self.members.as_ref()).apply_file(request)),
             Endpoint::MoveLeader => Box::pin(of(self.members.as_ref()).move_leader(request)),
+            Endpoint::ChangeMachines => {
+                Box::pin(of(self.members.as_ref()).change_machines(request))
+            }
+            Endpoint::Join => Box::pin(of(self.members.as_ref()).join(request)),
+            Endpoint::TakeEpoch => Box::pin(self.admin.take_epoch(request)),
             Endpoint::Prepare => {
                 Box::pin(async move { of(self.ballots.as_ref()).prepare(&mut request).await })
             }

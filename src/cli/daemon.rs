@@ -11,6 +11,7 @@ use super::args::RunArgs;
 use super::endpoint::{config_file, own_machine};
 use super::exit::{Exit, Failure};
 use crate::config::{Config, ConfigErrors, Env, NodeConfig, Origin};
+use crate::types::Role;
 use crate::{api, daemon, node};
 
 /// How long it may take to print why the node ended.
@@ -27,6 +28,11 @@ pub(super) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
     let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
+    for (node, _) in nodes.iter().filter(|(node, _)| node.role == Role::Client) {
+        config
+            .sharing_machine(&node.name)
+            .map_or(Ok(()), |it| super::join::prepare(&config, it))?;
+    }
     let (log, last_lines) = node::telemetry::init(&config.log).context("start the log")?;
     for warning in warnings {
         tracing::warn!("{warning}");

@@ -12,16 +12,18 @@ use serde_json::json;
 
 use super::args::{Format, MembersArgs, MembersCommand};
 use super::ask::{Effect, ask};
-use super::endpoint::{Endpoint, Nodes};
+use super::endpoint::{Endpoint, Node, Nodes};
 use super::exit::{Exit, Failure};
-use super::output;
 use super::survey::state_of;
+use super::{member_calls, output};
 use crate::config::Env;
 use crate::http::Reply;
 use crate::http::body::JSON;
+use crate::paxos::machines::MemberCall;
 use crate::survey::cluster::Machine;
-use crate::survey::{PendingEdit, id_in};
+use crate::survey::{MachineStage, PendingEdit, TableMachine, id_in};
 use crate::types::Role;
+use crate::types::machines::MemberId;
 
 const PATH: &str = "/members";
 
@@ -50,6 +52,9 @@ struct MembersAnswer {
     leader: Option<String>,
     #[serde(default)]
     file: Option<PendingEdit>,
+    /// The table of machines, if the cluster has one.
+    #[serde(default)]
+    machines: Option<Vec<TableMachine>>,
 }
 
 /// The body of the request that changes the members.
@@ -83,7 +88,12 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     {
         reply = better;
     }
-    if let Some(order) = &args.order {
+    if let Some(MembersCommand::Remove { names }) = &args.order
+        && let Some(ids) = seen.member_ids(names)
+    {
+        let staying = remove(&nodes, ids, Duration::from_millis(args.timeout_ms)).await?;
+        reply = ask(client, &staying, ANSWER_MAX, Effect::None, get).await?;
+    } else if let Some(order) = &args.order {
         let (path, body) = if let MembersCommand::Apply = order {
             if args.config.is_some() && args.at.urls.is_empty() {
                 check_same_file(&read(&reply)?, &nodes)?;
@@ -125,6 +135,27 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
             output::line(&(seen.machines(&machines) + &seen.text()))
         }
     }
+}
+
+/// Takes machines out of the table, one by one. Returns the proposers, those that stay first.
+async fn remove(
+    nodes: &Nodes,
+    ids: Vec<MemberId>,
+    timeout: Duration,
+) -> Result<Vec<Endpoint>, Failure> {
+    let mut proposers: Vec<_> = nodes.with_role(Role::Proposer).collect();
+    let endpoints = |nodes: &[&Node]| nodes.iter().map(|it| it.api.clone()).collect::<Vec<_>>();
+    for id in ids {
+        let epoch = member_calls::call(
+            &nodes.client,
+            &endpoints(&proposers),
+            MemberCall::Remove(id),
+            timeout,
+        )
+        .await?;
+        proposers.sort_by_key(|it| epoch.table().of_node(it.id).is_none());
+    }
+    Ok(endpoints(&proposers))
 }
 
 /// `members apply` confirms the file of the leader, but the caller means that of `nodes`.
@@ -205,8 +236,30 @@ fn read(reply: &Reply) -> Result<MembersAnswer, Failure> {
 }
 
 impl MembersAnswer {
+    /// The ids of these machines, if the table has all of them.
+    fn member_ids(&self, names: &[String]) -> Option<Vec<MemberId>> {
+        let all = self.machines.as_ref()?;
+        let id = |name: &String| {
+            let by_member = || all.iter().find(|it| it.member_name.as_ref() == Some(name));
+            let machine = all.iter().find(|it| it.name == *name).or_else(by_member)?;
+            u64::from_str_radix(&machine.id, 16).ok().map(MemberId)
+        };
+        names.iter().map(id).collect()
+    }
+
     /// A line with the machines whose acceptor votes and whose learner counts, if there are any.
     fn machines(&self, machines: &[Machine]) -> String {
+        if let Some(all) = &self.machines {
+            let voting = all
+                .iter()
+                .filter(|it| matches!(it.stage, MachineStage::Voting | MachineStage::Moving));
+            let first = line(
+                "machines that are members",
+                &voting.map(TableMachine::label).collect::<Vec<_>>(),
+            );
+            let waiting = all.iter().filter(|it| it.stage != MachineStage::Voting);
+            return waiting.fold(first, |text, it| format!("{text}{}\n", it.sentence()));
+        }
         let is_member = |Machine { nodes: [_, acceptor, learner, _], .. }: &&Machine| {
             self.acceptors.contains(acceptor) && self.learners.contains(learner)
         };
@@ -235,10 +288,11 @@ impl MembersAnswer {
             line("acceptors that do not vote yet", &not_added(&self.waiting_acceptors)),
             line("learners that do not count", &not_added(&self.other_learners)),
         ];
-        if let Some(PendingEdit { adds, removes, waits_for, unconfirmed_by }) = &self.file {
+        if let Some(PendingEdit { adds, removes, moves, waits_for, unconfirmed_by }) = &self.file {
             lines.extend([
                 line("added in the configuration, not yet members", adds),
                 line("removed in the configuration, still members", removes),
+                line("moved in the configuration, not yet in the log", moves),
                 line("the change waits for", waits_for),
                 line("it needs `paxosd members apply`, or the same file at", unconfirmed_by),
             ]);

@@ -29,6 +29,7 @@ mod get;
 mod health;
 mod init;
 mod input;
+mod join;
 mod keys;
 mod leases;
 mod lock;
@@ -37,6 +38,7 @@ mod logs;
 mod machines;
 mod manifests;
 pub mod manual;
+mod member_calls;
 mod members;
 mod output;
 mod read;
@@ -148,7 +150,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
 }
 
 /// Runs `verb` on this thread alone, as a process that lives a moment should.
-fn wait_for(verb: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+fn wait_for<T>(verb: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -25,6 +25,12 @@ pub(super) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failur
         Source::File(config) => {
             let (told, mut plan) = (told(nodes, config, env).await?, plan_of(config, env));
             match told {
+                // The file may lag behind the log.
+                Some(told) if told.machines_in_log => {
+                    plan.nodes.retain(|target| told.nodes.iter().any(|it| it.name == target.name));
+                    plan.machines.clear();
+                    (Some(told), plan)
+                }
                 // The file is newer than that of the nodes. Those that it removes may still lead.
                 Some(told) if !lists(&told, config) => {
                     if config.nodes.iter().any(|node| has_node(&told, node)) {
@@ -142,13 +148,18 @@ async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluste
     let roles = [Role::Client, Role::Learner, Role::Proposer, Role::Acceptor];
     let others = roles.into_iter().flat_map(|role| nodes.with_role(role));
     let monitors = beside.chain(others).map(|node| node.monitor.clone()).collect();
-    let mut answers = Answers::collect(&nodes.client, monitors, |it| lists(it, config)).await;
+    // A removed machine may still answer.
+    let is_enough =
+        |it: &Cluster| if it.machines_in_log { it.can_write } else { lists(it, config) };
+    let mut answers = Answers::collect(&nodes.client, monitors, is_enough).await;
     let Some((_, mut cluster)) = answers.reports.pop() else {
         return answers.refusal.map_or(Ok(None), Err);
     };
     for node in &mut cluster.nodes {
         // The nodes may use addresses that do not work from here.
-        if let Some(known) = config.nodes.iter().find(|known| known.id.get() == node.id) {
+        if let Some(known) = config.nodes.iter().find(|known| {
+            known.id.get() == node.id && (known.name == node.name || !cluster.machines_in_log)
+        }) {
             let known = Target::listed(config, known);
             node.api = known.url(&known.api);
             node.monitor = known.monitor.as_ref().map(|monitor| known.url(monitor));

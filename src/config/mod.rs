@@ -7,6 +7,7 @@
 //! - `ports`, `url`: where a machine is reached. `separate`: ports with rules of their own.
 //! - `change`: what a running node does with a changed file.
 //! - `formed`: how the file differs from what the cluster was formed with.
+//! - `table`: the machines of the log in place of those of the file.
 //! - `environment`: variables such as `PAXOSD__SECTION__KEY`. `identity`: which node this is, and
 //!   seeds. `together`: which nodes share a process.
 //! - `locate`, `source`, `error`: where each value is in the file, and the errors that show it.
@@ -28,6 +29,7 @@ mod separate;
 mod shape;
 mod sizes;
 mod source;
+mod table;
 mod text;
 mod together;
 mod units;

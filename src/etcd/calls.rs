@@ -133,6 +133,14 @@ calls! {
     RoleRevokePermission "/v3/auth/role/revoke" "/etcdserverpb.Auth/RoleRevokePermission",
     /// Lets another member lead.
     MoveLeader "/v3/maintenance/transfer-leadership" "/etcdserverpb.Maintenance/MoveLeader",
+    /// Adds a member.
+    MemberAdd "/v3/cluster/member/add" "/etcdserverpb.Cluster/MemberAdd",
+    /// Removes a member.
+    MemberRemove "/v3/cluster/member/remove" "/etcdserverpb.Cluster/MemberRemove",
+    /// Gives a member another peer URL.
+    MemberUpdate "/v3/cluster/member/update" "/etcdserverpb.Cluster/MemberUpdate",
+    /// Lets a learner vote.
+    MemberPromote "/v3/cluster/member/promote" "/etcdserverpb.Cluster/MemberPromote",
 }
 
 /// The path of the route that serves `path`. Clients of an older etcd write `v3beta`.

@@ -110,6 +110,17 @@ messages! {
 
     MemberListRequest { 1 linearizable: bool }
     MemberListResponse { 1 header: Option<ResponseHeader>, 2 members: Vec<MemberInfo> }
+    #[non_exhaustive]
+    MemberAddRequest { 1 peerURLs: Vec<String>, 2 isLearner: bool }
+    #[non_exhaustive]
+    MemberAddResponse {
+        1 header: Option<ResponseHeader>, 2 member: Option<MemberInfo>, 3 members: Vec<MemberInfo>,
+    }
+    /// Removes or promotes a member. The response has the fields of [`MemberListResponse`].
+    #[non_exhaustive]
+    MemberIdRequest { 1 ID: u64 }
+    #[non_exhaustive]
+    MemberUpdateRequest { 1 ID: u64, 2 peerURLs: Vec<String> }
     /// Called `Member` by etcd.
     MemberInfo {
         1 ID: u64, 2 name: String, 3 peerURLs: Vec<String>, 4 clientURLs: Vec<String>,

@@ -2,8 +2,8 @@
 //! may have them, so gossip spreads them. A file keeps them for the time when a machine is down.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::sync::Arc;
-use std::{fs, io};
 
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -13,6 +13,7 @@ use super::clock::next_second;
 use super::gossip::{Call, GossipHandle};
 use crate::config::{Config, MachineConfig, NodeConfig, Url};
 use crate::gossip::View;
+use crate::storage::replace_file;
 use crate::types::Role;
 
 /// The keys in gossip, one for each URL.
@@ -53,12 +54,7 @@ async fn follow(
         last.send_replace(known.clone());
         if known != stored {
             let (path, text) = (file.clone(), serde_json::to_vec(&known).ok()?);
-            let write = move || -> io::Result<()> {
-                let new = path.with_extension("new");
-                fs::write(&new, text)?;
-                fs::File::open(&new)?.sync_all()?;
-                fs::rename(new, path)
-            };
+            let write = move || replace_file(&path, &text);
             if spawn_blocking(write).await.ok()?.is_ok() {
                 stored = known;
             }

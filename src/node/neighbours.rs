@@ -2,7 +2,7 @@
 //! a value is not copied.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use tokio::sync::mpsc;
 use tracing::debug;
@@ -14,6 +14,8 @@ use super::learner::LearnerHandle;
 use super::metrics::Metrics;
 use super::polled::Polled;
 use super::reload::FileText;
+use super::roster::{self, SharedRoster};
+use crate::config::{Config, NodeConfig};
 use crate::http::link::{LinkEvent, Trunks};
 use crate::http::{ClusterId, SharedPool};
 use crate::paxos::message::{
@@ -31,6 +33,8 @@ pub struct Neighbours {
     /// The acceptor that started first, with its metrics.
     pub(super) acceptor: OnceLock<(AcceptorHandle, Metrics)>,
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
+    /// By the numbers of the machines.
+    rosters: Mutex<BTreeMap<u64, SharedRoster>>,
     pub(super) trunks: Arc<Trunks>,
     pub(super) gossip_pool: SharedPool,
     pub(super) file: Polled<FileText>,
@@ -55,10 +59,20 @@ impl Neighbours {
             memory_bytes: Polled::new(),
             nodes,
             started: RwLock::default(),
+            rosters: Mutex::default(),
             learner: OnceLock::new(),
             acceptor: OnceLock::new(),
             gossips,
         }
+    }
+
+    /// The roster of the machine of `node`. The first call reads it from the disk.
+    pub(super) fn roster(&self, config: &Config, node: &NodeConfig) -> SharedRoster {
+        let Some(machine) = config.sharing_machine(&node.name) else {
+            return SharedRoster::default();
+        };
+        let mut rosters = self.rosters.lock().unwrap_or_else(PoisonError::into_inner);
+        rosters.entry(machine.number()).or_insert_with(|| roster::load(config, machine)).clone()
     }
 
     /// How many nodes this process runs.

@@ -14,8 +14,10 @@ use tracing::{info, warn};
 
 use super::clock::next_second;
 use super::telemetry::LogControl;
-use super::{Shared, access, gossip, last_good};
+use super::{Shared, access, gossip, last_good, roster};
 use crate::config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
+use crate::paxos::machines::Roster;
+use crate::types::machines::Machine;
 
 /// What a node needs to follow its configuration file.
 #[derive(Debug)]
@@ -43,6 +45,8 @@ struct Watcher {
     /// The file is good, but one that it names cannot be used, for this reason. Then it is tried
     /// again at each look.
     waits_for: Option<String>,
+    /// The machines of the roster at the last look.
+    machines: Option<Vec<Machine>>,
     /// Why the node refuses the file, if it does.
     refusal: watch::Sender<Option<String>>,
 }
@@ -58,7 +62,9 @@ pub(crate) fn start(shared: &Arc<Shared>, reloads: Reloads) {
             warn!(%error, "commands beside this node will fail if its file gets a mistake");
         }
     };
-    let watcher = Watcher { shared: shared.clone(), reloads, judged, waits_for: None, refusal };
+    let machines = shared.config().lines();
+    let watcher =
+        Watcher { shared: shared.clone(), reloads, judged, machines, waits_for: None, refusal };
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
         stop.run_until_cancelled(async { tokio::join!(watcher.run(), serving) }).await;
@@ -68,6 +74,8 @@ pub(crate) fn start(shared: &Arc<Shared>, reloads: Reloads) {
 impl Watcher {
     async fn run(mut self) {
         let _guard = self.shared.failed.on_panic("watcher of the configuration");
+        let mut rosters = self.shared.roster.subscribe();
+        rosters.mark_changed();
         loop {
             tokio::select! {
                 biased;
@@ -77,8 +85,24 @@ impl Watcher {
                         self.judge(found).await;
                     }
                 }
+                Ok(()) = rosters.changed() => self.follow_roster().await,
                 () = next_second() => self.look().await,
             }
+        }
+    }
+
+    /// Applies the last good file again, if it has other machines now. A mistake in the present
+    /// file must not keep the node from them.
+    async fn follow_roster(&mut self) {
+        let (running, roster) = (self.shared.config(), self.shared.roster());
+        let machines = roster.as_ref().map(Roster::machines);
+        if std::mem::replace(&mut self.machines, machines) == self.machines {
+            return;
+        }
+        let Ok(file) = self.reloads.origin.parse(running.text().to_owned()) else { return };
+        if roster::applied(&file, roster.as_ref()).lines() != running.lines() {
+            self.judged = Ok(running.text().to_owned());
+            self.follow(&file, None).await;
         }
     }
 
@@ -115,7 +139,10 @@ impl Watcher {
         let removing = parsed.as_ref().ok().filter(|new| self.is_removed_by(new));
         self.shared.removing_file.send_replace(removing.map(Config::listing));
         match parsed {
-            Ok(new) => self.follow(&new, known).await,
+            Ok(new) => {
+                self.shared.note_file(&new);
+                self.follow(&new, known).await;
+            }
             Err(errors) => self.refuse("invalid", &lines(&errors)),
         }
         self.shared.access.refuse_next(self.waits_for.clone());
@@ -128,6 +155,7 @@ impl Watcher {
 
     async fn follow(&mut self, new: &Config, known: Option<String>) {
         let running = self.shared.config();
+        let new = &roster::applied(new, self.shared.roster().as_ref());
         let followed = self
             .reloads
             .origin

@@ -21,6 +21,7 @@ use super::names::KnownNames;
 use super::neighbours::Neighbours;
 use super::peers::Peers;
 use super::ring::Ring;
+use super::roster::SharedRoster;
 use super::tasks::Tasks;
 use super::{Failure, gateway, proposer};
 use crate::config::{Config, NodeConfig};
@@ -77,6 +78,8 @@ pub struct Shared {
     pub(crate) join_marker: OnceLock<PathBuf>,
     /// What the file on disk lists, if this node has refused it because it removes the node.
     pub(super) removing_file: watch::Sender<Option<crate::types::Listing>>,
+    /// Its machine's copy of the table of machines.
+    pub(super) roster: SharedRoster,
     /// The names of nodes that the configuration may not list.
     pub(super) names: KnownNames,
     /// Delivers messages from this node to itself.
@@ -188,6 +191,7 @@ impl Shared {
     pub(super) fn compare_with_file(&self, epoch: &Epoch) {
         self.cluster.set_epoch(epoch.id().founded);
         self.epoch.send_replace(Some(epoch.clone()));
+        self.take_table(epoch);
         let Err(unlike) = self.config().agrees_with(epoch) else { return };
         for difference in unlike.iter() {
             warn!("{difference}");

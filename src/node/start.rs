@@ -28,8 +28,8 @@ use super::proposer::{self};
 use super::ring::Ring;
 use super::roles::start_roles;
 use super::tasks::Tasks;
-use super::{Failure, Roles, Shared, gossip};
-use crate::config::{Config, NodeConfig};
+use super::{Failure, Roles, Shared, gossip, machines, roster};
+use crate::config::{Config, MachineConfig, NodeConfig};
 use crate::http::link::{
     Identity, InboundConfig, InboundLinks, LinkEvent, Links, LinksConfig, Listed, NodeNames,
 };
@@ -65,12 +65,17 @@ pub(crate) struct RunningNode {
 impl PreparedNode {
     /// Prepares the node `me`. The nodes of a process have the same `incarnation`.
     pub(crate) fn new(
-        config: Config,
+        config: &Config,
         me: NodeConfig,
         incarnation: Incarnation,
         neighbours: Arc<Neighbours>,
         failed: Failure,
     ) -> anyhow::Result<Self> {
+        let roster = neighbours.roster(config, &me);
+        let in_file = config.node(me.id).cloned();
+        let config = roster::applied(config, roster.borrow().as_ref());
+        let me =
+            config.node(me.id).filter(|it| Some(*it) != in_file.as_ref()).cloned().unwrap_or(me);
         let clock = Clock::start();
         let mut rng = rng();
         let stop = CancellationToken::new();
@@ -88,6 +93,8 @@ impl PreparedNode {
         let shared_ports = shared_ports(settings.subscribe(), me.host.clone());
         let listed = listed(settings.subscribe()).through(shared_ports.clone());
         let listed = listed.admitting(prepared.admitted());
+        let number = config.machine_of(&me.name).map(MachineConfig::number);
+        let listed = listed.on_machine(number, roster.subscribe());
         let listed = listed.sharing(neighbours.trunks.clone(), access.guards());
         let identity = identity(&config, &me, incarnation);
         let links = Arc::new(Links::new(
@@ -133,6 +140,7 @@ impl PreparedNode {
             ports: Ports::default(),
             join_marker: OnceLock::new(),
             removing_file: watch::Sender::new(None),
+            roster,
             names: known_names,
             local: OnceLock::new(),
             leader: watch::Sender::new(None),
@@ -177,6 +185,7 @@ impl PreparedNode {
         gossip::start(&shared, prepared);
         gossip::start_publishing(&shared, &roles, &gossip);
         proposer::file::start(&shared, &roles, &gossip);
+        machines::start(&shared, &gossip);
         super::capacity::start(&shared, &roles);
         let (serving, span) = (TaskTracker::new(), Span::current());
         Ok(RunningNode { shared, roles, gossip, inbound, serving, span, watcher })

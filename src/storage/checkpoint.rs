@@ -197,6 +197,13 @@ pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), Dis
     sync_directory(dir)
 }
 
+/// The same for a file outside the directories of the nodes.
+pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
+    let dir = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    make_directory(dir)?;
+    replace(dir, &path.file_name().unwrap_or_default().to_string_lossy(), &[bytes])
+}
+
 /// Creates the directory `path` durably, with those above it, unless it exists.
 pub(super) fn make_directory(path: &Path) -> Result<(), DiskError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
@@ -240,6 +247,7 @@ pub(super) mod tests {
             learners: [].into(),
             limits: LIMITS,
             succession: None,
+            machines: None,
         };
         let mut log = StateMachine::new(LIMITS);
         let entries: Vec<_> = (0..slots).map(|_| deliver(&mut log)).collect();

@@ -15,6 +15,7 @@ mod newest;
 mod old;
 mod reader;
 mod restore;
+pub(crate) mod roster;
 mod scan;
 mod segments;
 mod snapshots;
@@ -31,6 +32,7 @@ pub use crate::backup::{
 };
 pub(crate) use aside::{has_state_aside, outvoted_folders, snapshot_aside};
 pub use checkpoint::read_checkpoint;
+pub(crate) use checkpoint::replace_file;
 pub use directory::Directory;
 pub use error::DiskError;
 pub(crate) use error::is_full;

@@ -83,6 +83,8 @@ pub(super) struct State {
     pub(super) learner_names: Option<Vec<String>>,
     /// What the file of a proposer asks for, and the members do not have yet.
     pub(super) file: Option<PendingEdit>,
+    /// The table of machines, if the cluster has one.
+    pub(super) table: Option<super::TableReport>,
     /// The ids of the nodes in the file of a proposer. Older ones do not tell.
     pub(super) listed: Option<Vec<u8>>,
     /// The ids of the members that its file does not list, by the names that it knows.

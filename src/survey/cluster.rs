@@ -21,6 +21,9 @@ pub struct Cluster {
     /// The machines, if the configuration has them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<Machine>,
+    /// Whether the log lists the machines. Then configuration files may lag behind.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub machines_in_log: bool,
     /// How many of the learners that count are healthy. Acceptors delete only what a majority of
     /// them has. Older versions do not send it.
     pub learners: Option<Votes>,

@@ -35,6 +35,7 @@ mod members;
 mod progress;
 mod sample;
 mod surveyor;
+mod table;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,6 +54,7 @@ pub use live::{Live, Source};
 pub(crate) use logins::{FailingLogins, Opening};
 pub use members::id_in;
 pub use surveyor::Surveyor;
+pub(crate) use table::{MachineStage, TableMachine, TableReport};
 
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);

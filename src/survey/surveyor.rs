@@ -114,6 +114,7 @@ impl Surveyor {
             values: newest_values(&nodes),
             nodes: nodes.iter().map(|seen| shown(seen, &progress)).collect(),
             machines: plan.machines.clone(),
+            machines_in_log: picture.table().is_some(),
             learners: Some(count(&nodes, Role::Learner)),
             keys: picture.key_store(),
             archive: picture.archived(),

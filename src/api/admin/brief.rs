@@ -20,6 +20,7 @@ use crate::node::capacity::capacity;
 use crate::node::client::log_demands_users;
 use crate::node::learner::{Origin, Wanted};
 use crate::node::limits::watches_used;
+use crate::node::machines::report;
 use crate::node::proposer::file;
 use crate::node::ring::{Entry, Sample};
 use crate::paxos::log_file::ValueAt;
@@ -77,7 +78,8 @@ impl AdminService {
             let state = self.brief_state().await.ok_or_else(stopping)?;
             let state = self.with_members(state).with("node_id", &self.shared.me.id.get());
             let edit = file::pending(&self.shared, &self.roles, &self.gossip).await;
-            let state = state.with("file", &edit);
+            let edit = edit.or(report::pending_edit(&self.shared, &self.gossip).await);
+            let state = state.with("file", &edit).with("table", &report::table(&self.shared));
             let state = state.with("is_cut_off", &self.shared.is_cut_off());
             let detours: Vec<u8> =
                 self.shared.peers.detours().into_keys().map(NodeId::get).collect();

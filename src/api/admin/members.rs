@@ -18,6 +18,7 @@ use crate::http::{Caller, Problem, Query};
 use crate::node::Shared;
 use crate::node::audit::Origin;
 use crate::node::gossip::{Call, GossipHandle};
+use crate::node::machines::report;
 use crate::node::proposer::{ProposerHandle, file};
 use crate::paxos::edits::{Edit, Edits};
 use crate::paxos::proposer::{
@@ -34,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 /// How long a caller waits for a change, unless it says otherwise.
-const TIMEOUT_MS: u64 = 30_000;
+pub(super) const TIMEOUT_MS: u64 = 30_000;
 
 /// What a caller wants.
 #[derive(Debug, Deserialize)]
@@ -64,9 +65,9 @@ struct LeaderBody {
 /// Serves `/members` on a proposer.
 #[derive(Debug)]
 pub(in crate::api) struct MembersService {
-    shared: Arc<Shared>,
-    proposer: ProposerHandle,
-    gossip: GossipHandle,
+    pub(super) shared: Arc<Shared>,
+    pub(super) proposer: ProposerHandle,
+    pub(super) gossip: GossipHandle,
 }
 
 impl MembersService {
@@ -150,6 +151,9 @@ impl MembersService {
             let (epoch, status) = self.membership().await?;
             if !status.is_leader {
                 return Err(self.refused(&ChangeRefusal::NotLeader));
+            }
+            if let Some(roster) = self.shared.roster() {
+                return self.apply_edit(roster, timeout_or(timeout_ms, TIMEOUT_MS)).await;
             }
             let plan = file::plan(&self.shared, &self.proposer, &self.gossip, &epoch).await;
             let present = Members::of(&epoch);
@@ -286,7 +290,7 @@ impl MembersService {
 
     /// Without tokens, whoever reaches the port could take the cluster apart. Then an operator must
     /// allow it.
-    fn check_admin_calls(&self, request: &Request<Incoming>) -> Result<(), Problem> {
+    pub(super) fn check_admin_calls(&self, request: &Request<Incoming>) -> Result<(), Problem> {
         let is_known = request.extensions().get().is_some_and(|it: &Caller| *it != Caller::Anybody);
         if is_known || self.shared.config().api.admin_calls {
             return Ok(());
@@ -309,6 +313,7 @@ impl MembersService {
         let edit = plan.as_ref().map(|plan| &plan.edit);
         let (unused, waiting) = self.other_acceptors(epoch, status, edits.as_ref(), edit).await;
         let edit = plan.and_then(|plan| file::shown(&self.shared, &plan, epoch));
+        let edit = edit.or(report::pending_edit(&self.shared, &self.gossip).await);
         let change = status.change.as_ref().map(|change| {
             json!({
                 "acceptors": self.names(change.members.acceptors.iter().map(|it| it.node())),
@@ -335,6 +340,7 @@ impl MembersService {
             "is_leader": status.is_leader,
             "change": change,
             "file": edit,
+            "machines": report::table(&self.shared).map(|it| it.machines),
         })
     }
 
@@ -470,6 +476,6 @@ fn waited_for(change: &ChangeStatus) -> impl Iterator<Item = NodeId> {
     acceptors.chain(change.behind.iter().map(|it| it.node()))
 }
 
-fn in_doubt(error: &str) -> Problem {
+pub(super) fn in_doubt(error: &str) -> Problem {
     Problem::gateway_timeout(error).hint("GET /members shows whether the members have changed")
 }

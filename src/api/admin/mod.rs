@@ -8,6 +8,7 @@ mod exposition;
 mod gossip;
 mod health;
 mod logs;
+mod machines;
 mod members;
 mod metrics;
 mod scrub;

@@ -24,7 +24,8 @@ impl Etcd {
             version: self.service.shared.config().client.etcd_version.clone(),
             dbSize: long(EMPTY_BYTES + keys + history),
             dbSizeInUse: long(EMPTY_BYTES + keys),
-            leader: leader.map_or(0, |leader| leader.get().into()),
+            leader: leader.unwrap_or(0),
+            isLearner: self.is_learner(),
             raftIndex: summary.seen_slot,
             raftAppliedIndex: summary.delivered_slot,
             dbSizeQuota: long(summary.quota_bytes),
@@ -32,7 +33,6 @@ impl Etcd {
             raftTerm: header.as_ref().map_or(0, |header| header.raft_term),
             errors: if leader.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() },
             header,
-            ..StatusResponse::default()
         })
     }
 

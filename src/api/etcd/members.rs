@@ -13,20 +13,29 @@ use crate::etcd::messages::{
 };
 use crate::etcd::{Code, Error};
 use crate::http::{Address, Caller};
+use crate::node::Shared;
 use crate::node::advertised::listed_urls;
 use crate::node::audit::Origin;
 use crate::node::client::reason;
 use crate::node::gossip::Call;
+use crate::storage::roster::TableEpoch;
+use crate::types::machines::{Entry, MemberId};
 use crate::types::{NodeId, Role};
 
 /// How long a call waits for the cluster id. After that, its answer has none.
 const ID_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often it asks meanwhile, and how often it looks for a new leader.
+/// How long the list waits for a quorum.
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often it asks for the cluster id, and how often it looks for a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Etcd {
     pub(super) async fn members(&self) -> Result<MemberListResponse, Error> {
+        if let Some(listed) = Box::pin(self.newest_table()).await {
+            return listed;
+        }
         let header = self.member().header(self.revision().await?);
         let view = self.service.gossip.ask(Call::View).await.ok_or_else(stopped)?;
         let shared = &self.service.shared;
@@ -55,10 +64,69 @@ impl Etcd {
         Ok(MemberListResponse { header, members: members.collect() })
     }
 
+    /// `None` if the cluster has no table of machines.
+    async fn newest_table(&self) -> Option<Result<MemberListResponse, Error>> {
+        let (shared, kv) = (&self.service.shared, &self.service.kv);
+        shared.roster()?;
+        // This brings every finished change. Without a quorum, the list is the last known one.
+        kv.revision(true, LIST_TIMEOUT).await.ok();
+        let epoch = TableEpoch::of(&shared.roster()?);
+        // Callers wipe a machine when it leaves the list, so a quorum must have the new epoch.
+        let is_settled =
+            kv.summary().await.is_some_and(|it| it.delivered_slot > epoch.epoch().seal().get());
+        Some(self.list(&epoch, if is_settled { &[] } else { &epoch.table().removed }).await)
+    }
+
+    /// The machines of `epoch`, and those that are still `leaving`.
+    pub(super) async fn list(
+        &self,
+        epoch: &TableEpoch,
+        leaving: &[Entry],
+    ) -> Result<MemberListResponse, Error> {
+        let view = self.service.gossip.ask(Call::View).await.ok_or_else(stopped)?;
+        let shared = &self.service.shared;
+        let (config, last) = (shared.config(), self.service.last_urls.borrow().clone());
+        let member = |entry: &Entry| {
+            let machine = config.machine(&entry.machine.name).filter(|_| entry.has_started);
+            MemberInfo {
+                ID: entry.id.0,
+                // etcd's tools know a member that has not started by its empty name.
+                name: if entry.has_started { entry.machine.etcd_name() } else { "" }.to_owned(),
+                peerURLs: vec![config.peer_url(&entry.machine.address).to_string()],
+                clientURLs: machine
+                    .map(|it| listed_urls((&config, &shared.me), &view, it, &last))
+                    .unwrap_or_default(),
+                isLearner: entry.is_learner_in(epoch.epoch()) && !leaving.contains(entry),
+            }
+        };
+        let members = epoch.table().entries.iter().chain(leaving).map(member).collect();
+        // A member that has just removed itself may reach no learner.
+        let revision = self.service.kv.revision(false, LIST_TIMEOUT).await.unwrap_or_default();
+        Ok(MemberListResponse { header: self.member().header(revision), members })
+    }
+
+    /// Whether this member waits for its promotion.
+    pub(super) fn is_learner(&self) -> bool {
+        self.service.shared.roster().is_some_and(|roster| {
+            roster
+                .table()
+                .numbered(roster.own().number)
+                .is_some_and(|it| it.is_learner_in(roster.epoch()))
+        })
+    }
+
+    pub(super) fn check_admin_calls(&self) -> Result<(), Error> {
+        if self.caller.caller == Caller::Anybody && !self.service.shared.config().api.admin_calls {
+            let text = "changes of the cluster need a token, or api.admin_calls: true";
+            return Err(Error::new(Code::PermissionDenied, text));
+        }
+        Ok(())
+    }
+
     /// The member whose machine leads. Without machines it is the proposer, which is no member.
-    pub(super) fn leading_member(&self) -> Option<NodeId> {
+    pub(super) fn leading_member(&self) -> Option<u64> {
         let leader = self.service.shared.leader_node()?;
-        Some(self.beside(leader, Role::Client).unwrap_or(leader))
+        Some(id_of(&self.service.shared, self.beside(leader, Role::Client).unwrap_or(leader)))
     }
 
     /// Asks the leader to hand over, and waits until this node has heard of it.
@@ -73,17 +141,17 @@ impl Etcd {
                 "this call without machines; use `paxosd members lead NAME`",
             ));
         }
-        if self.caller.caller == Caller::Anybody && !config.api.admin_calls {
-            let text = "changes of the cluster need a token, or api.admin_calls: true";
-            return Err(Error::new(Code::PermissionDenied, text));
-        }
+        self.check_admin_calls()?;
         let refused = |text| Error::new(Code::FailedPrecondition, text);
         let leader = shared.leader_node().and_then(|leader| config.node(leader));
         let leader = leader.ok_or_else(|| Error::unavailable(NO_LEADER))?;
         if self.beside(leader.id, Role::Client) != Some(shared.me.id) {
             return Err(refused("etcdserver: not leader"));
         }
-        let target = NodeId::new(request.targetID).ok();
+        let target = shared.roster().map_or(NodeId::new(request.targetID).ok(), |roster| {
+            let machine = &roster.table().member(MemberId(request.targetID))?.machine;
+            machine.votes_in(roster.epoch()).then(|| machine.client())
+        });
         let target = target.filter(|it| self.beside(*it, Role::Client) == Some(*it));
         let successor = target.and_then(|it| self.beside(it, Role::Proposer));
         let successor = successor.ok_or_else(|| refused("etcdserver: bad leader transferee"))?;
@@ -127,12 +195,8 @@ impl Etcd {
     }
 }
 
-/// The error for a call that has no route.
-pub(super) fn unimplemented(path: &str) -> Error {
-    Error::unimplemented(if path.to_ascii_lowercase().contains("cluster/member") {
-        "this call: members change through the configuration file. With etcd's flags, \
-         --print-config writes that file. For `kubeadm join`, use paxosd as an external etcd"
-    } else {
-        "this call"
-    })
+/// The id of the member with the client node `client`.
+pub(super) fn id_of(shared: &Shared, client: NodeId) -> u64 {
+    let listed = shared.roster().and_then(|it| Some(it.table().of_node(client)?.id.0));
+    listed.unwrap_or(client.get().into())
 }

@@ -11,6 +11,7 @@ mod kv;
 mod lease;
 mod locks;
 mod login;
+mod member_calls;
 mod members;
 mod object;
 mod pace;
@@ -101,12 +102,14 @@ pub(super) struct EtcdService {
     last_urls: Receiver<LastUrls>,
     /// A learner tells it.
     cluster_id: OnceCell<u64>,
+    member_id: u64,
 }
 
 impl EtcdService {
     pub(super) fn new(shared: Arc<Shared>, kv: KvClient, gossip: GossipHandle) -> Self {
         let users = UsersService::new(shared.clone(), kv.clone());
         Self {
+            member_id: members::id_of(&shared, shared.me.id),
             last_urls: advertised::remember(&shared, gossip.clone()),
             shared,
             kv,
@@ -166,7 +169,7 @@ impl Etcd {
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
         if rpc == Rpc::Unknown {
-            return Err(members::unimplemented(request.uri().path()));
+            return Err(Error::unimplemented("this call"));
         }
         terms.check(&self.service.kv)?;
         if !self.service.cluster_id.initialized()
@@ -207,6 +210,9 @@ impl Etcd {
             Rpc::LeaseTimeToLive => self.time_to_live(&format.read(body)?, format).await?,
             Rpc::LeaseLeases => self.leases(format).await?,
             Rpc::MemberList => format.answer(&Box::pin(self.members()).await?),
+            Rpc::MemberAdd | Rpc::MemberRemove | Rpc::MemberUpdate | Rpc::MemberPromote => {
+                Box::pin(self.change_members(rpc, format, terms, body)).await?
+            }
             Rpc::Status => format.answer(&Box::pin(self.status()).await?),
             Rpc::MoveLeader => {
                 format.answer(&Box::pin(self.move_leader(&format.read(body)?)).await?)
@@ -354,9 +360,8 @@ impl Etcd {
 
     /// Who answers.
     fn member(&self) -> Member {
-        let shared = &self.service.shared;
         let cluster_id = self.service.cluster_id.get().copied().unwrap_or(0);
-        Member { cluster_id, member_id: shared.me.id.get().into() }
+        Member { cluster_id, member_id: self.service.member_id }
     }
 
     /// How long the cluster may take to answer.

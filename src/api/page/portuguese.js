@@ -160,6 +160,10 @@ export const FINDINGS = {
         `O cluster não sobrevive à perda da máquina de ${all(nodes)}.`,
         "Distribua esses nós por mais máquinas. `paxosd why` dá os detalhes.",
     ],
+    member_waits: () => [
+        "Uma máquina ainda não iniciou, não vota ou não concluiu uma mudança.",
+        "`paxosd why` diz qual é a máquina e o que falta.",
+    ],
     edit_waits: (nodes) => [
         `A configuração mudou, mas os membros ainda não: ${all(nodes)}.`,
         "`paxosd why` diz o que falta.",

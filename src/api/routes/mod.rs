@@ -9,6 +9,7 @@ use super::kv::Overview;
 use crate::etcd::Rpc;
 use crate::http::routes::RouteError;
 use crate::http::{Needs, Right, Router, duplex, link};
+use crate::node::machines::{EPOCH_PATH, calls, joins};
 use crate::types::Role;
 
 /// What can be called.
@@ -33,6 +34,9 @@ pub(super) enum Endpoint {
     ChangeMembers,
     ApplyFile,
     MoveLeader,
+    ChangeMachines,
+    Join,
+    TakeEpoch,
     Prepare,
     Accept,
     Learn,
@@ -147,6 +151,8 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::POST, "/members", ADMINISTER, Endpoint::ChangeMembers),
             (Method::POST, "/members/apply", ADMINISTER, Endpoint::ApplyFile),
             (Method::POST, "/members/leader", ADMINISTER, Endpoint::MoveLeader),
+            (Method::POST, calls::PATH, ADMINISTER, Endpoint::ChangeMachines),
+            (Method::POST, joins::PATH, OPEN, Endpoint::Join),
             (Method::GET, "/requests/{id}", OUTCOME, Endpoint::Request),
         ],
         Role::Acceptor => &[
@@ -180,6 +186,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, duplex::PATH, Needs::Node, Endpoint::OpenChannel),
             (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
             (Method::GET, "/peer/store", Needs::Node, Endpoint::StoreSummary),
+            (Method::POST, EPOCH_PATH, Needs::Node, Endpoint::TakeEpoch),
         ],
         Role::Client => &[
             (Method::POST, "/send", WRITE, Endpoint::Send),
@@ -250,6 +257,9 @@ impl Endpoint {
             Self::Members | Self::ChangeMembers => "/members",
             Self::ApplyFile => "/members/apply",
             Self::MoveLeader => "/members/leader",
+            Self::ChangeMachines => calls::PATH,
+            Self::Join => joins::PATH,
+            Self::TakeEpoch => EPOCH_PATH,
             Self::Prepare => "/prepare",
             Self::Accept => "/accept",
             Self::Learn => "/learn",
@@ -327,6 +337,10 @@ const ETCD: &[Route] = &[
     route(Rpc::Hash, READ),
     route(Rpc::Snapshot, BACKUP),
     route(Rpc::MoveLeader, ADMINISTER),
+    route(Rpc::MemberAdd, ADMINISTER),
+    route(Rpc::MemberRemove, ADMINISTER),
+    route(Rpc::MemberUpdate, ADMINISTER),
+    route(Rpc::MemberPromote, ADMINISTER),
     route(Rpc::Authenticate, Needs::Encryption),
     route(Rpc::AuthStatus, Needs::Encryption),
     route(Rpc::AuthEnable, ADMINISTER),

@@ -174,12 +174,14 @@ fn local_cluster() -> Result<Config, Failure> {
 /// local one.
 pub(super) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
     let Some(file) = cluster_file(flag, env) else { return local_cluster() };
-    load_running(&file, env).map_err(|errors| match named_file(flag, env) {
-        Some(_) => errors.into(),
-        None => Failure::from(errors).hint(
-            "this is the installed file; only root and the user paxosd may read one of init. \
+    load_running(&file, env).map(|it| running::with_table(&it)).map_err(|errors| {
+        match named_file(flag, env) {
+            Some(_) => errors.into(),
+            None => Failure::from(errors).hint(
+                "this is the installed file; only root and the user paxosd may read one of init. \
              --config or --url names another cluster",
-        ),
+            ),
+        }
     })
 }
 

@@ -6,6 +6,8 @@ use std::sync::Once;
 use crate::cli::output;
 use crate::config::{Config, ConfigErrors, Env, variable};
 use crate::node::last_good::{self, LastGood};
+use crate::node::roster::applied;
+use crate::storage::roster;
 
 /// Loads `file`. If running nodes refuse it, warns, and returns what they run with.
 pub(in crate::cli) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigErrors> {
@@ -37,4 +39,11 @@ pub(in crate::cli) fn load_running(file: &Path, env: &Env) -> Result<Config, Con
         ));
     });
     Ok(running)
+}
+
+/// `file` with the machines of the log, if a machine here has a copy of them.
+pub(super) fn with_table(file: &Config) -> Config {
+    let mut copies =
+        file.machines.iter().filter_map(|it| roster::load(&file.roster_file(&it.name)));
+    applied(file, copies.find(|it| it.epoch().cluster == file.cluster.name).as_ref())
 }

@@ -12,6 +12,7 @@ use super::{Flags, Members};
 use crate::cli::backup::Replacement;
 use crate::cli::exit::{Exit, Failure};
 use crate::config::{Config, Env, MachineConfig, variable};
+use crate::storage::roster;
 
 const MEMBERS: &str = "members.yaml";
 
@@ -24,6 +25,8 @@ const WITHOUT_DATA: &str =
 pub(super) struct DataDir {
     path: PathBuf,
     pub(super) restored: Option<Restored>,
+    /// Where version 0.2.0 may have put the data instead.
+    of_variable: Option<PathBuf>,
 }
 
 impl DataDir {
@@ -36,7 +39,21 @@ impl DataDir {
         }
         let path = flags.path("data-dir").map_or_else(usual, Ok);
         let path = path.map_err(|error| Failure::io("find the working directory", &error))?;
-        Ok(Self { restored: Restored::find(&path, flags)?, path })
+        Ok(Self { restored: Restored::find(&path, flags)?, path, of_variable: None })
+    }
+
+    pub(super) fn with_variable(self, env: &Env) -> Self {
+        Self { of_variable: variable(env, DATA_DIR).map(PathBuf::from), ..self }
+    }
+
+    /// Whether the machine `number` has data, or gets it from a restore.
+    pub(super) fn has_data(&self, number: u64) -> bool {
+        self.restored.is_some() && self.is_new()
+            || self.of_variable.iter().chain([&self.path]).any(|it| roster::has_data(it, number))
+    }
+
+    pub(super) fn roster_file(&self) -> PathBuf {
+        self.path.join(Config::ROSTER_OF_FLAGS)
     }
 
     /// Takes the image's directory out of `env` if a flag names this one. Version 0.2.0 obeyed the
@@ -140,14 +157,9 @@ impl DataDir {
         })
     }
 
-    /// Writes what the nodes need. The directory belongs to this process while it has the result.
-    pub(super) fn store(
-        &self,
-        members: &Members,
-        flags: &mut Flags,
-        (config, env): (&str, &Env),
-    ) -> Result<File, Failure> {
-        let failed = |error| Failure::io(format_args!("write in {}", self.path.display()), &error);
+    /// Creates the directory. It belongs to this process while that has the result.
+    pub(super) fn lock(&self) -> Result<File, Failure> {
+        let failed = |error| self.unwritable(&error);
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(failed)?;
         let lock = File::open(&self.path).map_err(failed)?;
         // Some file systems lock no directories. The nodes still lock their own files.
@@ -155,6 +167,22 @@ impl DataDir {
             let message = format!("another process uses {}", self.path.display());
             return Err(Failure::new(Exit::Refused, message).hint("stop it, or change --data-dir"));
         }
+        Ok(lock)
+    }
+
+    pub(super) fn unwritable(&self, error: &io::Error) -> Failure {
+        Failure::io(format_args!("write in {}", self.path.display()), error)
+    }
+
+    /// Writes what the nodes need.
+    pub(super) fn store(
+        &self,
+        members: &Members,
+        flags: &mut Flags,
+        (config, env): (&str, &Env),
+    ) -> Result<(), Failure> {
+        let failed = |error| self.unwritable(&error);
+        roster::store(&self.roster_file(), members.roster.as_ref()).map_err(anyhow::Error::new)?;
         if flags.joins()? {
             let marker = Config::join_marker_name(&members.own_machine());
             write(&self.path.join(marker), "").map_err(failed)?;
@@ -166,8 +194,7 @@ impl DataDir {
         super::key::store(self, members, flags).map_err(failed)?;
         // The list comes last, so an interrupted first start is repeated.
         let list = serde_yaml::to_string(members).map_err(io::Error::other);
-        list.and_then(|list| write(&self.path.join(MEMBERS), &list)).map_err(failed)?;
-        Ok(lock)
+        list.and_then(|list| write(&self.path.join(MEMBERS), &list)).map_err(failed)
     }
 }
 

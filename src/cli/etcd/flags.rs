@@ -17,7 +17,7 @@ use crate::node::access::NamedFile;
 const ORDERS: [&str; 2] = ["version", "print-config"];
 
 /// The flags that were given. An empty value counts as none.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Flags {
     values: BTreeMap<&'static str, String>,
     /// What the user should know about the translation.

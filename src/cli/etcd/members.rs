@@ -10,12 +10,15 @@ use super::{DataDir, Flags, wrong};
 use crate::cli::exit::Failure;
 use crate::config::{MachineConfig, Url, not_a_label};
 use crate::etcd::wal::RestoredMember;
+use crate::paxos::machines::Roster;
+use crate::storage::roster;
 use crate::types::Role;
+use crate::types::machines::{self, PeerAddress};
 
 /// Where etcd listens for its peers, unless a flag says otherwise.
 pub(super) const PEER_URL: &str = "http://localhost:2380";
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Members {
     /// The name of this member.
     pub(super) name: String,
@@ -24,19 +27,53 @@ pub(super) struct Members {
     /// What `--initial-cluster` last said. Version 0.2.0 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_given: Option<BTreeMap<String, String>>,
+    /// What `--initial-advertise-peer-urls` last said.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_advertised: Option<PeerAddress>,
+    /// What the cluster has told a member that joined by call. Its own list decides nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    joined: Option<Joined>,
+    /// The machines of the log, which replace `peer_urls`. They have a file of their own.
+    #[serde(skip)]
+    pub(super) roster: Option<Roster>,
+    /// The members that `--initial-cluster` lists for the first time, and that this one never knew.
+    #[serde(skip)]
+    pub(super) strangers: Vec<PeerAddress>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Joined {
+    cluster: String,
+    own: machines::Machine,
 }
 
 /// One member as a machine.
-pub(super) struct Machine<'a> {
+pub(super) struct Machine {
     pub(super) name: String,
-    pub(super) member: &'a str,
+    pub(super) member: String,
     pub(super) number: u64,
+    pub(super) ids: Option<[u64; 4]>,
     pub(super) url: Url,
 }
 
 impl Members {
     /// The members that `dir` has stored, or else those of the flags.
     pub(super) fn of(flags: &mut Flags, dir: &DataDir) -> Result<Self, Failure> {
+        let advertised = flags
+            .urls("initial-advertise-peer-urls")?
+            .into_iter()
+            .max_by_key(Url::rank)
+            .map(Url::peer_address);
+        let mut members = Self::listed(flags, dir)?;
+        if let Some(new) = advertised
+            && members.last_advertised.replace(new.clone()).is_some_and(|old| old != new)
+        {
+            members.move_itself(new);
+        }
+        Ok(members)
+    }
+
+    fn listed(flags: &mut Flags, dir: &DataDir) -> Result<Self, Failure> {
         let (given, joins) = (Self::given(flags), flags.joins()?);
         let Some(mut stored) = dir.members()? else {
             if let Some(restored) = &dir.restored {
@@ -50,10 +87,27 @@ impl Members {
             }
             return given.map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
         };
+        stored.roster = roster::load(&dir.roster_file());
+        if !dir.has_data(stored.own_number()) {
+            stored.roster = None;
+            // It must ask again, and `peer_urls` says whom.
+            if stored.joined.take().is_some() {
+                return given.map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
+            }
+        }
+        if let Ok(given) = &given {
+            stored.find_strangers(given);
+        }
+        if stored.roster.is_some() || stored.joined.is_some() {
+            if let Some(given) = given.ok().filter(|_| flags.text("initial-cluster").is_some()) {
+                stored.move_in_table(&given, flags);
+            }
+            return Ok(stored);
+        }
         let wants_others = joins && given.as_ref().is_ok_and(|it| !it.is_alone());
         if wants_others && stored.is_alone() {
             return Err(wrong("this member has formed a cluster alone, so it cannot join others")
-                .hint("to join, give it an empty --data-dir; to grow, see --print-config"));
+                .hint("to join, give it an empty --data-dir; to grow, use `etcdctl member add`"));
         }
         if flags.text("initial-cluster").is_none() {
             return Ok(stored);
@@ -79,6 +133,56 @@ impl Members {
             {
                 flags.warn(format!("by --initial-cluster, {name} has moved from {old} to {url}"));
             }
+        }
+    }
+
+    /// The same with a table. The other machines follow when most of them have the same change.
+    fn move_in_table(&mut self, given: &Self, flags: &mut Flags) {
+        let Some(roster) = &mut self.roster else { return };
+        let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
+        for Machine { member, url, .. } in given.first_machines() {
+            let listed = roster.machines().into_iter().rfind(|it| it.etcd_name() == member);
+            let Some(machine) = listed else { continue };
+            let before = last
+                .insert(member.clone(), url.to_string())
+                .and_then(|it| it.parse().ok())
+                .map(Url::peer_address);
+            let address = url.clone().peer_address();
+            if before.as_ref() != Some(&address) && machine.address != address {
+                flags.warn(format!("by --initial-cluster, {member} has moved to {url}"));
+                roster.on_flag(machine.number, address);
+            }
+        }
+    }
+
+    /// This member listens at `address`. That changes the table only if it is alone.
+    pub(super) fn move_itself(&mut self, address: PeerAddress) {
+        if let Some(roster) = &mut self.roster {
+            roster.on_flag(roster.own().number, address);
+        }
+    }
+
+    fn find_strangers(&mut self, given: &Self) {
+        let (known, last) =
+            (self.machines(false), self.last_given.as_ref().unwrap_or(&self.peer_urls));
+        let is_new = |new: &Machine| {
+            new.member != given.name
+                && last.get(&new.member) != Some(&new.url.to_string())
+                && known
+                    .iter()
+                    .all(|it| (&it.url.host, it.url.port) != (&new.url.host, new.url.port))
+        };
+        self.strangers =
+            given.first_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
+    }
+
+    /// Takes what the cluster has answered. A member with a roster keeps its notes.
+    pub(super) fn join(&mut self, told: Roster) {
+        self.joined =
+            Some(Joined { cluster: told.epoch().cluster.clone(), own: told.own().clone() });
+        match &mut self.roster {
+            Some(roster) => roster.on_epoch(told.epoch()),
+            None => self.roster = Some(told),
         }
     }
 
@@ -139,12 +243,11 @@ impl Members {
     }
 
     fn new(name: &str, mut listed: Vec<(&str, Url)>) -> Result<Self, Failure> {
-        // Of several URLs of a member, all members pick the same.
-        listed.sort_by_key(|(_, url)| (!url.is_loopback(), url.clone()));
+        listed.sort_by_key(|(_, url)| url.rank());
         let peer_urls = listed.iter().map(|(name, url)| ((*name).to_owned(), url.to_string()));
         let members =
-            Self { peer_urls: peer_urls.collect(), name: name.to_owned(), last_given: None };
-        if members.machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
+            Self { peer_urls: peer_urls.collect(), name: name.to_owned(), ..Self::default() };
+        if members.first_machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
             return Err(wrong("--initial-cluster has too many members; five are enough"));
         }
         Ok(members)
@@ -152,31 +255,68 @@ impl Members {
 
     /// Whether a stored list can be used.
     pub(super) fn is_sound(&self) -> bool {
-        self.peer_urls.contains_key(&self.name) && self.machines().count() == self.peer_urls.len()
+        self.peer_urls.contains_key(&self.name)
+            && self.first_machines().count() == self.peer_urls.len()
     }
 
     pub(super) fn is_alone(&self) -> bool {
-        self.peer_urls.len() == 1
+        match &self.roster {
+            Some(roster) => roster.machines().len() == 1,
+            None => self.peer_urls.len() == 1 && self.joined.is_none(),
+        }
     }
 
-    pub(super) fn machines(&self) -> impl Iterator<Item = Machine<'_>> {
+    /// A table has no schemes, so its machines use TLS if this one does.
+    pub(super) fn machines(&self, is_https: bool) -> Vec<Machine> {
+        // If the roster is lost, the acceptor and the learner still have the other machines.
+        let alone = || Some(vec![self.joined.as_ref()?.own.clone()]);
+        let Some(lines) = self.roster.as_ref().map(Roster::machines).or_else(alone) else {
+            return self.first_machines().collect();
+        };
+        let machine = |it: &machines::Machine| Machine {
+            name: it.name.clone(),
+            member: it.etcd_name().to_owned(),
+            number: it.number,
+            ids: MachineConfig::ids_for(it),
+            url: Url::at(&it.address, is_https),
+        };
+        lines.iter().map(machine).collect()
+    }
+
+    fn first_machines(&self) -> impl Iterator<Item = Machine> {
         let is_a_node =
             |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();
         let keeps_names =
             self.peer_urls.keys().all(|it| not_a_label(it).is_none() && !is_a_node(it));
         (1..).zip(&self.peer_urls).filter_map(move |(number, (member, url))| {
             let name = if keeps_names { member.clone() } else { format!("machine{number}") };
-            Some(Machine { name, member, number, url: url.parse().ok()? })
+            Some(Machine {
+                name,
+                member: member.clone(),
+                number,
+                ids: None,
+                url: url.parse().ok()?,
+            })
         })
     }
 
     pub(super) fn own_machine(&self) -> String {
-        self.machines().find(|it| it.member == self.name).map(|it| it.name).unwrap_or_default()
+        let own = self.machines(false).into_iter().find(|it| it.number == self.own_number());
+        own.map(|it| it.name).unwrap_or_default()
+    }
+
+    pub(super) fn own_number(&self) -> u64 {
+        let listed = || Some(self.first_machines().find(|it| it.member == self.name)?.number);
+        let told = self.roster.as_ref().map(Roster::own).or(self.joined.as_ref().map(|it| &it.own));
+        told.map(|it| it.number).or_else(listed).unwrap_or(1)
     }
 
     /// With other names in its list, a member would give the machines other numbers. Then it counts
     /// as a node of another cluster, and cannot take the place of one in this.
     pub(super) fn cluster_name(&self) -> String {
+        if let Some(joined) = &self.joined {
+            return joined.cluster.clone();
+        }
         let names: Vec<&str> = self.peer_urls.keys().map(String::as_str).collect();
         format!("etcd-{:08x}", xxh3_64(names.join(",").as_bytes()) >> 32)
     }

@@ -18,13 +18,16 @@ mod table;
 mod tests;
 mod urls;
 
+use super::join::Joining;
+use std::fs::{self, File};
+
 use self::directory::DataDir;
 use self::flags::Flags;
 use self::members::Members;
 use super::args::{EtcdArgs, RunArgs};
 use super::exit::{Exit, Failure};
 use super::{daemon, output};
-use crate::config::{Client, Config, Env};
+use crate::config::{Client, Config, Env, MachineConfig, Url};
 
 /// The first lines of the file.
 const HEAD: &str = "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
@@ -39,10 +42,15 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     let mut env = env.clone();
     env.retain(|name, _| name.starts_with("PAXOSD__"));
     urls::pick_ports(&mut flags)?;
-    let dir = DataDir::of(&flags)?;
-    let members = Members::of(&mut flags, &dir)?;
-    let text = translate(&mut flags, &members, &dir)?;
-    let config = Config::parse("(made from the flags)".to_owned(), text.clone(), &env)?;
+    let dir = DataDir::of(&flags)?.with_variable(&env);
+    let mut members = Members::of(&mut flags, &dir)?;
+    let lock = if flags.is_on("print-config") {
+        None
+    } else {
+        ask_cluster(flags.clone(), &mut members, &dir, &env)?
+    };
+    let config = configure(&mut flags, &members, &dir, &env)?;
+    let text = config.text();
     dir.win_over_variable(&mut env, &mut flags, &config, &members.own_machine())?;
     if flags.is_on("print-config") {
         for warning in &flags.warnings {
@@ -53,12 +61,65 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     if dir.is_new() {
         ports::check_free(&config)?;
     }
-    let _lock = dir.store(&members, &mut flags, (&text, &env))?;
-    if let Some(own) = config.machine(&members.own_machine()) {
+    let _lock = lock.map_or_else(|| dir.lock(), Ok)?;
+    let own = config.machine(&members.own_machine());
+    if let Some(line) = own.and_then(MachineConfig::line).filter(|it| {
+        members.is_alone()
+            && members.machines(false).iter().all(|old| old.url != Url::at(&it.address, false))
+    }) {
+        members.move_itself(line.address);
+    }
+    dir.store(&members, &mut flags, (text, &env))?;
+    if let Some(own) = own {
         auto_tls::store(&flags, &dir, own).map_err(|it| Failure::io("make a certificate", &it))?;
     }
     let (config, name) = (Some(dir.config_file()), vec![members.own_machine()]);
     daemon::run(&RunArgs { config, name, host: None, parent: None }, &env, &flags.warnings)
+}
+
+/// Lets an empty member ask for its place, and one with data for members that it does not know.
+/// Returns the lock of the directory if it has.
+fn ask_cluster(
+    mut flags: Flags,
+    members: &mut Members,
+    dir: &DataDir,
+    env: &Env,
+) -> Result<Option<File>, Failure> {
+    let has_data = dir.has_data(members.own_number());
+    let asks = if has_data {
+        !members.strangers.is_empty()
+    } else {
+        flags.joins()? && !members.is_alone()
+    };
+    if !asks {
+        return Ok(None);
+    }
+    let config = &configure(&mut flags, members, dir, env)?;
+    let Some(own) = config.machine(&members.own_machine()) else { return Ok(None) };
+    let (lock, had_key) = (dir.lock()?, dir.key_file().exists());
+    key::store(dir, members, &mut flags)
+        .and_then(|()| auto_tls::store(&flags, dir, own))
+        .map_err(|it| dir.unwritable(&it))?;
+    let guessed = fs::read(dir.key_file()).ok().filter(|_| !had_key);
+    let joining = Joining { config, own, has_number: has_data, peers: members.strangers.clone() };
+    let told = if has_data { Ok(joining.try_once()) } else { joining.join() };
+    if told.is_err() && fs::read(dir.key_file()).is_ok_and(|it| Some(it) == guessed) {
+        // The next start may have the right token.
+        fs::remove_file(dir.key_file()).ok();
+    }
+    if let Some(roster) = told? {
+        members.join(roster);
+    }
+    Ok(Some(lock))
+}
+
+fn configure(
+    flags: &mut Flags,
+    members: &Members,
+    dir: &DataDir,
+    env: &Env,
+) -> Result<Config, Failure> {
+    Ok(Config::parse("(made from the flags)".to_owned(), translate(flags, members, dir)?, env)?)
 }
 
 /// The text of the configuration.

@@ -32,7 +32,7 @@ pub(super) fn translate(
     }
     let peers_encrypt = peers.iter().any(|url| url.is_https);
     let mut machines = Vec::new();
-    for Machine { name, member, number, url } in members.machines() {
+    for Machine { name, member, number, ids, url } in members.machines(peers_encrypt) {
         // One member alone calls only itself, and may have moved since its first start.
         let moved = peers.first().filter(|_| members.is_alone() && !leads_to(&url, &peers));
         let url = reachable(moved.unwrap_or(&url));
@@ -46,6 +46,7 @@ pub(super) fn translate(
         let mut entry = Document::default();
         entry.top("name", &name);
         entry.top("number", number);
+        entry.top("ids", ids);
         entry.top("host", url.host);
         entry.top("peer_port", url.port);
         entry.top("member_name", (name != member).then_some(member));
@@ -55,7 +56,7 @@ pub(super) fn translate(
             ("peer_listen_urls", &peers),
             ("monitor_listen_urls", &monitors),
         ] {
-            if member == members.name && !urls.is_empty() {
+            if number == members.own_number() && !urls.is_empty() {
                 entry.top(key, urls.iter().map(Url::to_string).collect::<Vec<_>>());
             }
         }

@@ -21,7 +21,7 @@ pub struct InitArgs {
         conflicts_with_all = ["add", "replace"]
     )]
     pub cluster: String,
-    /// Add the machines to the cluster in DIR.
+    /// Add the machines to the cluster in DIR. If it runs, only the new machines need files.
     #[arg(long)]
     pub add: bool,
     /// Like --add, and take this machine out of the cluster.

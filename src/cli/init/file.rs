@@ -3,6 +3,7 @@
 use super::numbers::Ids;
 use crate::cli::exit::{Exit, Failure};
 use crate::config::{Config, Env, MachineConfig};
+use crate::types::machines::Machine;
 
 /// Where the machines have their files.
 pub(in crate::cli) const ETC: &str = "/etc/paxosd";
@@ -44,6 +45,31 @@ pub(super) fn edit(
     (first, hosts): (u64, &[String]),
     removed: Option<&str>,
 ) -> Result<Config, Failure> {
+    with_lines(file, old, |indent| lines(indent, (first, Ids::of(old)), hosts), removed)
+}
+
+/// The same with the numbers and ids that the cluster has given to the `added` machines.
+pub(super) fn edit_as_added(
+    file: &str,
+    old: &Config,
+    added: &[Machine],
+    removed: Option<&str>,
+) -> Result<Config, Failure> {
+    let lines = |indent: &str| {
+        Ok(added
+            .iter()
+            .map(|it| line(indent, it.number, &it.address.host, MachineConfig::ids_for(it)))
+            .collect())
+    };
+    with_lines(file, old, lines, removed)
+}
+
+fn with_lines(
+    file: &str,
+    old: &Config,
+    lines: impl Fn(&str) -> Result<String, Failure>,
+    removed: Option<&str>,
+) -> Result<Config, Failure> {
     let unusual = || {
         Failure::new(Exit::Refused, format!("{file} does not list each machine in one line"))
             .hint("write each like `- {name: machine1, host: 10.0.0.1, number: 1}`")
@@ -57,8 +83,7 @@ pub(super) fn edit(
     let ports = super::ports::inherited(old, removed);
     let removed = removed.map(line_of).transpose()?;
     let indent = text.get(last).and_then(|line| line.split_once('-')).unwrap_or_default().0;
-    let added =
-        lines(indent, (first, Ids::of(old)), hosts)?.replace("}\n", &format!("{ports}}}\n"));
+    let added = lines(indent)?.replace("}\n", &format!("{ports}}}\n"));
     text.insert(last + 1, added);
     if let Some(removed) = removed {
         text.remove(removed);
@@ -78,12 +103,14 @@ fn lines(indent: &str, (first, mut ids): (u64, Ids), hosts: &[String]) -> Result
             return Err(Failure::new(Exit::Usage, format!("the host {host} comes twice"))
                 .hint("each machine needs a host of its own; `paxosd dev` runs a local cluster"));
         }
-        let host = quoted(host);
-        let ids = ids.take(number)?.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default();
-        let fields = format!("name: machine{number}, host: {host}, number: {number}{ids}");
-        lines.push(format!("{indent}- {{{fields}}}\n"));
+        lines.push(line(indent, number, host, ids.take(number)?));
     }
     Ok(lines.concat())
+}
+
+fn line(indent: &str, number: u64, host: &str, ids: Option<[u64; 4]>) -> String {
+    let (host, ids) = (quoted(host), ids.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default());
+    format!("{indent}- {{name: machine{number}, host: {host}, number: {number}{ids}}}\n")
 }
 
 /// `text` as a string of YAML, whatever it contains.

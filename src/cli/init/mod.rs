@@ -6,9 +6,11 @@
 //!  machine4/   the same, and machine4.joins if it was added later
 //! ```
 //!
-//! `admin` has the originals. `file` writes the text of the configuration.
+//! `admin` has the originals. `file` writes the text of the configuration. `call` tells a running
+//! cluster of new machines.
 
 mod args;
+mod call;
 mod file;
 mod numbers;
 mod ports;
@@ -21,6 +23,7 @@ pub use self::args::InitArgs;
 pub(super) use self::file::ETC;
 use super::certs::{self, CA_FILE};
 use super::exit::{Exit, Failure};
+use super::join::PEER_LINE;
 use super::{output, token};
 use crate::config::{Config, Env, MachineConfig};
 use crate::http::Right;
@@ -28,6 +31,10 @@ use crate::http::access::Tokens;
 
 const CONFIG: &str = "cluster.yaml";
 const TOKENS: &str = "tokens.yaml";
+
+/// The variables with which commands find the cluster, after `PAXOSD_`, and their files in `admin`.
+const VARIABLES: [(&str, &str); 3] =
+    [("CONFIG", CONFIG), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
 
 /// The text of the file that marks a machine which was added later.
 const JOINS: &str = "While this file lies beside the configuration, this machine only joins a \
@@ -38,10 +45,10 @@ pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
     let admin = args.dir.join("admin");
     let file = admin.join(CONFIG).display().to_string();
     let is_new = !args.add && args.replace.is_none();
-    let config = if is_new {
+    let (config, peers) = if is_new {
         let config = file::create(&file, &args.cluster, &args.hosts)?;
         create_admin(&args.dir, &admin)?;
-        config
+        (config, None)
     } else {
         edited(args, &file)?
     };
@@ -52,7 +59,8 @@ pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
         let dir = args.dir.join(&machine.name);
         create_machine(&admin, &dir, machine, &config)?;
         if !is_new {
-            certs::write(&dir, &Config::join_marker_name(&machine.name), JOINS)?;
+            let text = format!("{JOINS}{}", peers.as_deref().unwrap_or_default());
+            certs::write(&dir, &Config::join_marker_name(&machine.name), &text)?;
         }
     }
     for dir in kept.iter().map(|it| args.dir.join(&it.name)).filter(|dir| dir.is_dir()) {
@@ -61,11 +69,13 @@ pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
     numbers::note(&args.dir, &config)?;
     // Last, so that the machines are listed only when they have their files.
     certs::write(&admin, CONFIG, config.text())?;
-    output::line(&next_steps(&args.dir, kept, added, is_new))
+    fs::remove_file(admin.join(call::UNFINISHED)).ok();
+    output::line(&next_steps(&args.dir, if peers.is_some() { &[] } else { kept }, added, is_new))
 }
 
 /// The configuration in `file`, with the machines that `args` add and without the one they replace.
-fn edited(args: &InitArgs, file: &str) -> Result<Config, Failure> {
+/// If the cluster has added them, also the lines that tell them whom to ask.
+fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failure> {
     let old = Config::load(Path::new(file), &Env::new()).map_err(|errors| {
         Failure::from(errors).hint("--dir names the directory with the files of the cluster")
     })?;
@@ -79,7 +89,21 @@ fn edited(args: &InitArgs, file: &str) -> Result<Config, Failure> {
             .hint("put the certificate and the key of the cluster's CA there"));
     }
     let last = numbers::last(&args.dir, &old);
-    file::edit(file, &old, (last + 1, &args.hosts), args.replace.as_deref())
+    let replaced = args.replace.as_deref();
+    let planned = file::edit(file, &old, (last + 1, &args.hosts), replaced)?;
+    let (_, wanted) = planned.machines.split_at(planned.machines.len() - args.hosts.len());
+    let Some(added) = call::add(&args.dir.join("admin"), &old, wanted, replaced)? else {
+        return Ok((planned, None));
+    };
+    let peers = old
+        .lines()
+        .into_iter()
+        .flatten()
+        .map(|it| format!("{PEER_LINE}{}\n", old.peer_url(&it.address)));
+    Ok((
+        file::edit_as_added(file, &old, &added, replaced)?,
+        Some(peers.collect::<Vec<_>>().concat()),
+    ))
 }
 
 /// Writes the token of the administrator, and the variables with which commands find the cluster.
@@ -94,9 +118,8 @@ fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
     token::add(&admin.join(TOKENS), &Tokens::line("admin", &secret, &rights))?;
     certs::write(admin, "token", &format!("{secret}\n"))?;
     let full = path::absolute(admin).map_err(|it| Failure::io("find the directory", &it))?;
-    let files = [("CONFIG", CONFIG), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
     let export = |(name, file)| format!("export PAXOSD_{name}={}\n", for_shell(&full.join(file)));
-    certs::write(admin, "env", &files.map(export).concat())
+    certs::write(admin, "env", &VARIABLES.map(export).concat())
 }
 
 /// Writes what one machine needs into `dir`. It gets no key but its own.

@@ -20,7 +20,7 @@ use crate::kv::users::Table;
 use crate::paxos::state_machine::Jump;
 use crate::storage::{
     Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
-    restore_directory,
+    restore_directory, roster,
 };
 use crate::types::{Index, Revision, Role};
 
@@ -175,7 +175,13 @@ impl Founder {
         let restored = showing("writing the directory", None, || {
             restore_directory(&self.path, &self.identity, backup, self.continuation, self.settings)
         });
-        restored.map_err(|error| refused(error, broken))
+        let keys = restored.map_err(|error| refused(error, broken))?;
+        // The new cluster has the machines of its file.
+        if let Some(machine) = self.config.machine_of(&self.name) {
+            roster::store(&self.config.roster_file(&machine.name), None)
+                .map_err(anyhow::Error::new)?;
+        }
+        Ok(keys)
     }
 
     fn tell_users(&self, table: &Table) -> Result<(), Failure> {

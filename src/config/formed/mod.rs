@@ -28,7 +28,9 @@ impl Config {
     /// One error for each difference, with what to write. The different values in the file have no
     /// effect.
     pub fn agrees_with(&self, epoch: &Epoch) -> Result<(), ConfigErrors> {
-        ConfigErrors::none_of(self.unlike_nodes(epoch).chain(self.unlike_limits(epoch)).collect())
+        // A file may lag behind a table of machines.
+        let nodes = self.unlike_nodes(epoch).filter(|_| epoch.machines.is_none());
+        ConfigErrors::none_of(nodes.chain(self.unlike_limits(epoch)).collect())
     }
 
     fn unlike_nodes(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {

@@ -196,6 +196,11 @@ impl NodeKeys {
         Ok(Self { shown, accepted })
     }
 
+    /// A few bits of each key's hash, first those of the key that the node shows.
+    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = u32> {
+        self.accepted.iter().map(|hash| crc32c::crc32c(hash))
+    }
+
     /// Whether one of the keys has this hash. The time that it takes does not depend on the hashes.
     fn accepts(&self, hash: &Hash) -> bool {
         self.accepted.iter().fold(Choice::from(0), |found, key| found | key.ct_eq(hash)).into()

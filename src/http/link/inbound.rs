@@ -232,7 +232,7 @@ impl<D: Deliver> InboundLinks<D> {
     /// The node that calls, if it is one of this cluster.
     fn identify(&self, headers: &HeaderMap, caller: &Caller) -> Result<Identity, Problem> {
         let peer = self.check(headers)?;
-        self.config.listed.refusal(peer.node).map_or(Ok(()), Err)?;
+        self.config.listed.refusal(peer.node, headers).map_or(Ok(()), Err)?;
         self.check_certificate(&peer, caller.secured.as_ref())?;
         Ok(peer)
     }

@@ -49,6 +49,7 @@ use super::shared_ports::SharedPorts;
 use super::stream::Stream;
 use crate::gossip::Admitted;
 use crate::http::Guard;
+use crate::paxos::machines::Roster;
 use crate::types::{FormatVersion, Incarnation, NodeId, Role};
 
 /// The path that opens a link.
@@ -65,6 +66,9 @@ const FORMAT: HeaderName = HeaderName::from_static("paxos-format");
 
 /// The node that the dialler wants. Older programs do not send it.
 const CALLED: HeaderName = HeaderName::from_static("paxos-called");
+
+/// The number of the caller's machine. Older programs do not send it.
+const MACHINE: HeaderName = HeaderName::from_static("paxos-machine");
 
 /// How long a peer may be silent. The connection ends if the peer does not acknowledge data for
 /// this long, does not read for this long while data waits, or does not answer keep-alive probes.
@@ -119,6 +123,8 @@ pub struct Listed {
     look_up: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
     shared_ports: SharedPorts,
     admitted: watch::Receiver<Admitted>,
+    /// The number of this node's machine, and its roster.
+    machine: Option<(HeaderValue, watch::Receiver<Option<Roster>>)>,
     /// Without them, each link has its own connection.
     trunks: Option<Arc<Trunks>>,
     /// Decides about the links that open inside a trunk, which pass no route.
@@ -133,6 +139,7 @@ impl Listed {
             look_up: Arc::new(look_up),
             shared_ports: SharedPorts::default(),
             admitted,
+            machine: None,
             trunks: None,
             guards: None,
         }
@@ -148,9 +155,28 @@ impl Listed {
         Self { trunks: Some(trunks), guards: Some(guards), ..self }
     }
 
+    /// The same nodes, for one on the machine with this `number`.
+    pub(crate) fn on_machine(
+        self,
+        number: Option<u64>,
+        roster: watch::Receiver<Option<Roster>>,
+    ) -> Self {
+        Self { machine: number.map(|it| (it.into(), roster)), ..self }
+    }
+
+    fn write_machine(&self, headers: &mut HeaderMap) {
+        if let Some((number, _)) = &self.machine {
+            headers.insert(MACHINE, number.clone());
+        }
+    }
+
     /// The refusal for a call of `node`, if it may not take part.
-    fn refusal(&self, node: NodeId) -> Option<Problem> {
-        (!self.admitted.borrow().contains(node)).then(|| {
+    fn refusal(&self, node: NodeId, headers: &HeaderMap) -> Option<Problem> {
+        let refuses =
+            |roster: &Roster| !roster.accepts(node, field(headers, MACHINE, str::parse).ok());
+        let is_former =
+            self.machine.as_ref().is_some_and(|(_, it)| it.borrow().as_ref().is_some_and(refuses));
+        (is_former || !self.admitted.borrow().contains(node)).then(|| {
             // A client node passes this on, and its callers should try another one.
             Problem::unavailable("This machine is not listed", Duration::from_secs(1))
                 .detail(

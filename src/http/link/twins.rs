@@ -205,13 +205,14 @@ impl Twins {
     pub(in crate::http) fn write(&self, headers: &mut HeaderMap) {
         headers.insert(NODE, HeaderValue::from(u16::from(self.0.me.get())));
         headers.insert(INCARNATION, HeaderValue::from(self.0.incarnation.0));
+        self.0.listed.write_machine(headers);
     }
 
     /// The refusal of a call, if its headers name a known twin, or a node that is out. It remembers
     /// nothing, because the caller has not proved anything yet.
     pub(in crate::http) fn refusal(&self, headers: &HeaderMap) -> Option<Problem> {
         let node = NodeId::new(field(headers, NODE, str::parse).ok()?).ok()?;
-        if let Some(refusal) = self.0.listed.refusal(node) {
+        if let Some(refusal) = self.0.listed.refusal(node, headers) {
             return Some(refusal);
         }
         let incarnation = Incarnation(field(headers, INCARNATION, str::parse).ok()?);

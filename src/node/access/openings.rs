@@ -31,7 +31,10 @@ pub(super) async fn update(shared: &Shared) {
         {
             found.extend(by_certificate(&guard, &peers));
         }
-        found.extend(spawn_blocking(move || by_key(&config, &guard)).await.unwrap_or_default());
+        let exposed = shared.roster().and_then(|it| it.table().exposed_key);
+        found.extend(
+            spawn_blocking(move || by_key(&config, &guard, exposed)).await.unwrap_or_default(),
+        );
     }
     let before = shared.access.openings.send_replace(found.clone());
     for Opening { text, advice } in found.iter().filter(|it| !before.contains(it)) {
@@ -71,20 +74,27 @@ fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     })
 }
 
-fn by_key(config: &Config, guard: &Guard) -> Option<Opening> {
+fn by_key(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Opening> {
     let noted =
         |file: &str| fs::read_to_string(guessable_key_file(file.as_ref())).unwrap_or_default();
-    let then = if !noted(&config.tls.ca_file).is_empty() {
-        "restart them one at a time"
-    } else if guard.knows(&noted(&config.api.node_key_file)) {
-        "wait five seconds"
+    let whom = if !noted(&config.tls.ca_file).is_empty()
+        || guard.knows(&noted(&config.api.node_key_file))
+    {
+        "whoever knows --initial-cluster-token, and this one is easy to guess"
+    } else if guard.keys.as_ref()?.fingerprints().any(|it| Some(it) == exposed) {
+        "whoever has the key of the nodes. A removed member may have it, or whoever has added one \
+         before `auth enable`"
     } else {
         return None;
     };
+    // With --peer-auto-tls, the certificates follow from the key at each start.
+    let then = if config.tls.ca_file.is_empty() {
+        "wait five seconds"
+    } else {
+        "restart them one at a time"
+    };
     Some(Opening {
-        text: "The peer port gives all rights to whoever knows --initial-cluster-token, and this \
-               one is easy to guess."
-            .to_owned(),
+        text: format!("The peer port gives all rights to {whom}."),
         advice: format!(
             "Replace the key in `node.key`, in the data directories. Do each step on all members, \
              and {then}: add the same new key from `paxosd token` as a second line; swap the \

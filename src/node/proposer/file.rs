@@ -57,6 +57,7 @@ pub(crate) fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<P
     is_shown.then(|| PendingEdit {
         adds: names(shared, &added),
         removes: names(shared, &removed),
+        moves: Vec::new(),
         waits_for: names(shared, &plan.edit.waits_for),
         unconfirmed_by: names(shared, &plan.unconfirmed_by),
     })

@@ -3,6 +3,7 @@
 pub mod file;
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -15,10 +16,11 @@ use crate::config::{Config, Keys};
 pub use crate::former::handlers::*;
 use crate::kv::NamedQuota;
 use crate::paxos::edits::{FilePlan, KnownFile};
+use crate::paxos::machines::CallRefusal;
 use crate::paxos::message::{Outbound, ToProposer};
 use crate::paxos::proposer::{
-    self, ChangeMembers, ChangeRefusal, Effect, HandOverRefusal, Peers, Proposer, ProposerConfig,
-    ProposerSettings, ProposerStatus,
+    self, Calling, ChangeMembers, ChangeRefusal, Effect, HandOverRefusal, Peers, Proposer,
+    ProposerConfig, ProposerSettings, ProposerStatus,
 };
 use crate::types::{
     Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
@@ -43,7 +45,12 @@ pub enum Call {
     HandOver(ProposerId, oneshot::Sender<Result<(), HandOverRefusal>>),
     /// Hand over leadership and stop. The answer comes when that is done.
     Leave(oneshot::Sender<()>),
+    /// Take the next step of a call that changes the machines.
+    #[doc(hidden)]
+    Machines(Box<Calling>, oneshot::Sender<PolledCall>),
 }
+
+type PolledCall = (Box<Calling>, Poll<Result<Epoch, CallRefusal>>);
 
 /// A handle to the proposer's task.
 #[derive(Debug, Clone)]
@@ -90,6 +97,13 @@ impl ProposerHandle {
         let (reply, begun) = oneshot::channel();
         self.0.send(Input::Call(Call::FollowFile(Box::new(plan), reply))).await.ok()?;
         begun.await.ok()
+    }
+
+    /// Takes the next step of a call; `None` while the node stops.
+    pub(super) async fn poll_call(&self, calling: Box<Calling>) -> Option<PolledCall> {
+        let (reply, polled) = oneshot::channel();
+        self.0.send(Input::Call(Call::Machines(calling, reply))).await.ok()?;
+        polled.await.ok()
     }
 
     /// Begins to let `successor` lead, or says why not; `None` while the node stops.
@@ -243,6 +257,10 @@ impl Task {
             }
             Input::Call(Call::HandOver(successor, reply)) => {
                 super::answer(reply, self.proposer.hand_over(now, successor));
+            }
+            Input::Call(Call::Machines(mut calling, reply)) => {
+                let polled = self.proposer.poll_call(now, &mut calling);
+                super::answer(reply, (calling, polled));
             }
             Input::Call(Call::Leave(reply)) => {
                 self.leaving.push(reply);

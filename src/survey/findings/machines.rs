@@ -40,15 +40,23 @@ impl Picture<'_> {
     }
 
     /// Says how to replace a machine, in the way in which the cluster was started.
-    fn replace(&self, name: &str) -> String {
-        if self.nodes.iter().filter_map(AskedNode::state).any(|it| it.has_etcd_flags == Some(true))
-        {
-            return "start another machine with its etcd flags and `--initial-cluster-state \
-                    existing`. If that has another address, write it into `--initial-cluster` \
-                    on all members, and restart them."
-                .to_owned();
+    fn replace(&self, machine: &Machine) -> String {
+        let Machine { name, nodes: [.., client] } = machine;
+        let listed = self.table().and_then(|it| it.machines.iter().find(|it| it.name == *name));
+        let id = listed
+            .map(|it| it.id.clone())
+            .or_else(|| Some(format!("{:x}", self.named(client)?.target.id.get())));
+        if let Some(id) = id.filter(|_| self.has_etcd_flags()) {
+            return format!(
+                "run `etcdctl member remove {id}` and `etcdctl member add NAME --peer-urls URL`. \
+                 Then start the new machine with `--initial-cluster-state existing`."
+            );
         }
         format!("`paxosd init HOST --replace {name}` prepares another machine.")
+    }
+
+    pub(super) fn has_etcd_flags(&self) -> bool {
+        self.nodes.iter().filter_map(AskedNode::state).any(|it| it.has_etcd_flags == Some(true))
     }
 
     fn is_down(&self, machine: &Machine) -> bool {
@@ -77,7 +85,7 @@ impl Picture<'_> {
         let mut advice = format!("Start paxosd on {names}, or check the network.");
         // Without a quorum, the members cannot change.
         if self.has_quorum() {
-            advice = format!("{advice} If {} is lost, {}", first.name, self.replace(&first.name));
+            advice = format!("{advice} If {} is lost, {}", first.name, self.replace(first));
         }
         let nodes: Vec<&AskedNode> =
             self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();

@@ -25,6 +25,7 @@ mod nodes;
 mod promise;
 mod setup;
 mod space;
+mod table;
 #[cfg(test)]
 mod tests;
 mod twins;
@@ -184,6 +185,8 @@ kinds! {
     LoginsFail = "logins_fail", Warning;
     /// Users are enabled, but a caller could pass for a node at the peer port.
     PeerPortOpen = "peer_port_open", Warning;
+    /// A machine of the table has not started, does not vote, or has not moved yet.
+    MemberWaits = "member_waits", Warning;
 }
 
 /// The findings of a survey.
@@ -225,6 +228,7 @@ impl Picture<'_> {
         self.machines_down(&mut found);
         self.unknown_machines(&mut found);
         self.pending_edit(&mut found);
+        self.waiting_members(&mut found);
         self.promise(&mut found);
         found
     }

@@ -80,7 +80,11 @@ impl Picture<'_> {
     }
 
     fn config_differs(&self) -> Option<Finding> {
-        let nodes = self.unlike(|report| report.measured.config.as_ref())?;
+        let nodes = if self.table().is_some() {
+            self.unlike(|report| Some(&report.state.table.as_ref()?.settings))?
+        } else {
+            self.unlike(|report| report.measured.config.as_ref())?
+        };
         let text = format!(
             "{} {} another configuration file than the other nodes.",
             all_of(&nodes),

@@ -114,6 +114,7 @@ pub(super) fn link_headers(
     let called = HeaderValue::from(u16::from(node.get()));
     let mut headers = HeaderMap::from_iter([(UPGRADE, PROTOCOL), (CALLED, called)]);
     config.me.write(&mut headers)?;
+    config.listed.write_machine(&mut headers);
     config.bearer.write(&mut headers);
     twins.write_address(&mut headers);
     Ok(headers)
@@ -187,6 +188,7 @@ fn request(address: &Address, config: &LinksConfig) -> Result<Request<Empty<Byte
         .header(UPGRADE, PROTOCOL)
         .body(Empty::new())?;
     config.me.write(request.headers_mut())?;
+    config.listed.write_machine(request.headers_mut());
     config.bearer.write(request.headers_mut());
     Ok(request)
 }

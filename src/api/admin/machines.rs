@@ -1,0 +1,135 @@
+//! The calls with which commands and machines change and spread the table of machines.
+
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::members::{TIMEOUT_MS, in_doubt};
+use super::{AdminService, MembersService};
+use crate::api::problem::stopping;
+use crate::api::request::{json_body, millis, node_body, parse_object, timeout_or};
+use crate::api::response::HttpResult;
+use crate::http::body::{BodyLimit, json as json_answer, read_json};
+use crate::http::{Problem, Query};
+use crate::node::audit::Origin;
+use crate::node::gossip::Call;
+use crate::node::machines::calls::{
+    CallRequest, CallResponse, address_fault, ask_leader, run_here,
+};
+use crate::node::machines::joins::{self, JoinRequest, NAME_BYTES_MAX};
+use crate::paxos::machines::{CallRefusal, FileEdit, MACHINES_KEY, MemberCall, Roster};
+use crate::storage::roster::TableEpoch;
+use crate::types::Epoch;
+
+/// Anybody may ask to join, so the request gets little memory.
+const JOIN_LIMIT: BodyLimit = BodyLimit {
+    name: "the limit of this call",
+    bytes_max: 4096,
+    read_timeout: joins::CALL_TIMEOUT,
+};
+
+#[derive(Deserialize)]
+struct EpochBody {
+    epoch: TableEpoch,
+}
+
+impl MembersService {
+    /// Changes the table. Any proposer passes the call on to the leader.
+    pub(in crate::api) async fn change_machines(
+        &self,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
+        let timeout = timeout_or(millis(Query::of(request.uri()), "timeout_ms")?, TIMEOUT_MS);
+        let wanted: CallRequest =
+            parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
+        Origin::name_object(Some(wanted.call.to_string()));
+        let mut is_agreed = self.shared.config().lines().is_some();
+        match &wanted.call {
+            // These need no `api.admin_calls`, because their caller chooses no member.
+            MemberCall::Read => {}
+            MemberCall::Start(_, name) => check_name(name.as_deref())?,
+            MemberCall::Edit(epoch, edit) => is_agreed = self.is_confirmed(*epoch, edit).await,
+            MemberCall::Add(_)
+            | MemberCall::Promote(_)
+            | MemberCall::Update(..)
+            | MemberCall::Remove(_) => self.check_admin_calls(&request)?,
+        }
+        let response = if !is_agreed {
+            CallResponse { result: Err(CallRefusal::FilesDiffer), has_begun: false }
+        } else if let Some(why) = address_fault(&self.shared, &wanted.call) {
+            return Err(Problem::unprocessable("No machine can have this address").detail(why));
+        } else if wanted.has_begun.is_some() {
+            self.run(wanted, timeout).await?
+        } else {
+            ask_leader(&self.shared, wanted.call, timeout).await
+        };
+        let status = match response.result {
+            Ok(_) => StatusCode::OK,
+            Err(_) if response.is_unknown() => StatusCode::GATEWAY_TIMEOUT,
+            Err(_) => StatusCode::CONFLICT,
+        };
+        Ok(json_answer(status, &response))
+    }
+
+    /// Applies the edit of this leader's file, although too few machines have it.
+    pub(super) async fn apply_edit(&self, roster: Roster, timeout: Duration) -> HttpResult {
+        let call = MemberCall::Edit(roster.epoch().number(), roster.edit().clone());
+        Origin::name_object(Some(call.to_string()));
+        let response = self.run(CallRequest { call, has_begun: None }, timeout).await?;
+        match response.result {
+            Ok(_) => self.members().await,
+            Err(_) if response.is_unknown() => Err(in_doubt("The change is not over yet")),
+            Err(why) => {
+                Err(Problem::conflict("The file cannot be applied yet").detail(why.to_string()))
+            }
+        }
+    }
+
+    pub(in crate::api) async fn join(&self, mut request: Request<Incoming>) -> HttpResult {
+        let wanted: JoinRequest = parse_object(&read_json(&mut request, &JOIN_LIMIT).await?)?;
+        check_name(wanted.name.as_deref())?;
+        Ok(json_answer(StatusCode::OK, &joins::answer(&self.shared, &wanted).await))
+    }
+
+    async fn run(&self, request: CallRequest, timeout: Duration) -> Result<CallResponse, Problem> {
+        run_here((&self.shared, &self.proposer, &self.gossip), request, timeout)
+            .await
+            .ok_or_else(stopping)
+    }
+
+    /// The leader counts the reports itself. An edit for an earlier epoch changes nothing.
+    async fn is_confirmed(&self, epoch: u64, edit: &FileEdit) -> bool {
+        let known = self.gossip.ask(Call::View).await.zip(self.shared.roster());
+        known.is_some_and(|(view, roster)| {
+            epoch < roster.epoch().number()
+                || epoch == roster.epoch().number()
+                    && roster.unconfirmed_by(edit, &view.published(MACHINES_KEY)).is_empty()
+        })
+    }
+}
+
+impl AdminService {
+    /// Another machine tells this learner its epoch. The learner knows its cluster from its disk.
+    pub(in crate::api) async fn take_epoch(&self, mut request: Request<Incoming>) -> HttpResult {
+        let EpochBody { epoch } =
+            parse_object(&node_body(&self.shared.config(), &mut request).await?)?;
+        let own = self.shared.epoch.borrow().as_ref().map(Epoch::id);
+        if !own.is_some_and(|it| it.shares_cluster(&epoch.epoch().id())) {
+            return Err(Problem::conflict("This learner has no data of that cluster"));
+        }
+        self.shared.take_table(epoch.epoch());
+        Ok(json_answer(StatusCode::OK, &json!({})))
+    }
+}
+
+fn check_name(name: Option<&str>) -> Result<(), Problem> {
+    if name.is_some_and(|it| it.len() > NAME_BYTES_MAX || it.contains(char::is_control)) {
+        return Err(Problem::unprocessable(format!(
+            "A name has at most {NAME_BYTES_MAX} printable bytes"
+        )));
+    }
+    Ok(())
+}

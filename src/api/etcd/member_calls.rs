@@ -1,0 +1,107 @@
+//! Serves etcd's calls that add, promote, move and remove a member.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Response;
+
+use super::admin::NO_LEADER;
+use super::{Etcd, Format, Terms};
+use crate::config::Url;
+use crate::etcd::messages::{
+    MemberAddRequest, MemberAddResponse, MemberIdRequest, MemberListResponse, MemberUpdateRequest,
+};
+use crate::etcd::{Code, Error, Rpc};
+use crate::http::Body;
+use crate::node::audit::Origin;
+use crate::node::machines::calls::{address_fault, ask_leader};
+use crate::paxos::machines::{CallRefusal, MemberCall, NewMachine};
+use crate::types::machines::{MemberId, PeerAddress};
+
+/// How long a call may take, if its caller allows that.
+const TIMEOUT_MAX: Duration = Duration::from_secs(20);
+
+impl Etcd {
+    pub(super) async fn change_members(
+        &self,
+        rpc: Rpc,
+        format: Format,
+        terms: Terms,
+        body: &Bytes,
+    ) -> Result<Response<Body>, Error> {
+        let shared = &self.service.shared;
+        if shared.config().lines().is_none() {
+            return Err(Error::unimplemented(
+                "this call while nodes have ports of their own; edit the configuration file, or \
+                 use `paxosd members`",
+            ));
+        }
+        self.check_admin_calls()?;
+        let id = MemberId::from_random(shared.random_u64());
+        let call = read_call(rpc, format, body, id)?;
+        Origin::name_object(Some(call.to_string()));
+        address_fault(shared, &call).map_or(Ok(()), |why| Err(Error::invalid(why)))?;
+        // The caller should get the reason before its own deadline.
+        let timeout =
+            terms.time_left().map_or(TIMEOUT_MAX, |left| TIMEOUT_MAX.min(left.mul_f64(0.9)));
+        let response = ask_leader(shared, call, timeout).await;
+        if response.is_unknown() {
+            return Err(Error::timed_out());
+        }
+        let listed = match response.result.map_err(error_of)? {
+            Some(epoch) => self.list(&epoch, &[]).await?,
+            None => self.members().await?,
+        };
+        if rpc != Rpc::MemberAdd {
+            return Ok(format.answer(&listed));
+        }
+        let MemberListResponse { header, members } = listed;
+        let member = members.iter().find(|it| it.ID == id.0).cloned();
+        Ok(format.answer(&MemberAddResponse { header, member, members }))
+    }
+}
+
+/// A new member gets the `id`.
+fn read_call(rpc: Rpc, format: Format, body: &Bytes, id: MemberId) -> Result<MemberCall, Error> {
+    Ok(if rpc == Rpc::MemberAdd {
+        let request: MemberAddRequest = format.read(body)?;
+        let (address, is_learner) = (address_of(&request.peerURLs)?, request.isLearner);
+        MemberCall::Add(NewMachine { id, address, is_learner, replaces: None, number_min: 0 })
+    } else if rpc == Rpc::MemberUpdate {
+        let request: MemberUpdateRequest = format.read(body)?;
+        MemberCall::Update(MemberId(request.ID), address_of(&request.peerURLs)?)
+    } else {
+        let id = MemberId(format.read::<MemberIdRequest>(body)?.ID);
+        if rpc == Rpc::MemberRemove { MemberCall::Remove(id) } else { MemberCall::Promote(id) }
+    })
+}
+
+fn address_of(urls: &[String]) -> Result<PeerAddress, Error> {
+    let urls: Option<Vec<Url>> = urls.iter().map(|it| it.parse().ok()).collect();
+    let best = urls.into_iter().flatten().max_by_key(Url::rank);
+    best.map(Url::peer_address)
+        .ok_or_else(|| Error::invalid("etcdserver: given member URLs are invalid"))
+}
+
+/// Clients know etcd's errors by their text.
+fn error_of(refusal: CallRefusal) -> Error {
+    let failed = |text| Error::new(Code::FailedPrecondition, text);
+    match refusal {
+        CallRefusal::NotLeader => Error::unavailable(NO_LEADER),
+        CallRefusal::Timeout => Error::timed_out(),
+        CallRefusal::NoQuorum => Error::unavailable("etcdserver: unhealthy cluster"),
+        CallRefusal::NotFound => Error::new(Code::NotFound, "etcdserver: member not found"),
+        CallRefusal::AddressTaken => failed("etcdserver: Peer URLs already exists"),
+        CallRefusal::Full => failed("etcdserver: too many learner members in cluster"),
+        CallRefusal::NotLearner => failed("etcdserver: can only promote a learner member"),
+        CallRefusal::Behind => {
+            failed("etcdserver: can only promote a learner member which is in sync with leader")
+        }
+        CallRefusal::LastMember => {
+            failed("etcdserver: re-configuration failed due to not enough started members")
+        }
+        CallRefusal::Format | CallRefusal::FilesDiffer => {
+            Error::new(Code::FailedPrecondition, format!("{refusal}; see `paxosd why`"))
+        }
+    }
+}

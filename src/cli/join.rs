@@ -1,0 +1,352 @@
+//! Asks a running cluster to let this machine in, before any of its nodes starts. The other side
+//! is in `node::machines::joins`.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use hyper::body::Incoming;
+use hyper::{Method, Request, Response, StatusCode};
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::ask::anonymous_client;
+use super::backup::Replacement;
+use super::exit::{Exit, Failure};
+use super::{output, token, wait_for};
+use crate::config::{Config, MachineConfig, Url};
+use crate::http::body::{json as json_answer, parse_json, read_json};
+use crate::http::{self, Address, Body, BodyLimit, Problem, ServerLimits, Service, Tls};
+use crate::node::access::{self, Access};
+use crate::node::client::reason;
+use crate::node::machines::dialled;
+use crate::node::machines::joins::{
+    CALL_TIMEOUT, CHECK_PATH, JoinRequest, JoinResponse, KeyDelivery, PATH, proof,
+};
+use crate::paxos::machines::Roster;
+use crate::storage::roster::{self, TableEpoch};
+use crate::types::Role;
+use crate::types::machines::PeerAddress;
+
+/// Begins the lines of a join marker that have the URLs of peers.
+pub(super) const PEER_LINE: &str = "peer: ";
+
+/// The pause between two rounds of questions, and between the questions to two peers.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// How long a peer may be silent while another one says that there is no table.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// How long the peers may say that the machine was not added. They may not have heard of it yet.
+const REFUSED_MAX: Duration = Duration::from_secs(5);
+
+/// A machine that asks for its place in the table.
+pub(super) struct Joining<'a> {
+    pub(super) config: &'a Config,
+    pub(super) own: &'a MachineConfig,
+    /// Whether it can only be the machine with the number of `own`.
+    pub(super) has_number: bool,
+    pub(super) peers: Vec<PeerAddress>,
+}
+
+/// What the peers have said in one round, the most important last.
+enum Verdict {
+    Silent(String),
+    OtherCluster,
+    NoTable,
+    NotAdded,
+    NotNow(String),
+    Welcome(Box<Roster>, Address),
+}
+
+/// Answers the member that calls back.
+struct Callback {
+    secret: String,
+    key_file: Option<PathBuf>,
+    tls: Tls,
+}
+
+/// Prepares an empty machine of `paxosd run`. It joins if `paxosd init` has added it by a call.
+pub(super) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
+    if config.is_from_flags() || roster::has_data(&config.data_dir, own.number()) {
+        return Ok(());
+    }
+    let marker = config.join_marker(&own.node_name(Role::Learner));
+    let marker = marker.and_then(|it| fs::read_to_string(it).ok()).unwrap_or_default();
+    let urls = marker.lines().filter_map(|it| it.strip_prefix(PEER_LINE)?.parse().ok());
+    let peers: Vec<_> = urls.map(Url::peer_address).collect();
+    let found = if peers.is_empty() {
+        None
+    } else {
+        Joining { config, own, has_number: true, peers }.join()?
+    };
+    roster::store(&config.roster_file(&own.name), found.as_ref())
+        .map_err(|it| anyhow::Error::new(it).into())
+}
+
+impl Joining<'_> {
+    /// Waits until a member answers. `None` if the cluster has no table, so that the file counts.
+    pub(super) fn join(mut self) -> Result<Option<Roster>, Failure> {
+        let listed = self.config.lines().into_iter().flatten().map(|it| it.address);
+        self.peers.extend(listed.filter(|it| !self.peers.contains(it)).collect::<Vec<_>>());
+        wait_for(async {
+            // The first process of a container gets no signal that it does not ask for.
+            let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()]
+                .map(|kind| signal(kind).map_err(|it| Failure::io("watch for signals", &it)));
+            let (mut terminate, mut interrupt) = (terminate?, interrupt?);
+            tokio::select! {
+                joined = Box::pin(self.insist()) => return joined,
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+            Err(Failure::new(Exit::Unavailable, "stopped before it had joined the cluster"))
+        })
+    }
+
+    /// Asks once. A machine with data starts in any case, because the quorum may need it.
+    pub(super) fn try_once(self) -> Option<Roster> {
+        let asked = wait_for(async {
+            let request = self.listen().await?;
+            Ok(timeout(REFUSED_MAX, self.ask_all(&request)).await)
+        });
+        if let Ok(Ok(Ok(Verdict::Welcome(roster, _)))) = asked { Some(*roster) } else { None }
+    }
+
+    async fn insist(&self) -> Result<Option<Roster>, Failure> {
+        let request = self.listen().await?;
+        let (mut told_at, mut refused_at) = (None::<Instant>, None);
+        loop {
+            match self.ask_all(&request).await? {
+                Verdict::Welcome(roster, peer) => {
+                    return self.check_key(&peer).await.map(|()| Some(*roster));
+                }
+                Verdict::NoTable => return Ok(None),
+                Verdict::NotAdded | Verdict::OtherCluster => {
+                    if refused_at.get_or_insert_with(Instant::now).elapsed() > REFUSED_MAX {
+                        return Err(self.not_added(&request));
+                    }
+                }
+                Verdict::Silent(why) | Verdict::NotNow(why) => {
+                    if told_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT) {
+                        output::complain(&format!("waiting to join the cluster: {why}"));
+                        told_at = Some(Instant::now());
+                    }
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Serves the peer port for as long as this runtime lives.
+    async fn listen(&self) -> Result<JoinRequest, Failure> {
+        let Self { config, own, has_number, .. } = *self;
+        let line = own.line().ok_or_else(|| {
+            Failure::new(Exit::Usage, "a machine with `api_ports` cannot join by call")
+        })?;
+        let key_file = Some(&config.api.node_key_file).filter(|it| !has_number && !it.is_empty());
+        let (secret, tls) = (token::secret(), self.access()?.tls());
+        let service = Arc::new(Callback {
+            secret: secret.clone(),
+            key_file: key_file.map(PathBuf::from),
+            tls,
+        });
+        let host = config.node(line.client()).and_then(|it| config.listen_host(it));
+        let usual = Url { host: host.unwrap_or("::").to_owned(), ..config.peer_url(&line.address) };
+        for url in Url::all_in(&own.peer_listen_urls)
+            .chain(own.peer_listen_urls.is_empty().then_some(usual))
+        {
+            let bound = if url.is_everywhere() {
+                http::bind_all(url.port).await
+            } else {
+                http::bind(&Address::new(url.host, url.port)).await
+            };
+            let listener =
+                bound.map_err(|it| anyhow::Error::new(it).context("open the peer port"))?;
+            let limits = || ServerLimits {
+                connections_max: 256,
+                header_read_timeout: CALL_TIMEOUT,
+                stall_timeout: CALL_TIMEOUT,
+                drain_timeout: Duration::ZERO,
+            };
+            tokio::spawn(http::serve(
+                listener,
+                limits,
+                service.clone(),
+                CancellationToken::new(),
+                TaskTracker::new(),
+            ));
+        }
+        let name =
+            if has_number { line.member_name.clone() } else { Some(line.etcd_name().to_owned()) };
+        Ok(JoinRequest {
+            address: line.address,
+            number: has_number.then_some(line.number),
+            name,
+            secret,
+        })
+    }
+
+    async fn ask_all(&self, request: &JoinRequest) -> Result<Verdict, Failure> {
+        let tls = &self.access()?.tls();
+        let others = self.peers.iter().filter(|it| !it.is(&request.address));
+        let asked = (0..).zip(others).map(|(turn, peer)| async move {
+            sleep(PAUSE * turn).await;
+            self.ask(tls.clone(), dialled(peer), request).await
+        });
+        let mut asked: FuturesUnordered<_> = asked.collect();
+        let (mut best, mut wait) =
+            (Verdict::Silent("it knows no other member".to_owned()), Duration::MAX);
+        while let Ok(Some(verdict)) = timeout(wait, asked.next()).await {
+            best = std::cmp::max_by_key(best, verdict, Verdict::weight);
+            match best {
+                Verdict::Welcome(..) => break,
+                Verdict::Silent(_) => {}
+                Verdict::OtherCluster
+                | Verdict::NoTable
+                | Verdict::NotAdded
+                | Verdict::NotNow(_) => wait = SILENCE_MAX,
+            }
+        }
+        Ok(best)
+    }
+
+    async fn ask(&self, tls: Tls, peer: Address, request: &JoinRequest) -> Verdict {
+        let (path, body) = (format!("/proposer{PATH}"), json!(request).to_string());
+        let reply = match anonymous_client(tls)
+            .post_json(&peer, &path, body.into(), 3 * CALL_TIMEOUT)
+            .await
+        {
+            // It runs an older version.
+            Ok(reply) if reply.status == StatusCode::NOT_FOUND => return Verdict::NoTable,
+            Ok(reply) => reply,
+            Err(error) => return Verdict::Silent(error.to_string()),
+        };
+        match serde_json::from_slice(&reply.body) {
+            Ok(JoinResponse::Welcome(epoch, number)) => self
+                .roster(&epoch, number)
+                .map_or(Verdict::OtherCluster, |it| Verdict::Welcome(Box::new(it), peer)),
+            Ok(JoinResponse::NoTable(name)) if name == self.config.cluster.name => Verdict::NoTable,
+            Ok(JoinResponse::NoTable(_)) => Verdict::OtherCluster,
+            Ok(JoinResponse::NotAdded) => Verdict::NotAdded,
+            Ok(JoinResponse::NotNow(why)) => Verdict::NotNow(format!("{peer} says: {why}")),
+            Err(_) => Verdict::Silent(format!(
+                "{peer} says: {}",
+                reason(&reply.body).unwrap_or(reply.status.to_string())
+            )),
+        }
+    }
+
+    fn roster(&self, epoch: &TableEpoch, number: u64) -> Option<Roster> {
+        let own = epoch.table().numbered(number)?.machine.clone();
+        if !self.has_number {
+            // The numbers that etcd's flags have given to the machines mean nothing.
+            return Roster::new(epoch.epoch().clone(), own, &[]);
+        }
+        let fits = own.nodes == self.own.line()?.nodes
+            && epoch.epoch().cluster == self.config.cluster.name;
+        Roster::new(epoch.epoch().clone(), own, &self.config.lines()?).filter(|_| fits)
+    }
+
+    /// A member that has lost its disk does not get the key again.
+    async fn check_key(&self, peer: &Address) -> Result<(), Failure> {
+        if self.has_number || !self.config.tls.ca_file.is_empty() {
+            return Ok(());
+        }
+        let client = anonymous_client(Tls::default()).showing(self.access()?.bearer());
+        if client
+            .get(peer, "/peer/users", CALL_TIMEOUT)
+            .await
+            .is_ok_and(|it| it.status == StatusCode::FORBIDDEN)
+        {
+            return Err(Failure::new(
+                Exit::Refused,
+                "this member has joined before, and has lost the key of the nodes",
+            )
+            .hint(
+                "copy node.key from the data directory of another member, or run `etcdctl member \
+                 remove` and `etcdctl member add`",
+            ));
+        }
+        Ok(())
+    }
+
+    fn not_added(&self, request: &JoinRequest) -> Failure {
+        let url = self.config.peer_url(&request.address);
+        if self.has_number {
+            return Failure::new(
+                Exit::Refused,
+                format!("the cluster does not list {}", self.own.name),
+            )
+            .hint("a removed machine needs a new folder from `paxosd init HOST --add`");
+        }
+        Failure::new(Exit::Refused, format!("the cluster has no such member at {url}")).hint(
+            format!("run `etcdctl member add NAME --peer-urls {url}`, and use what it prints"),
+        )
+    }
+
+    /// Reads the files again, because a key may have arrived.
+    fn access(&self) -> Result<Access, Failure> {
+        let found = access::read(self.config, self.config.named(&self.own.node_name(Role::Client)));
+        found.map(Access::new).map_err(|why| Failure::new(Exit::Error, why))
+    }
+}
+
+impl Verdict {
+    const fn weight(&self) -> u8 {
+        match self {
+            Self::Silent(_) => 0,
+            Self::OtherCluster => 1,
+            Self::NoTable => 2,
+            Self::NotAdded => 3,
+            Self::NotNow(_) => 4,
+            Self::Welcome(..) => 5,
+        }
+    }
+}
+
+impl Service for Callback {
+    async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
+        let result = match (request.uri().path(), request.method()) {
+            (CHECK_PATH, &Method::GET) => Ok(()),
+            (CHECK_PATH, &Method::POST) => self.take_key(&mut request).await,
+            _ => Err(Problem::unavailable(
+                "This machine waits to join its cluster",
+                Duration::from_secs(1),
+            )),
+        };
+        result.map_or_else(Problem::into_response, |()| {
+            json_answer(StatusCode::OK, &proof(&self.secret))
+        })
+    }
+
+    fn tls(&self) -> Tls {
+        self.tls.clone()
+    }
+}
+
+impl Callback {
+    /// The key is on disk before the response leaves, because the cluster sends it only once.
+    async fn take_key(&self, request: &mut Request<Incoming>) -> Result<(), Problem> {
+        let limit = BodyLimit {
+            name: "the limit of this call",
+            bytes_max: 16 << 10,
+            read_timeout: CALL_TIMEOUT,
+        };
+        let KeyDelivery { secret, keys } = parse_json(&read_json(request, &limit).await?)?;
+        if proof(&secret) != proof(&self.secret) {
+            return Err(Problem::forbidden("This machine has not asked you"));
+        }
+        let Some(file) = &self.key_file else { return Ok(()) };
+        let written = Replacement::of(file).and_then(|mut new| {
+            new.file.write_all(keys.as_bytes())?;
+            new.finish()
+        });
+        written.map_err(|error| Problem::unavailable(error.to_string(), PAUSE))
+    }
+}

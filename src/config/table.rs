@@ -1,0 +1,135 @@
+//! Converts between `machines:` and the table of machines in the log.
+
+use std::path::{Path, PathBuf};
+
+use serde_yaml::Mapping;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Config, ConfigError, MachineConfig, Url, rules};
+use crate::types::NodeId;
+use crate::types::machines::{Machine, PeerAddress};
+
+impl Config {
+    /// The name of the file in which `paxosd etcd` keeps its copy of the table.
+    pub(crate) const ROSTER_OF_FLAGS: &str = "member.roster";
+
+    /// Where the machine `name` keeps its copy of the table.
+    pub(crate) fn roster_file(&self, name: &str) -> PathBuf {
+        if self.is_from_flags() {
+            return Path::new(&self.source.file).with_file_name(Self::ROSTER_OF_FLAGS);
+        }
+        self.data_dir.join(format!("{name}.roster"))
+    }
+
+    /// The machines as a table has them. `None` unless all nodes share the ports of a machine.
+    pub(crate) fn lines(&self) -> Option<Vec<Machine>> {
+        let lines: Option<Vec<_>> = self.machines.iter().map(MachineConfig::line).collect();
+        lines.filter(|it| !it.is_empty())
+    }
+
+    /// This configuration with other machines. They keep the URLs that only the file has.
+    pub(crate) fn with_machines(&self, lines: &[Machine]) -> Self {
+        self.checked_with(lines).0
+    }
+
+    /// Why no configuration can have these machines, if none can.
+    pub(crate) fn fault_with(&self, lines: &[Machine]) -> Option<String> {
+        let (config, errors) = self.checked_with(lines);
+        errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
+    }
+
+    /// As [`Config::digest`], for a cluster with a table. The machines in its files may lag.
+    pub(crate) fn settings_digest(&self) -> u64 {
+        if self.callers.separate {
+            return self.with_machines(&[]).digest();
+        }
+        let mut settings: Mapping = serde_yaml::from_str(self.text()).unwrap_or_default();
+        settings.shift_remove("machines");
+        xxh3_64(serde_yaml::to_string(&settings).unwrap_or_default().as_bytes())
+    }
+
+    /// The URL of a peer port.
+    pub(crate) fn peer_url(&self, address: &PeerAddress) -> Url {
+        Url::at(address, self.scheme() == "https")
+    }
+
+    fn checked_with(&self, lines: &[Machine]) -> (Self, Vec<ConfigError>) {
+        let machine = |line: &Machine| {
+            MachineConfig::of_line(line, self.machines.iter().find(|it| it.number() == line.number))
+        };
+        let mut config = Self {
+            machines: lines.iter().map(machine).collect(),
+            nodes: Vec::new(),
+            ..self.clone()
+        };
+        let errors = config.expand_machines();
+        (config, errors)
+    }
+}
+
+impl MachineConfig {
+    /// The node ids of the machines 1, 2, 3, …
+    pub(crate) fn id_groups() -> Vec<[NodeId; 4]> {
+        (1..=Self::NUMBER_MAX).filter_map(|number| typed(Self::ids_of(number))).collect()
+    }
+
+    /// The `ids` that a file needs for `line`, unless they follow from its number.
+    pub(crate) fn ids_for(line: &Machine) -> Option<[u64; 4]> {
+        Some(line.nodes.map(|it| it.get().into())).filter(|ids| *ids != Self::ids_of(line.number))
+    }
+
+    /// This machine as a table has it. `None` if its nodes have ports of their own.
+    pub(crate) fn line(&self) -> Option<Machine> {
+        let port = self.open_peer_port().filter(|_| !self.has_node_ports())?;
+        Some(Machine {
+            number: self.number(),
+            name: self.name.clone(),
+            member_name: self.member_name.clone(),
+            nodes: typed(self.node_ids())?,
+            address: PeerAddress { host: self.host.clone(), port },
+            caller_port: self.port,
+            monitor_port: self.monitor_port,
+        })
+    }
+
+    fn of_line(line: &Machine, in_file: Option<&Self>) -> Self {
+        let [listen_urls, peer_listen_urls, monitor_listen_urls] =
+            in_file.map(|it| it.listen_lists().map(|(_, urls)| urls.clone())).unwrap_or_default();
+        Self {
+            name: line.name.clone(),
+            host: line.address.host.clone(),
+            number: Some(line.number),
+            ids: Self::ids_for(line),
+            port: line.caller_port,
+            peer_port: Some(line.address.port),
+            monitor_port: line.monitor_port,
+            api_ports: None,
+            monitor_ports: None,
+            member_name: line.member_name.clone(),
+            client_urls: in_file.map(|it| it.client_urls.clone()).unwrap_or_default(),
+            listen_urls,
+            peer_listen_urls,
+            monitor_listen_urls,
+        }
+    }
+}
+
+impl Url {
+    pub(crate) fn at(address: &PeerAddress, is_https: bool) -> Self {
+        Self { is_https, host: address.host.clone(), port: address.port }
+    }
+
+    pub(crate) fn peer_address(self) -> PeerAddress {
+        PeerAddress { host: self.host, port: self.port }
+    }
+
+    /// Of several peer URLs of a member, all members pick the one with the highest rank.
+    pub(crate) fn rank(&self) -> impl Ord + use<> {
+        (!self.is_loopback(), self.clone())
+    }
+}
+
+fn typed(ids: [u64; 4]) -> Option<[NodeId; 4]> {
+    let [proposer, acceptor, learner, client] = ids.map(|id| NodeId::new(id).ok());
+    Some([proposer?, acceptor?, learner?, client?])
+}

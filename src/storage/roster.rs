@@ -1,0 +1,94 @@
+//! The file in which a machine keeps its [`Roster`]: a line with a checksum, and one with JSON.
+
+use std::fs;
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use super::{DiskError, checkpoint, replace_file};
+use crate::paxos::machines::{Notes, Roster};
+use crate::types::machines::Table;
+use crate::types::{Batch, Epoch};
+
+/// An epoch with a table. In JSON it is its seal in base64, so that it keeps its digest.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct TableEpoch(Epoch);
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    notes: Notes,
+    epoch: TableEpoch,
+}
+
+impl TableEpoch {
+    pub(crate) fn new(epoch: Epoch) -> Option<Self> {
+        (epoch.machines.is_some() && epoch.has_members()).then_some(Self(epoch))
+    }
+
+    pub(crate) fn of(roster: &Roster) -> Self {
+        Self(roster.epoch().clone())
+    }
+
+    pub(crate) const fn epoch(&self) -> &Epoch {
+        &self.0
+    }
+
+    pub(crate) fn table(&self) -> &Table {
+        self.0.machines.as_ref().expect("it was made with a table")
+    }
+}
+
+impl From<TableEpoch> for String {
+    fn from(epoch: TableEpoch) -> Self {
+        STANDARD.encode(Batch::seal(&epoch.0).bytes())
+    }
+}
+
+impl TryFrom<String> for TableEpoch {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let epoch = STANDARD.decode(text).ok().and_then(|it| Batch::from_bytes(it.into()).sealed());
+        epoch.and_then(Self::new).ok_or("this is no epoch with a table of machines")
+    }
+}
+
+/// `None` if the file is missing or damaged. The acceptor and the learner have the epoch too.
+pub(crate) fn load(file: &Path) -> Option<Roster> {
+    let text = fs::read_to_string(file).ok()?;
+    let (_, json) = text.split_once('\n').filter(|(sum, json)| *sum == checksum(json))?;
+    let Stored { notes, epoch } = serde_json::from_str(json).ok()?;
+    Roster::stored(epoch.0, notes)
+}
+
+/// Replaces the file, unless it has this roster already. Without a roster, deletes it.
+pub(crate) fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
+    if load(file).as_ref() == roster {
+        return Ok(());
+    }
+    let Some(roster) = roster else {
+        return checkpoint::remove(file).map_err(DiskError::io("delete", file));
+    };
+    let stored = Stored { notes: roster.notes().clone(), epoch: TableEpoch::of(roster) };
+    let json = format!("{}\n", serde_json::json!(stored));
+    replace_file(file, format!("{}\n{json}", checksum(&json)).as_bytes())
+}
+
+/// Whether the acceptor or the learner of the machine `number` has files in `data_dir`. Without
+/// them its roster is void, because a restored cluster may be about to form.
+pub(crate) fn has_data(data_dir: &Path, number: u64) -> bool {
+    ["acceptor", "learner"].into_iter().any(|role| {
+        // A folder that cannot be listed may have data.
+        let folder = data_dir.join(format!("{role}{number}"));
+        let is_data = |name: std::ffi::OsString| name != "lost+found";
+        fs::read_dir(&folder)
+            .map_or(folder.exists(), |it| it.flatten().map(|it| it.file_name()).any(is_data))
+    })
+}
+
+fn checksum(json: &str) -> String {
+    format!("{:08x}", crc32c::crc32c(json.as_bytes()))
+}

@@ -1,0 +1,84 @@
+//! Machines that a call has added or moved, and that are not there yet.
+
+use super::{Findings, Kind, Picture, finding};
+use crate::survey::ask::{ACCESS, AskedNode};
+use crate::survey::cluster::Finding;
+use crate::survey::{MachineStage, TableMachine, TableReport};
+
+impl Picture<'_> {
+    /// The newest table of machines that a node knows.
+    pub(in crate::survey) fn table(&self) -> Option<&TableReport> {
+        self.nodes.iter().filter_map(|it| it.state()?.table.as_ref()).max_by_key(|it| it.epoch)
+    }
+
+    /// Replaces the findings about the single nodes of machines that do not vote.
+    pub(super) fn waiting_members(&self, found: &mut Findings) {
+        let Some(table) = self.table() else { return };
+        for member in &table.machines {
+            let machine = self.plan.machines.iter().find(|it| it.name == member.name);
+            let names = machine.map_or(&[][..], |it| &it.nodes);
+            let nodes: Vec<&AskedNode> = names.iter().filter_map(|it| self.named(it)).collect();
+            let Some(advice) = self.next_step(member) else { continue };
+            let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);
+            let is_replaced = |it: &Finding| {
+                kinds.contains(&&*it.kind) && it.nodes.iter().all(|it| names.contains(it))
+            };
+            found.certain.retain(|it| !is_replaced(it) || member.stage == MachineStage::Moving);
+            let text = format!("{}.", member.sentence());
+            found.certain.push(finding(Kind::MemberWaits, &nodes, text, advice));
+        }
+        found.doubtful.extend(self.sleepers(table.epoch));
+    }
+
+    /// A machine that knows none of the living refuses their certificates.
+    fn sleepers(&self, epoch: u64) -> Option<Finding> {
+        let is_behind = |seen: &&AskedNode| {
+            seen.fails(ACCESS)
+                || seen.state().is_some_and(|it| {
+                    it.is_cut_off && it.table.as_ref().is_none_or(|it| it.epoch < epoch)
+                })
+        };
+        let nodes: Vec<&AskedNode> = self.nodes.iter().filter(is_behind).collect();
+        let text = format!(
+            "{} refuses the others, or misses them. It may not know today's machines.",
+            self.whole(nodes.get(..1)?)
+        );
+        Some(finding(Kind::MemberWaits, &nodes, text, self.wake()))
+    }
+
+    /// Says how a machine that has missed changes finds the others.
+    fn wake(&self) -> &'static str {
+        if self.has_etcd_flags() {
+            "If it was down while the other members were replaced, restart it with today's members \
+             in `--initial-cluster`."
+        } else {
+            "If it was down while the other machines were replaced, give it a file with today's \
+             machines."
+        }
+    }
+
+    fn next_step(&self, TableMachine { id, name, stage, .. }: &TableMachine) -> Option<String> {
+        let (start, promote, remove) = if self.has_etcd_flags() {
+            let command = |verb| format!("etcdctl member {verb} {id}");
+            (
+                "with the flags that `etcdctl member add` has printed",
+                command("promote"),
+                command("remove"),
+            )
+        } else {
+            let command = |verb| format!("paxosd members {verb} {name}");
+            ("with its folder from `paxosd init`", command("add"), command("remove"))
+        };
+        Some(match stage {
+            MachineStage::Unstarted => {
+                format!("Start {name} {start}. If it is lost, run `{remove}`.")
+            }
+            MachineStage::CatchingUp => format!("Wait. If it is lost, run `{remove}`."),
+            MachineStage::NotVoting => format!("Run `{promote}`. Or take it out with `{remove}`."),
+            MachineStage::Moving => {
+                "Restart it there. Until then, its old address counts.".to_owned()
+            }
+            MachineStage::Voting => return None,
+        })
+    }
+}

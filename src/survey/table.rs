@@ -1,0 +1,58 @@
+//! The table of machines, as a node reports it.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TableReport {
+    pub(crate) epoch: u64,
+    pub(crate) machines: Vec<TableMachine>,
+    /// A digest of the node's file without its machines, which may lag.
+    pub(crate) settings: String,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TableMachine {
+    /// As `etcdctl` shows it.
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) member_name: Option<String>,
+    pub(crate) peer_url: String,
+    pub(crate) stage: MachineStage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MachineStage {
+    Unstarted,
+    CatchingUp,
+    NotVoting,
+    /// It votes, and its new address has not answered yet.
+    Moving,
+    Voting,
+}
+
+impl TableMachine {
+    pub(crate) fn sentence(&self) -> String {
+        format!("{} at {} {}", self.label(), self.peer_url, self.stage.words())
+    }
+
+    /// Its name, with that in etcd's API if it differs.
+    pub(crate) fn label(&self) -> String {
+        match self.member_name.as_ref().filter(|it| **it != self.name) {
+            Some(member) => format!("{} ({})", self.name, member.escape_debug()),
+            None => self.name.clone(),
+        }
+    }
+}
+
+impl MachineStage {
+    pub(crate) const fn words(self) -> &'static str {
+        match self {
+            Self::Unstarted => "has not started yet",
+            Self::CatchingUp => "votes when it has caught up",
+            Self::NotVoting => "does not vote",
+            Self::Moving => "does not answer at this new address yet",
+            Self::Voting => "votes",
+        }
+    }
+}
