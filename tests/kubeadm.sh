@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs paxosd with the flags, certificates and probes of kubeadm's manifest for etcd, and the API
-# server on it. Then that data grows to three machines, as docs/operate/etcd-flags.md says.
+# server on it. Then kubeadm's phases join a second and a third member, and remove the first.
 # Needs root. All runs in namespaces of its own, and ends with this script.
 set -euo pipefail
 
@@ -39,19 +39,37 @@ nodeRegistration: {name: cp$1}
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: v1.34.0
+controlPlaneEndpoint: 10.55.0.1:6443
 YAML
     kubeadm --rootfs "cp$1" init phase "${@:2}" --config /kubeadm.yaml >>kubeadm.log 2>&1
 }
 
-# of_pod NAME TEMPLATE: fields of the container in a manifest.
+# of_pod NUMBER NAME TEMPLATE: fields of the container in a manifest.
 of_pod() {
-    kubectl annotate --local -f "cp1/etc/kubernetes/manifests/$1.yaml" a=b \
-        -o go-template="{{with index .spec.containers 0}}$2{{end}}"
+    kubectl annotate --local -f "cp$1/etc/kubernetes/manifests/$2.yaml" a=b \
+        -o go-template="{{with index .spec.containers 0}}$3{{end}}"
 }
 
-command_of() { of_pod "$1" '{{range .command}}{{println .}}{{end}}' | sed "s|=/|=$work/cp1/|"; }
+command_of() { of_pod "$1" "$2" '{{range .command}}{{println .}}{{end}}' | sed "s|=/|=$work/cp$1/|"; }
 
-has_grown() { paxosd members --config cp1/cluster.yaml | grep 'vote: acceptor1, acceptor2, acceptor3'; }
+# start_member NUMBER: does what the kubelet does with the manifest of etcd.
+start_member() {
+    local etcd
+    soon test -s "cp$1/etc/kubernetes/manifests/etcd.yaml"
+    mapfile -t etcd < <(command_of "$1" etcd)
+    "${etcd[@]}" 2>"cp$1.log" &
+}
+
+# mirror NUMBER NAME: kubeadm finds the members by the annotations of such pods.
+mirror() {
+    sed "s/^  name: $2\$/&-cp$1/" "cp$1/etc/kubernetes/manifests/$2.yaml" | kubectl create -f -
+}
+
+ctl() {
+    local pki=cp1/etc/kubernetes/pki
+    etcdctl --endpoints https://10.55.0.3:2379 --cacert "$pki/etcd/ca.crt" \
+        --cert "$pki/apiserver-etcd-client.crt" --key "$pki/apiserver-etcd-client.key" "$@"
+}
 
 ip link set lo up
 for number in 1 2 3; do
@@ -59,53 +77,53 @@ for number in 1 2 3; do
     mkdir -p "cp$number/etc/kubernetes/pki/etcd"
 done
 phase 1 certs all
-phase 1 kubeconfig super-admin
+phase 1 kubeconfig all
 phase 1 etcd local
 phase 1 control-plane apiserver
 
-mapfile -t etcd < <(command_of etcd)
-"${etcd[@]}" 2>etcd.log &
+start_member 1
 first=$!
-port=$(of_pod etcd '{{(index .ports 0).containerPort}}')
+port=$(of_pod 1 etcd '{{(index .ports 0).containerPort}}')
 for probe in startup liveness readiness; do
-    soon curl -f "$(of_pod etcd "{{with .${probe}Probe.httpGet}}{{.host}}:$port{{.path}}{{end}}")"
+    soon curl -f "$(of_pod 1 etcd "{{with .${probe}Probe.httpGet}}{{.host}}:$port{{.path}}{{end}}")"
 done
-mapfile -t server < <(command_of kube-apiserver)
+mapfile -t server < <(command_of 1 kube-apiserver)
 "${server[@]}" 2>apiserver.log &
 soon kubectl get --raw /readyz
 soon kubectl create configmap before --from-literal color=blue
 echo 'The API server runs on paxosd.'
 
-"${etcd[@]}" --print-config >cp1/cluster.yaml
-kill "$first"
-wait "$first"
-paxosd run --config cp1/cluster.yaml --name cp1 2>cp1.log &
-first=$!
-soon kubectl get configmap before
-sed '/^machines:/a\
-- {name: cp2, number: 2, host: 10.55.0.2, port: 2379, peer_port: 2380}\
-- {name: cp3, number: 3, host: 10.55.0.3, port: 2379, peer_port: 2380}' cp1/cluster.yaml >three.yaml
+kubectl create serviceaccount default -n kube-system
+kubectl create -f - <<<'{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "cp1"}}'
+phase 1 upload-config all
+mirror 1 etcd
+mirror 1 kube-apiserver
+for ((write = 0; write < 1000; write++)); do
+    [[ ! -e enough ]] || break
+    ! kubectl create configmap "load-$write" >/dev/null || echo "load-$write" >>confirmed
+done &
+writer=$!
 for number in 2 3; do
-    name=cp$number
-    cp cp1/etc/kubernetes/pki/etcd/ca.* "$name/etc/kubernetes/pki/etcd"
-    phase "$number" certs etcd-server
-    phase "$number" certs etcd-peer
-    sed "s|/cp1/|/$name/|" three.yaml >"$name/cluster.yaml"
-    touch "$name/$name.joins"
-    PAXOSD__LISTEN_ADDRESS=10.55.0.$number \
-        paxosd run --config "$name/cluster.yaml" --name "$name" 2>"$name.log" &
+    cp cp1/etc/kubernetes/pki/etcd/ca.* "cp$number/etc/kubernetes/pki/etcd"
+    cp cp1/etc/kubernetes/admin.conf "cp$number/etc/kubernetes"
+    for certificate in server peer healthcheck-client; do phase "$number" certs "etcd-$certificate"; done
+    kubeadm --rootfs "cp$number" join phase control-plane-join etcd --control-plane \
+        --node-name "cp$number" --apiserver-advertise-address "10.55.0.$number" >>kubeadm.log 2>&1 &
+    joining=$!
+    start_member "$number"
+    wait "$joining"
+    mirror "$number" etcd
 done
-mv three.yaml cp1/cluster.yaml
-pki=$work/cp1/etc/kubernetes/pki
-export PAXOSD_CERT_FILE=$pki/etcd/peer.crt PAXOSD_KEY_FILE=$pki/etcd/peer.key
-soon has_grown
-soon paxosd why --config cp1/cluster.yaml
-kubectl create configmap after --from-literal color=green
+[[ $(ctl member list | grep -c 'started, cp.*false$') == 3 ]]
+ctl endpoint health --cluster
+touch enough
+wait "$writer"
+echo 'kubeadm has joined two members.'
 
-kill -9 "$first"
-soon etcdctl --endpoints https://10.55.0.3:2379 --cacert "$pki/etcd/ca.crt" \
-    --cert "$pki/apiserver-etcd-client.crt" --key "$pki/apiserver-etcd-client.key" \
-    get --prefix /registry/configmaps/default/
-grep -qa blue last.log
-grep -qa green last.log
-echo 'The two new machines serve its data without the first one.'
+kubeadm --rootfs cp1 reset phase remove-etcd-member >>kubeadm.log 2>&1
+kill -9 "$first" || true
+[[ $(ctl member list | cut -d, -f3 | sort | xargs) == 'cp2 cp3' ]]
+ctl put after removal
+ctl get --prefix /registry/configmaps/default/ --keys-only | sed 's|.*/||' | sort >kept
+[[ -s confirmed && -z $(sort confirmed - <<<before | comm -23 - kept) ]]
+echo 'kubeadm has removed the first member. The others have all confirmed writes.'

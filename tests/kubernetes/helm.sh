@@ -78,7 +78,8 @@ try_a_plain_cluster() {
     helm uninstall trial
 }
 
-# The chart and the program of the last release become these, with another user. Then tokens come.
+# The chart and the program of the last release become these, with another user. Then a machine is
+# replaced, and tokens come.
 upgrade_the_released_chart() {
     local pod
     kubectl delete pvc -l app.kubernetes.io/instance=trial
@@ -94,6 +95,8 @@ upgrade_the_released_chart() {
     soon 1 kubectl get statefulset trial -o 'jsonpath={.metadata.generation}'
     upgrade trial --wait --set image.tag=latest,platformAssignsUser=true \
         --set podSecurityContext.runAsUser=1000650000,podSecurityContext.fsGroup=1000650000
+    expect_members trial 3
+    kubectl delete pvc/data-trial-2 pod/trial-2
     expect_members trial 3
     refused 'tokens need three upgrades' upgrade trial --set tokensSecret=trial-tokens,config.api.tokens_file=
     shown 'mkdir -m 700 trial-secrets'

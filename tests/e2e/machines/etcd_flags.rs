@@ -59,8 +59,6 @@ fn members_keep_their_first_list_and_a_wiped_one_joins_again() {
         let last: &Value = &server.ask("/v3/cluster/member/list", &json!({}))["members"][2];
         last["clientURLs"] == url(c.port) && last["peerURLs"] == url(c.peer_port)
     });
-    let refused = server.ask("/v3/cluster/member/add", &json!({})).to_string();
-    assert!(refused.contains("--print-config"), "{refused}");
 
     site.kill("m3");
     fs::remove_dir_all(site.path("m3.etcd")).unwrap();

@@ -30,16 +30,22 @@ impl Member {
         });
         let cluster =
             places.clone().map(|(name, _, peer)| format!("{name}={}", url(peer))).join(",");
+        let more = format!("--initial-cluster {cluster} --initial-cluster-token secret");
+        places.map(|(name, port, peer_port)| Self::at(name, (scheme, port, peer_port), &more))
+    }
+
+    pub(super) fn at(
+        name: String,
+        (scheme, port, peer_port): (&str, u16, u16),
+        more: &str,
+    ) -> Self {
+        let [client, peer] = [port, peer_port].map(|port| format!("{scheme}://127.0.0.1:{port}"));
         let tls = if scheme == "https" { TLS_FLAGS } else { "" };
-        places.map(|(name, port, peer_port)| {
-            let (client, peer) = (url(port), url(peer_port));
-            let flags = format!(
-                "--name {name} --listen-client-urls {client} --advertise-client-urls {client} \
-                 --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
-                 --initial-cluster {cluster} --initial-cluster-token secret {tls}"
-            );
-            Self { name, port, peer_port, flags }
-        })
+        let flags = format!(
+            "--name {name} --listen-client-urls {client} --advertise-client-urls {client} \
+             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} {more} {tls}"
+        );
+        Self { name, port, peer_port, flags }
     }
 
     /// Starts paxosd under the name `etcd`.

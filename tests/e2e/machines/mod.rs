@@ -2,9 +2,11 @@
 
 mod archive;
 mod busy;
+mod calls;
 mod certificates;
 mod etcd_flags;
 mod etcd_restore;
+mod init_calls;
 mod logins;
 mod member;
 mod moving;

@@ -36,6 +36,9 @@ impl Year {
     fn holds(&self, condition: &str, finding: &Finding, has_acted: bool) -> bool {
         let first = |text| self.hosts_in(text).remove(0);
         match condition {
+            "it is lost" if finding.kind == "member_waits" => {
+                !self.hosts.exists(&first(&finding.text))
+            }
             "this lasts" | "it is lost" => true,
             "that does not help" => !has_acted || self.last_advice == finding.advice,
             "this file is right" => self.hosts.has_file(&first(&finding.text)),
@@ -91,7 +94,8 @@ impl Year {
         match self.hosts.desk.run(&line) {
             Ok(printed) if line.starts_with("init ") => {
                 // The new machine starts first.
-                let (for_new, for_others) = printed.split_at(printed.find("Then copy").unwrap());
+                let (for_new, for_others) =
+                    printed.split_at(printed.find("Then copy").unwrap_or(printed.len()));
                 for name in carry_out(&mut self.hosts, for_new) {
                     self.hosts.start(&name);
                 }

@@ -1,0 +1,362 @@
+//! etcd's calls add, promote, move and remove members that start with etcd's flags.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle, sleep};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use testkit::http::Http;
+
+use super::etcd_flags::{CERTIFY, shell};
+use super::logins::{enable, must, paxosd};
+use super::member::Member;
+use super::site::{Site, text};
+use crate::released;
+use crate::rights::base64;
+
+#[test]
+fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
+    let mut group = Group::of::<1>("http");
+    let load = Load::on(&group);
+    for name in ["b", "c"] {
+        let (new, id) = group.announce(name, true);
+        assert_eq!(group.listed(&new)["name"], Value::Null);
+        group.refuses("promote", &json!({ "ID": id }), "in sync with leader");
+        group.why("has not started yet");
+        group.start(new);
+        group.why("etcdctl member promote");
+        group.site.wait("it is promoted", || {
+            group.ask("promote", &json!({ "ID": id }))["error"].is_null()
+        });
+        group.refuses("promote", &json!({ "ID": id }), "can only promote a learner member");
+        group.wait_until_healthy();
+    }
+    group.why("All is well.");
+    let (last, url) = (&group.members[2], group.url(group.members[2].peer_port));
+    let status = must(&last.serving(&group.site), "maintenance/status", &json!({}));
+    assert_eq!(status["header"]["member_id"], group.listed(last)["ID"]);
+    group.refuses("add", &json!({ "peerURLs": [url] }), "Peer URLs already exists");
+    group.refuses("add", &json!({ "peerURLs": ["b"] }), "URLs are invalid");
+    for _ in 0..2 {
+        let id = group.remove(0);
+        group.refuses("remove", &json!({ "ID": id }), "member not found");
+    }
+    let id = &group.listed(&group.members[0])["ID"];
+    group.refuses("remove", &json!({ "ID": id }), "not enough started members");
+    load.check(&group);
+}
+
+#[test]
+fn a_dead_member_is_replaced_and_then_all_move_to_https() {
+    let mut group = Group::of::<3>("http");
+    group.site.kill("m3");
+    let id = &group.listed(&group.members[1])["ID"];
+    group.why("member remove c");
+    group.refuses("remove", &json!({ "ID": id }), "unhealthy cluster");
+    group.replace(2, "a4");
+
+    // A member with its old flags and the new one are a quorum.
+    group.stop_all();
+    for at in [0, 2] {
+        group.members[at].start(&mut group.site, "");
+    }
+    group.members[2].assert_has_key(&group.site);
+
+    group.stop_all();
+    let tls =
+        "--peer-cert-file peer.crt --peer-key-file peer.key --peer-trusted-ca-file peer-ca.crt";
+    for member in &group.members {
+        let url = format!("https://127.0.0.1:{}", member.peer_port);
+        member.start(&mut group.site, &format!("--listen-peer-urls {url} {tls}"));
+    }
+    group.wait_until_healthy();
+    group.scheme = "https";
+    assert_eq!(group.listed(&group.members[2])["name"], "a4");
+}
+
+#[test]
+fn all_members_get_new_addresses_before_the_first_one_moves() {
+    let mut group = Group::of::<3>("http");
+    let load = Load::on(&group);
+    let ports = [(); 3].map(|()| group.site.reserved.take());
+    for (member, port) in group.members.iter().zip(ports) {
+        group.must(
+            "update",
+            &json!({ "ID": group.listed(member)["ID"], "peerURLs": [group.url(port)] }),
+        );
+    }
+    group.why("Restart it there.");
+    for (at, port) in ports.into_iter().enumerate() {
+        let member = &mut group.members[at];
+        group.site.kill(&member.name);
+        member.flags = member.flags.replace(&member.peer_port.to_string(), &port.to_string());
+        member.start(&mut group.site, "");
+        group.wait_until_healthy();
+    }
+    group.why("All is well.");
+    load.check(&group);
+}
+
+#[test]
+fn only_an_added_member_gets_the_key_and_only_once() {
+    let mut group = Group::of::<2>("http");
+    let refusal =
+        |group: &Group, member: &Member| text(&group.site.run(&format!("etcd {}", member.flags)));
+    let stranger = group.plan("x");
+    assert!(refusal(&group, &stranger).contains("etcdctl member add"));
+    let (new, _) = group.announce("c", false);
+    let asked = json!({ "address": { "host": "127.0.0.1", "port": new.peer_port }, "secret": "a" });
+    let answer =
+        Http::default().to(group.members[0].peer_port).post("/members/join", &asked).unwrap();
+    assert!(answer.json["not_now"].is_string(), "{}", answer.json);
+    group.start(new);
+    group.wait_until_healthy();
+    assert!((group.site.log("m1") + &group.site.log("m2")).contains("send the key of the nodes"));
+
+    group.wipe(2);
+    assert!(refusal(&group, &group.members[2]).contains("copy node.key"));
+    group.members[2].start(&mut group.site, "--initial-cluster-token secret");
+    group.wait_until_healthy();
+
+    enable(&group.members[0].serving(&group.site));
+    group.refuses("add", &json!({ "peerURLs": [group.url(1)] }), "user name is empty");
+}
+
+#[test]
+fn why_names_a_key_that_was_given_out_before_the_users_were_enabled() {
+    let mut group = Group::of::<1>("http");
+    group.announce("b", true);
+    let root = enable(&group.members[0].serving(&group.site));
+    group.site.wait("it warns", || paxosd(&group.site, &root, "why").contains("Replace the key"));
+}
+
+#[test]
+fn a_member_that_slept_while_all_others_were_replaced_finds_them() {
+    let mut group = Group::of::<3>("https");
+    group.site.kill("m3");
+    let sleeper = group.members.remove(2);
+    for name in ["d", "e"] {
+        let (new, _) = group.announce(name, false);
+        group.start(new);
+        group.wait_until_healthy();
+        group.remove(0);
+    }
+    group.start(sleeper);
+    group.wait_until_healthy();
+
+    // A damaged copy of the table costs nothing.
+    group.site.kill("d");
+    shell(&group.site, "sed -i s/machine4/machine9/ d.etcd/member.roster");
+    group.members[0].start(&mut group.site, "");
+    group.wait_until_healthy();
+}
+
+#[test]
+#[ignore = "needs some minutes"]
+fn thirty_members_are_replaced_in_a_row_under_load() {
+    let mut group = Group::of::<3>("http");
+    let load = Load::on(&group);
+    for turn in 0..30 {
+        group.replace(turn % 2, &format!("n{turn}"));
+    }
+    group.why("All is well.");
+    load.check(&group);
+}
+
+#[test]
+#[ignore = "needs the last release"]
+fn members_of_the_last_release_upgrade_and_then_replace_one() {
+    let (mut site, old) = (Site::new(), released::program("30bc9f6"));
+    shell(&site, &format!("mkdir old; ln -s {} old/etcd", old.display()));
+    let (members, old) = (Member::all::<3>(&mut site, "m", "http"), site.path("old/etcd"));
+    for member in &members {
+        member.start_program(&mut site, &old, "");
+    }
+    let mut group = Group::running(site, members.into(), "http");
+    for at in 0..3 {
+        group.site.kill(&group.members[at].name);
+        group.members[at].start(&mut group.site, "");
+        group.wait_until_healthy();
+        if at < 2 {
+            group.refuses("remove", &json!({ "ID": 12 }), "not all machines run a version");
+        }
+    }
+    group.replace(2, "d");
+    group.members[2].assert_has_key(&group.site);
+}
+
+/// A cluster and its operator, who calls the first member.
+struct Group {
+    site: Site,
+    members: Vec<Member>,
+    scheme: &'static str,
+    /// Where the load goes.
+    ports: Arc<Mutex<Vec<u16>>>,
+    /// The ports of wiped members. New ones take them, so addresses are used again.
+    free: Vec<(u16, u16)>,
+}
+
+impl Group {
+    fn of<const N: usize>(scheme: &'static str) -> Self {
+        let mut site = Site::new();
+        shell(&site, CERTIFY);
+        let members = Member::all::<N>(&mut site, "m", scheme);
+        for member in &members {
+            member.start(&mut site, "");
+        }
+        Self::running(site, members.into(), scheme)
+    }
+
+    fn running(site: Site, members: Vec<Member>, scheme: &'static str) -> Self {
+        members[0].put(&site);
+        let group = Self { site, members, scheme, ports: Arc::default(), free: Vec::new() };
+        group.wait_until_healthy();
+        group
+    }
+
+    fn url(&self, port: u16) -> String {
+        format!("{}://127.0.0.1:{port}", self.scheme)
+    }
+
+    fn ask(&self, call: &str, body: &Value) -> Value {
+        self.members[0].serving(&self.site).ask(&format!("/v3/cluster/member/{call}"), body)
+    }
+
+    fn must(&self, call: &str, body: &Value) -> Value {
+        must(&self.members[0].serving(&self.site), &format!("cluster/member/{call}"), body)
+    }
+
+    fn refuses(&self, call: &str, body: &Value, why: &str) {
+        let answer = self.ask(call, body);
+        assert!(answer["error"].as_str().is_some_and(|it| it.contains(why)), "{call}: {answer}");
+    }
+
+    fn listed(&self, member: &Member) -> Value {
+        let (all, url) = (self.must("list", &json!({})), self.url(member.peer_port));
+        all["members"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|it| it["peerURLs"][0] == *url)
+            .unwrap()
+            .clone()
+    }
+
+    fn why(&self, wanted: &str) {
+        let line = format!("why --url {}", self.url(self.members[0].port));
+        self.site.wait_until(&line, |it| {
+            it.split_whitespace().collect::<Vec<_>>().join(" ").contains(wanted)
+        });
+    }
+
+    /// A member with the flags that `etcdctl member add` prints. They have no token.
+    fn plan(&mut self, name: &str) -> Member {
+        let ports = &mut self.site.reserved;
+        let (port, peer_port) = self.free.pop().unwrap_or_else(|| (ports.take(), ports.take()));
+        let all =
+            self.members.iter().map(|it| (&*it.name, it.peer_port)).chain([(name, peer_port)]);
+        let all: Vec<_> = all.map(|(name, port)| format!("{name}={}", self.url(port))).collect();
+        let more = format!("--initial-cluster {} --initial-cluster-state existing", all.join(","));
+        Member::at(name.to_owned(), (self.scheme, port, peer_port), &more)
+    }
+
+    fn announce(&mut self, name: &str, is_learner: bool) -> (Member, Value) {
+        let new = self.plan(name);
+        let added = self.must(
+            "add",
+            &json!({ "peerURLs": [self.url(new.peer_port)], "isLearner": is_learner }),
+        );
+        (new, added["member"]["ID"].clone())
+    }
+
+    fn start(&mut self, member: Member) {
+        member.start(&mut self.site, "");
+        self.members.push(member);
+    }
+
+    /// Removes a member, and wipes it at once. Returns its id.
+    fn remove(&mut self, at: usize) -> Value {
+        let id = self.listed(&self.members[at])["ID"].clone();
+        self.must("remove", &json!({ "ID": id }));
+        self.wipe(at);
+        let old = self.members.remove(at);
+        self.free.push((old.port, old.peer_port));
+        id
+    }
+
+    fn replace(&mut self, at: usize, name: &str) {
+        self.remove(at);
+        let (new, _) = self.announce(name, false);
+        self.start(new);
+        self.wait_until_healthy();
+    }
+
+    fn wipe(&mut self, at: usize) {
+        let name = &self.members[at].name;
+        if self.site.running.contains_key(name) {
+            self.site.kill(name);
+        }
+        fs::remove_dir_all(self.site.path(&format!("{name}.etcd"))).unwrap();
+    }
+
+    fn stop_all(&mut self) {
+        while let Some(name) = self.site.running.keys().next().cloned() {
+            self.site.kill(&name);
+        }
+    }
+
+    /// As `etcdctl endpoint health` does.
+    fn wait_until_healthy(&self) {
+        *self.ports.lock().unwrap() = self.members.iter().map(|it| it.port).collect();
+        for member in &self.members {
+            let read = || {
+                member.serving(&self.site).ask("/v3/kv/range", &json!({ "key": base64("health") }))
+            };
+            self.site.wait(&format!("{} votes", member.name), || read()["error"].is_null());
+        }
+    }
+}
+
+/// A caller that writes new keys at all members in turn, and keeps the confirmed ones.
+struct Load(JoinHandle<BTreeSet<String>>);
+
+impl Load {
+    fn on(group: &Group) -> Self {
+        let ports = Arc::downgrade(&group.ports);
+        Self(thread::spawn(move || {
+            let (http, mut confirmed) = (Http::default(), BTreeSet::new());
+            let port_for =
+                |turn| ports.upgrade()?.lock().unwrap().iter().copied().cycle().nth(turn);
+            for (turn, port) in (0..usize::MAX).map_while(port_for).enumerate() {
+                let key = base64(&format!("load/{turn}"));
+                if http
+                    .to(port)
+                    .post("/v3/kv/put", &json!({ "key": key }))
+                    .is_ok_and(|it| it.status == 200)
+                {
+                    confirmed.insert(key);
+                }
+                sleep(Duration::from_millis(5));
+            }
+            confirmed
+        }))
+    }
+
+    fn check(self, group: &Group) {
+        group.ports.lock().unwrap().clear();
+        let confirmed = self.0.join().unwrap();
+        assert!(confirmed.len() > 10, "{confirmed:?}");
+        let range = json!({ "key": base64("load/"), "range_end": base64("load0") });
+        for member in &group.members {
+            let found = must(&member.serving(&group.site), "kv/range", &range);
+            let keys = found["kvs"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|it| it["key"].as_str().unwrap().to_owned());
+            assert_eq!(confirmed.difference(&keys.collect()).next(), None, "at {}", member.name);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! `paxosd init` adds and replaces machines by a call, so the others keep their files.
+
+use std::fs;
+use std::path::Path;
+
+use super::etcd_flags::shell;
+use super::site::{Site, text};
+use crate::released;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_paxosd");
+const FIRST: [&str; 3] = ["machine1", "machine2", "machine3"];
+const ADMIN_FILE: &str = "paxosd-cluster/admin/cluster.yaml";
+
+#[test]
+fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
+    let mut site = cluster(Path::new(PROGRAM));
+    site.kill("machine3");
+
+    // The response is lost, and the command is repeated.
+    let before = fs::read(site.path(ADMIN_FILE)).unwrap();
+    site.ok("init 127.0.0.13 --replace machine3");
+    fs::write(site.path(ADMIN_FILE), &before).unwrap();
+    site.wait_for("why", "has not started yet");
+    add(&mut site, "127.0.0.13 --replace machine3", "machine4");
+    // These commands have the first file too.
+    site.wait_for_members(&[1, 2, 4]);
+
+    site.ok("members lead machine2");
+    add(&mut site, "127.0.0.15 --replace machine2", "machine5");
+    site.wait_for_members(&[1, 4, 5]);
+    site.kill("machine2");
+    site.kill("machine1");
+    launch(&mut site, Path::new(PROGRAM), "machine1");
+    site.wait_for_members(&[1, 4, 5]);
+    assert_eq!(fs::read(site.path("machine1/cluster.yaml")).unwrap(), before);
+
+    let file = fs::read_to_string(site.path(ADMIN_FILE)).unwrap();
+    fs::write(site.path("cluster.yaml"), &file).unwrap();
+    let edited: String = file.split_inclusive('\n').filter(|it| !it.contains("machine1")).collect();
+    fs::write(site.path("machine4/cluster.yaml"), &edited).unwrap();
+    site.wait_for("why", "removes acceptor1");
+    fs::write(site.path("machine5/cluster.yaml"), &edited).unwrap();
+    site.wait_for("logs proposer4 --limit 1000", "the machines machine4 (votes), machine5 (votes)");
+    site.kill("machine1");
+    site.ok("members remove machine4");
+    site.kill("machine4");
+    site.wait_for("keys get hello", "world");
+}
+
+#[test]
+fn after_an_unknown_outcome_init_does_not_fall_back_to_the_file() {
+    let site = Site::new();
+    site.ok("init 127.0.0.11");
+    fs::write(site.path("paxosd-cluster/admin/adding"), "").unwrap();
+    let failed = site.run("init 127.0.0.12 --add");
+    assert_eq!(failed.status.code(), Some(5), "{}", text(&failed));
+    fs::remove_file(site.path("paxosd-cluster/admin/adding")).unwrap();
+    assert!(site.ok("init 127.0.0.12 --add").contains("all machines need the new file"));
+}
+
+#[test]
+#[ignore = "needs the last release"]
+fn machines_of_the_last_release_upgrade_and_then_replace_one() {
+    let mut site = cluster(&released::program("30bc9f6"));
+    for name in FIRST {
+        site.kill(name);
+        launch(&mut site, Path::new(PROGRAM), name);
+        site.wait_for("status", "3 of 3 machines healthy");
+    }
+    site.wait_for_members(&[1, 2, 3]);
+    add(&mut site, "127.0.0.14 --replace machine3", "machine4");
+    site.wait_for_members(&[1, 2, 4]);
+    site.wait_for("keys get hello", "world");
+}
+
+/// Three machines that `program` has prepared and runs. The administrator's file has their ports.
+fn cluster(program: &Path) -> Site {
+    let mut site = Site::new();
+    shell(&site, &format!("{} init 127.0.0.11 127.0.0.12 127.0.0.13", program.display()));
+    site.start(&[]);
+    fs::copy(site.path("cluster.yaml"), site.path(ADMIN_FILE)).unwrap();
+    for name in FIRST {
+        shell(&site, &format!("mv paxosd-cluster/{name} .; cp cluster.yaml {name}"));
+        launch(&mut site, program, name);
+    }
+    site.wait_for("why", "All is well.");
+    site.ok("keys put hello world --timeout-ms 60000");
+    site
+}
+
+fn add(site: &mut Site, words: &str, name: &str) {
+    let printed = site.ok(&format!("init {words}"));
+    assert!(printed.contains(name) && !printed.contains("Then copy"), "{printed}");
+    shell(site, &format!("mv paxosd-cluster/{name} ."));
+    launch(site, Path::new(PROGRAM), name);
+}
+
+fn launch(site: &mut Site, program: &Path, name: &str) {
+    site.launch(program, name, &site.path(name));
+}
