@@ -72,8 +72,10 @@ ctl() {
 }
 
 ip link set lo up
+# kubeadm looks for an address outside the loopback device.
+ip link add lan up type veth peer name wire
 for number in 1 2 3; do
-    ip address add "10.55.0.$number" dev lo
+    ip address add "10.55.0.$number" dev lan
     mkdir -p "cp$number/etc/kubernetes/pki/etcd"
 done
 phase 1 certs all
@@ -107,7 +109,7 @@ for number in 2 3; do
     cp cp1/etc/kubernetes/pki/etcd/ca.* "cp$number/etc/kubernetes/pki/etcd"
     cp cp1/etc/kubernetes/admin.conf "cp$number/etc/kubernetes"
     for certificate in server peer healthcheck-client; do phase "$number" certs "etcd-$certificate"; done
-    kubeadm --rootfs "cp$number" join phase control-plane-join etcd --control-plane \
+    kubeadm --rootfs "cp$number" join phase control-plane-join etcd --control-plane --v=5 \
         --node-name "cp$number" --apiserver-advertise-address "10.55.0.$number" >>kubeadm.log 2>&1 &
     joining=$!
     start_member "$number"

@@ -41,7 +41,7 @@ pub(super) const PEER_LINE: &str = "peer: ";
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// How long a peer may be silent while another one says that there is no table.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// How long the peers may say that the machine was not added. They may not have heard of it yet.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
@@ -126,6 +126,10 @@ impl Joining<'_> {
                 Verdict::Welcome(roster, peer) => {
                     return self.check_key(&peer).await.map(|()| Some(*roster));
                 }
+                // A call has added it, so either that peer lags, or the cluster was restored.
+                Verdict::NoTable
+                    if self.has_number
+                        && refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSED_MAX => {}
                 Verdict::NoTable => return Ok(None),
                 Verdict::NotAdded | Verdict::OtherCluster => {
                     if refused_at.get_or_insert_with(Instant::now).elapsed() > REFUSED_MAX {

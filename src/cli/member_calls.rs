@@ -22,6 +22,7 @@ pub(super) enum CallFailure {
     NotApplied(String),
     /// The leader does not allow this change.
     Refused(String),
+    NoSuchMachine,
     Unknown(String),
 }
 
@@ -59,6 +60,7 @@ pub(super) async fn call(
             | CallRefusal::Format
             | CallRefusal::FilesDiffer),
         ) => Err(CallFailure::NotApplied(why.to_string())),
+        Err(CallRefusal::NotFound) => Err(CallFailure::NoSuchMachine),
         Err(why) => Err(CallFailure::Refused(why.to_string())),
         Ok(epoch) => {
             epoch.ok_or_else(|| CallFailure::NotApplied("it has changed nothing".to_owned()))
@@ -89,6 +91,9 @@ impl From<CallFailure> for Failure {
             }
             CallFailure::Refused(why) => {
                 Self::new(Exit::Refused, why).hint("`paxosd members` shows the machines")
+            }
+            CallFailure::NoSuchMachine => {
+                CallFailure::Refused(CallRefusal::NotFound.to_string()).into()
             }
             CallFailure::Unknown(why) => {
                 Self::new(Exit::Unknown, format!("the machines may have changed: {why}"))

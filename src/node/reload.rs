@@ -96,17 +96,23 @@ impl Watcher {
     async fn follow_roster(&mut self) {
         let (running, roster) = (self.shared.config(), self.shared.roster());
         let machines = roster.as_ref().map(Roster::machines);
-        if std::mem::replace(&mut self.machines, machines) == self.machines {
+        if machines == self.machines {
             return;
         }
         let Ok(file) = self.reloads.origin.parse(running.text().to_owned()) else { return };
-        if roster::applied(&file, roster.as_ref()).lines() != running.lines() {
+        let new = roster::applied(&file, roster.as_ref());
+        if new.lines() != running.lines() {
             self.judged = Ok(running.text().to_owned());
-            self.follow(&file, None).await;
+            // If a certificate cannot be read now, the next look tries again.
+            if !self.follow(&new, self.waits_for.clone()).await && self.waits_for.is_some() {
+                return;
+            }
         }
+        self.machines = machines;
     }
 
     async fn look(&mut self) {
+        self.follow_roster().await;
         let (origin, file) = (self.reloads.origin.clone(), &self.shared.neighbours.file);
         let Some(found) = file.get(SETTLE, move || origin.read()).await else { return };
         if found == self.judged {
@@ -140,8 +146,13 @@ impl Watcher {
         self.shared.removing_file.send_replace(removing.map(Config::listing));
         match parsed {
             Ok(new) => {
-                self.shared.note_file(&new);
-                self.follow(&new, known).await;
+                let whole = roster::applied(&new, self.shared.roster_with(&new).as_ref());
+                // A refused file is no edit, unless its only fault is that it removes this machine.
+                if self.follow(&whole, known).await
+                    || self.is_removed_by(&new) && gossip::seeds(&new).is_ok()
+                {
+                    self.shared.note_file(&new);
+                }
             }
             Err(errors) => self.refuse("invalid", &lines(&errors)),
         }
@@ -153,9 +164,9 @@ impl Watcher {
             && new.nodes.iter().all(|node| node.id != self.shared.me.id)
     }
 
-    async fn follow(&mut self, new: &Config, known: Option<String>) {
+    /// Returns whether the node has accepted `new`.
+    async fn follow(&mut self, new: &Config, known: Option<String>) -> bool {
         let running = self.shared.config();
-        let new = &roster::applied(new, self.shared.roster().as_ref());
         let followed = self
             .reloads
             .origin
@@ -163,11 +174,15 @@ impl Watcher {
             .and_then(|its| running.follow(new, &self.shared.me, &its));
         let followed = match followed {
             Ok(followed) => followed,
-            Err(errors) => return self.refuse("refused", &lines(&errors)),
+            Err(errors) => {
+                self.refuse("refused", &lines(&errors));
+                return false;
+            }
         };
         // The file's own checks do not cover the rule about hosts, and other files.
         if let Err(error) = gossip::seeds(&followed.config) {
-            return self.refuse("invalid", &error.to_string());
+            self.refuse("invalid", &error.to_string());
+            return false;
         }
         self.waits_for = unusable(&followed.config, &self.shared.me).await;
         match &self.waits_for {
@@ -175,6 +190,7 @@ impl Watcher {
             Some(why) => self.refuse("invalid", why),
             None => self.apply(followed),
         }
+        self.waits_for.is_none()
     }
 
     fn refuse(&self, result: &'static str, why: &str) {

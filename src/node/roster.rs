@@ -7,7 +7,7 @@ use super::Shared;
 use crate::config::{Config, MachineConfig};
 use crate::paxos::machines::Roster;
 use crate::storage::roster;
-use crate::types::{Epoch, Role};
+use crate::types::{Ballot, Epoch, Role};
 
 /// Empty until a call has made the cluster's table of machines.
 pub(crate) type SharedRoster = watch::Sender<Option<Roster>>;
@@ -45,6 +45,15 @@ impl Shared {
         self.roster.borrow().clone()
     }
 
+    /// Whether the leader with `ballot`, or a later one, has sealed the newest table.
+    pub(super) fn has_sealed(&self, ballot: Ballot) -> bool {
+        self.roster
+            .borrow()
+            .as_ref()
+            .and_then(|it| it.epoch().succession)
+            .is_some_and(|it| it.ballot >= ballot)
+    }
+
     /// Takes the table of `epoch`, if it is news. The epoch must have begun in this cluster.
     pub(crate) fn take_table(&self, epoch: &Epoch) {
         let config = self.config();
@@ -60,7 +69,14 @@ impl Shared {
         });
     }
 
-    /// The file has changed. One node of the machine tells the roster, so versions keep their order.
+    /// The roster as it will be if the node accepts `file`.
+    pub(super) fn roster_with(&self, file: &Config) -> Option<Roster> {
+        let mut roster = self.roster()?;
+        note_file(&mut roster, file);
+        Some(roster)
+    }
+
+    /// The file has changed. Only one node tells the roster, so versions keep their order.
     pub(super) fn note_file(&self, file: &Config) {
         if self.me.role == Role::Proposer {
             self.change_roster(|roster| roster.iter_mut().for_each(|it| note_file(it, file)));

@@ -98,6 +98,8 @@ pub struct Shared {
 pub(crate) struct SeenLeader {
     pub(super) ballot: Ballot,
     at: Instant,
+    /// Whether the leader has only gone on after its own change of the table of machines.
+    pub(crate) is_continued: bool,
 }
 
 /// The inboxes of the proposer and the gateway of this node.
@@ -202,14 +204,22 @@ impl Shared {
     /// Notes that a ballot leads. This is only a hint, for gossip and for people.
     pub fn see_leader(&self, ballot: Ballot) {
         let at = self.clock.now();
+        let mut is_continued = false;
         let is_news = self.leader.send_if_modified(|leader| {
             let known = leader.map(|seen| seen.ballot);
             if Some(ballot) >= known {
-                *leader = Some(SeenLeader { ballot, at });
+                is_continued = leader.is_some_and(|seen| {
+                    if seen.ballot == ballot {
+                        seen.is_continued
+                    } else {
+                        seen.ballot.proposer == ballot.proposer && self.has_sealed(seen.ballot)
+                    }
+                });
+                *leader = Some(SeenLeader { ballot, at, is_continued });
             }
             Some(ballot) > known
         });
-        if is_news {
+        if is_news && !is_continued {
             self.metrics.leader_change();
         }
     }
@@ -224,7 +234,7 @@ impl Shared {
     /// be reached.
     #[must_use]
     pub fn leader(&self) -> Option<Ballot> {
-        let SeenLeader { ballot, at } = (*self.leader.borrow())?;
+        let SeenLeader { ballot, at, .. } = (*self.leader.borrow())?;
         let timeout = Duration::from_millis(self.config().election.timeout_ms) * LEADER_TIMEOUTS;
         let leader = ballot.proposer.node();
         let can_be_reached = leader == self.me.id

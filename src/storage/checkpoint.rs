@@ -199,7 +199,8 @@ pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), Dis
 
 /// The same for a file outside the directories of the nodes.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-    let dir = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let path = std::path::absolute(path).map_err(DiskError::io("find", path))?;
+    let dir = path.parent().unwrap_or(&path);
     make_directory(dir)?;
     replace(dir, &path.file_name().unwrap_or_default().to_string_lossy(), &[bytes])
 }

@@ -93,6 +93,9 @@ async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {
     loop {
         tokio::select! {
             Ok(()) = leader.changed() => {
+                if leader.borrow().is_some_and(|it| it.is_continued) {
+                    continue;
+                }
                 let mut past = past.lock().unwrap_or_else(PoisonError::into_inner);
                 note(&mut past.leader_changes, shared.clock.now());
             }

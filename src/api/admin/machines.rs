@@ -80,6 +80,10 @@ impl MembersService {
         Origin::name_object(Some(call.to_string()));
         let response = self.run(CallRequest { call, has_begun: None }, timeout).await?;
         match response.result {
+            Ok(_) if self.shared.roster().is_some_and(|it| !it.edit().is_empty()) => {
+                Err(Problem::conflict("The members have changed meanwhile")
+                    .hint("look at GET /members, and decide again"))
+            }
             Ok(_) => self.members().await,
             Err(_) if response.is_unknown() => Err(in_doubt("The change is not over yet")),
             Err(why) => {

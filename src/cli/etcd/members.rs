@@ -156,9 +156,20 @@ impl Members {
     }
 
     /// This member listens at `address`. That changes the table only if it is alone.
-    pub(super) fn move_itself(&mut self, address: PeerAddress) {
+    fn move_itself(&mut self, address: PeerAddress) {
         if let Some(roster) = &mut self.roster {
             roster.on_flag(roster.own().number, address);
+        }
+    }
+
+    /// A lone member calls itself at `address`. Loopback replaces no address that others can call.
+    pub(super) fn follow_listener(&mut self, address: PeerAddress) {
+        let new = Url::at(&address, false);
+        if let [old] = &self.machines(false)[..]
+            && old.url != new
+            && (old.url.is_loopback() || !new.is_loopback())
+        {
+            self.move_itself(address);
         }
     }
 

@@ -27,7 +27,7 @@ use self::members::Members;
 use super::args::{EtcdArgs, RunArgs};
 use super::exit::{Exit, Failure};
 use super::{daemon, output};
-use crate::config::{Client, Config, Env, MachineConfig, Url};
+use crate::config::{Client, Config, Env, MachineConfig};
 
 /// The first lines of the file.
 const HEAD: &str = "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
@@ -63,11 +63,8 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     }
     let _lock = lock.map_or_else(|| dir.lock(), Ok)?;
     let own = config.machine(&members.own_machine());
-    if let Some(line) = own.and_then(MachineConfig::line).filter(|it| {
-        members.is_alone()
-            && members.machines(false).iter().all(|old| old.url != Url::at(&it.address, false))
-    }) {
-        members.move_itself(line.address);
+    if let Some(line) = own.and_then(MachineConfig::line) {
+        members.follow_listener(line.address);
     }
     dir.store(&members, &mut flags, (text, &env))?;
     if let Some(own) = own {

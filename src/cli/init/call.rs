@@ -87,7 +87,12 @@ async fn add_one(admin: &Path, old: &Config, new: NewMachine) -> Result<Machine,
     let proposers: Vec<_> =
         proposers.iter().map(|it| endpoint_of(it, old.api_entrance(it), &env)).collect();
     let id = new.id;
-    let epoch = call(&client, &proposers, MemberCall::Add(new), TIMEOUT).await?;
+    let add = |new| call(&client, &proposers, MemberCall::Add(new), TIMEOUT);
+    let epoch = match add(new.clone()).await {
+        // A command has removed it already.
+        Err(CallFailure::NoSuchMachine) => add(NewMachine { replaces: None, ..new }).await?,
+        added => added?,
+    };
     let machine = epoch.table().member(id).map(|it| it.machine.clone());
     machine.ok_or_else(|| CallFailure::Unknown("the response lacks the new machine".to_owned()))
 }

@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::config::{Config, MachineConfig};
+use crate::gossip::Host;
 use crate::http::{Address, ClientError};
 use crate::node::Shared;
 use crate::node::gossip::{Call, GossipHandle};
@@ -95,7 +96,8 @@ async fn ask(
         Ok(reply) if reply.status == StatusCode::NOT_FOUND => {
             CallResponse { result: Err(CallRefusal::Format), has_begun: false }
         }
-        Ok(reply) => serde_json::from_slice(&reply.body).unwrap_or(no_leader(true)),
+        Ok(reply) => serde_json::from_slice(&reply.body)
+            .unwrap_or(no_leader(!reply.status.is_client_error())),
         Err(error) => no_leader(!matches!(error, ClientError::NotSent { .. })),
     }
 }
@@ -140,17 +142,15 @@ async fn agreed_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
     first_table(&epoch, (&file, MachineConfig::id_groups()), &view.published(MACHINES_KEY))
 }
 
-/// A removed machine keeps the key. And before `auth enable`, any caller can add one and get it.
+/// A removed machine keeps the key. And before `auth enable`, any caller can add or move one.
 fn exposed_key(shared: &Shared, call: &MemberCall) -> Option<u32> {
     let guard = shared.access.guard();
     let is_exposed = match call {
         MemberCall::Remove(_) => true,
         MemberCall::Add(new) => new.replaces.is_some() || !guard.are_users_enabled(),
         MemberCall::Edit(_, edit) => edit.values().any(Option::is_none),
-        MemberCall::Read
-        | MemberCall::Start(..)
-        | MemberCall::Promote(_)
-        | MemberCall::Update(..) => false,
+        MemberCall::Read | MemberCall::Start(..) | MemberCall::Promote(_) => false,
+        MemberCall::Update(..) => !guard.are_users_enabled(),
     };
     guard.keys.as_ref()?.fingerprints().next().filter(|_| is_exposed)
 }
@@ -181,10 +181,24 @@ pub(crate) fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String
 }
 
 fn fault_beside(config: &Config, table: &Table, line: &Machine) -> Option<String> {
+    if let Err(error) = line.address.host.parse::<Host>() {
+        return Some(error.to_string());
+    }
     if line.address.port == 0 || config.peer_url(&line.address).is_everywhere() {
         return Some("other machines cannot call this address".to_owned());
     }
     let others = table.entries.iter().map(|it| &it.machine);
+    let is_local = |it: &&Machine| config.peer_url(&it.address).is_loopback();
+    if table.numbered(line.number).is_none()
+        && !is_local(&line)
+        && others.clone().all(|it| is_local(&it))
+    {
+        return Some(
+            "the members have loopback addresses, which the new one cannot call; change them \
+             first, such as with `etcdctl member update`"
+                .to_owned(),
+        );
+    }
     let beside = others.filter(|it| {
         it.number != line.number && it.address.host.eq_ignore_ascii_case(&line.address.host)
     });

@@ -52,7 +52,7 @@ pub(crate) struct JoinRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case", tag = "verdict", content = "detail")]
 pub(crate) enum JoinResponse {
     /// The table of this epoch has the machine, with this number.
     Welcome(TableEpoch, u64),
@@ -101,6 +101,11 @@ async fn welcome(
     let shown = shown.map_err(|error| format!("it cannot call this machine back: {error}"))?;
     if serde_json::from_slice(&shown.body).ok() != Some(proof(&request.secret)) {
         return Err(format!("another process answers at {to}"));
+    }
+    // A number is never ambiguous, and the quorum may need this very machine.
+    if let Some(roster) = shared.roster().filter(|_| request.number.is_some() && entry.has_started)
+    {
+        return Ok(JoinResponse::Welcome(TableEpoch::of(&roster), entry.machine.number));
     }
     // An older table may have a removed machine at this address.
     let mut epoch = confirmed(shared, MemberCall::Read).await?;

@@ -12,7 +12,7 @@ use testkit::http::Http;
 use super::etcd_flags::{CERTIFY, shell};
 use super::logins::{enable, must, paxosd};
 use super::member::Member;
-use super::site::{Site, text};
+use super::site::Site;
 use crate::released;
 use crate::rights::base64;
 
@@ -35,10 +35,13 @@ fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
     }
     group.why("All is well.");
     let (last, url) = (&group.members[2], group.url(group.members[2].peer_port));
-    let status = must(&last.serving(&group.site), "maintenance/status", &json!({}));
+    let status =
+        Http::default().to(last.port).post("/v3/maintenance/status", &json!({})).unwrap().json;
     assert_eq!(status["header"]["member_id"], group.listed(last)["ID"]);
     group.refuses("add", &json!({ "peerURLs": [url] }), "Peer URLs already exists");
     group.refuses("add", &json!({ "peerURLs": ["b"] }), "URLs are invalid");
+    group.refuses("add", &json!({ "peerURLs": ["http://etcd_4:2380"] }), "etcd_4");
+    group.refuses("add", &json!({ "peerURLs": ["http://far.invalid:2380"] }), "member update");
     for _ in 0..2 {
         let id = group.remove(0);
         group.refuses("remove", &json!({ "ID": id }), "member not found");
@@ -102,15 +105,16 @@ fn all_members_get_new_addresses_before_the_first_one_moves() {
 #[test]
 fn only_an_added_member_gets_the_key_and_only_once() {
     let mut group = Group::of::<2>("http");
-    let refusal =
-        |group: &Group, member: &Member| text(&group.site.run(&format!("etcd {}", member.flags)));
+    let refusal = |group: &Group, member: &Member| {
+        shell(&group.site, &format!("! timeout 60 ./etcd {} 2>&1", member.flags))
+    };
     let stranger = group.plan("x");
     assert!(refusal(&group, &stranger).contains("etcdctl member add"));
     let (new, _) = group.announce("c", false);
     let asked = json!({ "address": { "host": "127.0.0.1", "port": new.peer_port }, "secret": "a" });
     let answer =
         Http::default().to(group.members[0].peer_port).post("/members/join", &asked).unwrap();
-    assert!(answer.json["not_now"].is_string(), "{}", answer.json);
+    assert_eq!(answer.json["verdict"], "not_now");
     group.start(new);
     group.wait_until_healthy();
     assert!((group.site.log("m1") + &group.site.log("m2")).contains("send the key of the nodes"));
@@ -120,8 +124,13 @@ fn only_an_added_member_gets_the_key_and_only_once() {
     group.members[2].start(&mut group.site, "--initial-cluster-token secret");
     group.wait_until_healthy();
 
-    enable(&group.members[0].serving(&group.site));
-    group.refuses("add", &json!({ "peerURLs": [group.url(1)] }), "user name is empty");
+    let anybody = group.members[0].serving(&group.site);
+    enable(&anybody);
+    let refused = anybody
+        .log_in("ann", "first")
+        .unwrap()
+        .ask("/v3/cluster/member/add", &json!({ "peerURLs": [group.url(1)] }));
+    assert_eq!(refused["error"], "etcdserver: permission denied");
 }
 
 #[test]

@@ -37,6 +37,16 @@ fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
     let file = fs::read_to_string(site.path(ADMIN_FILE)).unwrap();
     fs::write(site.path("cluster.yaml"), &file).unwrap();
     let edited: String = file.split_inclusive('\n').filter(|it| !it.contains("machine1")).collect();
+    fs::write(
+        site.path("machine4/cluster.yaml"),
+        format!("{edited}limits: {{sessions_max: 777}}\n"),
+    )
+    .unwrap();
+    site.wait_for("logs proposer4 --limit 1000", "777");
+    assert!(
+        site.ok("get proposer4 /members").replace(' ', "").contains(r#""file":null"#),
+        "a refused file is no edit"
+    );
     fs::write(site.path("machine4/cluster.yaml"), &edited).unwrap();
     site.wait_for("why", "removes acceptor1");
     fs::write(site.path("machine5/cluster.yaml"), &edited).unwrap();
@@ -44,6 +54,8 @@ fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
     site.kill("machine1");
     site.ok("members remove machine4");
     site.kill("machine4");
+    add(&mut site, "127.0.0.16 --replace machine4", "machine6");
+    site.wait_for_members(&[5, 6]);
     site.wait_for("keys get hello", "world");
 }
 

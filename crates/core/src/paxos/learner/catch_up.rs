@@ -467,10 +467,13 @@ impl Learner {
         }
         let before = self.delivered_slot();
         let has_more = next_slot.is_some();
-        // The window does not apply: a page is bounded, and what is dropped here would come again.
+        // A page is bounded, and votes beyond the window would only come again. But after a gap or
+        // in a pause, one page after the other would pile up.
+        let is_of_use = trimmed_slot <= before && !self.mending.is_paused;
+        let window_end = before.next().plus(self.window_slots());
         for accepted in votes {
             self.catch_up.aim(accepted.slot);
-            if accepted.slot <= before || self.mending.is_paused {
+            if accepted.slot <= before || accepted.slot >= window_end && !is_of_use {
                 continue;
             }
             let Accepted { slot, ballot, ref batch } = accepted;

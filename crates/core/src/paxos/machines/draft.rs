@@ -85,13 +85,16 @@ impl Draft {
     fn add(&mut self, new: &NewMachine) -> Result<(), CallRefusal> {
         let table = &mut self.table;
         let model = new.replaces.map_or(table.entries.last(), |number| table.numbered(number));
-        let model = &model.ok_or(CallRefusal::NotFound)?.machine;
+        let Entry { machine: model, replaces, .. } = model.ok_or(CallRefusal::NotFound)?;
+        // The replaced machine may itself still wait to replace others.
+        let replaces =
+            new.replaces.map_or(Vec::new(), |number| [&replaces[..], &[number]].concat());
         if table.at(&new.address).is_some_and(|it| Some(it.machine.number) != new.replaces) {
             return Err(CallRefusal::AddressTaken);
         }
         let last = if planted(Bug::ReuseNumber) { model.number } else { table.last_number };
-        let mut names =
-            (new.number_min.max(last + 1)..=NUMBER_MAX).map(|it| (it, format!("machine{it}")));
+        let mut names = (new.number_min.min(NUMBER_MAX / 2).max(last + 1)..=NUMBER_MAX)
+            .map(|it| (it, format!("machine{it}")));
         let unused =
             names.find(|(_, name)| table.entries.iter().all(|it| it.machine.name != *name));
         let ((number, name), &nodes) = unused.zip(table.free.first()).ok_or(CallRefusal::Full)?;
@@ -101,7 +104,7 @@ impl Draft {
             self.members.acceptors.insert(machine.acceptor());
         }
         table.called = Some(table.called.as_ref().map_or(number, |it| *it.start())..=number);
-        let (is_automatic, replaces) = (!new.is_learner, Vec::from_iter(new.replaces));
+        let is_automatic = !new.is_learner;
         table.insert(Entry { id: new.id, machine, has_started: false, is_automatic, replaces });
         Ok(())
     }

@@ -115,12 +115,16 @@ impl Roster {
             self.notes.edit.insert(old.number, None);
         }
         for line in file.iter().filter(|line| !before.contains(line)) {
-            // A change in the line of a removed machine does not bring it back.
-            let is_removed = line_of(&before, line.number).is_some()
-                && self.table.numbered(line.number).is_none()
-                && !self.notes.edit.contains_key(&line.number);
-            if !is_removed {
-                self.set(line.clone());
+            let pending = self.edit().get(&line.number).and_then(Option::as_ref);
+            let current = pending.or(self.table.numbered(line.number).map(|it| &it.machine));
+            match (line_of(&before, line.number), current) {
+                // A change in the line of a removed machine does not bring it back.
+                (Some(_), None) => {}
+                // Nor does a change of another field bring back an old address.
+                (Some(old), Some(current)) if old.address == line.address => {
+                    self.set(Machine { address: current.address.clone(), ..line.clone() });
+                }
+                (Some(_) | None, _) => self.set(line.clone()),
             }
         }
         self.drop_void_lines();
@@ -150,14 +154,18 @@ impl Roster {
     /// The machines to dial and to admit, with this one.
     #[must_use]
     pub fn machines(&self) -> Vec<Machine> {
-        let Notes { edit, former, .. } = &self.notes;
+        let Notes { edit, former, file, .. } = &self.notes;
         let started =
             self.table.entries.iter().filter(|it| it.has_started || planted(Bug::DialBeforeStart));
         let of_table = started.map(|entry| {
             let address = former.get(&entry.machine.number).unwrap_or(&entry.machine.address);
             Machine { address: address.clone(), ..entry.machine.clone() }
         });
-        let all: Vec<Machine> = edit.values().flatten().cloned().chain(of_table).collect();
+        // This machine may have slept through the start of one that its file lists.
+        let unstarted =
+            self.table.entries.iter().filter(|it| !it.has_started).map(|it| &it.machine);
+        let of_file = edit.values().flatten().chain(unstarted.filter(|it| file.contains(it)));
+        let all: Vec<Machine> = of_file.cloned().chain(of_table).collect();
         let mut machines = vec![self.own_among(&all)];
         for machine in all {
             if machines.iter().all(|it| it.number != machine.number && !it.clashes_with(&machine)) {

@@ -65,8 +65,50 @@ fn a_changed_flag_counts_here_at_once_and_until_the_table_moves_that_machine() {
     assert_eq!(roster.machines()[1], moved);
 }
 
+#[test]
+fn the_successor_of_a_waiting_machine_replaces_what_that_would_have() {
+    let epoch = epoch();
+    let mut draft = Draft::of(&epoch, epoch.machines.as_ref().unwrap());
+    for number in [4, 5] {
+        draft.apply(&replacing(number - 1, number), false).unwrap();
+    }
+    draft.apply(&MemberCall::Start(MemberId(105), None), false).unwrap();
+    draft.promote(MemberId(105)).unwrap();
+    assert!(draft.table.entries.iter().map(|it| it.machine.number).eq([1, 2, 5]));
+}
+
+#[test]
+fn a_machine_that_seems_not_to_have_started_is_admitted_if_the_file_lists_it() {
+    let mut draft = Draft::of(&epoch(), &epoch().machines.unwrap());
+    draft.apply(&replacing(3, 4), false).unwrap();
+    let new = draft.table.numbered(4).unwrap().machine.clone();
+    let mut roster =
+        Roster::new(Epoch { machines: Some(draft.table.into()), ..epoch() }, line(1), &[]).unwrap();
+    assert!(!roster.machines().contains(&new));
+    roster.on_file(&[line(1), line(2), new.clone()]);
+    assert!(roster.machines().contains(&new) && roster.edit().is_empty());
+}
+
+#[test]
+fn an_edit_of_another_field_keeps_the_address_of_the_table() {
+    let lagging = Machine { address: line(9).address, ..line(2) };
+    let mut roster = Roster::new(epoch(), line(1), std::slice::from_ref(&lagging)).unwrap();
+    roster.on_file(&[Machine { monitor_port: Some(8000), ..lagging }]);
+    assert_eq!(roster.machines()[1], Machine { monitor_port: Some(8000), ..line(2) });
+}
+
+fn replacing(old: u64, new: u64) -> MemberCall {
+    MemberCall::Add(NewMachine {
+        id: MemberId(100 + new),
+        address: line(new).address,
+        is_learner: false,
+        replaces: Some(old),
+        number_min: 0,
+    })
+}
+
 fn epoch() -> Epoch {
-    let table = Table::of_file(&[1, 2, 3].map(line), vec![line(4).nodes]);
+    let table = Table::of_file(&[1, 2, 3].map(line), vec![line(4).nodes, line(5).nodes]);
     Epoch { machines: Some(table.into()), ..successor(&fixture::epoch(), &[2, 6, 10], 9) }
 }
 

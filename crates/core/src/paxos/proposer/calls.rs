@@ -117,6 +117,14 @@ impl Proposer {
         if next == present {
             return Ok(Some(epoch.clone()));
         }
+        // An edit that waits for new machines goes on in the first table.
+        if let Some(record) = self.file().and_then(|it| it.record) {
+            for entry in next.table.entries.iter_mut().filter(|it| !it.id.is_from_call()) {
+                let acceptor = entry.machine.acceptor();
+                entry.is_automatic = !next.members.acceptors.contains(&acceptor)
+                    && record.listing.role_of(acceptor.node()).is_none();
+            }
+        }
         next.table.exposed_key = calling.exposed_key.or(next.table.exposed_key);
         if next.promoted.as_ref().is_some_and(|it| !self.is_ready(it)) {
             return Err(CallRefusal::Behind);

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::paxos::machines::Draft;
 use crate::types::machines::{SealedTable, Table};
 use crate::types::{
     AcceptorId, Batch, Bug, Epoch, FormatVersion, Instant, LearnerId, Listing, Membership, NodeId,
@@ -481,7 +482,9 @@ impl Proposer {
             learners: change.members.learners,
             limits: present.limits,
             succession: Some(succession),
-            machines: change.table.or_else(|| present.machines.clone()),
+            machines: change
+                .table
+                .or_else(|| Some(Draft::of(present, present.machines.as_ref()?).table.into())),
         };
         leading.propose_alone(Batch::seal(&epoch));
         leading.is_sealed = true;
