@@ -56,13 +56,15 @@ command_of() { of_pod "$1" "$2" '{{range .command}}{{println .}}{{end}}' | sed "
 start_member() {
     local etcd
     soon test -s "cp$1/etc/kubernetes/manifests/etcd.yaml"
-    mapfile -t etcd < <(command_of "$1" etcd)
+    # The members share one loopback device here.
+    mapfile -t etcd < <(command_of "$1" etcd | sed "s|//127.0.0.1:|//127.0.0.$1:|")
     "${etcd[@]}" 2>"cp$1.log" &
 }
 
 # mirror NUMBER NAME: kubeadm finds the members by the annotations of such pods.
 mirror() {
-    sed "s/^  name: $2\$/&-cp$1/" "cp$1/etc/kubernetes/manifests/$2.yaml" | kubectl create -f -
+    sed -e "s/^  name: $2\$/&-cp$1/" -e "s/^spec:/&\n  nodeName: cp$1/" \
+        "cp$1/etc/kubernetes/manifests/$2.yaml" | kubectl create -f -
 }
 
 ctl() {
@@ -97,19 +99,21 @@ echo 'The API server runs on paxosd.'
 
 kubectl create serviceaccount default -n kube-system
 kubectl create -f - <<<'{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "cp1"}}'
+kubectl annotate node cp1 kubeadm.alpha.kubernetes.io/cri-socket=unix:///run/none.sock
 phase 1 upload-config all
 mirror 1 etcd
 mirror 1 kube-apiserver
 for ((write = 0; write < 1000; write++)); do
     [[ ! -e enough ]] || break
     ! kubectl create configmap "load-$write" >/dev/null || echo "load-$write" >>confirmed
+    sleep 0.2
 done &
 writer=$!
 for number in 2 3; do
     cp cp1/etc/kubernetes/pki/etcd/ca.* "cp$number/etc/kubernetes/pki/etcd"
     cp cp1/etc/kubernetes/admin.conf "cp$number/etc/kubernetes"
     for certificate in server peer healthcheck-client; do phase "$number" certs "etcd-$certificate"; done
-    kubeadm --rootfs "cp$number" join phase control-plane-join etcd --control-plane --v=5 \
+    kubeadm --rootfs "cp$number" join phase etcd-join --control-plane \
         --node-name "cp$number" --apiserver-advertise-address "10.55.0.$number" >>kubeadm.log 2>&1 &
     joining=$!
     start_member "$number"
