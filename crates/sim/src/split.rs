@@ -98,7 +98,13 @@ impl World {
     /// Whether a change of members has ended after the cut, and left the group without a quorum.
     fn is_outdated(&self, group: &Group) -> bool {
         let tally: Tally = group.acceptors.iter().copied().map(AcceptorId).collect();
-        let quorum = self.leader().and_then(|(_, epoch)| epoch.quorum().ok());
+        // The cut may also keep the new members from electing a leader.
+        let known = || {
+            let Host::Proposer(host) = self.host(group.proposer)? else { return None };
+            host.proposer.formed().cloned()
+        };
+        let epoch = self.leader().map(|(_, epoch)| epoch).or_else(known);
+        let quorum = epoch.and_then(|epoch| epoch.quorum().ok());
         quorum.is_some_and(|it| !it.is_phase1(&tally) || !it.is_phase2(&tally))
     }
 

@@ -30,3 +30,9 @@ fn a_catch_up_from_votes_neither_waits_for_a_dead_learner_nor_repeats_pages() {
         assert!(violation.is_none(), "seed {seed}: {violation:?}");
     }
 }
+
+#[test]
+fn a_partition_demands_no_progress_of_members_that_have_just_left() {
+    let violation = runner::run(424_286_288_237, false).violation;
+    assert!(violation.is_none(), "{violation:?}");
+}
