@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hyper::StatusCode;
+use hyper::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
@@ -15,6 +15,7 @@ use super::findings::Credentials;
 use super::limits::Used;
 use super::measured::Measured;
 use super::{PendingEdit, TIMEOUT, Target};
+use crate::http::client::Fault;
 use crate::http::link::Twin;
 use crate::http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
 use crate::types::Role;
@@ -209,7 +210,7 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 /// Asks `target` for its state, its health and its metrics.
 pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> AskedNode {
     let path = target.path("/view-logs?limit=0&brief=true");
-    let answer = match client.get(&target.ask_at, &path, timeout).await {
+    let answer = match client.exchange(&target.ask_at, &path, Request::default(), timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
             Ok(Report::new(vec![Check::failed(ACCESS, detail)], None, State::default(), ""))
@@ -235,12 +236,11 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
             }
         }
         // TLS has failed. The node runs, so it would not help to start it.
-        Err(ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. })
-            if cause.contains(" certificate") =>
-        {
-            Ok(Report::new(vec![Check::failed(ACCESS, &cause)], None, State::default(), ""))
-        }
-        Err(error) => Err(Silence::of(error)),
+        Err(Fault {
+            error: ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. },
+            is_certificate: true,
+        }) => Ok(Report::new(vec![Check::failed(ACCESS, &cause)], None, State::default(), "")),
+        Err(fault) => Err(Silence::of(fault.error)),
     };
     AskedNode { target, answer }
 }

@@ -72,8 +72,22 @@ impl ClientError {
     }
 }
 
+/// A [`ClientError`], with what only its text would tell.
+#[derive(Debug)]
+pub(crate) struct Fault {
+    pub(crate) error: ClientError,
+    /// Whether one side has refused the certificate of the other.
+    pub(crate) is_certificate: bool,
+}
+
+impl From<ClientError> for Fault {
+    fn from(error: ClientError) -> Self {
+        Self { error, is_certificate: false }
+    }
+}
+
 /// The text of `error` with all its causes. The errors of hyper say little without them.
-pub(super) fn with_causes(error: &impl std::error::Error) -> String {
+pub(crate) fn with_causes(error: &impl std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

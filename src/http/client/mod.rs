@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::checked::{Checked, Connection};
 use self::connector::Connector;
 pub use self::error::ClientError;
-use self::error::with_causes;
+pub(crate) use self::error::{Fault, with_causes};
 pub use self::outgoing::CONTINUE;
 use self::outgoing::Outgoing;
 pub(crate) use self::shared::SharedPool;
@@ -38,7 +38,7 @@ use super::body::{self, Body, CollectError};
 use super::duplex::{self, Duplex};
 use super::identity::{self, ClusterId, OtherCluster};
 use super::shared_ports::SharedPorts;
-use super::tls::{Tls, why_refused};
+use super::tls::{Tls, is_about_certificate, why_refused};
 
 /// Headers that concern one connection and are not passed on (RFC 9110 §7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] =
@@ -197,6 +197,17 @@ impl HttpClient {
         request: Request<Full<Bytes>>,
         after: Duration,
     ) -> Result<Reply, ClientError> {
+        self.exchange(to, path, request, after).await.map_err(|fault| fault.error)
+    }
+
+    /// As [`HttpClient::call`], with more about an error.
+    pub(crate) async fn exchange(
+        &self,
+        to: &Address,
+        path: &str,
+        request: Request<Full<Bytes>>,
+        after: Duration,
+    ) -> Result<Reply, Fault> {
         let (to, path) = &self.shared_ports.locate(to, path);
         let deadline = Instant::now() + after;
         let late = |_| ClientError::Timeout { to: to.clone(), after };
@@ -232,7 +243,8 @@ impl HttpClient {
         let deadline = Instant::now() + after;
         let answer = timeout_at(deadline, self.open(to, path, request))
             .await
-            .map_err(|_| ClientError::Timeout { to: to.clone(), after })??;
+            .map_err(|_| ClientError::Timeout { to: to.clone(), after })?
+            .map_err(|fault| fault.error)?;
         let (mut head, body) = answer.into_parts();
         for name in HOP_BY_HOP.iter().chain(&identity::NAMES) {
             head.headers.remove(name);
@@ -249,7 +261,7 @@ impl HttpClient {
         let broken = |cause: String| ClientError::Broken { to: to.clone(), cause };
         let mut request = Request::new(Full::default());
         duplex::name_protocol(request.headers_mut());
-        let answer = self.send(to, path, request).await?;
+        let answer = self.send(to, path, request).await.map_err(|fault| fault.error)?;
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(broken(format!("it answers {}", answer.status())));
         }
@@ -265,12 +277,13 @@ impl HttpClient {
         uri(scheme, to, path)
     }
 
-    async fn open(
+    /// Sends `request` to exactly this address, without a timeout.
+    pub(crate) async fn open(
         &self,
         to: &Address,
         path: &str,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Incoming>, ClientError> {
+    ) -> Result<Response<Incoming>, Fault> {
         for name in HOP_BY_HOP {
             request.headers_mut().remove(name);
         }
@@ -282,7 +295,7 @@ impl HttpClient {
         to: &Address,
         path: &str,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Incoming>, ClientError> {
+    ) -> Result<Response<Incoming>, Fault> {
         *request.uri_mut() = self
             .uri(to, path)
             .ok_or_else(|| ClientError::NoUri { to: to.clone(), path: path.to_owned() })?;
@@ -295,11 +308,13 @@ impl HttpClient {
         let answer = self.pool.request(Outgoing::of(request)).await.map_err(|error| {
             let cause = why_refused(&error).unwrap_or_else(|| with_causes(&error));
             let to = to.clone();
-            if error.is_connect() {
+            let is_certificate = is_about_certificate(&error);
+            let error = if error.is_connect() {
                 ClientError::NotSent { to, cause }
             } else {
                 ClientError::Broken { to, cause }
-            }
+            };
+            Fault { error, is_certificate }
         })?;
         let Some(cluster) = &self.cluster else { return Ok(answer) };
         let is_read = method == Method::GET && !answer.status().is_server_error();

@@ -41,6 +41,7 @@ pub use self::certificate::{AllowedPeers, Certificate, Issuers, ListedNode};
 pub use self::current::{Outdated, Tls};
 pub(crate) use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
+pub(super) use self::refusal::is_about_certificate;
 pub use self::refusal::why_refused;
 use self::refusal::{cause, fault, is_about_time};
 use self::verifier::Explaining;

@@ -71,6 +71,11 @@ pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
     Some(text.to_owned())
 }
 
+/// Whether one side has refused the certificate of the other.
+pub(in crate::http) fn is_about_certificate(error: &(dyn StdError + 'static)) -> bool {
+    why_refused(error).is_some() && !matches!(cause(error), Some(rustls::Error::InvalidMessage(_)))
+}
+
 /// Faults that the library tells only by their names, and the words for them.
 const OTHER_FAULTS: [(&str, &str); 7] = [
     (
