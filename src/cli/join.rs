@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hyper::body::Incoming;
+use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -45,6 +46,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// How long the peers may say that the machine was not added. They may not have heard of it yet.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
+
+const AUTO_TLS: &str = "with --peer-auto-tls, copy node.key from the data directory of a member, \
+                        and start again";
 
 /// A machine that asks for its place in the table.
 pub(super) struct Joining<'a> {
@@ -222,14 +226,18 @@ impl Joining<'_> {
 
     async fn ask(&self, tls: Tls, peer: Address, request: &JoinRequest) -> Verdict {
         let (path, body) = (format!("/proposer{PATH}"), json!(request).to_string());
-        let reply = match anonymous_client(tls)
-            .post_json(&peer, &path, body.into(), 3 * CALL_TIMEOUT)
-            .await
+        let mut post = Request::new(body.into());
+        *post.method_mut() = Method::POST;
+        post.headers_mut().insert(CONTENT_TYPE, http::body::JSON);
+        let reply = match anonymous_client(tls).exchange(&peer, &path, post, 3 * CALL_TIMEOUT).await
         {
             // It runs an older version.
             Ok(reply) if reply.status == StatusCode::NOT_FOUND => return Verdict::NoTable,
             Ok(reply) => reply,
-            Err(error) => return Verdict::Silent(error.to_string()),
+            Err(fault) if fault.is_certificate && !self.has_number => {
+                return Verdict::Silent(format!("{}\n  hint: {AUTO_TLS}", fault.error));
+            }
+            Err(fault) => return Verdict::Silent(fault.error.to_string()),
         };
         match serde_json::from_slice(&reply.body) {
             Ok(JoinResponse::Welcome(epoch, number)) => self

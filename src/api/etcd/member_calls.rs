@@ -38,7 +38,7 @@ impl Etcd {
         }
         self.check_admin_calls()?;
         let id = MemberId::from_random(shared.random_u64());
-        let call = read_call(rpc, format, body, id)?;
+        let call = read_call(rpc, format, body, id, shared.config().scheme())?;
         Origin::name_object(Some(call.to_string()));
         address_fault(shared, &call).map_or(Ok(()), |why| Err(Error::invalid(why)))?;
         // The caller should get the reason before its own deadline.
@@ -61,15 +61,27 @@ impl Etcd {
     }
 }
 
-/// A new member gets the `id`.
-fn read_call(rpc: Rpc, format: Format, body: &Bytes, id: MemberId) -> Result<MemberCall, Error> {
+/// A new member gets the `id`. All peers use the `scheme`.
+fn read_call(
+    rpc: Rpc,
+    format: Format,
+    body: &Bytes,
+    id: MemberId,
+    scheme: &str,
+) -> Result<MemberCall, Error> {
     Ok(if rpc == Rpc::MemberAdd {
         let request: MemberAddRequest = format.read(body)?;
         let (address, is_learner) = (address_of(&request.peerURLs)?, request.isLearner);
         MemberCall::Add(NewMachine { id, address, is_learner, replaces: None, number_min: 0 })
     } else if rpc == Rpc::MemberUpdate {
         let request: MemberUpdateRequest = format.read(body)?;
-        MemberCall::Update(MemberId(request.ID), address_of(&request.peerURLs)?)
+        let address = address_of(&request.peerURLs)?;
+        if !Url::all_in(&request.peerURLs).any(|url| url.scheme() == scheme) {
+            return Err(Error::invalid(format!(
+                "all peers use {scheme}; to change that, stop all members, and change their flags"
+            )));
+        }
+        MemberCall::Update(MemberId(request.ID), address)
     } else {
         let id = MemberId(format.read::<MemberIdRequest>(body)?.ID);
         if rpc == Rpc::MemberRemove { MemberCall::Remove(id) } else { MemberCall::Promote(id) }

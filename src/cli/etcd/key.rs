@@ -24,8 +24,13 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
     // Only members that must find each other need a key that follows from their flags.
     let random = members.is_alone().then(|| uuid::Uuid::new_v4().to_string());
     let key = key_of(random.as_deref().or(token.as_deref()).unwrap_or(TOKEN));
-    // A member with a new disk may have got a copy of the file.
-    if !file.exists() {
+    // A member with a new disk may have got a copy of the file. But a first start without the
+    // token may have been killed while it tried to join.
+    let is_guess = token.is_some()
+        && dir.is_new()
+        && !dir.has_data(members.own_number())
+        && fs::read_to_string(&file).is_ok_and(|it| it.trim() == key_of(TOKEN));
+    if !file.exists() || is_guess {
         write(&file, &format!("{key}\n"))?;
     }
     let stored = String::from_utf8_lossy(&fs::read(&file)?).into_owned();

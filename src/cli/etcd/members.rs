@@ -18,6 +18,10 @@ use crate::types::machines::{self, PeerAddress};
 /// Where etcd listens for its peers, unless a flag says otherwise.
 pub(super) const PEER_URL: &str = "http://localhost:2380";
 
+const NO_DATA: &str = "check --data-dir. If the cluster has grown, list today's members in \
+    --initial-cluster, and copy node.key from one of them. The state `new` would begin another, \
+    empty cluster";
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Members {
     /// The name of this member.
@@ -83,7 +87,7 @@ impl Members {
                 return Err(wrong(
                     "the state is `existing`, but there is no data and no other member",
                 )
-                .hint("check --data-dir; for a new cluster, write --initial-cluster-state new"));
+                .hint(NO_DATA));
             }
             return given.map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
         };

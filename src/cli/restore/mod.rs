@@ -178,8 +178,14 @@ impl Founder {
         let keys = restored.map_err(|error| refused(error, broken))?;
         // The new cluster has the machines of its file.
         if let Some(machine) = self.config.machine_of(&self.name) {
-            roster::store(&self.config.roster_file(&machine.name), None)
-                .map_err(anyhow::Error::new)?;
+            let file = self.config.roster_file(&machine.name);
+            if roster::load(&file).is_some() {
+                output::complain(
+                    "warning: calls have changed the machines, so their files may be old\n  hint: \
+                     give all machines the same, current file before you start them",
+                );
+            }
+            roster::store(&file, None).map_err(anyhow::Error::new)?;
         }
         Ok(keys)
     }

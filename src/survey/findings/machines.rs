@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::words::{argument, list, start};
 use super::{Findings, Kind, Picture, finding};
+use crate::survey::TableMachine;
 use crate::survey::ask::AskedNode;
 use crate::survey::cluster::{Finding, Machine};
 
@@ -78,7 +79,13 @@ impl Picture<'_> {
         });
 
         let names = list(&down.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), "and");
-        let mut text = format!("{names} {} down.", if down.len() == 1 { "is" } else { "are" });
+        let label = |machine: &&Machine| {
+            let listed =
+                self.table().and_then(|all| all.machines.iter().find(|it| it.name == machine.name));
+            listed.map_or_else(|| machine.name.clone(), TableMachine::label)
+        };
+        let labels = list(&down.iter().map(label).collect::<Vec<_>>(), "and");
+        let mut text = format!("{labels} {} down.", if down.len() == 1 { "is" } else { "are" });
         if has_no_spare {
             text += " If one more machine fails, nothing can be written.";
         }

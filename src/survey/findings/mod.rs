@@ -230,6 +230,7 @@ impl Picture<'_> {
         self.pending_edit(&mut found);
         self.waiting_members(&mut found);
         self.promise(&mut found);
+        self.outdated_view(&mut found);
         found
     }
 

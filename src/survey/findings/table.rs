@@ -30,6 +30,27 @@ impl Picture<'_> {
         found.doubtful.extend(self.sleepers(table.epoch));
     }
 
+    /// A removed machine does not learn the addresses of its successors. It must not call them
+    /// lost, so its other findings go.
+    pub(super) fn outdated_view(&self, found: &mut Findings) {
+        let Some(table) = self.table().filter(|_| self.leader.is_some()) else { return };
+        let (known, today) = (&self.plan.machines, &table.machines);
+        let is_unknown = |new: &TableMachine| known.iter().all(|it| it.name != new.name);
+        let is_removed = |seen: &&AskedNode| {
+            let machine = self.machine_of(seen).filter(|_| seen.report().is_some());
+            machine.is_some_and(|old| today.iter().all(|it| it.name != old.name))
+        };
+        let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
+        if self.has_quorum() || removed.is_empty() || !today.iter().any(is_unknown) {
+            return;
+        }
+        let name = self.whole(&removed);
+        let text = format!("{name} was removed, and this report lacks some of today's machines.");
+        let advice = format!("Stop {name}, and ask a member.");
+        let certain = vec![finding(Kind::MemberWaits, &removed, text, advice)];
+        *found = Findings { certain, doubtful: Vec::new() };
+    }
+
     /// A machine that knows none of the living refuses their certificates.
     fn sleepers(&self, epoch: u64) -> Option<Finding> {
         let is_behind = |seen: &&AskedNode| {
@@ -61,7 +82,7 @@ impl Picture<'_> {
         let (start, promote, remove) = if self.has_etcd_flags() {
             let command = |verb| format!("etcdctl member {verb} {id}");
             (
-                "with the flags that `etcdctl member add` has printed",
+                "with an empty directory, and the flags that `etcdctl member add` has printed",
                 command("promote"),
                 command("remove"),
             )

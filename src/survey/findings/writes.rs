@@ -89,7 +89,8 @@ impl Picture<'_> {
             let text =
                 "The new cluster does not work yet, although all acceptors and learners run.";
             let advice = "A proposer must reach all of them. If this lasts, `paxosd logs` shows \
-                          what the proposers wait for.";
+                          what the proposers wait for. After a restore on each machine, all must \
+                          have the same snapshot.";
             return Some(finding(Kind::NotFormed, &[], text.to_owned(), advice));
         }
         let text =

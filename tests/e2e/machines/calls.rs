@@ -39,6 +39,9 @@ fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
         Http::default().to(last.port).post("/v3/maintenance/status", &json!({})).unwrap().json;
     assert_eq!(status["header"]["member_id"], group.listed(last)["ID"]);
     group.refuses("add", &json!({ "peerURLs": [url] }), "Peer URLs already exists");
+    let moved =
+        json!({ "ID": group.listed(last)["ID"], "peerURLs": [url.replace("http", "https")] });
+    group.refuses("update", &moved, "all peers use http;");
     group.refuses("add", &json!({ "peerURLs": ["b"] }), "URLs are invalid");
     group.refuses("add", &json!({ "peerURLs": ["http://etcd_4:2380"] }), "etcd_4");
     group.refuses("add", &json!({ "peerURLs": ["http://far.invalid:2380"] }), "member update");
@@ -134,6 +137,36 @@ fn only_an_added_member_gets_the_key_and_only_once() {
 }
 
 #[test]
+fn a_removed_member_that_comes_back_does_not_advise_a_recovery() {
+    let mut group = Group::of::<3>("http");
+    let old = group.members.remove(2);
+    group.site.kill(&old.name);
+    group.must("remove", &json!({ "ID": group.listed(&old)["ID"] }));
+    for name in ["d", "e"] {
+        let (new, _) = group.announce(name, false);
+        group.start(new);
+        group.wait_until_healthy();
+    }
+    old.start(&mut group.site, "");
+    let line = format!("why --url {}", group.url(old.port));
+    let said = group.site.wait_until(&line, |it| it.to_lowercase().contains("stop m3"));
+    assert!(!said.contains("recover"), "{said}");
+}
+
+#[test]
+fn a_join_that_was_killed_without_the_token_takes_it_at_the_next_start() {
+    let mut group = Group::of::<2>("http");
+    group.stop_all();
+    let new = group.plan("c");
+    let key = |site: &Site, name| fs::read(site.path(&format!("{name}.etcd/node.key"))).ok();
+    new.start(&mut group.site, "");
+    group.site.wait("it guesses a key", || key(&group.site, "c").is_some());
+    group.site.kill("c");
+    new.start(&mut group.site, "--initial-cluster-token secret");
+    group.site.wait("it has the key", || key(&group.site, "c") == key(&group.site, "m1"));
+}
+
+#[test]
 fn why_names_a_key_that_was_given_out_before_the_users_were_enabled() {
     let mut group = Group::of::<1>("http");
     group.announce("b", true);
@@ -170,6 +203,9 @@ fn thirty_members_are_replaced_in_a_row_under_load() {
     for turn in 0..30 {
         group.replace(turn % 2, &format!("n{turn}"));
     }
+    // The members share a host. Their oldest takes over its usual addresses at a restart.
+    group.site.kill(&group.members[0].name);
+    group.members[0].start(&mut group.site, "");
     group.why("All is well.");
     load.check(&group);
 }

@@ -250,6 +250,7 @@ impl Year {
         for name in &all {
             self.hosts.wipe(name);
         }
+        self.deliver_to_all();
         let name = learner.replace("machine", "learner");
         self.hosts.run_on(&learner, &format!("restore {} --name {name}", file.display())).unwrap();
         for name in &all {
