@@ -128,6 +128,8 @@ pub(super) struct State {
     pub(super) twins: Vec<Twin>,
     /// The health checks and the metrics. Older nodes do not send them here.
     checks: Option<Vec<Check>>,
+    measured: Option<Measured>,
+    /// Released nodes send their metrics as text.
     metrics: Option<String>,
     first_unchosen_slot: Option<u64>,
     durable_slot: Option<u64>,
@@ -209,11 +211,16 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 
 /// Asks `target` for its state, its health and its metrics.
 pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> AskedNode {
-    let path = target.path("/view-logs?limit=0&brief=true");
+    let path = target.path("/view-logs?limit=0&brief=true&typed=true");
     let answer = match client.exchange(&target.ask_at, &path, Request::default(), timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
-            Ok(Report::new(vec![Check::failed(ACCESS, detail)], None, State::default(), ""))
+            Ok(Report::new(
+                vec![Check::failed(ACCESS, detail)],
+                None,
+                State::default(),
+                Measured::default(),
+            ))
         }
         Ok(reply) if is_starting(&reply) => Err(Silence::Mute),
         Ok(reply) => {
@@ -221,16 +228,18 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
             // A removed machine may still run at the address of its successor.
             if state.node_id.is_some_and(|id| id != target.id.get()) {
                 let failed = Check::failed(ADDRESS, &format!("{} answers there", state.name));
-                let answer = Ok(Report::new(vec![failed], None, State::default(), ""));
+                let answer =
+                    Ok(Report::new(vec![failed], None, State::default(), Measured::default()));
                 return AskedNode { target, answer };
             }
             if !state.voters.is_empty() && state.counted_learners.is_none() {
                 state.learner_names = ask_learners(client, &target.api).await;
             }
-            match (state.checks.take(), state.metrics.take()) {
-                (Some(mut checks), Some(metrics)) => {
+            let of_text = state.metrics.take().as_deref().map(Measured::read);
+            match (state.checks.take(), state.measured.take().or(of_text)) {
+                (Some(mut checks), Some(measured)) => {
                     checks.retain(|check| !check.ok);
-                    Ok(Report::new(checks, epoch_of(&reply.headers), state, &metrics))
+                    Ok(Report::new(checks, epoch_of(&reply.headers), state, measured))
                 }
                 (_, _) => ask_older(client, &target, state).await,
             }
@@ -239,7 +248,12 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
         Err(Fault {
             error: ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. },
             is_certificate: true,
-        }) => Ok(Report::new(vec![Check::failed(ACCESS, &cause)], None, State::default(), "")),
+        }) => Ok(Report::new(
+            vec![Check::failed(ACCESS, &cause)],
+            None,
+            State::default(),
+            Measured::default(),
+        )),
         Err(fault) => Err(Silence::of(fault.error)),
     };
     AskedNode { target, answer }
@@ -274,8 +288,8 @@ async fn ask_older(
     let health = health.map_err(Silence::of)?;
     state.format_version_max = Health::of(&health).format_version_max;
     let metrics = metrics.map(|metrics| metrics.body).unwrap_or_default();
-    let metrics = String::from_utf8_lossy(&metrics);
-    Ok(Report::new(failed_checks(&health), epoch_of(&health.headers), state, &metrics))
+    let measured = Measured::read(&String::from_utf8_lossy(&metrics));
+    Ok(Report::new(failed_checks(&health), epoch_of(&health.headers), state, measured))
 }
 
 impl Silence {
@@ -291,12 +305,17 @@ impl Silence {
 }
 
 impl Report {
-    fn new(mut failed: Vec<Check>, epoch: Option<String>, state: State, metrics: &str) -> Self {
+    fn new(
+        mut failed: Vec<Check>,
+        epoch: Option<String>,
+        state: State,
+        measured: Measured,
+    ) -> Self {
         // An older acceptor calls itself healthy while its directory is empty.
         if failed.is_empty() && state.voting == Some(false) {
             failed.push(Check::failed(EPOCH, "its directory is empty, and it knows no epoch"));
         }
-        Self { failed, epoch, state, measured: Measured::read(metrics), at: Instant::now() }
+        Self { failed, epoch, state, measured, at: Instant::now() }
     }
 }
 

@@ -1,31 +1,34 @@
 //! Reads the metrics of a node.
 
+use serde::{Deserialize, Serialize};
+
 use super::cluster::Latency;
 
 /// The metrics that a survey uses.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Measured {
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Measured {
     /// The version of paxosd.
-    pub(super) version: Option<String>,
+    pub(crate) version: Option<String>,
     /// The digest of the configuration file.
-    pub(super) config: Option<String>,
+    pub(crate) config: Option<String>,
     /// How many changed settings wait for a restart.
-    pub(super) config_waits: u64,
+    pub(crate) config_waits: u64,
     /// Whether the node has refused the changed file.
-    pub(super) config_refused: bool,
+    pub(crate) config_refused: bool,
     /// When its certificate ends, in seconds since 1970; 0 without TLS.
-    pub(super) certificate_ends_s: u64,
+    pub(crate) certificate_ends_s: u64,
     /// How long writes took.
-    pub(super) writes: Histogram,
+    pub(crate) writes: Histogram,
     /// How long reads waited.
-    pub(super) reads: Histogram,
+    pub(crate) reads: Histogram,
     /// How long the disk took to sync.
-    pub(super) syncs: Histogram,
+    pub(crate) syncs: Histogram,
 }
 
 impl Measured {
-    /// Parses the text of `/metrics`. Metrics that are missing get their defaults.
-    pub(super) fn read(text: &str) -> Self {
+    /// Parses the text that released nodes send. Metrics that are missing get their defaults.
+    pub(crate) fn read(text: &str) -> Self {
         let mut found = Self::default();
         for line in text.lines() {
             let Some(line) = line.strip_prefix("paxosd_") else { continue };
@@ -59,18 +62,25 @@ fn label(labels: &str, name: &str) -> Option<String> {
 }
 
 /// A histogram, as Prometheus writes it: each bucket also counts everything in the lower buckets.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Histogram {
-    /// The upper bound of each bucket in seconds, and its count. The last bound is infinite.
-    buckets: Vec<(f64, u64)>,
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Histogram {
+    /// The upper bound of each bucket in seconds, and its count. The last one has no bound.
+    buckets: Vec<(Option<f64>, u64)>,
+}
+
+impl From<Vec<(Option<f64>, u64)>> for Histogram {
+    fn from(buckets: Vec<(Option<f64>, u64)>) -> Self {
+        Self { buckets }
+    }
 }
 
 impl Histogram {
     fn push(&mut self, labels: &str, count: &str) {
         let bound = label(labels, "le");
         let bound = bound.and_then(|bound| match bound.as_str() {
-            "+Inf" => Some(f64::INFINITY),
-            bound => bound.parse().ok(),
+            "+Inf" => Some(None),
+            bound => bound.parse().ok().map(Some),
         });
         if let (Some(bound), Ok(count)) = (bound, count.parse()) {
             self.buckets.push((bound, count));
@@ -101,7 +111,7 @@ impl Histogram {
             return;
         }
         let is_alike = self.buckets.len() == other.buckets.len()
-            && self.buckets.iter().zip(&other.buckets).all(|(a, b)| a.0.total_cmp(&b.0).is_eq());
+            && self.buckets.iter().zip(&other.buckets).all(|(a, b)| a.0 == b.0);
         if is_alike {
             for ((_, count), (_, more)) in self.buckets.iter_mut().zip(&other.buckets) {
                 *count += more;
@@ -120,11 +130,11 @@ impl Histogram {
         for (bound, count) in &self.buckets {
             let count = precise(*count);
             if count >= rank && count > below {
-                let high = if bound.is_finite() { *bound } else { low };
+                let high = bound.unwrap_or(low);
                 let seconds = low + (high - low) * (rank - below) / (count - below);
                 return Some((seconds * 100_000.0).round() / 100.0);
             }
-            (low, below) = (*bound, count);
+            (low, below) = (bound.unwrap_or(low), count);
         }
         None
     }
@@ -190,7 +200,7 @@ paxosd_commit_duration_seconds_bucket{le="+Inf"} 10
         let mut both = now.since(&before);
         both.add(&before);
         assert_eq!(both.count(), 14);
-        both.add(&Histogram { buckets: vec![(1.0, 7)] });
+        both.add(&Histogram { buckets: vec![(Some(1.0), 7)] });
         assert_eq!(both.count(), 14);
     }
 }

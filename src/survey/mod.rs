@@ -52,6 +52,7 @@ pub(crate) use entrances::closed_entrance;
 pub use findings::Kind;
 pub use live::{Live, Source};
 pub(crate) use logins::{FailingLogins, Opening};
+pub(crate) use measured::Measured;
 pub use members::id_in;
 pub use surveyor::Surveyor;
 pub(crate) use table::{MachineStage, TableMachine, TableReport};

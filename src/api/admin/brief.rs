@@ -103,7 +103,11 @@ impl AdminService {
             let state = state.with("limits", &self.limits());
             let ends_s = self.shared.access.certificate_ends_s();
             self.shared.metrics.gauges().certificate_ends.set(ends_s);
-            state.with("metrics", &self.shared.metrics.brief())
+            if query.flag("typed", false)? {
+                state.with("measured", &self.shared.metrics.measured())
+            } else {
+                state.with("metrics", &self.shared.metrics.brief())
+            }
         } else {
             return Ok(None);
         };

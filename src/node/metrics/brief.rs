@@ -4,11 +4,26 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use super::{CERTIFICATE_ENDS, Metrics};
+use super::{CERTIFICATE_ENDS, Durations, Metrics};
+use crate::survey::Measured;
 
 impl Metrics {
-    /// The few metrics that surveys use, in the format of [`Metrics::text`]. A survey asks all
-    /// nodes each second, and the text of all metrics is much longer.
+    /// The few metrics that surveys use.
+    pub(crate) fn measured(&self) -> Measured {
+        let histogram = |durations: &Durations| durations.cumulative().into();
+        Measured {
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            config: self.config.digest.borrow().clone(),
+            config_waits: self.config.pending_restart.get().try_into().unwrap_or(0),
+            config_refused: self.config.refused.get() == 1,
+            certificate_ends_s: self.gauges.certificate_ends.get().try_into().unwrap_or(0),
+            writes: histogram(&self.commit),
+            reads: histogram(&self.read),
+            syncs: histogram(&self.disk_sync),
+        }
+    }
+
+    /// The same in the format of [`Metrics::text`], for the surveys of released versions.
     #[must_use]
     pub fn brief(&self) -> String {
         let mut registry = Registry::with_prefix("paxosd");
@@ -45,6 +60,8 @@ mod tests {
         metrics.read(Duration::from_millis(3));
         metrics.config_runs(7);
         let (all, brief) = (metrics.text(), metrics.brief());
+        let typed = serde_json::to_string(&metrics.measured()).unwrap();
+        assert_eq!(serde_json::from_str::<Measured>(&typed).unwrap(), Measured::read(&all));
         let values = |text: &str| {
             let lines = text.lines().filter(|line| !line.starts_with('#'));
             lines.map(str::to_owned).collect::<Vec<_>>()

@@ -4,6 +4,7 @@
 mod archive;
 mod brief;
 mod capacity;
+mod durations;
 mod etcd;
 mod files;
 mod grpc;
@@ -23,9 +24,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use tokio::sync::watch;
 
 use self::archive::ArchiveMetrics;
 use self::capacity::CapacityGauges;
+use self::durations::Durations;
 pub(crate) use self::etcd::etcd_text;
 use self::files::FileMetrics;
 pub(crate) use self::grpc::CountedCall;
@@ -68,6 +71,8 @@ struct Following {
     refused: Gauge,
     members: Gauge,
     runs: Family<DigestLabels, Gauge>,
+    /// The label of `runs`.
+    digest: watch::Sender<Option<String>>,
 }
 
 /// The metrics of this node.
@@ -76,10 +81,10 @@ pub struct Metrics {
     registry: Arc<Registry>,
     http: Family<HttpLabels, Counter>,
     results: Family<ResultLabels, Counter>,
-    commit: Histogram,
-    read: Histogram,
-    journal_turn: Histogram,
-    disk_sync: Histogram,
+    commit: Durations,
+    read: Durations,
+    journal_turn: Durations,
+    disk_sync: Durations,
     turn_records: Histogram,
     dropped: Counter,
     leader_changes: Counter,
@@ -162,14 +167,14 @@ impl Metrics {
     #[must_use]
     pub fn new(node: &NodeConfig) -> Self {
         let mut registry = Registry::with_prefix("paxosd");
-        let seconds = || Histogram::new(exponential_buckets(0.000_05, 2.0, 18));
+
         let metrics = Self {
             http: Family::default(),
             results: Family::default(),
-            commit: seconds(),
-            read: seconds(),
-            journal_turn: seconds(),
-            disk_sync: seconds(),
+            commit: Durations::new(),
+            read: Durations::new(),
+            journal_turn: Durations::new(),
+            disk_sync: Durations::new(),
             turn_records: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
             dropped: Counter::default(),
             leader_changes: Counter::default(),
@@ -304,6 +309,7 @@ impl Metrics {
     /// Sets the digest of the configuration file that the node runs with.
     pub fn config_runs(&self, digest: u64) {
         let digest = format!("{digest:016x}");
+        self.config.digest.send_replace(Some(digest.clone()));
         self.config.runs.clear();
         self.config.runs.get_or_create(&DigestLabels { digest }).set(1);
     }
