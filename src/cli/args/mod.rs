@@ -14,6 +14,7 @@ mod credentials;
 mod daemon;
 mod data;
 mod keys;
+mod repeating;
 mod units;
 
 use std::ffi::OsString;
@@ -50,8 +51,7 @@ Exit codes:
   3  not possible now: no node was reached, there is no leader or no quorum,
      or the nodes are too busy (503, 429). Nothing was changed. Try again later.
   4  refused by a node (any other 4xx), or a port or a directory is in use
-  5  unknown: the value may have been written (504, or the connection broke).
-     It is safe to send it again with the same --key.";
+  5  unknown: a change may have been made (504, or the connection broke).";
 
 /// What `--version` prints. It says so if `scripts/optimize.sh` has built the program.
 const VERSION: &str = if cfg!(profiled) {
@@ -106,14 +106,18 @@ impl Cli {
     /// and the manual pages have all details and the exit codes.
     #[must_use]
     pub fn definition() -> Command {
-        with_exit_codes(Self::command())
+        with_exit_codes("", Self::command())
     }
 }
 
-fn with_exit_codes(command: Command) -> Command {
+/// `line` has the words that lead to `command`, such as `keys put`.
+fn with_exit_codes(line: &str, command: Command) -> Command {
     let example = command.get_after_help().map(|example| format!("{example}\n\n"));
-    let help = format!("{}{EXIT_CODES}", example.unwrap_or_default());
-    command.after_long_help(help).mut_subcommands(with_exit_codes)
+    let advice = repeating::advice(line).map(|advice| format!("\n\nRepeating:\n  {advice}"));
+    let help = format!("{}{EXIT_CODES}{}", example.unwrap_or_default(), advice.unwrap_or_default());
+    command.after_long_help(help).mut_subcommands(|sub| {
+        with_exit_codes(format!("{line} {}", sub.get_name()).trim_start(), sub)
+    })
 }
 
 /// What to do.

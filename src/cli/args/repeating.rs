@@ -1,0 +1,56 @@
+//! Says for each command whether it is safe to run it again, as after exit code 5.
+
+/// `line` is a command, such as `keys put`. `None` for one that only has subcommands.
+pub(super) fn advice(line: &str) -> Option<&'static str> {
+    let (verb, order) = line.split_once(' ').unwrap_or((line, ""));
+    Some(match (verb, order) {
+        ("send", _) => "Safe with the same --key. Without it, the value is written again.",
+        ("keys", "put" | "delete") => "Not safe: it may undo a newer write. Read the key first.",
+        ("keys", "import") => "Safe: it continues. With --overwrite, it undoes newer writes.",
+        ("leases", "grant") => "Safe: it makes another lease, and an unused one expires.",
+        ("users", "add") => "Revoke the user first, if `paxosd users list` shows it.",
+        ("keys", "compact") | ("leases" | "users", "revoke") => {
+            "Safe. It may be refused if the first run has worked."
+        }
+        ("leases", "renew" | "prune") | ("scrub", _) => "Safe.",
+        ("lock", _) => "It runs your command again.",
+        ("bench", _) => "Each run writes its load again.",
+        ("init", _) => "Safe: it continues, or refuses what is done.",
+        ("restore" | "recover", _) => "Safe: it refuses a directory that has data.",
+        ("token", _) => "Each run makes another token.",
+        ("certs", _) => "Each run can make new certificates.",
+        ("dev" | "run" | "etcd", "") | ("archive", "run") => "Safe once the first run has ended.",
+        ("keys" | "leases" | "users" | "archive" | "", "") => return None,
+        ("keys", "get" | "list" | "watch" | "export" | "usage")
+        | ("leases" | "users", "list" | "show")
+        | ("members", "")
+        | (
+            "read" | "locks" | "logs" | "get" | "status" | "why" | "health" | "check" | "diff"
+            | "backup" | "archive" | "manifests" | "completions" | "man",
+            _,
+        ) => "Safe: it changes nothing in the cluster.",
+        ("members", _) => "Look at `paxosd members` first: the change may be done, or under way.",
+        ("dev", _) => "It acts on the node again.",
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cli::args::Cli;
+
+    #[test]
+    fn each_command_says_whether_it_may_be_repeated_and_names_only_its_own_options() {
+        let mut commands = vec![Cli::definition()];
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands().filter(|it| !it.is_hide_set()).cloned());
+            let (name, help) =
+                (command.get_name(), command.get_after_long_help().unwrap().to_string());
+            assert!(command.has_subcommands() || help.contains("Repeating:"), "{name}");
+            for rest in help.split_once("Exit codes:").unwrap().1.split(" --").skip(1) {
+                let option = rest.split([' ', '.', ',']).next();
+                assert!(command.get_arguments().any(|it| it.get_long() == option), "{name}");
+            }
+        }
+    }
+}
