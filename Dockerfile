@@ -63,7 +63,7 @@ COPY --from=context /sources/ ./
 # new one, Cargo would take the empty program for the real one.
 RUN set -eu; \
     if [ ! -e dist/paxosd ]; then \
-        find src crates/core/src -type f -exec touch {} +; \
+        find src crates/*/src -type f -exec touch {} +; \
         mkdir dist; \
         if [ "$OPTIMIZE" = no ]; then \
             cargo build --profile dist --locked --bin paxosd; \

@@ -2,7 +2,7 @@
 # Builds the image in this machine's Docker, brings it to the cluster, and runs the paxosd in it.
 
 # What .dockerignore lets into a build. Cargo.lock stands for vendor/ and for the other crates.
-sources=(Dockerfile Cargo.{toml,lock} src crates/core/{Cargo.toml,src} scripts/{optimize,strip}.sh dist/paxosd)
+sources=(Dockerfile Cargo.{toml,lock} src crates/{client,core}/{Cargo.toml,src} scripts/{optimize,strip}.sh dist/paxosd)
 # The memory that docs/operate/kubernetes.md states for the build.
 build_gib=4
 is_built=

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that both crates still export all that the last release did, with cargo-semver-checks.
+"""Checks that the crates still export all that the last release did, with cargo-semver-checks.
 
 An exported type may gain a field or a variant if the newest section of exported.md names it, as
 `Type::name`. The position of a variant is no promise. Any other change fails.
@@ -15,7 +15,7 @@ import tempfile
 from pathlib import Path
 
 RELEASE = "30bc9f6"
-CRATES = ["paxosd-core", "paxosd"]
+CRATES = {"paxosd-core": "crates/core", "paxosd-client": "crates/client", "paxosd": "src"}
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "paxosd"
 TOOL_VERSION = "0.51.0"
@@ -82,9 +82,13 @@ def main() -> None:
         install += ["--root", str(TOOL.parents[1]), f"cargo-semver-checks@{TOOL_VERSION}"]
         subprocess.run(install, check=True)
     additions = (ROOT / "tests" / "exported.md").read_text().split("\n## ")[1]
-    if found := [line for crate in CRATES for line in breaks(crate, additions)]:
+    listing = ["git", "ls-tree", "--name-only", RELEASE, *CRATES.values()]
+    folders = subprocess.check_output(listing, cwd=ROOT, text=True).split()
+    # A crate makes promises from its first release on.
+    crates = [crate for crate, folder in CRATES.items() if folder in folders]
+    if found := [line for crate in crates for line in breaks(crate, additions)]:
         sys.exit("\n".join(found))
-    print(f"Both crates export all that {RELEASE} did.")
+    print(f"These export all that {RELEASE} did: {', '.join(crates)}.")
 
 
 if __name__ == "__main__":

@@ -185,6 +185,7 @@ fn messages() -> Vec<(String, String)> {
     let mut files = vec!["scripts/messages.sh".to_owned(), "k8s/monitoring/alerts.yaml".to_owned()];
     add_sources("src", &mut files);
     add_sources("crates/core/src", &mut files);
+    add_sources("crates/client/src", &mut files);
     let texts = |file: String| {
         let source = fs::read_to_string(root().join(&file)).unwrap();
         let texts = match file.rsplit('.').next() {

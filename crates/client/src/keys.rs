@@ -1,0 +1,133 @@
+//! Reads, writes and deletes single keys.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::Method;
+use http::header::{HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use serde_json::json;
+
+use crate::failover::{Call, Effect};
+use crate::wire::encoded;
+use crate::{Client, Entry, Error, ErrorKind, Response, Result, Written};
+
+impl Client {
+    /// Reads a key. `None` if it does not exist.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
+        if_found(self.entry(key.as_ref(), None).await)
+    }
+
+    /// Reads a key as it was at `revision`.
+    pub async fn get_at(&self, key: impl AsRef<[u8]>, revision: u64) -> Result<Option<Entry>> {
+        if_found(self.entry(key.as_ref(), Some(revision)).await)
+    }
+
+    /// Writes a key, at most once.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Put<'_> {
+        let call = Call::new(Effect::Write, Method::PUT, path(key.as_ref()));
+        Put { client: self, call: call.body(Bytes::copy_from_slice(value.as_ref())), lease: None }
+    }
+
+    /// Deletes a key, at most once. Fails with [`ErrorKind::NotFound`] if it does not exist.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Delete<'_> {
+        Delete { client: self, call: Call::new(Effect::Write, Method::DELETE, path(key.as_ref())) }
+    }
+
+    /// Drops the history before `revision`.
+    pub async fn compact(&self, revision: u64) -> Result<Response<Written>> {
+        self.call(Call::post(Effect::Write, "/compact", &json!({ "revision": revision }))?).await
+    }
+
+    #[doc(hidden)]
+    pub async fn entry(&self, key: &[u8], revision: Option<u64>) -> Result<Response<Entry>> {
+        if key.is_empty() {
+            return Err(Error::new(ErrorKind::InvalidInput, "a key cannot be empty"));
+        }
+        self.call(self.look_up(path(key)).option("revision", revision)).await
+    }
+}
+
+/// A write of one key. If its condition does not hold, it fails with
+/// [`ErrorKind::ConditionFailed`].
+#[derive(Debug)]
+#[must_use = "it does nothing until you await it"]
+pub struct Put<'c> {
+    client: &'c Client,
+    call: Call,
+    lease: Option<i64>,
+}
+
+impl Put<'_> {
+    /// Lets the key expire with this lease.
+    pub fn lease(self, id: i64) -> Self {
+        Self { lease: Some(id), ..self }
+    }
+
+    /// Only if the key does not exist.
+    pub fn if_absent(self) -> Self {
+        Self { call: self.call.header(IF_NONE_MATCH, HeaderValue::from_static("*")), ..self }
+    }
+
+    /// Only if the key was last changed at `revision`.
+    pub fn if_revision(self, revision: u64) -> Self {
+        Self { call: self.call.header(IF_MATCH, revision.into()), ..self }
+    }
+}
+
+impl<'c> IntoFuture for Put<'c> {
+    type Output = Result<Response<Written>>;
+    type IntoFuture = BoxFuture<'c, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.client.call(self.call.option("lease", self.lease)))
+    }
+}
+
+/// A deletion of one key.
+#[derive(Debug)]
+#[must_use = "it does nothing until you await it"]
+pub struct Delete<'c> {
+    client: &'c Client,
+    call: Call,
+}
+
+impl Delete<'_> {
+    /// Only if the key was last changed at `revision`.
+    pub fn if_revision(self, revision: u64) -> Self {
+        Self { call: self.call.header(IF_MATCH, revision.into()), ..self }
+    }
+}
+
+impl<'c> IntoFuture for Delete<'c> {
+    type Output = Result<Response<Written>>;
+    type IntoFuture = BoxFuture<'c, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.client.call(self.call))
+    }
+}
+
+fn if_found(found: Result<Response<Entry>>) -> Result<Option<Entry>> {
+    match found {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        found => Ok(Some(found?.into_inner())),
+    }
+}
+
+fn path(key: &[u8]) -> String {
+    let key = encoded(key);
+    // HTTP clients and proxies would turn `a/../b` into `b`.
+    let has_dots = key.split('/').any(|part| matches!(part, "." | ".."));
+    format!("/keys/{}", if has_dots { key.replace('/', "%2F") } else { key })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_keeps_its_slashes_in_a_path() {
+        assert_eq!(path(b"config/my db?"), "/keys/config/my%20db%3F");
+        assert_eq!(path("größe".as_bytes()), "/keys/gr%C3%B6%C3%9Fe");
+        assert_eq!(path(b"a/../b"), "/keys/a%2F..%2Fb");
+    }
+}

@@ -1,0 +1,65 @@
+//! The client of paxosd: the list, keys, transactions, watches, leases and locks.
+//!
+//! ```no_run
+//! # #[cfg(feature = "reqwest")]
+//! # async fn example() -> paxosd_client::Result<()> {
+//! let client = paxosd_client::Client::connect(["http://10.0.0.1:6001", "http://10.0.0.2:6001"])?;
+//! let index = client.append("hello").await?.index;
+//! client.put("color", "blue").if_absent().await?;
+//! let color = client.get("color").await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! All calls begin at [`Client`], and need a tokio runtime. If a node fails, the client asks the
+//! next one. A write is never applied twice: if its response is lost, [`Error::outcome`] says so.
+
+#![expect(clippy::missing_errors_doc, reason = "all calls fail alike, as `ErrorKind` describes")]
+
+mod client;
+mod clock;
+#[cfg(feature = "reqwest")]
+mod connect;
+mod error;
+mod failover;
+mod keys;
+mod lease;
+mod list;
+mod lock;
+mod overview;
+mod pages;
+#[cfg(test)]
+mod tests;
+pub mod transport;
+mod txn;
+mod values;
+mod watch;
+mod wire;
+
+pub use self::client::{Client, Notice, Response};
+#[cfg(feature = "reqwest")]
+pub use self::connect::Builder;
+pub use self::error::{Error, ErrorKind, Outcome, Result};
+pub use self::keys::{Delete, Put};
+pub use self::lease::Lease;
+pub use self::lock::{Lock, LockRequest};
+pub use self::pages::Keys;
+pub use self::txn::{Condition, Op, Txn};
+pub use self::values::Values;
+pub use self::watch::Watch;
+pub use self::wire::keys::{Change, ChangeKind, Changes, Entry, KeysPage, Written};
+pub use self::wire::leases::{Granted, LeaseStatus};
+pub use self::wire::list::{Appended, AppendedAll, ValuesPage};
+pub use self::wire::txn::{OpResult, TxnResult};
+
+/// For the program `paxosd`. Like all hidden items, these can change in any version.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::clock::uptime;
+    pub use crate::failover::{Answer, Call, Effect, Turns};
+    pub use crate::overview::{Item, Overview};
+    pub use crate::wire::keys::KeyFields;
+    pub use crate::wire::problem::Problem;
+    pub use crate::wire::store::{LockStatus, Name, Raised, Share, Usage};
+    pub use crate::wire::txn::{Action, ConditionBody, PutBody, Selection, TxnBody};
+}

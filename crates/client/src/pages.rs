@@ -1,0 +1,133 @@
+//! Reads the keys with a prefix page by page, all at one revision.
+
+use bytes::Bytes;
+
+use crate::failover::{Call, Effect};
+use crate::wire::range::{KeyValue, RangeRequest, RangeResponse};
+use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, encoded};
+use crate::{Client, ErrorKind, KeysPage, Response, Result};
+
+/// The most keys of a page from etcd's API. They are few, because it does not limit their bytes.
+const RANGE_KEYS_MAX: u64 = 8;
+
+impl Client {
+    /// The keys that begin with `prefix`.
+    pub fn keys(&self, prefix: impl AsRef<[u8]>) -> Keys {
+        Keys {
+            client: self.clone(),
+            prefix: prefix.as_ref().to_vec(),
+            with_values: true,
+            revision: None,
+            left: u64::MAX,
+            after: Some(Bytes::new()),
+        }
+    }
+}
+
+/// Reads keys in their order. Each page has the revision of the first. If the cluster compacts that
+/// revision meanwhile, the next page fails with [`ErrorKind::Gone`].
+#[derive(Debug)]
+#[must_use = "it reads nothing until you call `next_page` or `all`"]
+pub struct Keys {
+    client: Client,
+    prefix: Vec<u8>,
+    with_values: bool,
+    revision: Option<u64>,
+    left: u64,
+    /// The last key so far. `None` at the end.
+    after: Option<Bytes>,
+}
+
+impl Keys {
+    /// Whether to read the values too, which is the default.
+    pub fn with_values(self, with_values: bool) -> Self {
+        Self { with_values, ..self }
+    }
+
+    /// Reads the keys as they were at `revision`.
+    pub fn at(self, revision: impl Into<Option<u64>>) -> Self {
+        Self { revision: revision.into(), ..self }
+    }
+
+    /// Reads at most so many keys in all, and at least 1.
+    pub fn limit(self, keys_max: u64) -> Self {
+        Self { left: keys_max, ..self }
+    }
+
+    /// The next page. The first one may be empty. After an error, the next call asks for the same
+    /// page again.
+    pub async fn next_page(&mut self) -> Result<Option<KeysPage>> {
+        let Some(after) = &self.after else { return Ok(None) };
+        let call = self.call(after, self.left.min(PAGE_ITEMS_MAX));
+        let mut page: KeysPage = if after.is_empty() || call.path.len() <= AFTER_BYTES_MAX {
+            self.client.call::<KeysPage>(call).await?.into_inner()
+        } else {
+            Box::pin(self.range_after(after)).await?
+        };
+        page.revision = *self.revision.get_or_insert(page.revision);
+        self.left = self.left.saturating_sub(u64::try_from(page.keys.len()).unwrap_or(u64::MAX));
+        let last = page.keys.last().filter(|_| page.has_more && self.left > 0);
+        self.after = last.map(|it| it.key.clone());
+        Ok(Some(page))
+    }
+
+    /// All remaining pages as one.
+    pub async fn all(mut self) -> Result<KeysPage> {
+        let mut all = KeysPage { revision: self.revision.unwrap_or(0), ..KeysPage::default() };
+        while let Some(page) = self.next_page().await? {
+            all.keys.extend(page.keys);
+            (all.revision, all.has_more) = (page.revision, page.has_more);
+        }
+        Ok(all)
+    }
+
+    /// One request with the whole limit.
+    #[doc(hidden)]
+    pub async fn first_page(&self) -> Result<Response<KeysPage>> {
+        self.client.call(self.call(b"", self.left)).await
+    }
+
+    fn call(&self, after: &[u8], limit: u64) -> Call {
+        let (prefix, after, values) = (encoded(&self.prefix), encoded(after), self.with_values);
+        let path = format!("/keys?values={values}&limit={limit}&prefix={prefix}&after={after}");
+        self.client.look_up(path).option("revision", self.revision)
+    }
+
+    /// Continues after a key that is too long for a URL.
+    async fn range_after(&self, after: &[u8]) -> Result<KeysPage> {
+        let (wanted, revision) = (self.left.min(RANGE_KEYS_MAX), self.revision.unwrap_or(0));
+        let (is_stale, with_values) = (self.client.is_stale, self.with_values);
+        let mut range = RangeRequest {
+            prefix: &self.prefix,
+            after,
+            limit: wanted,
+            revision,
+            is_stale,
+            with_values,
+        };
+        loop {
+            let call = Call::post(Effect::None, "/v3/kv/range", &range.body())?;
+            let found = self.client.call::<RangeResponse>(call).await;
+            // The store can have a key that no range request has space for. Its first half will do.
+            let (half, _) = range.after.split_at(range.after.len() / 2);
+            let is_too_large =
+                found.as_ref().is_err_and(|it| it.kind() == ErrorKind::RequestTooLarge);
+            if is_too_large && half.len() > self.prefix.len() {
+                range.after = half;
+                continue;
+            }
+            let RangeResponse { kvs, more } = found?.into_inner();
+            let is_last = !more || kvs.is_empty();
+            let mut keys = kvs.into_iter().map(KeyValue::entry).collect::<Result<Vec<_>>>()?;
+            // The range then also has that key, and maybe earlier ones.
+            keys.retain(|it| it.key > after);
+            if is_last || !keys.is_empty() {
+                let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
+                let has_more = more || keys.len() > wanted;
+                keys.truncate(wanted);
+                return Ok(KeysPage { keys, revision, has_more });
+            }
+            range.limit *= 2;
+        }
+    }
+}

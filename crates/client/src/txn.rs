@@ -1,0 +1,151 @@
+//! Builds and sends transactions.
+
+use crate::failover::{Call, Effect};
+use crate::wire::to_fields;
+use crate::wire::txn::{Action, ConditionBody, PutBody, Selection, TxnBody};
+use crate::{Client, Response, Result, TxnResult};
+
+impl Client {
+    /// Applies a transaction, at most once. A condition that does not hold is no error: see
+    /// [`TxnResult::succeeded`].
+    pub async fn txn(&self, txn: &Txn) -> Result<Response<TxnResult>> {
+        let mut actions = txn.0.then.iter().chain(&txn.0.or_else);
+        let only_reads = actions.all(|it| matches!(it, Action::Get(_)));
+        self.txn_body(if only_reads { Effect::None } else { Effect::Write }, &txn.0).await
+    }
+
+    #[doc(hidden)]
+    pub async fn txn_body(&self, effect: Effect, body: &TxnBody) -> Result<Response<TxnResult>> {
+        self.call(Call::post(effect, "/txn", body)?).await
+    }
+}
+
+/// Reads and writes of keys that happen together, in one revision.
+///
+/// ```
+/// use paxosd_client::{Condition, Op, Txn};
+///
+/// let transfer = Txn::new()
+///     .when(Condition::value("bank/ana", "100"))
+///     .then(Op::put("bank/ana", "70"))
+///     .then(Op::put("bank/bia", "30"))
+///     .or_else(Op::get("bank/ana"));
+/// ```
+#[derive(Debug, Clone, Default)]
+#[must_use]
+pub struct Txn(pub(crate) TxnBody);
+
+impl Txn {
+    /// Without conditions and operations.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds a condition.
+    pub fn when(mut self, condition: Condition) -> Self {
+        self.0.conditions.push(condition.0);
+        self
+    }
+
+    /// Adds an operation that runs if all conditions hold.
+    pub fn then(mut self, op: Op) -> Self {
+        self.0.then.push(op.0);
+        self
+    }
+
+    /// Adds an operation that runs if a condition does not hold.
+    pub fn or_else(mut self, op: Op) -> Self {
+        self.0.or_else.push(op.0);
+        self
+    }
+}
+
+/// What must hold for one key.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Condition(ConditionBody);
+
+impl Condition {
+    /// It exists.
+    pub fn exists(key: impl AsRef<[u8]>) -> Self {
+        Self(ConditionBody { exists: Some(true), ..about(key.as_ref()) })
+    }
+
+    /// It does not exist.
+    pub fn absent(key: impl AsRef<[u8]>) -> Self {
+        Self(ConditionBody { exists: Some(false), ..about(key.as_ref()) })
+    }
+
+    /// It has this value.
+    pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+        let (value, value_base64) = to_fields(value.as_ref());
+        Self(ConditionBody { value, value_base64, ..about(key.as_ref()) })
+    }
+
+    /// It was last changed at `revision`. That of an absent key is 0.
+    pub fn revision(key: impl AsRef<[u8]>, revision: u64) -> Self {
+        Self(ConditionBody { revision: Some(revision), ..about(key.as_ref()) })
+    }
+
+    /// It was created at `revision`.
+    pub fn created_revision(key: impl AsRef<[u8]>, revision: u64) -> Self {
+        Self(ConditionBody { created_revision: Some(revision), ..about(key.as_ref()) })
+    }
+
+    /// It has this version.
+    pub fn version(key: impl AsRef<[u8]>, version: u64) -> Self {
+        Self(ConditionBody { version: Some(version), ..about(key.as_ref()) })
+    }
+}
+
+/// One operation of a transaction.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Op(Action);
+
+impl Op {
+    /// Reads a key.
+    pub fn get(key: impl AsRef<[u8]>) -> Self {
+        Self(Action::Get(one(key.as_ref())))
+    }
+
+    /// Reads all keys that begin with `prefix`.
+    pub fn get_prefix(prefix: impl Into<String>) -> Self {
+        Self(Action::Get(Selection { prefix: Some(prefix.into()), ..Selection::default() }))
+    }
+
+    /// Writes a key.
+    pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+        Self::write(key.as_ref(), value.as_ref(), None)
+    }
+
+    /// Writes a key that expires with a lease.
+    pub fn put_leased(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: i64) -> Self {
+        Self::write(key.as_ref(), value.as_ref(), Some(lease))
+    }
+
+    /// Deletes a key, if it exists.
+    pub fn delete(key: impl AsRef<[u8]>) -> Self {
+        Self(Action::Delete(one(key.as_ref())))
+    }
+
+    /// Deletes all keys that begin with `prefix`. An empty prefix deletes all keys.
+    pub fn delete_prefix(prefix: impl Into<String>) -> Self {
+        Self(Action::Delete(Selection { prefix: Some(prefix.into()), ..Selection::default() }))
+    }
+
+    fn write(key: &[u8], value: &[u8], lease: Option<i64>) -> Self {
+        let ((key, key_base64), (value, value_base64)) = (to_fields(key), to_fields(value));
+        Self(Action::Put(PutBody { key, key_base64, value, value_base64, lease }))
+    }
+}
+
+fn about(key: &[u8]) -> ConditionBody {
+    let (key, key_base64) = to_fields(key);
+    ConditionBody { key, key_base64, ..ConditionBody::default() }
+}
+
+fn one(key: &[u8]) -> Selection {
+    let (key, key_base64) = to_fields(key);
+    Selection { key, key_base64, prefix: None }
+}

@@ -1,0 +1,228 @@
+//! Reads the list page by page, even if a node goes away meanwhile.
+//!
+//! The order of delivered values never changes. So each page can come from any node, and the next
+//! one begins where it ended.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::client::{Outage, PAUSE};
+use crate::failover::Call;
+use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
+
+/// The wanted size of a page in bytes. The number of values to ask for follows from it.
+const PAGE_BYTES: u64 = 1 << 20;
+
+/// The most bytes of a page with several values. If it is longer, fewer values are asked for.
+const PAGE_BYTES_MAX: usize = 16 << 20;
+
+/// How many values the first page has, and how many any page has at most.
+const FIRST_PAGE: u64 = 128;
+const PAGE_VALUES_MAX: u64 = 1000;
+
+/// By which factor the number of values may change from page to page.
+const STEP: u64 = 8;
+
+/// How long a reader that does not follow the list waits when no node answers any more.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
+
+/// How long to wait for a new value before asking again, whatever the timeout is. Shorter times
+/// would load the nodes, and longer ones would wait for a node that has vanished.
+const POLL_MIN: Duration = Duration::from_secs(1);
+const POLL_MAX: Duration = Duration::from_secs(10);
+
+impl Client {
+    /// The values of the list from the index `from` on. The first value has the index 1.
+    pub fn values(&self, from: u64) -> Values {
+        Values {
+            client: self.clone(),
+            next: from.max(1),
+            end: u64::MAX,
+            follows: false,
+            count: FIRST_PAGE,
+            count_max: PAGE_VALUES_MAX,
+            newest: None,
+            outage: Outage::default(),
+        }
+    }
+
+    /// The index of the newest value, or 0 if the list is empty.
+    pub async fn last_index(&self) -> Result<u64> {
+        Ok(self.read(None, Some(1)).await?.delivered_index)
+    }
+
+    /// One page. Without `from`, it has the newest values.
+    #[doc(hidden)]
+    pub async fn read(
+        &self,
+        from: Option<u64>,
+        limit: Option<u64>,
+    ) -> Result<Response<ValuesPage>> {
+        self.call(self.read_call(from, limit)).await
+    }
+
+    fn read_call(&self, from: Option<u64>, limit: Option<u64>) -> Call {
+        let path = if self.skips_gateways { "/get-values" } else { "/read" };
+        self.look_up(path).option("from", from).option("limit", limit)
+    }
+}
+
+/// Reads the list in order, each value once. It ends with the value that was the newest at its
+/// first page.
+#[derive(Debug)]
+#[must_use = "it reads nothing until you call `next_page`"]
+pub struct Values {
+    client: Client,
+    next: u64,
+    /// The first index that is not wanted.
+    end: u64,
+    follows: bool,
+    /// How many values to ask for next.
+    count: u64,
+    /// The nodes accept no larger number.
+    count_max: u64,
+    /// The highest index that was delivered when the reader began.
+    newest: Option<u64>,
+    outage: Outage,
+}
+
+impl Values {
+    /// Reads at most so many values.
+    pub fn limit(self, values_max: u64) -> Self {
+        Self { end: self.next.saturating_add(values_max), ..self }
+    }
+
+    /// Does not end with the newest value, but waits for more, also while no node answers.
+    pub fn follow(self) -> Self {
+        let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
+        Self { client, follows: true, ..self }
+    }
+
+    /// The index with which the next page begins.
+    #[must_use]
+    pub const fn next_index(&self) -> u64 {
+        self.next
+    }
+
+    /// The next page. The first one may be empty. After an error, or if you drop this future, the
+    /// next call asks for the same page again.
+    ///
+    /// It fails with [`ErrorKind::Gone`] if the next values are deleted: see [`Values::skip_gap`].
+    pub async fn next_page(&mut self) -> Result<Option<Response<ValuesPage>>> {
+        let last = self.newest.filter(|_| !self.follows).unwrap_or(u64::MAX);
+        let left = self.end.min(last.saturating_add(1)).saturating_sub(self.next);
+        if left == 0 {
+            return Ok(None);
+        }
+        let page = self.page(left).await?;
+        if page.first_index != self.next {
+            let message = format!("the answer does not begin at index {}", self.next);
+            return Err(Error::new(ErrorKind::InvalidResponse, message));
+        }
+        self.newest.get_or_insert(page.delivered_index);
+        if page.values.is_empty() && !self.follows {
+            self.end = self.next;
+        }
+        self.adapt(page.next_index() - self.next, page.json().len());
+        self.next = page.next_index();
+        Ok(Some(page))
+    }
+
+    /// If `error` says that the next values are deleted, goes on after them, and returns their
+    /// indices.
+    pub fn skip_gap(&mut self, error: &Error) -> Option<Range<u64>> {
+        let gap = self.next..error.problem()?.oldest_index.filter(|it| *it > self.next)?;
+        // The limit counts from the first value that there is.
+        if self.newest.is_none() {
+            self.end = self.end.saturating_add(gap.end - gap.start);
+        }
+        self.next = gap.end;
+        Some(gap)
+    }
+
+    /// Goes on with the newest `count` values.
+    #[doc(hidden)]
+    pub async fn skip_to_last(&mut self, count: u64) -> Result<()> {
+        let newest = loop {
+            match self.client.last_index().await {
+                Err(it) if self.follows && it.is_temporary() => self.outage.note(&self.client, &it),
+                newest => break newest?,
+            };
+            sleep(PAUSE).await;
+        };
+        self.outage.end(&self.client);
+        (self.newest, self.next) = (Some(newest), newest.saturating_sub(count) + 1);
+        Ok(())
+    }
+
+    /// Chooses the next number of values so that a page has about [`PAGE_BYTES`]. The last page had
+    /// `count` values and `bytes` bytes.
+    fn adapt(&mut self, count: u64, bytes: usize) {
+        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX).max(1);
+        let fitting = PAGE_BYTES.saturating_mul(count.max(1)) / bytes;
+        self.count = fitting.min(self.count * STEP).clamp(1, self.count_max);
+    }
+
+    async fn page(&mut self, left: u64) -> Result<Response<ValuesPage>> {
+        loop {
+            let (began, count) = (Instant::now(), self.count.min(left));
+            let page = self.client.call(self.call(count)).await;
+            let Err(error) = page else {
+                self.outage.end(&self.client);
+                return page;
+            };
+            // The cluster may be configured to return fewer values at once.
+            let is_refused = error.kind() == ErrorKind::Refused;
+            if count > 1 && (is_refused || error.kind() == ErrorKind::ResponseTooLarge) {
+                self.count = (count / STEP).max(1);
+                if is_refused {
+                    self.count_max = self.count;
+                }
+            } else {
+                self.outlast(error).await?;
+                sleep_until(began + PAUSE).await;
+            }
+        }
+    }
+
+    fn call(&self, count: u64) -> Call {
+        // The value is delivered, or will be, so any learner may return it as soon as it has it.
+        let after = (self.follows || self.newest.is_some()).then_some(self.next);
+        let client = self.client.with_stale_reads(self.client.is_stale || after.is_some());
+        let mut call = client.read_call(Some(self.next), Some(count)).option("after", after);
+        if count > 1 {
+            call.response_bytes_max = PAGE_BYTES_MAX;
+        }
+        call
+    }
+
+    /// Succeeds if the page that failed with `error` should be asked for again.
+    async fn outlast(&mut self, error: Error) -> Result<()> {
+        if !error.is_temporary() {
+            return Err(error);
+        }
+        if !self.follows {
+            let waits =
+                self.newest.is_some() && self.outage.note(&self.client, &error) <= OUTAGE_MAX;
+            return if waits { Ok(()) } else { Err(error) };
+        }
+        // Usually there is just no new value.
+        match self.client.last_index().await {
+            Ok(newest) if newest + 1 < self.next && !self.client.is_stale => {
+                let seen = self.next - 1;
+                let message = format!(
+                    "the newest value has index {newest}, but index {seen} was read already"
+                );
+                return Err(Error::new(ErrorKind::ListReplaced, message));
+            }
+            Ok(_) => self.outage.end(&self.client),
+            Err(error) if error.is_temporary() => {
+                self.outage.note(&self.client, &error);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! The bodies of requests and responses, and how bytes travel in URLs and in JSON.
+
+pub(crate) mod keys;
+pub(crate) mod leases;
+pub(crate) mod list;
+pub(crate) mod problem;
+pub(crate) mod range;
+pub(crate) mod store;
+pub(crate) mod txn;
+
+use std::borrow::Cow;
+
+use base64::engine::general_purpose::STANDARD;
+use base64::{DecodeError, Engine as _};
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
+/// The most keys, leases or locks of one response.
+pub(crate) const PAGE_ITEMS_MAX: u64 = 10_000;
+
+/// The longest key or name that goes into the URL of the next page, in encoded bytes.
+pub(crate) const AFTER_BYTES_MAX: usize = 32 << 10;
+
+const SPECIAL: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// `bytes` as a part of a URL.
+pub(crate) fn encoded(bytes: &[u8]) -> String {
+    percent_encode(bytes, SPECIAL).to_string()
+}
+
+/// The fields `NAME` and `NAME_base64`. The first is for text, and the second for other bytes.
+pub(crate) fn to_fields<'a, T: From<&'a str>>(bytes: &'a [u8]) -> (Option<T>, Option<String>) {
+    match str::from_utf8(bytes) {
+        Ok(text) => (Some(text.into()), None),
+        Err(_) => (None, Some(STANDARD.encode(bytes))),
+    }
+}
+
+fn from_fields(text: Option<Cow<'_, str>>, base64: Option<String>) -> Result<Bytes, DecodeError> {
+    match text {
+        Some(text) => Ok(text.into_owned().into()),
+        None => STANDARD.decode(base64.unwrap_or_default()).map(Bytes::from),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_come_as_text_or_in_base64() {
+        assert_eq!(from_fields(Some("a".into()), None).unwrap(), "a");
+        assert_eq!(from_fields(None, Some("/w==".into())).unwrap(), &b"\xff"[..]);
+        assert!(from_fields(None, Some("?".into())).is_err());
+    }
+}

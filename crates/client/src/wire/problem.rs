@@ -1,0 +1,137 @@
+//! An unsuccessful response, and the error that it means.
+
+use bytes::Bytes;
+use http::StatusCode;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
+
+use crate::transport::Transport;
+use crate::{Error, ErrorKind, Outcome};
+
+/// etcd's API identifies its errors by these texts.
+const ETCD_ERRORS: [(&str, ErrorKind); 4] = [
+    ("etcdserver: request is too large", ErrorKind::RequestTooLarge),
+    ("etcdserver: too many operations in txn request", ErrorKind::TooManyOperations),
+    ("etcdserver: mvcc: database space exceeded", ErrorKind::StoreFull),
+    ("etcdserver: mvcc: required revision has been compacted", ErrorKind::Gone),
+];
+
+/// A problem document. A proxy may send some page instead; then only `http_status` is known.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Problem {
+    #[serde(skip)]
+    pub http_status: StatusCode,
+    #[serde(skip)]
+    pub body: Bytes,
+    /// The name of the node that has sent it.
+    #[serde(skip)]
+    pub node: Option<String>,
+    pub status: Option<u16>,
+    pub detail: Option<String>,
+    pub hint: Option<String>,
+    /// The next index of the list that is not deleted.
+    pub(crate) oldest_index: Option<u64>,
+    error: Option<String>,
+    outcome: Option<String>,
+    quorum: Quorum,
+    /// A follower names the leader, or null.
+    #[serde(rename = "leader", deserialize_with = "is_present")]
+    names_leader: bool,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+struct Quorum {
+    missing: Vec<String>,
+}
+
+fn is_present<'de, D: Deserializer<'de>>(field: D) -> Result<bool, D::Error> {
+    IgnoredAny::deserialize(field).map(|_| true)
+}
+
+impl Problem {
+    pub fn read(http_status: StatusCode, body: Bytes) -> Self {
+        let fields: Self = serde_json::from_slice(&body).unwrap_or_default();
+        Self { http_status, body, ..fields }
+    }
+
+    /// What the node says has happened.
+    pub fn reason(&self) -> Option<&str> {
+        self.detail.as_deref().or(self.error.as_deref())
+    }
+
+    pub(crate) fn into_error(self, node: &dyn Transport, is_for_leader: bool) -> Error {
+        let status = self.http_status;
+        let what = self.reason().or(status.canonical_reason()).unwrap_or("no reason given");
+        let missing = match &self.quorum.missing[..] {
+            [] => String::new(),
+            names => format!("; missing: {}", names.join(", ")),
+        };
+        let who = node.name().unwrap_or(node.url());
+        let message = format!("{what}{missing} ({} from {who})", status.as_u16());
+        let mut error = Error::new(self.kind(is_for_leader), message).with_outcome(self.outcome());
+        error.0.problem = Some(Self { node: node.name().map(str::to_owned), ..self });
+        error
+    }
+
+    fn kind(&self, is_for_leader: bool) -> ErrorKind {
+        if let Some((_, kind)) = ETCD_ERRORS.iter().find(|it| self.error.as_deref() == Some(it.0)) {
+            return *kind;
+        }
+        // The 404 of a proxy does not mean that a key or a lease is absent.
+        let is_from_node = self.status.is_some();
+        match self.http_status.as_u16() {
+            _ if self.outcome.as_deref() == Some("unknown") => ErrorKind::Unavailable,
+            401 | 403 => ErrorKind::Denied,
+            404 if is_from_node => ErrorKind::NotFound,
+            410 if is_from_node => ErrorKind::Gone,
+            412 if is_from_node => ErrorKind::ConditionFailed,
+            413 if is_from_node => ErrorKind::RequestTooLarge,
+            503 if is_for_leader && self.names_leader => ErrorKind::NotLeader,
+            507 => ErrorKind::StoreFull,
+            429 | 500..600 => ErrorKind::Unavailable,
+            400..500 => ErrorKind::Refused,
+            _ => ErrorKind::InvalidResponse,
+        }
+    }
+
+    fn outcome(&self) -> Outcome {
+        match (self.outcome.as_deref(), self.http_status.as_u16()) {
+            (Some("applied"), 400..500) => Outcome::Applied,
+            (Some("not_applied"), _) | (None, 400..500 | 503) => Outcome::NotApplied,
+            // After a 502 of a proxy, as after a 504, nobody knows what happened behind it.
+            _ => Outcome::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_status_and_the_outcome_decide() {
+        for (status, told, kind, outcome) in [
+            (400, None, ErrorKind::Refused, Outcome::NotApplied),
+            (404, None, ErrorKind::NotFound, Outcome::NotApplied),
+            (410, Some("applied"), ErrorKind::Gone, Outcome::Applied),
+            (422, None, ErrorKind::Refused, Outcome::NotApplied),
+            (429, Some("not_applied"), ErrorKind::Unavailable, Outcome::NotApplied),
+            (503, None, ErrorKind::Unavailable, Outcome::NotApplied),
+            (503, Some("unknown"), ErrorKind::Unavailable, Outcome::Unknown),
+            (504, Some("unknown"), ErrorKind::Unavailable, Outcome::Unknown),
+            (502, None, ErrorKind::Unavailable, Outcome::Unknown),
+            (302, None, ErrorKind::InvalidResponse, Outcome::Unknown),
+        ] {
+            let body = json!({ "status": status, "outcome": told }).to_string();
+            let problem = Problem::read(StatusCode::from_u16(status).unwrap(), body.into());
+            assert_eq!((problem.kind(false), problem.outcome()), (kind, outcome), "{status}");
+        }
+        let of_proxy = Problem::read(StatusCode::NOT_FOUND, "<html>".into());
+        assert_eq!(of_proxy.kind(false), ErrorKind::Refused);
+    }
+}

@@ -1,0 +1,70 @@
+//! A range of etcd's API, which takes a key that is too long for a URL. Its numbers are strings.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::from_fields;
+use crate::{Entry, Error, Result};
+
+/// The keys with `prefix` that follow `after`.
+pub(crate) struct RangeRequest<'a> {
+    pub(crate) prefix: &'a [u8],
+    pub(crate) after: &'a [u8],
+    pub(crate) limit: u64,
+    pub(crate) revision: u64,
+    pub(crate) is_stale: bool,
+    pub(crate) with_values: bool,
+}
+
+impl RangeRequest<'_> {
+    pub(crate) fn body(&self) -> Value {
+        let mut end = self.prefix.to_vec();
+        while end.pop_if(|last| *last == u8::MAX).is_some() {}
+        // A single zero means the end of all keys.
+        let last = end.pop().map_or(0, |last| last + 1);
+        end.push(last);
+        json!({
+            "key": STANDARD.encode([self.after, b"\0"].concat()),
+            "range_end": STANDARD.encode(end),
+            "limit": self.limit.to_string(),
+            "revision": self.revision.to_string(),
+            "serializable": self.is_stale,
+            "keys_only": !self.with_values,
+        })
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct RangeResponse {
+    pub(crate) kvs: Vec<KeyValue>,
+    pub(crate) more: bool,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct KeyValue {
+    key: Option<String>,
+    value: Option<String>,
+    mod_revision: String,
+    create_revision: String,
+    version: String,
+    lease: Option<String>,
+}
+
+impl KeyValue {
+    pub(crate) fn entry(self) -> Result<Entry> {
+        let bytes = |coded| from_fields(None, coded).map_err(Error::not_understood);
+        let number = |text: &str| text.parse().map_err(Error::not_understood);
+        let lease = self.lease.map(|it| it.parse()).transpose().map_err(Error::not_understood)?;
+        Ok(Entry {
+            key: bytes(self.key)?,
+            value: bytes(self.value)?,
+            revision: number(&self.mod_revision)?,
+            created_revision: number(&self.create_revision)?,
+            version: number(&self.version)?,
+            lease: lease.filter(|id| *id != 0),
+        })
+    }
+}

@@ -1,0 +1,71 @@
+//! What nodes say about the whole store.
+
+use base64::DecodeError;
+use bytes::Bytes;
+use serde::Deserialize;
+
+use super::from_fields;
+use crate::Entry;
+
+/// The name of a lock or a folder.
+#[doc(hidden)]
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "NameFields")]
+pub struct Name(pub Bytes);
+
+#[derive(Deserialize)]
+struct NameFields {
+    name: Option<String>,
+    name_base64: Option<String>,
+}
+
+impl TryFrom<NameFields> for Name {
+    type Error = DecodeError;
+
+    fn try_from(NameFields { name, name_base64 }: NameFields) -> Result<Self, DecodeError> {
+        from_fields(name.map(Into::into), name_base64).map(Self)
+    }
+}
+
+/// A lock, with the first of its waiters.
+#[doc(hidden)]
+#[derive(Debug, Deserialize)]
+pub struct LockStatus {
+    #[serde(flatten)]
+    pub name: Name,
+    pub holder: Entry,
+    pub waiters: Vec<Entry>,
+    pub waiter_count: u64,
+}
+
+/// Which prefixes fill the store.
+#[doc(hidden)]
+#[derive(Debug, Deserialize)]
+pub struct Usage {
+    pub count: u64,
+    pub bytes: u64,
+    #[serde(default)]
+    pub leases: u64,
+    #[serde(default)]
+    pub lease_bytes: u64,
+    pub largest: Vec<Share>,
+    pub has_more: bool,
+}
+
+/// The size of one folder or key.
+#[doc(hidden)]
+#[derive(Debug, Deserialize)]
+pub struct Share {
+    #[serde(flatten)]
+    pub name: Name,
+    pub count: u64,
+    pub bytes: u64,
+}
+
+/// The revision after a call to raise it.
+#[doc(hidden)]
+#[derive(Debug, Deserialize)]
+pub struct Raised {
+    pub revision: u64,
+    pub raised: bool,
+}
