@@ -41,7 +41,6 @@ mod users;
 use std::sync::Arc;
 
 use self::admin::LiveCluster;
-pub(crate) use self::kv::describe as describe_key;
 pub use self::listeners::{Listeners, bind};
 pub use self::machine::OtherRoles;
 pub use self::ports::start;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::process::ExitCode;
 
-use bytes::Bytes;
+use paxosd_client::{Error, ErrorKind};
 
 use crate::config::ConfigErrors;
 use crate::http::BindError;
@@ -69,13 +69,13 @@ pub(super) struct Failure {
     pub(super) message: String,
     /// What the user can do about it.
     pub(super) hint: Option<String>,
-    /// The answer of the node, if there was one.
-    pub(super) body: Option<Bytes>,
+    /// The error of a call to the nodes, if that has failed.
+    pub(super) cause: Option<Error>,
 }
 
 impl Failure {
     pub(super) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into(), hint: None, body: None }
+        Self { exit, message: message.into(), hint: None, cause: None }
     }
 
     /// An error of the operating system: `act` failed because of `error`.
@@ -88,14 +88,14 @@ impl Failure {
         self
     }
 
-    /// The HTTP status that the answer of the node names, if there was one.
-    pub(super) fn status(&self) -> Option<u16> {
-        #[derive(serde::Deserialize)]
-        struct Problem {
-            status: u16,
-        }
-        let Problem { status } = serde_json::from_slice(self.body.as_ref()?).ok()?;
-        Some(status)
+    /// Whether a call to the nodes has failed in this way.
+    pub(super) fn is(&self, kind: ErrorKind) -> bool {
+        self.cause.as_ref().is_some_and(|it| it.kind() == kind)
+    }
+
+    /// The answer of the node, if there was one.
+    pub(super) fn body(&self) -> Option<&[u8]> {
+        self.cause.as_ref()?.json()
     }
 
     /// The same failure with `outcome` as its first line, and the reasons below.

@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use http_body_util::BodyExt;
 use hyper::http::uri::PathAndQuery;
+use paxosd_client::internal::{Answer, Call};
 use serde_json::value::RawValue;
 
 use super::args::GetArgs;
-use super::ask::{self, Received, SILENCE_MAX};
+use super::ask::{SILENCE_MAX, client_of};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
-use crate::http::{Body, sse};
+use crate::http::sse;
 use crate::types::Role;
 
 /// Sends the request and prints the answer.
@@ -26,31 +26,28 @@ pub(super) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let endpoint = &nodes.one(&args.name, Role::Client)?.api;
     let timeout = Duration::from_millis(args.timeout_ms);
-    let reply = match ask::get(&nodes.client, endpoint, &args.path, timeout).await {
-        Ok(Received::Events(stream)) => return follow(stream, &args).await,
-        Ok(Received::Whole(reply)) => Ok(reply),
-        Err(failure) => Err(failure),
-    };
-    match args.pick {
-        None => output::raw(reply),
-        Some(pointer) => output::bytes(part(&reply?.body, &pointer, &args.fields)?.as_bytes()),
+    let client = client_of(&nodes.client, [endpoint], timeout)?;
+    match (client.ask(&Call::get(&args.path).untimed()).await, &args.pick) {
+        (Ok(stream), _) if stream.is_stream() => follow(stream, &args).await,
+        (Ok(answer), None) => output::raw(Ok(&answer.body)),
+        (Err(error), None) => output::raw(Err(error.into())),
+        (answer, Some(pointer)) => {
+            output::bytes(part(&answer?.body, pointer, &args.fields)?.as_bytes())
+        }
     }
 }
 
 /// Prints what arrives on `stream`, or the wanted part of each event, until the node ends it or
 /// nobody reads the output any more.
-async fn follow(mut stream: Body, args: &GetArgs) -> Result<(), Failure> {
-    let broken = |why: &str| {
+async fn follow(mut stream: Answer, args: &GetArgs) -> Result<(), Failure> {
+    let broken = |why| {
         Failure::new(Exit::Unavailable, format!("the stream from {} broke off: {why}", args.name))
     };
     let mut reader = sse::Reader::default();
     loop {
-        let frame = match tokio::time::timeout(SILENCE_MAX, stream.frame()).await {
-            Ok(Some(frame)) => frame.map_err(|error| broken(&error.to_string()))?,
-            Ok(None) => return Ok(()),
-            Err(_) => return Err(broken("the node does not answer any more")),
+        let Some(mut bytes) = stream.chunk(SILENCE_MAX).await.map_err(broken)? else {
+            return Ok(());
         };
-        let mut bytes = frame.into_data().unwrap_or_default();
         if let Some(pointer) = &args.pick {
             let events = reader.read_any(&bytes);
             let parts: Result<String, Failure> =

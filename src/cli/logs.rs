@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, StatusCode};
+use paxosd_client::internal::Problem;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -290,7 +291,8 @@ impl Source {
         let reply = reply.map_err(|error| failed(why(Some(&self.name), &error)))?;
         if !reply.status.is_success() {
             let other = || failed(format!("{} answers {}", self.name, reply.status.as_u16()));
-            return Err(refusal(&self.name, &reply).unwrap_or_else(other));
+            let problem = Problem::read(reply.status, reply.body.clone());
+            return Err(refusal(&self.name, &problem).unwrap_or_else(other));
         }
         let page: LogsPage = serde_json::from_slice(&reply.body).map_err(|error| {
             failed(format!("{} gave an answer that is not understood: {error}", self.name))

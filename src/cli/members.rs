@@ -3,22 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper::header::CONTENT_TYPE;
-use hyper::{Method, Request};
+use paxosd_client::internal::{Answer, Call, Effect};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::args::{Format, MembersArgs, MembersCommand};
-use super::ask::{Effect, ask};
+use super::ask::client_of;
 use super::endpoint::{Endpoint, Node, Nodes};
 use super::exit::{Exit, Failure};
 use super::survey::state_of;
 use super::{member_calls, output};
 use crate::config::Env;
-use crate::http::Reply;
-use crate::http::body::JSON;
 use crate::paxos::machines::MemberCall;
 use crate::survey::cluster::Machine;
 use crate::survey::{MachineStage, PendingEdit, TableMachine, id_in};
@@ -75,16 +70,15 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
     let proposers: Vec<Endpoint> =
         nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();
     let (client, machines) = (&nodes.client, nodes.machines());
-    let get = |_| (PATH.to_owned(), Request::new(Full::default()));
-    let mut reply = ask(client, &proposers, ANSWER_MAX, Effect::None, get).await?;
+    let get = Call::get(PATH).untimed();
+    let mut reply = client_of(client, &proposers, ANSWER_MAX)?.ask(&get).await?;
     let seen = read(&reply)?;
     let mut leader =
         nodes.with_role(Role::Proposer).filter(|it| Some(&it.name) == seen.leader.as_ref());
     if matches!(args.order, None | Some(MembersCommand::Apply))
         && seen.unused_acceptors.is_none()
         && let Some(leader) = leader.next()
-        && let Ok(better) =
-            ask(client, std::slice::from_ref(&leader.api), ANSWER_MAX, Effect::None, get).await
+        && let Ok(better) = client_of(client, [&leader.api], ANSWER_MAX)?.ask(&get).await
     {
         reply = better;
     }
@@ -92,7 +86,7 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
         && let Some(ids) = seen.member_ids(names)
     {
         let staying = remove(&nodes, ids, Duration::from_millis(args.timeout_ms)).await?;
-        reply = ask(client, &staying, ANSWER_MAX, Effect::None, get).await?;
+        reply = client_of(client, &staying, ANSWER_MAX)?.ask(&get).await?;
     } else if let Some(order) = &args.order {
         let (path, body) = if let MembersCommand::Apply = order {
             if args.config.is_some() && args.at.urls.is_empty() {
@@ -113,18 +107,12 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
             }
             (PATH, json!(change))
         };
-        let body = body.to_string();
-        let post = |left: Duration| {
-            let mut request = Request::new(Full::new(Bytes::from(body.clone())));
-            *request.method_mut() = Method::POST;
-            request.headers_mut().insert(CONTENT_TYPE, JSON);
-            (format!("{path}?timeout_ms={}", left.as_millis().max(1)), request)
-        };
+        let post = Call::post(Effect::Write, path, &body)?.for_leader();
         let timeout = Duration::from_millis(args.timeout_ms);
-        reply = ask(client, &proposers, timeout, Effect::Write, post).await?;
+        reply = client_of(client, &proposers, timeout)?.ask(&post).await?;
     }
     match args.output {
-        Format::Json => output::raw(Ok(reply)),
+        Format::Json => output::raw(Ok(&reply.body)),
         Format::Text if matches!(args.order, Some(MembersCommand::Lead { .. })) => {
             let leader = read(&reply)?.leader.unwrap_or_default();
             let machine = machines.iter().find(|machine| machine.nodes.contains(&leader));
@@ -229,7 +217,7 @@ fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
     (!machines.is_empty() && !is_taken).then_some(usual)
 }
 
-fn read(reply: &Reply) -> Result<MembersAnswer, Failure> {
+fn read(reply: &Answer) -> Result<MembersAnswer, Failure> {
     serde_json::from_slice(&reply.body).map_err(|error| {
         Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
     })

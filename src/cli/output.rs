@@ -4,12 +4,13 @@ use std::borrow::Cow;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
 
+use paxosd_client::Response;
 use terminal_size::{Height, Width, terminal_size_of};
 use textwrap::{Options, WordSeparator, WordSplitter, WrapAlgorithm};
 
+use super::args::Format;
 use super::exit::{Exit, Failure};
 use crate::config::Env;
-use crate::http::Reply;
 
 /// Spaces between two columns.
 const GAP: &str = "  ";
@@ -100,18 +101,34 @@ pub(super) fn json_line(text: &str) -> String {
 }
 
 /// Writes the body of `answer`, also that of an error, and a newline if it has none.
-pub(super) fn raw(answer: Result<Reply, Failure>) -> Result<(), Failure> {
-    let (body, failure) = match answer {
-        Ok(reply) => (Some(reply.body), None),
-        Err(failure) => (failure.body.clone(), Some(failure)),
-    };
-    if let Some(body) = body {
-        data(&body)?;
+pub(super) fn raw(answer: Result<&[u8], Failure>) -> Result<(), Failure> {
+    if let Some(body) = answer.as_ref().map_or_else(Failure::body, |body| Some(body)) {
+        data(body)?;
         if !body.ends_with(b"\n") {
             bytes(b"\n")?;
         }
     }
-    failure.map_or(Ok(()), Err)
+    answer.map(drop)
+}
+
+/// The same for a decoded answer.
+pub(super) fn json<T>(answer: Result<Response<T>, impl Into<Failure>>) -> Result<(), Failure> {
+    match answer {
+        Ok(response) => raw(Ok(response.json())),
+        Err(failure) => raw(Err(failure.into())),
+    }
+}
+
+/// Prints an answer as JSON, or its `text`.
+pub(super) fn answer<T>(
+    format: Format,
+    answer: Result<Response<T>, impl Into<Failure>>,
+    text: impl FnOnce(T) -> String,
+) -> Result<(), Failure> {
+    match format {
+        Format::Json => json(answer),
+        Format::Text => line(&text(answer.map_err(Into::into)?.into_inner())),
+    }
 }
 
 /// Writes `text` to standard error, with the name of the program. If that fails, nobody can be

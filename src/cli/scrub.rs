@@ -1,13 +1,14 @@
 //! `paxosd scrub`: lets one node after another check its files, and waits for their repair.
 
-use std::slice;
 use std::time::Duration;
 
-use hyper::{Method, Request};
+use hyper::Method;
+use paxosd_client::ErrorKind;
+use paxosd_client::internal::{Call, Effect};
 use tokio::time::{Instant, sleep};
 
 use super::args::ScrubArgs;
-use super::ask::{Effect, ask};
+use super::ask::client_of;
 use super::backup::counted;
 use super::endpoint::{Node, Nodes};
 use super::exit::{Exit, Failure};
@@ -37,10 +38,10 @@ pub(super) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
                 unchecked.extend(files.scrub.error.is_some().then_some(&*node.name));
                 outcome(&first, &files)
             }
-            Err(failure) if matches!(failure.status(), Some(401 | 403)) => return Err(failure),
+            Err(failure) if failure.is(ErrorKind::Denied) => return Err(failure),
             Err(failure) => {
                 unchecked.push(&node.name);
-                let is_old = failure.status() == Some(404);
+                let is_old = failure.is(ErrorKind::NotFound);
                 format!(
                     "not checked: {}",
                     if is_old { "it runs an older version" } else { &failure.message }
@@ -108,15 +109,8 @@ async fn check(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileReport), F
 }
 
 async fn call(nodes: &Nodes, node: &Node, method: Method) -> Result<FileReport, Failure> {
-    let request = |_| {
-        let mut request = Request::default();
-        *request.method_mut() = method.clone();
-        ("/scrub".to_owned(), request)
-    };
-    let reply =
-        ask(&nodes.client, slice::from_ref(&node.api), TIMEOUT, Effect::None, request).await?;
-    serde_json::from_slice(&reply.body)
-        .map_err(|error| Failure::new(Exit::Error, format!("its answer cannot be read: {error}")))
+    let call = Call::new(Effect::None, method, "/scrub").untimed();
+    Ok(client_of(&nodes.client, [&node.api], TIMEOUT)?.call::<FileReport>(call).await?.into_inner())
 }
 
 /// What to say about a node that reported `first` before its pass, and `files` at the end.

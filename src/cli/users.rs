@@ -1,16 +1,16 @@
 //! `paxosd users`: adds, lists and revokes the users in the log.
 
-use bytes::Bytes;
 use hyper::Method;
+use paxosd_client::internal::{Call, Effect};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use super::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersCommand};
-use super::ask::Effect;
-use super::exit::{Exit, Failure};
-use super::keys::change::Change;
-use super::keys::{nodes, read, shown};
+use super::ask::connect;
+use super::exit::Failure;
+use super::keys::change::doubting;
+use super::keys::shown;
 use super::output::{self, NOTHING, Table};
 use super::token::secret;
 use crate::config::Env;
@@ -43,7 +43,7 @@ pub(super) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
         UsersCommand::List(gateways) => list(&gateways, env).await,
         UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
-            let doubt = ("the user is revoked", "it is safe to try again");
+            let doubt = doubting("the user is revoked", "it is safe to try again");
             let text = |answer: Answer| {
                 answer.warn();
                 if answer.in_file.contains(&name) {
@@ -51,7 +51,9 @@ pub(super) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
                 }
                 format!("ok: {} is revoked", shown(name.as_bytes()))
             };
-            Change::new(Method::DELETE, path, Bytes::new()).apply(doubt, text, &gateways, env).await
+            let call = Call::new(Effect::Write, Method::DELETE, path);
+            let revoked = connect(&gateways, env).await?.call(call).await;
+            output::answer(gateways.output, revoked.map_err(doubt), text)
         }
     }
 }
@@ -68,13 +70,13 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
     ];
     let given = fields.into_iter().filter(|(_, value)| !value.is_null() && *value != json!([]));
     let entry: Map<_, _> = given.map(|(name, value)| (name.to_owned(), value)).collect();
-    let (mut nodes, body) = (nodes(&user.gateways, env).await?, Value::from(entry).to_string());
-    let reply = nodes.call(Effect::Write, Method::POST, "/users", body.into()).await;
-    let reply = match reply.map_err(explain_doubt) {
+    let call = Call::post(Effect::Write, "/users", &entry)?;
+    let added = connect(&user.gateways, env).await?.call::<Answer>(call).await;
+    let hint = "revoke the user if `paxosd users list` shows it, and add it again";
+    let answer = match added.map_err(doubting("the user was added", hint)) {
         Err(failure) if user.gateways.output == Format::Json => return output::raw(Err(failure)),
         reply => reply?,
     };
-    let answer: Answer = read(&reply)?;
     answer.warn();
     output::line(&match user.gateways.output {
         Format::Json => {
@@ -85,20 +87,12 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
     .map_err(|failure| failure.hint("the user is added; revoke it, and add it again"))
 }
 
-fn explain_doubt(failure: Failure) -> Failure {
-    if failure.exit != Exit::Unknown {
-        return failure;
-    }
-    let hint = "revoke the user if `paxosd users list` shows it, and add it again";
-    failure.about("it is not known whether the user was added").first_hint(hint.into())
-}
-
 async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
-    let reply = nodes(gateways, env).await?.get("/users").await;
+    let reply = connect(gateways, env).await?.call::<Answer>(Call::get("/users")).await;
     if gateways.output == Format::Json {
-        return output::raw(reply);
+        return output::json(reply);
     }
-    let answer: Answer = read(&reply?)?;
+    let answer = reply?;
     let mut table = Table::new([("NAME", 0), ("SHOWS", 1), ("MAY", 0), ("KEYS", 0)]);
     for user in &answer.users {
         let may = if user.may.is_empty() { NOTHING.to_owned() } else { user.may.join(",") };

@@ -34,7 +34,6 @@ pub use self::calls::{Rpc, route_of};
 pub use self::error::{Code, Error};
 pub(crate) use self::frames::Packed;
 pub use self::frames::{Frames, frame, message_in, unframe};
-pub(crate) use self::requests::range_end;
 pub use self::requests::watch;
 pub use self::snapshot::{Saved, SavedError, Snapshot};
 pub use self::weight::{weigh_json, weigh_txn};

@@ -48,6 +48,21 @@ fn deleted_keys_can_be_read_at_a_revision_until_it_is_compacted() {
 }
 
 #[test]
+fn a_list_of_several_pages_shows_one_revision_to_a_slow_reader() {
+    let cluster = start();
+    ok(&cluster, "keys put z old");
+    for number in 0..60 {
+        let value = json!("x".repeat(100_000));
+        let txn = json!({ "then": [{ "put": { "key": format!("m{number}"), "value": value } }] });
+        assert_eq!(cluster.client(1).post("/txn", &txn).unwrap().status, 200);
+    }
+    let mut list = Running::start(&cluster, "keys list --values");
+    list.lines(1);
+    ok(&cluster, "keys put z new");
+    assert_eq!(list.lines(100).last().unwrap(), "z\told");
+}
+
+#[test]
 fn a_lease_is_granted_listed_renewed_and_revoked_with_its_keys() {
     let cluster = start();
     let id: i64 = ok(&cluster, "leases grant 900").trim().parse().unwrap();

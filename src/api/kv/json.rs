@@ -8,6 +8,7 @@ use hyper::header::{
     X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::{Response, StatusCode, Uri};
+use paxosd_client::internal::KeyFields;
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
@@ -68,20 +69,12 @@ pub(super) fn raw_value(key: &[u8], found: &RangeAnswer) -> HttpResult {
 }
 
 /// A key as an object: with `value` if it is text, else with `value_base64`.
-pub(crate) fn describe(entry: &Entry, with_value: bool) -> Value {
+pub(in crate::api) fn describe(entry: &Entry, with_value: bool) -> Value {
     let Head { created, modified, version, lease } = *entry.head();
-    let mut body = Map::new();
-    put_bytes(&mut body, "key", entry.key().as_bytes());
-    if with_value {
-        put_bytes(&mut body, "value", entry.value());
-    }
-    body.insert("revision".to_owned(), modified.get().into());
-    body.insert("created_revision".to_owned(), created.get().into());
-    body.insert("version".to_owned(), version.into());
-    if let Some(lease) = lease {
-        body.insert("lease".to_owned(), LeaseId::get(lease).into());
-    }
-    body.into()
+    let (revision, created_revision, lease) =
+        (modified.get(), created.get(), lease.map(LeaseId::get));
+    let bytes = KeyFields::new(entry.key().as_bytes(), with_value.then(|| entry.value()));
+    json!(KeyFields { revision, created_revision, version, lease, ..bytes })
 }
 
 /// The name of a key as an object: `key` if it is text, else `key_base64`.

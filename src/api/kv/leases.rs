@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_client::{Granted, Written};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
@@ -128,7 +129,7 @@ impl KvService {
         match self.kv.change_for(caller, revocation, timeout).await {
             Ok(changed) => {
                 let revision = changed.after.get();
-                Ok(json_answer(StatusCode::OK, &json!({ "revision": revision })))
+                Ok(json_answer(StatusCode::OK, &Written::new(revision)))
             }
             Err(CallError::Refused(Refusal::LeaseNotFound)) => Err(no_lease(lease)),
             Err(error) => Err(error.into()),
@@ -159,7 +160,7 @@ impl KvService {
                 .outcome(Outcome::Unknown)
                 .hint("send the request again, and use a longer ttl")
         })?;
-        Ok(json_answer(StatusCode::OK, &json!({ "id": lease.get(), "ttl": ttl })))
+        Ok(json_answer(StatusCode::OK, &Granted::new(lease.get(), ttl)))
     }
 
     async fn look_at(

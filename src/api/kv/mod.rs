@@ -19,7 +19,6 @@ mod txn;
 mod writes;
 
 pub(super) use self::caller::{caller, prefixes_of};
-pub(crate) use self::json::describe;
 pub(super) use self::json::key_in;
 pub(super) use self::overview::Overview;
 use crate::http::access::out_of_scope;

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use serde::Deserialize;
+use paxosd_client::internal::{Action, ConditionBody, PutBody, Selection, TxnBody};
 use serde_json::{Value, json};
 
 use super::KvService;
@@ -29,60 +29,6 @@ use crate::node::client::Changed;
 use crate::paxos::state_machine::Outcome;
 use crate::types::Revision;
 
-/// The body of the request.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TxnBody {
-    #[serde(default, rename = "if")]
-    conditions: Vec<Condition>,
-    #[serde(default)]
-    then: Vec<Action>,
-    #[serde(default, rename = "else")]
-    or_else: Vec<Action>,
-}
-
-/// What must hold for a key: everything that is named here.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Condition {
-    key: Option<String>,
-    key_base64: Option<String>,
-    exists: Option<bool>,
-    revision: Option<u64>,
-    created_revision: Option<u64>,
-    version: Option<u64>,
-    value: Option<String>,
-    value_base64: Option<String>,
-}
-
-/// One operation.
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Action {
-    Get(Selection),
-    Put(PutBody),
-    Delete(Selection),
-}
-
-/// One key, or all keys with a prefix.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Selection {
-    key: Option<String>,
-    key_base64: Option<String>,
-    prefix: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PutBody {
-    key: Option<String>,
-    key_base64: Option<String>,
-    value: Option<String>,
-    value_base64: Option<String>,
-    lease: Option<i64>,
-}
-
 impl KvService {
     /// Applies a transaction. If it only reads, it does not go through the log.
     pub(in crate::api) async fn txn(
@@ -91,7 +37,7 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let body = json_body(&self.settings.config(), &mut request).await?;
-        let txn = parse_json::<TxnBody>(&body)?.txn()?;
+        let txn = txn_of(parse_json(&body)?)?;
         drop(body);
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let (answer, revision) = if txn.is_read_only() {
@@ -113,79 +59,66 @@ impl KvService {
     }
 }
 
-impl TxnBody {
-    fn txn(self) -> Result<Txn, Problem> {
-        let ops = |actions: Vec<Action>| -> Result<Vec<Op>, Problem> {
-            actions.into_iter().map(Action::op).collect()
-        };
-        let compares = self.conditions.into_iter().map(Condition::compares);
-        Ok(Txn {
-            compares: compares.collect::<Result<Vec<_>, _>>()?.concat(),
-            then: ops(self.then)?,
-            or_else: ops(self.or_else)?,
-        })
-    }
+fn txn_of(body: TxnBody) -> Result<Txn, Problem> {
+    let ops = |actions: Vec<Action>| -> Result<Vec<Op>, Problem> {
+        actions.into_iter().map(op_of).collect()
+    };
+    let compares = body.conditions.into_iter().map(compares_of);
+    Ok(Txn {
+        compares: compares.collect::<Result<Vec<_>, _>>()?.concat(),
+        then: ops(body.then)?,
+        or_else: ops(body.or_else)?,
+    })
 }
 
-impl Condition {
-    fn compares(self) -> Result<Vec<Compare>, Problem> {
-        let key = needed("key", self.key, self.key_base64)?;
-        let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let exists = self.exists.map(|exists| {
-            let relation = if exists { Relation::Greater } else { Relation::Equal };
-            (relation, Target::Created(0))
-        });
-        let value = bytes("value", self.value, self.value_base64)?;
-        let equal = [
-            self.revision.map(|it| Target::Modified(number(it))),
-            self.created_revision.map(|it| Target::Created(number(it))),
-            self.version.map(|it| Target::Version(number(it))),
-            value.map(Target::Value),
-        ];
-        let equal = equal.into_iter().flatten().map(|target| (Relation::Equal, target));
-        let compares: Vec<Compare> = exists
-            .into_iter()
-            .chain(equal)
-            .map(|(relation, target)| Compare {
-                keys: KeyRange::One(key.clone()),
-                relation,
-                target,
-            })
-            .collect();
-        if compares.is_empty() {
-            return Err(bad("a condition says nothing about its key").hint(
-                "add exists, revision, created_revision, version, value or value_base64 to it",
-            ));
+fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
+    let key = needed("key", condition.key, condition.key_base64)?;
+    let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    let exists = condition.exists.map(|exists| {
+        let relation = if exists { Relation::Greater } else { Relation::Equal };
+        (relation, Target::Created(0))
+    });
+    let value = bytes("value", condition.value, condition.value_base64)?;
+    let equal = [
+        condition.revision.map(|it| Target::Modified(number(it))),
+        condition.created_revision.map(|it| Target::Created(number(it))),
+        condition.version.map(|it| Target::Version(number(it))),
+        value.map(Target::Value),
+    ];
+    let equal = equal.into_iter().flatten().map(|target| (Relation::Equal, target));
+    let compares: Vec<Compare> = exists
+        .into_iter()
+        .chain(equal)
+        .map(|(relation, target)| Compare { keys: KeyRange::One(key.clone()), relation, target })
+        .collect();
+    if compares.is_empty() {
+        return Err(bad("a condition says nothing about its key")
+            .hint("add exists, revision, created_revision, version, value or value_base64 to it"));
+    }
+    Ok(compares)
+}
+
+fn op_of(action: Action) -> Result<Op, Problem> {
+    Ok(match action {
+        Action::Get(which) => Op::Range(Range::of(keys_of(which)?)),
+        Action::Delete(which) => {
+            Op::Delete(Delete { keys: keys_of(which)?, returns_previous: false })
         }
-        Ok(compares)
-    }
+        Action::Put(PutBody { key, key_base64, value, value_base64, lease }) => {
+            let key = needed("key", key, key_base64)?;
+            let value = needed("value", value, value_base64)?;
+            let lease = lease.and_then(LeaseId::new).map_or(Attach::None, Attach::To);
+            Op::Put(Put { lease, ..Put::new(key, value) })
+        }
+    })
 }
 
-impl Action {
-    fn op(self) -> Result<Op, Problem> {
-        Ok(match self {
-            Self::Get(which) => Op::Range(Range::of(which.keys()?)),
-            Self::Delete(which) => {
-                Op::Delete(Delete { keys: which.keys()?, returns_previous: false })
-            }
-            Self::Put(PutBody { key, key_base64, value, value_base64, lease }) => {
-                let key = needed("key", key, key_base64)?;
-                let value = needed("value", value, value_base64)?;
-                let lease = lease.and_then(LeaseId::new).map_or(Attach::None, Attach::To);
-                Op::Put(Put { lease, ..Put::new(key, value) })
-            }
-        })
-    }
-}
-
-impl Selection {
-    fn keys(self) -> Result<KeyRange, Problem> {
-        match (bytes("key", self.key, self.key_base64)?, self.prefix) {
-            (Some(key), None) => Ok(KeyRange::One(key)),
-            (None, Some(prefix)) => Ok(KeyRange::prefix(prefix.into())),
-            (Some(_), Some(_)) | (None, None) => {
-                Err(bad("an operation needs either `key` or `prefix`"))
-            }
+fn keys_of(which: Selection) -> Result<KeyRange, Problem> {
+    match (bytes("key", which.key, which.key_base64)?, which.prefix) {
+        (Some(key), None) => Ok(KeyRange::One(key)),
+        (None, Some(prefix)) => Ok(KeyRange::prefix(prefix.into())),
+        (Some(_), Some(_)) | (None, None) => {
+            Err(bad("an operation needs either `key` or `prefix`"))
         }
     }
 }
@@ -247,7 +180,7 @@ mod tests {
     use super::*;
 
     fn read(body: &Value) -> Result<Txn, Problem> {
-        parse_json::<TxnBody>(body.to_string().as_bytes())?.txn()
+        txn_of(parse_json(body.to_string().as_bytes())?)
     }
 
     #[test]

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{HeaderMap, IF_MATCH, IF_NONE_MATCH};
 use hyper::{Request, StatusCode};
+use paxosd_client::Written;
 use serde_json::json;
 
 use super::KvService;
@@ -36,7 +37,7 @@ impl KvService {
         let lease = lease.map_or(Attach::None, Attach::To);
         let put = Op::Put(Put { lease, ..Put::new(key.clone(), value) });
         let (_, revision) = self.change_key(caller, &request, &key, put).await?;
-        let response = json_answer(StatusCode::OK, &json!({ "revision": revision.get() }));
+        let response = json_answer(StatusCode::OK, &Written::new(revision.get()));
         Ok(with_etag(response, revision))
     }
 
@@ -53,7 +54,7 @@ impl KvService {
         if let Some(OpAnswer::Delete(DeleteAnswer { count: 0, .. })) = answer {
             return Err(no_key(&key));
         }
-        Ok(json_answer(StatusCode::OK, &json!({ "revision": revision.get() })))
+        Ok(json_answer(StatusCode::OK, &Written::new(revision.get())))
     }
 
     /// Deletes all keys with a prefix, in one revision.

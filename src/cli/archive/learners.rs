@@ -6,17 +6,16 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf as _, Bytes};
-use http_body_util::BodyExt as _;
+use paxosd_client::Error;
+use paxosd_client::internal::{Answer, Call};
 use tokio::runtime::Handle;
-use tokio::time::timeout;
 
 use super::args::RunArgs;
 use crate::backup::archive::{Learners, Tip};
-use crate::cli::ask::{self, Received};
+use crate::cli::ask::client_of;
 use crate::cli::endpoint::Nodes;
 use crate::cli::exit::Failure;
 use crate::config::Env;
-use crate::http::Body;
 use crate::types::Role;
 
 /// How long a learner may take to begin, and how long it may be silent within an increment.
@@ -94,14 +93,20 @@ impl<'a> Cluster<'a> {
         {
             *self = Self { first: self.first, round_at: self.round_at, ..found };
         }
-        let learners: Vec<_> = self.nodes.with_role(Role::Learner).enumerate().collect();
-        let mut failures = Vec::new();
-        for (position, node) in learners.iter().cycle().skip(self.first).take(learners.len()) {
-            match self.runtime.block_on(ask::get(&self.nodes.client, &node.api, &path(), patience))
-            {
-                Ok(Received::Events(body)) => {
-                    self.first = *position;
-                    let (learner, runtime) = (node.name.clone(), self.runtime.clone());
+        let mut learners: Vec<_> = self.nodes.with_role(Role::Learner).collect();
+        let first = self.first.checked_rem(learners.len()).unwrap_or(0);
+        learners.rotate_left(first);
+        let client = client_of(&self.nodes.client, learners.iter().map(|it| &it.api), patience);
+        let client = client.map_err(|_| io::Error::other("the cluster has no learner"))?;
+        let (mut turns, mut errors) = (client.turns().hedge(None), Vec::new());
+        while let Some((node, answer)) =
+            self.runtime.block_on(turns.next(&Call::get(path()).untimed()))
+        {
+            match answer {
+                Ok(body) if body.is_stream() => {
+                    self.first = first + node;
+                    let (learner, runtime) =
+                        (learners.remove(node).name.clone(), self.runtime.clone());
                     return Ok(Some(Response {
                         learner,
                         body,
@@ -110,29 +115,31 @@ impl<'a> Cluster<'a> {
                         runtime,
                     }));
                 }
-                Ok(Received::Whole(_)) => {}
-                Err(failure) => failures.push(failure),
+                answer => errors.extend(answer.err()),
             }
         }
-        let with = |statuses: &[u16]| {
-            failures.iter().find(|it| it.status().is_some_and(|it| statuses.contains(&it)))
-        };
-        if with(&[410]).is_some()
-            && failures.iter().all(|it| matches!(it.status(), Some(404 | 410)))
-        {
-            return Ok(None);
-        }
-        if let Some(refusal) = with(&[401, 403]) {
-            return Err(io::Error::new(ErrorKind::PermissionDenied, refusal.to_string()));
-        }
-        Err(io::Error::other(match with(&[503, 429]).or(failures.first()) {
-            Some(old) if old.status() == Some(404) => {
-                "the learners run an older version; upgrade one"
-            }
-            Some(failure) => &failure.message,
-            None => "the cluster has no learner",
-        }))
+        obstacle(&errors).map_or(Ok(None), Err)
     }
+}
+
+/// Why no learner has responded. `None` if all say that they never can.
+fn obstacle(errors: &[Error]) -> Option<io::Error> {
+    let status = |error: &Error| error.problem().and_then(|it| it.status).unwrap_or(0);
+    let with = |statuses: &[u16]| errors.iter().find(|it| statuses.contains(&status(it)));
+    if with(&[410]).is_some() && errors.iter().all(|it| matches!(status(it), 404 | 410)) {
+        return None;
+    }
+    if let Some(refusal) = with(&[401, 403]).cloned() {
+        return Some(io::Error::new(
+            ErrorKind::PermissionDenied,
+            Failure::from(refusal).to_string(),
+        ));
+    }
+    Some(io::Error::other(match with(&[503, 429]).or(errors.first()) {
+        Some(old) if status(old) == 404 => "the learners run an older version; upgrade one".into(),
+        Some(error) => error.to_string(),
+        None => "the cluster has no learner".into(),
+    }))
 }
 
 impl Learners for Cluster<'_> {
@@ -154,7 +161,7 @@ impl Learners for Cluster<'_> {
 /// A response on its way from a learner.
 pub(super) struct Response {
     learner: String,
-    body: Body,
+    body: Answer,
     unread: Bytes,
     silence: Duration,
     runtime: Handle,
@@ -163,12 +170,10 @@ pub(super) struct Response {
 impl Read for Response {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.unread.is_empty() {
-            let frame =
-                self.runtime.block_on(async { timeout(self.silence, self.body.frame()).await });
-            match frame {
-                Ok(Some(Ok(frame))) => self.unread = frame.into_data().unwrap_or_default(),
+            match self.runtime.block_on(self.body.chunk(self.silence)) {
+                Ok(Some(bytes)) => self.unread = bytes,
                 Ok(None) => break,
-                Ok(Some(Err(_))) | Err(_) => {
+                Err(_) => {
                     return Err(io::Error::other(format!(
                         "the response of {} broke off",
                         self.learner

@@ -1,9 +1,8 @@
 //! Rewrites the hints of nodes for the command line. They name HTTP options, and the user needs the
 //! options of the command that runs.
 
-use serde::Deserialize;
+use paxosd_client::Error;
 
-use crate::cli::endpoint::Endpoint;
 use crate::cli::exit::Failure;
 
 /// The options that stand for an HTTP option.
@@ -26,25 +25,25 @@ impl Failure {
     /// Shows the hint of the node if it names an option, and `options` has that option. Call it
     /// before other hints are added.
     pub(in crate::cli) fn offering(self, options: &[&str]) -> Self {
-        #[derive(Deserialize)]
-        struct Problem {
-            hint: String,
-        }
-        let problem = self.body.as_ref().and_then(|body| serde_json::from_slice(body).ok());
-        match problem.and_then(|Problem { hint }| with_options(&hint, options)) {
+        match self.cause.as_ref().and_then(|it| with_options(it.hint()?, options)) {
             Some(hint) => self.hint(hint),
             None => self,
         }
     }
 }
 
-/// The `hint` of the node at `endpoint`. `None` if it names an option: see [`Failure::offering`].
-pub(super) fn for_any_command(hint: &str, endpoint: &Endpoint) -> Option<String> {
+/// The failure of a command that has `--stale`.
+pub(in crate::cli) fn of_read(error: Error) -> Failure {
+    Failure::from(error).offering(&[STALE, TIMEOUT])
+}
+
+/// The `hint` of this `node`. `None` if it names an option: see [`Failure::offering`].
+pub(super) fn for_any_command(hint: &str, node: Option<&str>) -> Option<String> {
     if options_in(hint).next().is_some() {
         return None;
     }
     let hint = hint.replace("POST /leases", "`paxosd leases grant 30`");
-    Some(match &endpoint.name {
+    Some(match node {
         Some(name) => hint.replace("GET /", &format!("paxosd get {name} /")),
         None => hint,
     })
@@ -73,7 +72,6 @@ mod tests {
 
     #[test]
     fn a_hint_names_an_option_only_if_the_command_has_it() {
-        let endpoint: Endpoint = "a:1".parse().unwrap();
         for (hint, option, shown) in [
             ("?consistency=stale reads without a quorum", STALE, "--stale reads without a quorum"),
             ("wait with timeout_ms, or leave out `after`", TIMEOUT, "wait with --timeout-ms"),
@@ -81,19 +79,17 @@ mod tests {
         ] {
             assert_eq!(with_options(hint, &[option]).unwrap(), shown);
             assert_eq!(with_options(hint, &["--other"]), None);
-            assert_eq!(for_any_command(hint, &endpoint), None);
+            assert_eq!(for_any_command(hint, None), None);
         }
     }
 
     #[test]
     fn a_hint_without_an_option_is_shown_by_every_command() {
-        let mut endpoint: Endpoint = "a:1".parse().unwrap();
-        endpoint.name = Some("client1".to_owned());
         for (hint, shown) in [
             ("GET /requests/7-1 will tell", "paxosd get client1 /requests/7-1 will tell"),
             ("raise client.timeout_ms", "raise client.timeout_ms"),
         ] {
-            assert_eq!(for_any_command(hint, &endpoint).unwrap(), shown);
+            assert_eq!(for_any_command(hint, Some("client1")).unwrap(), shown);
             assert_eq!(with_options(hint, &[TIMEOUT]), None);
         }
     }

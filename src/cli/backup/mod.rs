@@ -8,17 +8,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::BodyExt;
-use tokio::time::timeout;
+use paxosd_client::internal::{Answer, Call};
 
 pub(super) use self::replacement::Replacement;
 use super::args::BackupArgs;
-use super::ask::{self, Received};
+use super::ask::{client_of, hints};
 use super::endpoint::{Node, Nodes};
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
-use crate::http::Body;
 use crate::kv::Store;
 use crate::storage::{Backup, Contents};
 use crate::types::Role;
@@ -138,7 +136,7 @@ pub(super) fn unusable(file: &Path, error: &dyn std::error::Error) -> Failure {
 /// A backup on its way from a learner.
 struct Stream {
     learner: String,
-    body: Body,
+    body: Answer,
 }
 
 impl Stream {
@@ -149,32 +147,25 @@ impl Stream {
         is_stale: bool,
     ) -> Result<Self, Failure> {
         let path = if is_stale { "/backup?consistency=stale" } else { "/backup" };
-        let endpoints: Vec<_> = learners.iter().map(|node| node.api.clone()).collect();
-        if endpoints.is_empty() {
+        if learners.is_empty() {
             return Err(Failure::new(Exit::Error, "the cluster has no learner"));
         }
-        let asked = ask::get_any(&nodes.client, &endpoints, path, TIMEOUT).await;
-        let (position, answer) = asked.map_err(|failure| failure.offering(&[ask::hints::STALE]))?;
-        let learner = learners.remove(position).name.clone();
-        match answer {
-            Received::Events(body) => Ok(Self { learner, body }),
-            Received::Whole(_) => {
-                Err(Failure::new(Exit::Error, format!("{learner} did not send a backup")))
-            }
+        let client = client_of(&nodes.client, learners.iter().map(|node| &node.api), TIMEOUT)?;
+        let asked = client.ask(&Call::get(path).untimed()).await;
+        let body = asked.map_err(|error| Failure::from(error).offering(&[hints::STALE]))?;
+        let learner = learners.remove(body.node).name.clone();
+        if !body.is_stream() {
+            return Err(Failure::new(Exit::Error, format!("{learner} did not send a backup")));
         }
+        Ok(Self { learner, body })
     }
 
     /// The next bytes. Returns `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
-        let broken = |why: &str| {
+        let broken = |why| {
             let message = format!("the backup from {} broke off: {why}", self.learner);
             Failure::new(Exit::Unavailable, message).hint("start it again")
         };
-        match timeout(SILENCE_MAX, self.body.frame()).await {
-            Ok(Some(Ok(frame))) => Ok(Some(frame.into_data().unwrap_or_default())),
-            Ok(Some(Err(error))) => Err(broken(&error.to_string())),
-            Ok(None) => Ok(None),
-            Err(_) => Err(broken("the learner does not answer any more")),
-        }
+        self.body.chunk(SILENCE_MAX).await.map_err(broken)
     }
 }

@@ -46,7 +46,7 @@ pub(super) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Usage, problem));
     }
     let Gateways { endpoints, config, .. } =
-        find_gateways(&args.gateways, &[(Role::Client, "/send")], env).await?;
+        find_gateways(&args.gateways, &[Role::Client], env).await?;
     let requests = Requests::new(&args, bearer(config.as_ref(), env)?);
     let tls = trusted(config.as_ref(), env)?;
     if args.api == Api::EtcdGrpc && tls.now().is_some() {

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, ORIGIN};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, ORIGIN};
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -17,7 +17,6 @@ use tokio_util::task::TaskTracker;
 
 use super::control::{Asked, Reply, Request as Order};
 use crate::api::page;
-use crate::cli::send::IDEMPOTENCY_KEY;
 use crate::config::{Config, NodeConfig};
 use crate::http::body::{JSON, check_json, json as json_answer, read_json};
 use crate::http::{
@@ -29,6 +28,8 @@ use crate::node::clock::rfc3339;
 use crate::paxos::state_machine::Outcome;
 use crate::survey::{Live, Plan, Source};
 use crate::types::Role;
+
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// How long to wait for a client beyond its own timeout.
 const SEND_MARGIN: Duration = Duration::from_secs(1);

@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use serde::Deserialize;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use paxosd_client::internal::{Call, Problem};
+use paxosd_client::{Error, ErrorKind};
 
 use super::Endpoint;
-use crate::cli::ask::why;
-use crate::cli::exit::{Exit, Failure, WRONG_CERTIFICATE};
+use crate::cli::ask::client_of;
+use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::printable;
-use crate::http::{ClientError, HttpClient, Reply};
-use crate::node::client::reason;
+use crate::http::HttpClient;
 use crate::survey::Cluster;
 
 /// How long a node may take to answer for the whole cluster. If another node hangs, it needs more
-/// than a second.
-const TIMEOUT: Duration = Duration::from_secs(4);
+/// than a second. The client adds one.
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// If a node has not answered after this time, the next one is asked too.
 const NEXT_NODE: Duration = Duration::from_millis(400);
@@ -43,83 +41,65 @@ impl Answers {
         is_sufficient: impl Fn(&Cluster) -> bool,
     ) -> Self {
         let mut answers = Self::default();
-        let (mut rest, mut asked) = (endpoints.into_iter(), JoinSet::new());
-        let collecting = async {
-            while !answers.reports.last().is_some_and(|(_, report)| is_sufficient(report)) {
-                match rest.next() {
-                    Some(endpoint) => drop(asked.spawn(ask(client.clone(), endpoint))),
-                    None if asked.is_empty() => return,
-                    None => {}
+        let Ok(client) = client_of(client, &endpoints, TIMEOUT) else { return answers };
+        let (mut turns, call) =
+            (client.turns().hedge(Some(NEXT_NODE)), Call::get("/cluster?fresh=true").untimed());
+        while !answers.reports.last().is_some_and(|(_, report)| is_sufficient(report))
+            && let Some((node, answer)) = turns.next(&call).await
+            && let Some(endpoint) = endpoints.get(node).cloned()
+        {
+            match answer.map(|it| serde_json::from_slice::<Cluster>(&it.body)) {
+                Ok(Ok(report)) if !report.nodes.is_empty() => {
+                    answers.reports.push((endpoint, report));
                 }
-                tokio::select! {
-                    Some(Ok((endpoint, reply))) = asked.join_next() => answers.add(endpoint, reply),
-                    () = sleep(NEXT_NODE) => {}
+                Ok(_) => {
+                    answers.reasons.push(format!("{endpoint} answers 200, and lists no nodes"));
                 }
+                Err(error) => answers.add_error(endpoint, error),
             }
-        };
-        // The first node has its full time, and so its timeout is among the reasons.
-        timeout(TIMEOUT + NEXT_NODE, collecting).await.ok();
+        }
         answers
     }
 
-    fn add(&mut self, endpoint: Endpoint, reply: Result<Reply, ClientError>) {
-        let reply = match reply {
-            Ok(reply) => reply,
-            Err(error) => {
-                let reason = why(endpoint.name.as_deref(), &error);
-                if reason.contains("certificate") {
-                    self.refusal =
-                        Some(Failure::new(Exit::Unavailable, &reason).hint(WRONG_CERTIFICATE));
-                }
-                return self.reasons.push(reason);
+    fn add_error(&mut self, endpoint: Endpoint, error: Error) {
+        let Some(problem) = error.problem() else {
+            self.reasons.push(error.to_string());
+            if error.kind() == ErrorKind::Certificate {
+                self.refusal = Some(error.into());
             }
+            return;
         };
-        let report = serde_json::from_slice::<Cluster>(&reply.body).ok();
-        let report = report.filter(|it| reply.status == StatusCode::OK && !it.nodes.is_empty());
-        if let Some(report) = report {
-            self.reports.push((endpoint, report));
-        } else if let Some(refusal) = refusal(&endpoint.to_string(), &reply) {
+        if let Some(refusal) = refusal(&endpoint.to_string(), problem) {
             self.refusal = Some(refusal);
-        } else if reply.status == StatusCode::SERVICE_UNAVAILABLE
-            && let Some(why) = reason(&reply.body)
+        } else if problem.http_status == StatusCode::SERVICE_UNAVAILABLE
+            && let Some(why) = problem.reason()
         {
             let hint = "give --config in place of --url; with etcd's flags, the file is \
                         from-flags.yaml in the data directory";
             let failure = Failure::new(Exit::Unavailable, format!("{endpoint}: {why}"));
             self.refusal.get_or_insert(failure.hint(hint));
         } else {
-            let status = reply.status.as_u16();
+            let status = problem.http_status.as_u16();
             self.reasons.push(format!("{endpoint} answers {status}, and lists no nodes"));
-            if reply.status == StatusCode::NOT_FOUND {
+            if problem.http_status == StatusCode::NOT_FOUND {
                 self.too_old = Some(endpoint);
             }
         }
     }
 }
 
-async fn ask(client: HttpClient, endpoint: Endpoint) -> (Endpoint, Result<Reply, ClientError>) {
-    let reply = client.get(&endpoint.address, &endpoint.path("/cluster?fresh=true"), TIMEOUT).await;
-    (endpoint, reply)
-}
-
-/// The failure for a `reply` with which `node` refuses the caller. `None` for any other reply.
-pub(in crate::cli) fn refusal(node: &str, reply: &Reply) -> Option<Failure> {
-    #[derive(Default, Deserialize)]
-    struct Problem {
-        detail: Option<String>,
-        hint: Option<String>,
-    }
-
+/// The failure for a `problem` with which `node` refuses the caller. `None` for any other.
+pub(in crate::cli) fn refusal(node: &str, problem: &Problem) -> Option<Failure> {
     const TOKEN: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read; \
                          `paxosd token NAME --may read --file FILE` makes one, and so does \
                          a login of etcd";
-    let Problem { detail, hint } = serde_json::from_slice(&reply.body).unwrap_or_default();
-    let (what, hint) = match reply.status {
+    let Problem { detail, hint, .. } = problem.clone();
+    let (what, hint) = match problem.http_status {
         StatusCode::UNAUTHORIZED => ("needs a valid token", None),
         StatusCode::FORBIDDEN => ("refuses the call", hint),
         _ => return None,
     };
-    let detail = detail.unwrap_or_else(|| reply.status.to_string());
+    let detail = detail.unwrap_or_else(|| problem.http_status.to_string());
     let failure = Failure::new(Exit::Refused, format!("{node} {what}: {}", printable(&detail)));
     Some(failure.hint(printable(hint.as_deref().unwrap_or(TOKEN))))
 }

@@ -38,9 +38,6 @@ const PAXOSD_ENDPOINTS: &str = "PAXOSD_ENDPOINTS";
 const PAXOSD_NAME: &str = "PAXOSD_NAME";
 const PAXOSD_LISTEN_ADDRESS: &str = "PAXOSD__LISTEN_ADDRESS";
 
-/// A role, and the path on which it does what a verb asks.
-pub(super) type Call = (Role, &'static str);
-
 /// The address of a node, and the path prefix that a proxy in front of it needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
@@ -255,38 +252,37 @@ pub(super) fn own_host(node: &NodeConfig, listens_at: Option<&str>) -> String {
 pub(super) struct Gateways {
     /// The nodes that it asks in turn, at least one.
     pub endpoints: Vec<Endpoint>,
-    /// The path for it.
-    pub path: &'static str,
+    /// Their role.
+    pub role: Role,
     /// The configuration that names the nodes; `None` if their URLs were given.
     pub config: Option<Config>,
 }
 
-/// The nodes that `args` or the environment name. `calls` has the path of each role.
+/// The nodes that `args` or the environment name. `--node` may name any of `roles`.
 pub(super) async fn find_gateways(
     args: &GatewayArgs,
-    calls: &[Call],
+    roles: &[Role],
     env: &Env,
 ) -> Result<Gateways, Failure> {
-    let path_of = |wanted| calls.iter().find(|(role, _)| *role == wanted).map(|(_, path)| *path);
     let Some(name) = &args.node else {
         let (endpoints, config) = clients(args, env)?;
-        let path = path_of(Role::Client).expect("every verb asks clients");
-        return Ok(Gateways { endpoints, path, config });
+        return Ok(Gateways { endpoints, role: Role::Client, config });
     };
     let nodes = Nodes::find(&args.urls, args.config.as_deref(), env).await?;
     let node = nodes.one(name, Role::Client)?;
-    let path = path_of(node.role).ok_or_else(|| {
-        let roles: Vec<&str> = calls.iter().map(|(role, _)| role.as_str()).collect();
+    let role = node.role;
+    if !roles.contains(&role) {
+        let roles: Vec<&str> = roles.iter().map(|role| role.as_str()).collect();
         let message =
             format!("{name} is {}; ask a {}", with_article(node.role), roles.join(" or a "));
-        Failure::new(Exit::Usage, message)
-    })?;
+        return Err(Failure::new(Exit::Usage, message));
+    }
     let endpoints = vec![node.api.clone()];
     let config = match nodes.source {
         Source::File(config) => Some(*config),
         Source::Report(_) | Source::Gossip(_) => None,
     };
-    Ok(Gateways { endpoints, path, config })
+    Ok(Gateways { endpoints, role, config })
 }
 
 fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
@@ -381,10 +377,10 @@ mod tests {
         }
     }
 
-    const SEND: [Call; 2] = [(Role::Client, "/send"), (Role::Proposer, "/propose")];
+    const SEND: [Role; 2] = [Role::Client, Role::Proposer];
 
-    fn gateways(args: &GatewayArgs, calls: &[Call], env: &Env) -> Result<Gateways, Failure> {
-        runtime().block_on(find_gateways(args, calls, env))
+    fn gateways(args: &GatewayArgs, roles: &[Role], env: &Env) -> Result<Gateways, Failure> {
+        runtime().block_on(find_gateways(args, roles, env))
     }
 
     fn runtime() -> tokio::runtime::Runtime {
@@ -397,16 +393,16 @@ mod tests {
     }
 
     #[test]
-    fn a_named_node_is_asked_alone_and_by_the_call_of_its_role() {
+    fn a_named_node_is_asked_alone_and_in_its_role() {
         let asked =
             |name: &str, env: &Env| gateways(&args(Vec::new(), None, Some(name)), &SEND, env);
         let shown = |name: &str, env: &Env| {
-            let Gateways { endpoints: found, path, .. } = asked(name, env).unwrap();
+            let Gateways { endpoints: found, role, .. } = asked(name, env).unwrap();
             assert_eq!(found.len(), 1);
-            format!("{}{path}", found[0])
+            format!("{} {role}", found[0])
         };
-        assert_eq!(shown("client2", &Env::new()), "http://127.0.0.1:6002/send");
-        assert_eq!(shown("proposer3", &Env::new()), "http://127.0.0.1:3003/propose");
+        assert_eq!(shown("client2", &Env::new()), "http://127.0.0.1:6002 client");
+        assert_eq!(shown("proposer3", &Env::new()), "http://127.0.0.1:3003 proposer");
         let failure = asked("learner1", &Env::new()).unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);
         assert_eq!(failure.message, "learner1 is a learner; ask a client or a proposer");
@@ -417,8 +413,8 @@ mod tests {
         let inside = [(PAXOSD_CONFIG, USUAL_FILE), (PAXOSD_NAME, "client2")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into();
-        assert_eq!(shown("client1", &inside), "http://client1:6001/send");
-        assert_eq!(shown("client2", &inside), "http://127.0.0.1:6002/send");
+        assert_eq!(shown("client1", &inside), "http://client1:6001 client");
+        assert_eq!(shown("client2", &inside), "http://127.0.0.1:6002 client");
     }
 
     #[test]
@@ -443,8 +439,8 @@ mod tests {
             let urls = urls.iter().map(|url| url.parse().unwrap()).collect();
             let config = config.map(Path::to_path_buf);
             let asked = gateways(&args(urls, config, None), &SEND, env).unwrap();
-            let Gateways { endpoints: found, path, .. } = asked;
-            assert_eq!(path, "/send");
+            let Gateways { endpoints: found, role, .. } = asked;
+            assert_eq!(role, Role::Client);
             found.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
         };
         let dev = "http://127.0.0.1:6001 http://127.0.0.1:6002";

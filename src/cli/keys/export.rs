@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use paxosd_client::internal::KeyFields;
+use paxosd_client::{Client, Entry, Error, LeaseStatus};
 use serde::{Deserialize, Serialize};
 
-use super::listing::{Listing, Page};
-use super::overview::Overview;
-use super::{PAGE_KEYS_MAX, bytes_of};
-use crate::cli::ask::Failover;
+use crate::cli::ask::hints::of_read;
 use crate::cli::exit::Failure;
 use crate::cli::output;
 
@@ -36,49 +35,60 @@ pub(super) struct KeyLine {
     pub(super) unknown: BTreeMap<String, serde_json::Value>,
 }
 
-#[derive(Deserialize)]
-struct Lease {
-    id: i64,
-    ttl: i64,
-}
-
-/// Prints all keys of `listing`. Each page has the revision of the first.
-pub(super) async fn export(nodes: &mut Failover, mut listing: Listing) -> Result<(), Failure> {
-    let (mut after, mut ttls) = (Vec::new(), None);
-    loop {
-        let is_first = after.is_empty();
-        let cut = |it: Failure| if is_first { it } else { it.about("the export is not complete") };
-        let page: Page<KeyLine> = listing.page(nodes, &after, PAGE_KEYS_MAX).await.map_err(cut)?;
-        listing.revision.get_or_insert(page.revision);
-        if ttls.is_none() && page.keys.iter().any(|line| line.lease.is_some()) {
-            ttls = Some(lease_ttls(nodes, &listing.prefix, listing.is_stale).await.map_err(cut)?);
-        }
-        let mut text = String::new();
-        for mut line in page.keys {
-            after = bytes_of(line.key.as_deref(), line.key_base64.as_deref())?;
-            line.ttl = line.lease.and_then(|id| ttls.as_ref()?.get(&id).copied());
-            let json = serde_json::to_string(&line).expect("a line has only texts and numbers");
-            text.push_str(&output::json_line(&json));
-            text.push('\n');
-        }
-        if !output::bytes_if_read(text.as_bytes())? || !page.has_more || text.is_empty() {
-            return Ok(());
+impl KeyLine {
+    fn new(entry: &Entry, ttl: Option<i64>) -> Self {
+        let fields = KeyFields::new(&entry.key, Some(&entry.value));
+        Self {
+            key: fields.key.map(String::from),
+            key_base64: fields.key_base64,
+            value: fields.value.map(String::from),
+            value_base64: fields.value_base64,
+            revision: Some(entry.revision),
+            created_revision: Some(entry.created_revision.cast_signed()),
+            version: Some(entry.version),
+            lease: entry.lease,
+            ttl,
+            unknown: BTreeMap::new(),
         }
     }
 }
 
-/// How long each lease lasts that has keys with `prefix`.
-async fn lease_ttls(
-    nodes: &mut Failover,
+/// Prints all keys with `prefix`, as they were at one revision.
+pub(super) async fn export(
+    client: &Client,
     prefix: &str,
-    is_stale: bool,
-) -> Result<BTreeMap<i64, i64>, Failure> {
+    revision: Option<u64>,
+) -> Result<(), Failure> {
+    let (mut keys, mut ttls, mut is_first) = (client.keys(prefix).at(revision), None, true);
+    loop {
+        let cut = |it| {
+            if is_first { of_read(it) } else { of_read(it).about("the export is not complete") }
+        };
+        let Some(page) = keys.next_page().await.map_err(cut)? else { return Ok(()) };
+        if ttls.is_none() && page.keys.iter().any(|entry| entry.lease.is_some()) {
+            ttls = Some(lease_ttls(client, prefix).await.map_err(cut)?);
+        }
+        let mut text = String::new();
+        for entry in &page.keys {
+            let line =
+                KeyLine::new(entry, entry.lease.and_then(|id| ttls.as_ref()?.get(&id).copied()));
+            let json = serde_json::to_string(&line).expect("a line has only texts and numbers");
+            text.push_str(&output::json_line(&json));
+            text.push('\n');
+        }
+        if !output::bytes_if_read(text.as_bytes())? {
+            return Ok(());
+        }
+        is_first = false;
+    }
+}
+
+/// How long each lease lasts that has keys with `prefix`.
+async fn lease_ttls(client: &Client, prefix: &str) -> Result<BTreeMap<i64, i64>, Error> {
     let mut ttls = BTreeMap::new();
-    let note = |Lease { id, ttl }| {
-        ttls.insert(id, ttl);
-        Ok(id.to_string().into_bytes())
+    let note = |LeaseStatus { id, ttl, .. }| {
+        ttls.insert(id, ttl.cast_signed());
     };
-    let leases = Overview { path: "/store/leases", prefix, limit: u64::MAX, is_stale };
-    leases.for_each(nodes, note).await?;
+    client.overview(prefix, u64::MAX).for_each(note).await?;
     Ok(ttls)
 }

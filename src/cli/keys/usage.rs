@@ -1,41 +1,22 @@
 //! `paxosd keys usage`: shows which prefixes fill the store.
 
 use bytesize::ByteSize;
-use serde::Deserialize;
+use paxosd_client::internal::Share;
 
-use super::{bytes_of, overview, read, shown};
+use super::shown;
 use crate::cli::args::{Format, OverviewArgs};
+use crate::cli::ask::{hints, overview};
 use crate::cli::exit::Failure;
 use crate::cli::output::{self, Cell, Table};
 use crate::config::Env;
 
-#[derive(Deserialize)]
-struct Usage {
-    count: u64,
-    bytes: u64,
-    #[serde(default)]
-    leases: u64,
-    #[serde(default)]
-    lease_bytes: u64,
-    largest: Vec<Share>,
-    has_more: bool,
-}
-
-#[derive(Deserialize)]
-struct Share {
-    name: Option<String>,
-    name_base64: Option<String>,
-    count: u64,
-    bytes: u64,
-}
-
 /// Prints one row for each folder or key, and the total.
 pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
-    let reply = overview::first_page("/store/usage", args, env).await;
+    let reply = overview(args, env).await?.usage().await.map_err(hints::of_read);
     if args.gateways.output == Format::Json {
-        return output::raw(reply);
+        return output::json(reply);
     }
-    let all: Usage = read(&reply?)?;
+    let all = reply?.into_inner();
     let mut table = Table::new([("SIZE", 0), ("KEYS", 0), ("PREFIX", 0)]);
     let mut row = |bytes, count, name: String| {
         table.row([
@@ -44,8 +25,8 @@ pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
             name.into(),
         ]);
     };
-    for Share { name, name_base64, count, bytes } in all.largest {
-        row(bytes, count, shown(&bytes_of(name.as_deref(), name_base64.as_deref())?));
+    for Share { name, count, bytes } in all.largest {
+        row(bytes, count, shown(&name.0));
     }
     if all.leases > 0 {
         row(all.lease_bytes, 0, format!("(leases: {})", all.leases));

@@ -1,42 +1,30 @@
 //! `paxosd lock`: runs a command while it holds a lock of the cluster.
 //!
-//! The lock is a key with a lease, in the same form as the locks of etcd's clients. `lease` renews
-//! the lease, and `queue` waits until the key is the oldest one and then watches it. `command` runs
-//! the command below a `guard`, which finds and stops its `processes`. Both catch `signals`.
+//! The library takes the lock and renews its lease. `command` runs the command below a `guard`,
+//! which finds and stops its `processes`. Both catch `signals`.
 
 mod args;
 mod command;
 mod guard;
-mod lease;
 mod processes;
-mod queue;
 mod signals;
 
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
-use hyper::Method;
+use paxosd_client::internal::uptime;
+use paxosd_client::{ErrorKind, Lease, Lock, Notice};
 use rustix::process::Signal;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
-use tokio::time::Instant;
+use rustix::system::uname;
 
 pub use self::args::{LockArgs, LockChildArgs};
 use self::command::Command;
 pub(super) use self::guard::under;
-use self::lease::{Lease, Loss};
-use self::queue::QueueEntry;
 use self::signals::{PASSED_ON, Signals};
-use super::ask::{Effect, Failover};
-use super::endpoint::Call;
+use super::ask::connect;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
-use crate::node::clock::Clock;
-use crate::types::Role;
-
-const CALLS: [Call; 1] = [(Role::Client, "")];
 
 /// Names the key of the lock to the command.
 const PAXOSD_LOCK_KEY: &str = "PAXOSD_LOCK_KEY";
@@ -50,84 +38,67 @@ const GRACE: Duration = Duration::from_secs(1);
 /// Runs the command that `args` name while it holds the lock.
 pub(super) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
     let mut signals = Signals::listen(&PASSED_ON)?;
-    let (mut nodes, _) = Failover::named(&args.gateways, &CALLS, env).await?;
-    let until = args.wait.map(|seconds| Instant::now() + Duration::from_secs(seconds));
-    let mut lease = Lease::grant(nodes.clone(), args.ttl).await?;
+    let client = connect(&args.gateways, env).await?.on_notice(|notice| {
+        if let Notice::WaitingFor(before) = notice {
+            let holder = before.text().filter(|name| !name.is_empty());
+            output::complain(&format!("waiting for {}", holder.unwrap_or("another process")));
+        }
+    });
+    let request = client
+        .lock(&args.name)
+        .holder(format!("{}:{}", uname().nodename().to_string_lossy(), std::process::id()))
+        .ttl(Duration::from_secs(args.ttl))
+        .wait(args.wait.map_or(Duration::MAX, Duration::from_secs));
+    let lease = request.grant().await?;
     let turn = tokio::select! {
-        turn = turn(&mut nodes, &args.name, lease.id(), until) => turn,
-        why = lease.keep_alive() => Err(lost(&args.name, &why)),
+        turn = request.acquire(&lease) => turn.map_err(Failure::from),
         signal = signals.next() => Err(ended_by(signal)),
     };
     let outcome = match turn {
-        Ok(entry) => run(&args, &entry, nodes, &mut lease, &mut signals).await,
+        Ok(lock) => run(&args, &lock, &lease, &mut signals).await,
         Err(failure) => Err(failure),
     };
-    lease.end().await;
-    outcome
-}
-
-/// Waits for the lock `name`, at most until `until`.
-async fn turn(
-    nodes: &mut Failover,
-    name: &str,
-    lease: i64,
-    until: Option<Instant>,
-) -> Result<QueueEntry, Failure> {
-    let entry = QueueEntry::take(nodes, name, lease).await?;
-    if entry.comes_first(nodes, until).await? {
-        return Ok(entry);
+    if let Err(error) = lease.end().await {
+        output::complain(&format!("{error}\n  the lock is free in about {} seconds", args.ttl));
     }
-    Err(Failure::new(Exit::Unavailable, format!("the lock {name} is taken"))
-        .hint("wait longer with --wait"))
+    outcome
 }
 
 /// Runs the command, and ends it if the lock may be lost.
 async fn run(
     args: &LockArgs,
-    entry: &QueueEntry,
-    nodes: Failover,
-    lease: &mut Lease,
+    lock: &Lock,
+    lease: &Lease,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
-    let variables =
-        [(PAXOSD_LOCK_KEY, entry.key.clone()), (PAXOSD_LOCK_REVISION, entry.created.to_string())];
-    // There may have been no answer for long.
-    lease.renew().await.map_err(|failure| match failure.status() {
-        Some(404) => lost(&args.name, &failure.message),
-        Some(_) | None => failure,
-    })?;
+    let variables = [
+        (PAXOSD_LOCK_KEY, lock.key().to_owned()),
+        (PAXOSD_LOCK_REVISION, lock.fencing_token().to_string()),
+    ];
     let mut command = Command::start(&args.command, variables, lease.expires())?;
-    let mut removed = pin!(entry.until_removed(nodes));
-    let loss = loop {
+    let mut removed = pin!(lock.until_removed());
+    let (why, is_gone) = loop {
         tokio::select! {
             code = command.end() => match code {
                 // This process was stopped, so the guard had to kill the command.
-                1.. if lease.left().is_zero() => break Loss::Gone("its lease expired".to_owned()),
+                1.. if lease.time_left().is_zero() => break ("its lease expired".to_owned(), true),
                 code => return ended_with(code),
             },
             signal = signals.next() => command.signal(signal),
-            why = &mut removed => break Loss::Gone(why),
-            renewed = lease.keep() => match renewed {
+            why = &mut removed => break (why.to_string(), true),
+            renewed = lease.confirm() => match renewed {
                 Ok(()) => command.kill_at(lease.expires()),
-                Err(loss) => break loss,
+                Err(why) => break (why.to_string(), why.kind() == ErrorKind::LockLost),
             },
         }
     };
-    let (grace, message) = match loss {
-        Loss::Unconfirmed(why) => (lease.left(), lost(&args.name, &why).message),
-        Loss::Gone(why) => {
-            (lease.left().min(GRACE), format!("the lock {} is lost: {why}", args.name))
-        }
-    };
+    let (grace, state) =
+        if is_gone { (lease.time_left().min(GRACE), "is") } else { (lease.time_left(), "may be") };
     // First, because printing can block.
     let stopped = command.stop(grace);
-    output::complain(&format!("{message}; the command must stop"));
+    output::complain(&format!("the lock {} {state} lost: {why}; the command must stop", args.name));
     stopped.await;
     Err(Failure::new(Exit::Error, "the command was stopped"))
-}
-
-fn lost(name: &str, why: &str) -> Failure {
-    Failure::new(Exit::Error, format!("the lock {name} may be lost: {why}"))
 }
 
 /// A signal came while nothing was started yet.
@@ -139,23 +110,4 @@ fn ended_by(signal: Signal) -> Failure {
 /// Ends this process with the exit code of the command.
 fn ended_with(code: u8) -> Result<(), Failure> {
     if code == 0 { Ok(()) } else { Err(Failure::new(Exit::Command(code), "")) }
-}
-
-/// Asks the clients. All calls of this command can be repeated without harm.
-async fn call<T: DeserializeOwned>(
-    nodes: &mut Failover,
-    method: Method,
-    path: &str,
-    body: Option<&Value>,
-) -> Result<T, Failure> {
-    let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
-    let reply = nodes.call(Effect::None, method, path, body).await?;
-    serde_json::from_slice(&reply.body).map_err(|error| {
-        Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
-    })
-}
-
-/// How long the machine has been up. All its processes see the same time.
-fn uptime() -> Duration {
-    Clock::start().uptime()
 }

@@ -4,46 +4,18 @@
 
 mod pages;
 
-use std::time::Duration;
+use paxosd_client::ValuesPage;
 
-use http_body_util::Full;
-use hyper::Request;
-use serde::Deserialize;
-use serde_json::value::RawValue;
-
-use self::pages::Pages;
 use super::args::{Format, ReadArgs};
-use super::ask::{Effect, ask, hints, http_client};
-use super::endpoint::{Call, Gateways, find_gateways};
+use super::ask::hints::of_read;
+use super::endpoint::find_gateways;
 use super::exit::{Exit, Failure};
 use super::output;
 use crate::config::Env;
 use crate::types::Role;
 
-/// The roles that serve values, and their paths.
-const CALLS: [Call; 2] = [(Role::Client, "/read"), (Role::Learner, "/get-values")];
-
-/// The options that hints of nodes may name.
-const OPTIONS: &[&str] = &[hints::STALE, hints::TIMEOUT];
-
 /// How many values are printed by default. One request asks for no more than this.
 const VALUES_DEFAULT: u64 = 1000;
-
-/// The fields of an answer that are used. A value keeps its text, to the last digit.
-#[derive(Deserialize)]
-struct ValuesPage<'b> {
-    #[serde(borrow)]
-    values: Vec<&'b RawValue>,
-    first_index: Option<u64>,
-    delivered_index: Option<u64>,
-}
-
-/// How values are printed.
-#[derive(Debug, Clone, Copy)]
-struct Printer {
-    format: Format,
-    numbered: bool,
-}
 
 /// Reads the values and prints them.
 pub(super) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
@@ -51,47 +23,30 @@ pub(super) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Usage, "--limit 0 prints nothing")
             .hint("add --follow to print new values only"));
     }
-    let Gateways { endpoints, path: call, config } =
-        find_gateways(&args.gateways, &CALLS, env).await?;
-    let client = http_client(config.as_ref(), env)?;
-    let printer = Printer { format: args.gateways.output, numbered: args.numbered };
+    let nodes = find_gateways(&args.gateways, &[Role::Client, Role::Learner], env).await?;
+    let client = nodes.client(&args.gateways, env)?.with_stale_reads(args.stale);
     let is_long = args.limit.is_some_and(|limit| limit > VALUES_DEFAULT);
-    if args.all || args.follow || (is_long && printer.format == Format::Text) {
-        return Pages::new(&client, endpoints, call, &args, printer).print_wanted().await;
+    if args.all || args.follow || (is_long && args.gateways.output == Format::Text) {
+        return pages::print(&client, &args).await;
     }
-    let timeout = Duration::from_millis(args.gateways.timeout_ms);
-    let request = |left| (path(call, &args, left), Request::new(Full::default()));
-    let reply = ask(&client, &endpoints, timeout, Effect::None, request).await;
-    let reply = reply.map_err(|failure| failure.offering(OPTIONS));
-    if printer.format == Format::Json {
-        return output::raw(reply);
+    let page = client.read(args.from, args.limit).await.map_err(of_read);
+    if args.gateways.output == Format::Json {
+        return output::json(page);
     }
-    let body = reply?.body;
-    let page = ValuesPage::parse(&body)?;
-    if args.limit.is_some_and(|limit| page.is_cut_short(args.from, limit)) {
+    let page = page?;
+    if args.limit.is_some_and(|limit| is_cut_short(&page, args.from, limit)) {
         // A node limits the bytes of one answer.
-        return Pages::new(&client, endpoints, call, &args, printer).print_wanted().await;
+        return pages::print(&client, &args).await;
     }
-    output::bytes(page.lines(args.numbered)?.as_bytes())?;
+    output::bytes(lines(&page, args.numbered)?.as_bytes())?;
     // A script sees that there is no line; a person may think that something is broken.
     if page.values.is_empty() && output::width().is_some() {
-        output::complain(&page.why_empty());
+        output::complain(&why_empty(&page));
     }
-    if let (None, Some(left_out)) = (args.limit, page.left_out(args.from)) {
+    if let (None, Some(left_out)) = (args.limit, left_out(&page, args.from)) {
         output::complain(&left_out);
     }
     Ok(())
-}
-
-fn path(call: &str, args: &ReadArgs, left: Duration) -> String {
-    let options = [
-        args.from.map(|from| format!("from={from}")),
-        args.limit.map(|limit| format!("limit={limit}")),
-        args.stale.then(|| "consistency=stale".to_owned()),
-        Some(format!("timeout_ms={}", left.as_millis().max(1))),
-    ];
-    let options: Vec<String> = options.into_iter().flatten().collect();
-    format!("{call}?{}", options.join("&"))
 }
 
 /// A note that the `count` oldest values were not printed; `None` if there are none.
@@ -100,67 +55,51 @@ fn older_left_out(count: u64) -> Option<String> {
     (count > 0).then(|| format!("{count} older {values} not shown; use --all to print all values"))
 }
 
-impl<'b> ValuesPage<'b> {
-    fn parse(body: &'b [u8]) -> Result<Self, Failure> {
-        serde_json::from_slice(body).map_err(|error| {
-            Failure::new(Exit::Error, format!("the answer is not a page of values: {error}"))
-        })
-    }
+/// Whether the node sent fewer values than the `limit`, although there are more.
+fn is_cut_short(page: &ValuesPage, from: Option<u64>, limit: u64) -> bool {
+    let (first, next) = (page.first_index, page.next_index());
+    let has_more = next <= page.delivered_index;
+    let is_short = next - first < limit;
+    is_short && (has_more || (from.is_none() && first > 1))
+}
 
-    /// The index after the last value.
-    fn next_index(&self) -> Option<u64> {
-        let count = u64::try_from(self.values.len()).unwrap_or(u64::MAX);
-        self.first_index.map(|first| first.saturating_add(count))
+/// What to say about a page without values.
+fn why_empty(page: &ValuesPage) -> String {
+    match page.delivered_index {
+        0 => "the list is empty; `paxosd send VALUE` writes a value".to_owned(),
+        newest => format!("the newest value has index {newest}"),
     }
+}
 
-    /// Whether the node sent fewer values than the `limit`, although there are more.
-    fn is_cut_short(&self, from: Option<u64>, limit: u64) -> bool {
-        let Some((first, next)) = self.first_index.zip(self.next_index()) else { return false };
-        let has_more = self.delivered_index.is_some_and(|newest| next <= newest);
-        let is_short = next - first < limit;
-        is_short && (has_more || (from.is_none() && first > 1))
+/// A note about the values that were not printed; `None` if there are none.
+fn left_out(page: &ValuesPage, from: Option<u64>) -> Option<String> {
+    let (first, next) = (page.first_index, page.next_index());
+    if from.is_none() {
+        return older_left_out(first.saturating_sub(1));
     }
-
-    /// What to say about a page without values.
-    fn why_empty(&self) -> String {
-        match self.delivered_index {
-            None | Some(0) => "the list is empty; `paxosd send VALUE` writes a value".to_owned(),
-            Some(newest) => format!("the newest value has index {newest}"),
-        }
-    }
-
-    /// A note about the values that were not printed; `None` if there are none.
-    fn left_out(&self, from: Option<u64>) -> Option<String> {
-        let (first, next) = self.first_index.zip(self.next_index())?;
-        if from.is_none() {
-            return older_left_out(first.saturating_sub(1));
-        }
-        let newest = self.delivered_index.filter(|newest| next <= *newest)?;
-        Some(format!(
-            "values {next} to {newest} are not shown; use --from {next} to go on, or --all to \
+    let newest = Some(page.delivered_index).filter(|newest| next <= *newest)?;
+    Some(format!(
+        "values {next} to {newest} are not shown; use --from {next} to go on, or --all to \
              print them too"
-        ))
-    }
+    ))
+}
 
-    /// The values, one per line; with the index in front if `numbered`.
-    fn lines(&self, numbered: bool) -> Result<String, Failure> {
-        let first = match self.first_index {
-            None if numbered && !self.values.is_empty() => {
-                return Err(Failure::new(Exit::Error, "the answer has no index"));
-            }
-            first => first.unwrap_or_default(),
-        };
-        let mut lines = String::new();
-        for (index, value) in (first..).zip(&self.values) {
-            if numbered {
-                lines.push_str(&index.to_string());
-                lines.push('\t');
-            }
-            lines.push_str(&output::json_line(value.get()));
-            lines.push('\n');
-        }
-        Ok(lines)
+/// The values, one per line; with the index in front if `numbered`.
+fn lines(page: &ValuesPage, numbered: bool) -> Result<String, Failure> {
+    let first = page.first_index;
+    if first == 0 && numbered && !page.values.is_empty() {
+        return Err(Failure::new(Exit::Error, "the answer has no index"));
     }
+    let mut lines = String::new();
+    for (index, value) in (first..).zip(&page.values) {
+        if numbered {
+            lines.push_str(&index.to_string());
+            lines.push('\t');
+        }
+        lines.push_str(&output::json_line(value.get()));
+        lines.push('\n');
+    }
+    Ok(lines)
 }
 
 #[cfg(test)]
@@ -169,13 +108,13 @@ mod tests {
 
     #[test]
     fn a_value_stands_on_one_line_as_it_was_sent() {
-        let lines = |body: &[u8], numbered| ValuesPage::parse(body)?.lines(numbered);
+        let lines = |body: &[u8], numbered| lines(&parse(body), numbered);
         let body = b"{\"values\":[\"a\\nb\",1.10,{\"k\":\n[]}],\"first_index\":9}";
         assert_eq!(lines(body, false).unwrap(), "\"a\\nb\"\n1.10\n{\"k\": []}\n");
         assert_eq!(lines(body, true).unwrap(), "9\t\"a\\nb\"\n10\t1.10\n11\t{\"k\": []}\n");
         assert_eq!(lines(b"{\"values\":[]}", true).unwrap(), "");
         assert_eq!(lines(b"{\"values\":[1]}", true).unwrap_err().exit, Exit::Error);
-        assert_eq!(lines(b"[]", false).unwrap_err().exit, Exit::Error);
+        assert!(serde_json::from_str::<ValuesPage>("[]").is_err());
     }
 
     #[test]
@@ -183,9 +122,7 @@ mod tests {
         let page = |first: u64, newest: u64| {
             format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#)
         };
-        let left_out = |from, first, newest| {
-            ValuesPage::parse(page(first, newest).as_bytes()).unwrap().left_out(from)
-        };
+        let left_out = |from, first, newest| left_out(&parse(page(first, newest).as_bytes()), from);
         assert_eq!(left_out(None, 1, 2), None);
         assert!(left_out(None, 2, 3).unwrap().starts_with("1 older value is not shown"));
         assert!(left_out(None, 8, 9).unwrap().starts_with("7 older values are not shown"));
@@ -195,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_page_without_values_says_why() {
-        let why = |body: &str| ValuesPage::parse(body.as_bytes()).unwrap().why_empty();
+        let why = |body: &str| why_empty(&parse(body.as_bytes()));
         let empty = r#"{"values":[],"first_index":1,"delivered_index":0}"#;
         assert!(why(empty).starts_with("the list is empty"));
         let past_the_end = r#"{"values":[],"first_index":9,"delivered_index":7}"#;
@@ -207,12 +144,16 @@ mod tests {
         let is_cut_short = |first: u64, newest: u64, from, limit| {
             let body =
                 format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#);
-            ValuesPage::parse(body.as_bytes()).unwrap().is_cut_short(from, limit)
+            is_cut_short(&parse(body.as_bytes()), from, limit)
         };
         assert!(!is_cut_short(8, 9, None, 2), "all that was asked for");
         assert!(!is_cut_short(1, 2, None, 5), "all there is");
         assert!(!is_cut_short(8, 9, Some(8), 5), "all there is from there on");
         assert!(is_cut_short(8, 9, None, 5), "older ones are missing");
         assert!(is_cut_short(5, 9, Some(5), 5), "newer ones are missing");
+    }
+
+    fn parse(body: &[u8]) -> ValuesPage {
+        serde_json::from_slice(body).unwrap()
     }
 }

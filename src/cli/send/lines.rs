@@ -3,15 +3,14 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 
-use serde::{Deserialize, Serialize};
+use paxosd_client::{AppendedAll, Client};
 use serde_json::value::RawValue;
 
-use super::{Sender, as_json, fate, is_in_doubt};
+use super::{as_json, explain, fate, is_in_doubt};
 use crate::cli::args::Format;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::input::Lines;
 use crate::cli::output;
-use crate::http::Reply;
 
 /// The most values in one request. How a file is split depends only on its lines: if they are sent
 /// again under the same key, the requests are the same.
@@ -19,12 +18,6 @@ const VALUES_MAX: usize = 1000;
 
 /// The most bytes of values in one request, unless a single value is longer.
 const BYTES_MAX: usize = 256 << 10;
-
-/// The body of a request.
-#[derive(Serialize)]
-struct Commands<'v> {
-    values: &'v [Box<RawValue>],
-}
 
 /// Lines of one request: all of them are written, or none.
 struct Batch {
@@ -43,14 +36,6 @@ pub(super) struct Batches {
     ahead: Option<(u64, Box<RawValue>)>,
 }
 
-/// The fields of an answer that are used.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Sent {
-    first_index: Option<u64>,
-    last_index: Option<u64>,
-}
-
 /// What was written so far.
 #[derive(Debug)]
 struct Tally {
@@ -64,27 +49,28 @@ struct Tally {
 
 /// Writes the lines of a file, and prints how many there are and their indices.
 pub(super) async fn send_lines(
-    sender: &mut Sender,
+    client: &Client,
+    key: &str,
     mut batches: Batches,
     format: Format,
 ) -> Result<(), Failure> {
     let mut tally = Tally::new(batches.from_line);
-    while let Some(batch) = batches.next().map_err(|failure| tally.explain(failure, &sender.key))? {
+    while let Some(batch) = batches.next().map_err(|failure| tally.explain(failure, key))? {
         let Batch { first_line, last_line, values } = &batch;
-        let key = format!("{}/{first_line}", sender.key);
-        let reply = sender.post(&Commands { values }, &key).await.map_err(|failure| {
+        let reply = client.append_all_once(&format!("{key}/{first_line}"), values).await;
+        let reply = reply.map_err(explain).map_err(|failure| {
             let what = match last_line - first_line {
                 0 => format!("line {first_line} was"),
                 _ => format!("lines {first_line} to {last_line} were"),
             };
             let fate = fate(is_in_doubt(failure.exit), &what);
-            tally.explain(failure.about(&fate), &sender.key)
+            tally.explain(failure.about(&fate), key)
         });
         if let Ok(reply) = &reply {
             tally.add(&batch, reply);
         }
         match format {
-            Format::Json => output::raw(reply)?,
+            Format::Json => output::json(reply)?,
             Format::Text => drop(reply?),
         }
     }
@@ -160,12 +146,11 @@ impl Tally {
         Self { values: 0, from_line, next_line: from_line, first_index: None, last_index: None }
     }
 
-    fn add(&mut self, batch: &Batch, reply: &Reply) {
-        let sent: Sent = serde_json::from_slice(&reply.body).unwrap_or_default();
+    fn add(&mut self, batch: &Batch, sent: &AppendedAll) {
         self.values += batch.values.len();
         self.next_line = batch.last_line + 1;
-        self.first_index = self.first_index.or(sent.first_index);
-        self.last_index = sent.last_index.or(self.last_index);
+        self.first_index = self.first_index.or(Some(sent.first_index));
+        self.last_index = Some(sent.last_index);
     }
 
     fn confirmation(&self) -> String {

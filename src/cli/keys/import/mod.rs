@@ -13,23 +13,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::mem;
 use std::path::Path;
-use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{Method, Request, StatusCode};
+use paxosd_client::internal::{Call, Effect, Raised};
+use paxosd_client::{Client, ErrorKind};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::lines::KeyLines;
 use self::step::{Step, request_bytes, same_lease};
 use self::summary::{Summary, name_of};
-use super::read;
 use crate::cli::args::{Format, ImportArgs};
-use crate::cli::ask::{Effect, ask_with, http_client};
 use crate::cli::backup::{counted, has_backup};
-use crate::cli::endpoint::{Call, Endpoint, find_gateways};
+use crate::cli::endpoint::find_gateways;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
 use crate::config::{Env, Limits};
@@ -38,11 +35,8 @@ use crate::etcd::messages::{
     LeaseTimeToLiveResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use crate::etcd::{Saved, SavedError};
-use crate::http::HttpClient;
 use crate::kv::RAISE_MAX;
 use crate::types::Role;
-
-const CALLS: [Call; 1] = [(Role::Client, "")];
 
 /// The most keys of one transaction, and about how many bytes they have. A longer key comes alone.
 const KEYS_MAX: usize = 100;
@@ -51,8 +45,7 @@ const BYTES_MAX: usize = 512 << 10;
 /// Writes keys to the cluster.
 struct Import<'a> {
     args: &'a ImportArgs,
-    client: HttpClient,
-    endpoints: Vec<Endpoint>,
+    client: Client,
     /// The longest request that the cluster takes, as far as the configuration tells.
     request_bytes_max: usize,
     /// How long each lease lasts, in seconds.
@@ -66,19 +59,6 @@ struct Import<'a> {
     /// The prefixes with which no key has begun so far.
     unmatched: Vec<&'a String>,
     summary: Summary,
-}
-
-/// The answer of `POST /revision`.
-#[derive(Deserialize)]
-struct Raised {
-    revision: u64,
-    raised: bool,
-}
-
-/// The answer of `POST /txn`.
-#[derive(Deserialize)]
-struct Applied {
-    succeeded: bool,
 }
 
 /// Copies the keys of a file.
@@ -159,12 +139,11 @@ fn unusable(file: &Path, error: &SavedError) -> Failure {
 
 impl<'a> Import<'a> {
     async fn new(args: &'a ImportArgs, env: &Env) -> Result<Self, Failure> {
-        let gateways = find_gateways(&args.gateways, &CALLS, env).await?;
+        let gateways = find_gateways(&args.gateways, &[Role::Client], env).await?;
         let limits = gateways.config.as_ref().map(|config| config.limits.request_bytes);
         Ok(Self {
             args,
-            client: http_client(gateways.config.as_ref(), env)?,
-            endpoints: gateways.endpoints,
+            client: gateways.client(&args.gateways, env)?,
             request_bytes_max: limits.unwrap_or_else(|| Limits::default().request_bytes),
             leases: BTreeMap::new(),
             waiting: Vec::new(),
@@ -254,23 +233,14 @@ impl<'a> Import<'a> {
     /// and fencing tokens keep rising. Warns if the cluster cannot do that.
     async fn raise_revision(&mut self) -> Result<(), Failure> {
         let above = self.summary.revision;
-        let body = json!({ "above": above });
-        // A client node of an older version does not know the call, but the next one may.
-        let attempts = if above > RAISE_MAX { 0 } else { self.endpoints.len() };
-        for _ in 0..attempts {
-            match self.call(Effect::Idempotent, "/revision", &body).await {
-                Ok(Raised { raised: false, .. }) => return Ok(()),
-                Ok(Raised { revision, .. }) => {
-                    output::complain(&format!("the revision is now {revision}, above the file's"));
-                    self.summary.raised_to = Some(revision);
-                    return Ok(());
-                }
-                Err(failure) if has_status(&failure, StatusCode::NOT_FOUND) => {
-                    self.endpoints.rotate_left(1);
-                }
-                Err(failure) if has_status(&failure, StatusCode::CONFLICT) => break,
-                Err(failure) => return Err(failure),
+        if above <= RAISE_MAX
+            && let Some(Raised { revision, raised }) = self.client.raise_revision(above).await?
+        {
+            if raised {
+                output::complain(&format!("the revision is now {revision}, above the file's"));
+                self.summary.raised_to = Some(revision);
             }
+            return Ok(());
         }
         let any = RangeRequest { key: vec![0].into(), count_only: true, ..RangeRequest::default() };
         let found: RangeResponse = self.call(Effect::None, "/v3/kv/range", &any).await?;
@@ -383,8 +353,8 @@ impl<'a> Import<'a> {
         }
         let answer: TxnResponse =
             match self.call(step.effect(), "/v3/kv/txn", &step.for_all(keys)).await {
-                Err(failure) if is_too_large(&failure) => return Ok(Vec::new()),
-                Err(failure) if failure.message.contains("etcdserver: too many operations") => {
+                Err(failure) if failure.is(ErrorKind::RequestTooLarge) => return Ok(Vec::new()),
+                Err(failure) if failure.is(ErrorKind::TooManyOperations) => {
                     self.keys_max = keys.len().div_ceil(2);
                     return Ok(Vec::new());
                 }
@@ -396,17 +366,20 @@ impl<'a> Import<'a> {
 
     /// Returns whether `step` succeeded, or `None` if the key is too large.
     async fn apply_alone(&mut self, step: Step, key: &KeyValue) -> Result<Option<bool>, Failure> {
-        match self.call(step.effect(), "/txn", &step.for_one(key)).await {
-            Ok(Applied { succeeded: true }) if step == Step::Compare => {
+        let applied = self.client.txn_body(step.effect(), &step.for_one(key)).await;
+        match applied.map(|it| it.succeeded).map_err(Failure::from) {
+            Ok(true) if step == Step::Compare => {
                 let ask = TxnRequest { compare: vec![same_lease(key)], ..TxnRequest::default() };
                 let answer: TxnResponse = self.call(Effect::None, "/v3/kv/txn", &ask).await?;
                 Ok(Some(answer.succeeded))
             }
-            Ok(Applied { succeeded }) => Ok(Some(succeeded)),
-            Err(failure) if is_too_large(&failure) => Ok(None),
+            Ok(succeeded) => Ok(Some(succeeded)),
+            Err(failure) if failure.is(ErrorKind::RequestTooLarge) => Ok(None),
             // A node may close the connection before all of a long request is sent.
-            Err(Failure { exit: Exit::Unknown, body: None, .. })
-                if request_bytes(key) > self.request_bytes_max =>
+            Err(failure)
+                if failure.exit == Exit::Unknown
+                    && failure.body().is_none()
+                    && request_bytes(key) > self.request_bytes_max =>
             {
                 Ok(None)
             }
@@ -449,40 +422,19 @@ impl<'a> Import<'a> {
         Err(Failure::new(Exit::Refused, format!("left out, because {keys}")).hint(hint))
     }
 
-    /// Asks the node that answered last, or else the next ones.
+    /// Calls etcd's API.
     async fn call<T: DeserializeOwned>(
-        &mut self,
+        &self,
         effect: Effect,
         path: &str,
         message: &impl Serialize,
     ) -> Result<T, Failure> {
-        let body = Bytes::from(json!(message).to_string());
-        let request = |left: Duration| {
-            let mut request = Request::new(Full::new(body.clone()));
-            *request.method_mut() = Method::POST;
-            (format!("{path}?timeout_ms={}", left.as_millis().max(1)), request)
-        };
-        let timeout = Duration::from_millis(self.args.gateways.timeout_ms);
-        let asked = ask_with(&self.client, &self.endpoints, timeout, effect, request).await;
-        let (position, reply) = asked.map_err(|setbacks| {
-            let failure = setbacks.sum_up();
-            if failure.message.contains("database space exceeded") {
-                return failure.hint("the store is full; delete keys");
+        match self.client.call::<T>(Call::post(effect, path, message)?).await.map_err(Failure::from)
+        {
+            Err(failure) if failure.is(ErrorKind::StoreFull) => {
+                Err(failure.hint("the store is full; delete keys"))
             }
-            failure
-        })?;
-        self.endpoints.rotate_left(position);
-        read(&reply)
+            answer => Ok(answer?.into_inner()),
+        }
     }
-}
-
-/// Whether a node has answered with a problem document of this status.
-fn has_status(failure: &Failure, status: StatusCode) -> bool {
-    let problem = failure.body.as_ref().and_then(|body| serde_json::from_slice::<Value>(body).ok());
-    problem.is_some_and(|it| it.get("status") == Some(&status.as_u16().into()))
-}
-
-fn is_too_large(failure: &Failure) -> bool {
-    has_status(failure, StatusCode::PAYLOAD_TOO_LARGE)
-        || failure.message.contains("etcdserver: request is too large")
 }

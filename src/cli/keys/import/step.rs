@@ -6,9 +6,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use paxosd_client::internal::{Action, ConditionBody, Effect, PutBody, TxnBody};
+use serde_json::json;
 
-use crate::cli::ask::Effect;
 use crate::etcd::messages::{Compare, CompareTarget, KeyValue, PutRequest, RequestOp, TxnRequest};
 
 /// What is done with a key. A value is in a request only once, because it may be long.
@@ -39,19 +39,19 @@ impl Step {
     }
 
     /// The body of `POST /txn` for one key.
-    pub(super) fn for_one(self, key: &KeyValue) -> Value {
-        let (name, value) = (STANDARD.encode(&key.key), STANDARD.encode(&key.value));
-        let put = || {
-            let put = json!({ "key_base64": name, "value_base64": value, "lease": key.lease });
-            json!([{ "put": put }])
-        };
-        match self {
+    pub(super) fn for_one(self, key: &KeyValue) -> TxnBody {
+        let [name, value_base64] = [&key.key, &key.value].map(|it| Some(STANDARD.encode(it)));
+        let of_key = ConditionBody { key_base64: name.clone(), ..ConditionBody::default() };
+        let put = PutBody { key_base64: name, lease: Some(key.lease), ..PutBody::default() };
+        let put = |value_base64| vec![Action::Put(PutBody { value_base64, ..put })];
+        let (conditions, then) = match self {
             Self::Create => {
-                json!({ "if": [{ "key_base64": name, "exists": false }], "then": put() })
+                (vec![ConditionBody { exists: Some(false), ..of_key }], put(value_base64))
             }
-            Self::Compare => json!({ "if": [{ "key_base64": name, "value_base64": value }] }),
-            Self::Replace => json!({ "then": put() }),
-        }
+            Self::Compare => (vec![ConditionBody { value_base64, ..of_key }], Vec::new()),
+            Self::Replace => (Vec::new(), put(value_base64)),
+        };
+        TxnBody { conditions, then, or_else: Vec::new() }
     }
 
     fn txn(self, key: &KeyValue) -> TxnRequest {
@@ -83,5 +83,5 @@ pub(super) fn same_lease(key: &KeyValue) -> Compare {
 
 /// The length of the longest request for `key` alone, in bytes.
 pub(super) fn request_bytes(key: &KeyValue) -> usize {
-    Step::Create.for_one(key).to_string().len()
+    json!(Step::Create.for_one(key)).to_string().len()
 }
