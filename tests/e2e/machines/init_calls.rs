@@ -86,7 +86,7 @@ fn machines_of_the_last_release_upgrade_and_then_replace_one() {
 }
 
 /// Three machines that `program` has prepared and runs. The administrator's file has their ports.
-fn cluster(program: &Path) -> Site {
+pub(super) fn cluster(program: &Path) -> Site {
     let mut site = Site::new();
     shell(&site, &format!("{} init 127.0.0.11 127.0.0.12 127.0.0.13", program.display()));
     site.start(&[]);

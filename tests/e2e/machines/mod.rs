@@ -7,6 +7,7 @@ mod certificates;
 mod etcd_flags;
 mod etcd_restore;
 mod init_calls;
+mod library;
 mod logins;
 mod member;
 mod moving;
