@@ -59,8 +59,8 @@ impl LockRequest {
     /// Waits for the lock, runs `work`, and gives the lock back.
     ///
     /// If the lock may be lost, `work` is dropped at its next `await`. The error then is
-    /// [`ErrorKind::LockUnconfirmed`] or [`ErrorKind::LockLost`]. Requests that are on their way can
-    /// still arrive, so guard writes with [`Lock::is_held`] or [`Lock::fencing_token`].
+    /// [`ErrorKind::LockUnconfirmed`] or [`ErrorKind::LockLost`]. Requests that are on their way
+    /// can still arrive, so guard writes with [`Lock::is_held`] or [`Lock::fencing_token`].
     ///
     /// This future also renews the lease, so `work` must not block its thread. If you drop the
     /// future, or no node answers in the end, the lock is free when its lease expires.

@@ -91,8 +91,8 @@ struct Pace {
     /// Since when a page has been wanted, and how long the last one took.
     wanted_since: Option<Instant>,
     page_took: Duration,
-    /// Since when the acceptors have been asked for it. The wait for a dead learner before that says
-    /// nothing about the length of their pages.
+    /// Since when the acceptors have been asked for it. The wait for a dead learner before that
+    /// says nothing about the length of their pages.
     votes_wanted_since: Option<Instant>,
     /// Whether the last request to a learner has no response.
     awaits_learner: bool,
