@@ -6,6 +6,7 @@
 //!   handler. `machine` serves the ports that nodes share. `revocation` ends the calls of a caller
 //!   that has lost its rights. `options` refuses misleading options, `cors` admits the pages of
 //!   other websites, and `openapi` describes the routes. `admission` lets a call in.
+//! - `conditions` refuses those that a call would ignore. `event_source` lets browsers reconnect.
 //! - `listeners` opens the ports, and `separate` has their rules with `callers.separate`.
 //! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
 //!   keys with etcd's API.
@@ -16,9 +17,11 @@
 pub mod admin;
 mod admission;
 mod audit;
+mod conditions;
 mod cors;
 mod elsewhere;
 mod etcd;
+mod event_source;
 pub mod files;
 mod kv;
 pub mod list;

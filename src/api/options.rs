@@ -13,12 +13,12 @@ use crate::paxos::state_machine::Outcome;
 
 // The names are in lower case, without `_` and `-`, and have spaces between them. With
 // `=false`, only that value asks for something.
-const CONDITION: &str = "cas prevvalue previndex prevexist prevexists prevrevision revision rev \
-                         modrevision createrevision createdrevision modifyindex index version \
-                         etag if ifmatch ifnonematch ifrevision ifversion ifvalue ifabsent \
-                         ifexists ifnotexists exists absent nx xx expected expectedrevision \
-                         expectedversion expectedindex compare ifindex overwrite=false \
-                         replace=false create=false prevrev modrev ifmodrevision modifiedindex";
+pub(super) const CONDITION: &str = "\
+    cas prevvalue previndex prevexist prevexists prevrevision revision rev modrevision \
+    createrevision createdrevision modifyindex index version etag if ifmatch ifnonematch \
+    ifrevision ifversion ifvalue ifabsent ifexists ifnotexists exists absent nx xx expected \
+    expectedrevision expectedversion expectedindex compare ifindex overwrite=false replace=false \
+    create=false prevrev modrev ifmodrevision modifiedindex";
 const LOCK: &str = "acquire release session";
 const LIFETIME: &str = "ttl ttlms ttls ttlseconds lease leaseid expire expires expiry expiration \
                         expireat expiresat expirein expiresin ex px maxage lifetime refresh \

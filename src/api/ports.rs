@@ -23,7 +23,7 @@ use super::response::{HttpResult, counted_status};
 use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
 use super::separate::Separation;
 use super::services::Services;
-use super::{App, elsewhere, etcd, files, revocation};
+use super::{App, elsewhere, etcd, event_source, files, revocation};
 use crate::etcd::{Rpc, route_of};
 use crate::http::access::{Admission, SeparatePort};
 use crate::http::body::{pretty, within_budget};
@@ -162,6 +162,7 @@ impl Service for PortService {
         if let Some(response) = origin.as_ref().and_then(|it| it.preflight(&request)) {
             return response;
         }
+        let resumes = event_source::resumes(&request);
         let mut guards = self.shared.access.guards();
         let (route, (answer, admitted)) = match self.router.find(&method, &path) {
             Err(missed) => {
@@ -185,6 +186,9 @@ impl Service for PortService {
             }
         };
         let mut response = answer.unwrap_or_else(Problem::into_response);
+        if resumes {
+            response = event_source::retrying(response);
+        }
         if uri.query().is_some() && Query::of(&uri).flag("pretty", false).unwrap_or(true) {
             response = pretty(response);
         }

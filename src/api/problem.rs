@@ -38,7 +38,10 @@ fn problem(error: CallError) -> Problem {
         CallError::KeyReused(id) => Problem::unprocessable(error.to_string())
             .outcome(Outcome::KeyReused)
             .request_id(id.to_string())
-            .hint("a key always stands for the same request: use a new key for a new value"),
+            .hint(
+                "this key has appended a value already. A retry must repeat its text byte for \
+                 byte, with the fields in the same order; only a new value takes a new key",
+            ),
         CallError::NotApplied { id, why } => not_applied(rejected(why)).request_id(id.to_string()),
         CallError::Unknown { id, quorum } => {
             let problem = Problem::gateway_timeout("The outcome is unknown")

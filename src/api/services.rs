@@ -15,7 +15,7 @@ use super::manual::BallotService;
 use super::response::HttpResult;
 use super::routes::Endpoint;
 use super::users::{self, UsersService};
-use super::{App, admin, etcd, manual, openapi, page};
+use super::{App, admin, conditions, etcd, manual, openapi, page};
 use crate::http::access::Admission;
 use crate::http::boxed;
 use crate::http::link::InboundLinks;
@@ -249,14 +249,19 @@ impl Services {
             }
             Endpoint::GrantLease => Box::pin(of(self.kv.as_ref()).grant_lease(admission, request)),
             Endpoint::RenewLease => boxed(move || async move {
+                conditions::refuse_in_unused(&self.shared.config(), &mut request).await?;
                 of(self.kv.as_ref()).renew_lease(admission, param, &request).await
             }),
             Endpoint::RevokeLease => Box::pin(async move {
+                conditions::refuse_in_unused(&self.shared.config(), &mut request).await?;
                 of(self.kv.as_ref()).revoke_lease(admission, param, &request).await
             }),
             Endpoint::Users => Box::pin(of(self.users.as_ref()).list()),
             Endpoint::AddUser => Box::pin(of(self.users.as_ref()).add(admission, request)),
-            Endpoint::RevokeUser => Box::pin(of(self.users.as_ref()).revoke(admission, param)),
+            Endpoint::RevokeUser => Box::pin(async move {
+                conditions::refuse_in_unused(&self.shared.config(), &mut request).await?;
+                of(self.users.as_ref()).revoke(admission, param).await
+            }),
             Endpoint::ObeysUsers => Box::pin(users::obeys(&self.shared)),
             Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version(&self.shared.config())))),
             Endpoint::Etcd(rpc) => boxed(move || async move {

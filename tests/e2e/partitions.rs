@@ -1,10 +1,13 @@
 //! Cut links, and machines that are cut off from the others.
 
+use std::time::Duration;
+
 use hyper::Method;
 use serde_json::json;
 use testkit::layout;
 use testkit::network::Network;
 use testkit::secured::without_tls;
+use tokio::time::timeout;
 
 use super::released;
 use crate::Cluster;
@@ -32,6 +35,31 @@ fn a_machine_that_is_cut_off_refuses_writes_at_once_until_its_links_are_back() {
     write_through(&cluster, 1, "b");
     assert_eq!(cluster.agreed_values(&["learner1", "learner2", "learner3"]), ["a", "b"]);
     assert_eq!(other.get("/keys/refused").unwrap().status, 404);
+}
+
+#[test]
+fn a_watch_of_the_list_ends_on_a_machine_that_is_cut_off_and_a_browser_goes_on() {
+    let (cluster, mut network) = Network::three_machines();
+    write_through(&cluster, 1, "earlier");
+    let alone = cluster.client(1);
+    let mut stream = alone.stream("/watch", None);
+    network.cut_off("client1");
+    let end = async { timeout(Duration::from_secs(60), stream.read_event()).await };
+    assert_eq!(cluster.runtime().block_on(end), Ok(None));
+    write_through(&cluster, 2, "meanwhile");
+    assert_eq!(stream.last_id, Some(1));
+    assert_eq!(cluster.client(2).stream("/watch", stream.last_id).next_event().0, 2);
+
+    let browser =
+        [("accept", "text/event-stream"), ("cache-control", "no-cache"), ("last-event-id", "1")];
+    for path in ["/watch?timeout_ms=500", "/watch/keys?timeout_ms=500"] {
+        let status = |headers| alone.call(Method::GET, path, headers, "").unwrap().status;
+        assert_eq!(
+            [&browser[..], &browser[..2], &browser[2..]].map(status),
+            [200, 503, 503],
+            "{path}"
+        );
+    }
 }
 
 #[test]

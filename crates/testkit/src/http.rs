@@ -55,6 +55,8 @@ pub struct HttpResponse {
 /// Server-sent events as they arrive.
 #[derive(Debug)]
 pub struct Stream {
+    /// What a browser would send as `Last-Event-ID`.
+    pub last_id: Option<u64>,
     runtime: Handle,
     body: Incoming,
     text: String,
@@ -201,7 +203,12 @@ impl Caller {
         let headers: Vec<_> = last.iter().map(|id| ("last-event-id", id.as_str())).collect();
         let request = self.request(Method::GET, path, &headers, "");
         let body = timeout(TIMEOUT, self.open(request)).await.ok()?.ok()?.into_body();
-        Some(Stream { runtime: self.runtime.clone(), body, text: String::new() })
+        Some(Stream {
+            runtime: self.runtime.clone(),
+            body,
+            text: String::new(),
+            last_id: last_event_id,
+        })
     }
 
     fn request(
@@ -262,6 +269,7 @@ impl Stream {
                 let field = |name: &str| {
                     event.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
                 };
+                self.last_id = field("id:").and_then(|id| id.parse().ok()).or(self.last_id);
                 if let (Some(id), Some(data)) = (field("id:"), field("data:")) {
                     return Some((id.parse().unwrap(), serde_json::from_str(data).unwrap()));
                 }

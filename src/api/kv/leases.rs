@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::KvService;
 use super::json::name;
+use crate::api::conditions;
 use crate::api::problem::{RETRY, stopping};
 use crate::api::request::{is_linearizable, json_body, timeout_of};
 use crate::api::response::{HttpResult, answer_with, is_short};
@@ -58,8 +59,10 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let received = self.clock.uptime();
-        let GrantBody { ttl } =
-            parse_json(&json_body(&self.settings.config(), &mut request).await?)?;
+        let body = json_body(&self.settings.config(), &mut request).await?;
+        conditions::refuse_in(&body)?;
+        let GrantBody { ttl } = parse_json(&body)?;
+        drop(body);
         if ttl == 0 {
             return Err(Problem::bad_request("Bad ttl")
                 .hint("write how many seconds the lease lasts, at least 1"));

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::KvService;
+use crate::api::conditions;
 use crate::api::request::{json_body, timeout_of};
 use crate::api::response::HttpResult;
 use crate::http::access::Admission;
@@ -29,8 +30,10 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let RaiseBody { above } =
-            parse_json(&json_body(&self.settings.config(), &mut request).await?)?;
+        let body = json_body(&self.settings.config(), &mut request).await?;
+        conditions::refuse_in(&body)?;
+        let RaiseBody { above } = parse_json(&body)?;
+        drop(body);
         if above > RAISE_MAX {
             return Err(Problem::bad_request("The revision is too high")
                 .detail("programs that read JSON could not tell the later ones apart")

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::KvService;
 use super::json::{key_in, no_key, with_etag};
 use super::txn::lost;
+use crate::api::conditions;
 use crate::api::request::{any_body, timeout_of};
 use crate::api::response::HttpResult;
 use crate::http::access::Admission;
@@ -45,8 +46,9 @@ impl KvService {
     pub(in crate::api) async fn delete_key(
         &self,
         caller: &Admission,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> HttpResult {
+        conditions::refuse_in_unused(&self.settings.config(), &mut request).await?;
         let key = key_in(request.uri());
         let keys = KeyRange::One(key.clone());
         let delete = Op::Delete(Delete { keys, returns_previous: false });
@@ -61,8 +63,9 @@ impl KvService {
     pub(in crate::api) async fn delete_keys(
         &self,
         caller: &Admission,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> HttpResult {
+        conditions::refuse_in_unused(&self.settings.config(), &mut request).await?;
         let query = Query::of(request.uri());
         // An unset variable in a script must not delete everything.
         let prefix = query.bytes("prefix").filter(|it| !it.is_empty()).ok_or_else(|| {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode};
+use tokio::time::sleep;
 
 use super::ValuesService;
 use crate::api::problem::RETRY;
@@ -14,11 +15,20 @@ use crate::api::response::{HttpResult, abort_unless};
 use crate::http::body::{BodySender, JSON, json_bytes};
 use crate::http::{Body, Problem, sse};
 use crate::node::learner::{Caller, Plan, Text};
+use crate::paxos::message::Reading;
 use crate::types::Index;
 
 /// Chunks between the task that writes an answer and its connection. One piece is made at a time,
 /// so it holds no more.
 const CHUNKS_MAX: usize = 1;
+
+/// How long a quorum may take to confirm the end of the list for a new watch. A client node then
+/// has time left for another learner.
+const OPENED_WITHIN: Duration = Duration::from_secs(2);
+
+/// After this time without a value, a watch asks again. Then it outlasts an election.
+const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
 impl ValuesService {
     /// Answers with `text`, which begins where `plan` says. A long answer that gets no memory
@@ -57,15 +67,24 @@ impl ValuesService {
     /// Streams values as they are delivered.
     pub(in crate::api) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let learner = self.learner.serving_for(false)?;
-        let from = first_event(request)?;
-        let from = from.map_or_else(|| learner.delivered.borrow().next(), Index::new);
-        let from = from.max(Index::FIRST);
+        let (wanted, next) =
+            (first_event(request)?.map(Index::new), learner.delivered.borrow().next());
+        let from = match wanted {
+            Some(from) if from < next => from.max(Index::FIRST),
+            // It has nothing to send. If it is cut off, another learner should take the watch.
+            _ => wanted.unwrap_or(self.confirmed_end(OPENED_WITHIN).await?),
+        };
         self.learner.check_kept(from).await?;
+        // Without data it is no event, but a browser continues after it.
+        let position = wanted.is_none().then(|| format!("id: {}\n\n", from.get() - 1));
         let mut text = Text::events(from);
         let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let closing = service.streams.closing.clone();
+            if let Some(position) = position {
+                to.send_data(position.into()).await.ok();
+            }
             let events = closing.run_until_cancelled(service.send_events(&mut text, &mut to));
             gone.run_until_cancelled(events).await;
             abort_unless(!text.is_inside_value(), to);
@@ -73,7 +92,13 @@ impl ValuesService {
         Ok(sse::stream(body))
     }
 
-    /// Goes on until the learner does not serve, or the caller has gone.
+    /// The index after the newest value, as a quorum confirms it.
+    async fn confirmed_end(&self, timeout: Duration) -> Result<Index, Problem> {
+        let newest = Reading { linearizable: true, after: Index::ZERO, from: None, limit: 1 };
+        Ok(self.learner.plan(newest, timeout).await?.delivered.next())
+    }
+
+    /// Goes on until the learner does not serve or is cut off, or the caller has gone.
     async fn send_events(&self, text: &mut Text, to: &mut BodySender) {
         let Ok(learner) = self.learner.serving() else { return };
         let (caller, mut delivered) = (learner.room.caller(), learner.delivered.clone());
@@ -82,12 +107,22 @@ impl ValuesService {
             if !self.send_rest(&caller, text, to).await {
                 return;
             }
-            let sent = match tokio::time::timeout(sse::HEARTBEAT, delivered.changed()).await {
-                Ok(Ok(())) => Ok(()),
-                Ok(Err(_)) => return,
-                Err(_) => to.send_data(sse::HEARTBEAT_TEXT).await,
+            let sent = tokio::select! {
+                changed = delivered.changed() => if changed.is_ok() { Ok(()) } else { return },
+                () = self.until_unconfirmed() => return,
+                () = sleep(sse::HEARTBEAT) => to.send_data(sse::HEARTBEAT_TEXT).await,
             };
             if sent.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// A quiet list looks like one that this learner no longer hears of.
+    async fn until_unconfirmed(&self) {
+        loop {
+            sleep(CONFIRM_AFTER).await;
+            if self.confirmed_end(CONFIRMED_WITHIN).await.is_err() {
                 return;
             }
         }

@@ -7,6 +7,7 @@ use hyper::header::{HeaderMap, HeaderName};
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::api::conditions;
 use crate::api::problem::too_large;
 use crate::api::request::{millis, parse_object};
 use crate::config::Limits;
@@ -71,6 +72,12 @@ impl Write {
         }
         for value in &given {
             check_value(limits, value)?;
+        }
+        // The usual body has no space for a condition, and is parsed only once.
+        let frame = if is_list { r#"{"values":[}"# } else { r#"{"value":"# }.len();
+        let known = frame + given.iter().map(|value| value.get().len() + 1).sum::<usize>();
+        if body.len() >= known + conditions::BYTES_MIN {
+            conditions::refuse_in(body)?;
         }
         let key = key_of(headers)?.map(|key| IdempotencyKey::of(&key));
         let values = given.iter().map(|value| Bytes::copy_from_slice(value.get().as_bytes()));

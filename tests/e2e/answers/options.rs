@@ -36,6 +36,39 @@ fn an_option_that_a_call_would_ignore_is_refused_and_changes_nothing() {
 }
 
 #[test]
+fn a_condition_in_a_body_is_refused_and_other_fields_are_ignored() {
+    let cluster = start();
+    let (client, port) = (cluster.client(1), cluster.node("client1").api_port);
+    put(&client, "a", "old");
+    for (method, path, body) in [
+        ("POST", "/send", r#"{"value":1,"if":1}"#),
+        ("POST", "/send", r#"{"values":[1,2],"if":1}"#),
+        ("POST", "/send", r#"{"expected_index": 7, "value": 1}"#),
+        ("POST", "/leases", r#"{"ttl": 5, "if": [{}]}"#),
+        ("POST", "/revision", r#"{"above": 5, "if": [{}]}"#),
+        ("DELETE", "/keys/a", r#"{"ifRevision": 1}"#),
+        ("DELETE", "/keys?prefix=a", r#"{"if": [{}]}"#),
+        ("DELETE", "/leases/7", r#"{"if": [{}]}"#),
+    ] {
+        raw::call(port, method, path, &[], body.as_bytes()).problem(400, "Unsupported option");
+    }
+    let plain = json!({ "value": { "if": 1 }, "version": 2, "if": null, "client_id": 9 });
+    assert_eq!(client.post("/send", &plain).unwrap().json["index"], 1);
+    assert_eq!(client.get("/keys/a").unwrap().json["value"], "old");
+}
+
+#[test]
+fn a_retry_in_another_order_is_told_to_repeat_its_bytes() {
+    let cluster = start();
+    let port = cluster.node("client1").api_port;
+    let send = |body: &[u8]| raw::call(port, "POST", "/send", &["idempotency-key: k"], body);
+    send(br#"{"value":{"a":1,"b":2}}"#);
+    let problem =
+        send(br#"{"value":{"b":2,"a":1}}"#).problem(422, "Idempotency-Key used with another value");
+    assert!(problem["hint"].as_str().unwrap().contains("byte for byte"), "{problem}");
+}
+
+#[test]
 fn a_setting_keeps_the_old_reading_of_a_plus() {
     let cluster = start_with(|config| config.api.literal_plus = true);
     let client = cluster.client(1);
