@@ -243,7 +243,7 @@ async fn a_single_line_is_one_value_with_one_index() {
     std::fs::write(file.path(), "only\n").unwrap();
     let name = file.path().to_str().unwrap();
     let answer = r#"{"first_index":17,"last_index":17}"#;
-    let node = StandIn::start(&[(200, answer), (503, "{}")]).await;
+    let node = StandIn::start(&[(200, answer), (503, r#"{"status":503}"#)]).await;
     let output = paxosd(&["send", "--lines", name, "--url", &node.url()]).await;
     assert_eq!((code(&output), out(&output)), (0, "ok: 1 value, index 17\n"));
     let output = paxosd(&["send", "--lines", name, "--url", &node.url()]).await;
@@ -306,7 +306,7 @@ async fn an_unknown_outcome_names_the_key_that_makes_it_safe_to_repeat() {
 
 #[tokio::test]
 async fn the_next_endpoint_is_asked_with_the_same_key_when_one_fails() {
-    let busy = StandIn::start(&[(503, "{}")]).await;
+    let busy = StandIn::start(&[(503, r#"{"status":503}"#)]).await;
     let node = StandIn::start(&[(200, SENT)]).await;
     let args = ["send", "x", "--url", &nobody(), "--url", &busy.url(), "--url", &node.url()];
     let output = paxosd(&args).await;

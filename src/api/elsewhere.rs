@@ -19,6 +19,8 @@ pub(super) fn problem(
 ) -> Problem {
     let is_nowhere_here = missed == Missed::Path;
     let problem = missed.into_problem(method, path);
+    // A client must not take it for a key that does not exist.
+    let problem = if is_nowhere_here { problem.member("no_route", true) } else { problem };
     match server_of(config, me, method, path).filter(|_| is_nowhere_here) {
         Some(node) => {
             let node = Target::listed(config, node);

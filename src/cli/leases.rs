@@ -6,7 +6,7 @@ use paxosd_client::{LeaseStatus, Notice};
 use serde_json::json;
 
 use super::args::{Format, GatewayArgs, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
-use super::ask::hints::of_read;
+use super::ask::hints::{TIMEOUT, of_read};
 use super::ask::{connect, overview};
 use super::exit::Failure;
 use super::keys::change::{confirmation, doubting};
@@ -95,7 +95,8 @@ async fn prune(least: Option<u64>, args: &GatewayArgs, env: &Env) -> Result<(), 
         }
     };
     let client = connect(args, env).await?;
-    client.overview("", u64::MAX).for_each(sort).await?;
+    let sorted = client.overview("", u64::MAX).for_each(sort).await;
+    sorted.map_err(|error| Failure::from(error).offering(&[TIMEOUT]))?;
     let revoked = client.prune(&unused).await?;
     output::line(&match args.output {
         Format::Json => json!({ "revoked": revoked, "recent": recent }).to_string(),

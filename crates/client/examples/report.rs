@@ -1,8 +1,8 @@
-//! Appends to the list under a lock, and watches a key that records the progress.
+//! Appends to the list under a lock, and watches the keys that record the progress.
 
 use std::{env, fs, time::Duration};
 
-use paxosd_client::{Client, Op, Txn};
+use paxosd_client::{Client, Condition, Op, Txn};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -15,9 +15,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let report = client.lock("report").run(async |lock| {
         for part in 1..=20 {
             let index = client.append(&format!("part {part}")).await?.index;
-            let note = Op::put("progress/report", index.to_string());
-            let txn = Txn::new().when(lock.is_held()).then(note);
-            // The client never repeats a write that may be applied. For this one, that is harmless.
+            let key = format!("progress/{index}");
+            let txn = Txn::new().when(lock.is_held()).when(Condition::absent(&key));
+            let txn = txn.then(Op::put(&key, "done"));
+            // The put makes its own condition false, so a repetition cannot apply it twice.
             while let Err(error) = client.txn(&txn).await {
                 if !error.is_temporary() {
                     return Err(error);

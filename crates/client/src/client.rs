@@ -91,7 +91,7 @@ impl Client {
 
     /// A read that may be stale.
     pub(crate) fn look_up(&self, path: impl Into<String>) -> Call {
-        Call::get(path).option("consistency", self.is_stale.then_some("stale"))
+        Call::get(path).stale(self.is_stale)
     }
 
     pub(crate) fn notify(&self, notice: Notice<'_>) {

@@ -33,13 +33,13 @@ pub enum ErrorKind {
     Unavailable,
     /// Only followers have answered a call for the leader.
     NotLeader,
-    /// The store has reached its quota. Delete keys.
+    /// The store has reached its quota, or the disks are full.
     StoreFull,
     /// The nodes belong to another cluster.
     OtherCluster,
     /// The token is missing or wrong, or it lacks a right.
     Denied,
-    /// The key or the lease does not exist.
+    /// The key or the lease of the call does not exist. A put with an ended lease is `Refused`.
     NotFound,
     /// The condition of a put or a delete does not hold.
     ConditionFailed,
@@ -49,7 +49,8 @@ pub enum ErrorKind {
     KeyTooLong,
     /// The request is larger than the cluster allows.
     RequestTooLarge,
-    /// The transaction has more operations than the cluster allows.
+    /// A transaction of etcd's API has more operations than the cluster allows.
+    #[doc(hidden)]
     TooManyOperations,
     /// The response is larger than 256 MiB. Ask for less at once.
     ResponseTooLarge,
@@ -73,7 +74,7 @@ pub enum ErrorKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// It has changed nothing, and never will.
+    /// It has changed nothing, and never will. Only a lease may have been renewed, or made for a lock.
     NotApplied,
     /// It may have been applied, or may still be.
     Unknown,

@@ -67,7 +67,7 @@ impl Put<'_> {
         Self { call: self.call.header(IF_NONE_MATCH, HeaderValue::from_static("*")), ..self }
     }
 
-    /// Only if the key was last changed at `revision`.
+    /// Only if the key exists, and was last changed at `revision`.
     pub fn if_revision(self, revision: u64) -> Self {
         Self { call: self.call.header(IF_MATCH, revision.into()), ..self }
     }
@@ -91,7 +91,7 @@ pub struct Delete<'c> {
 }
 
 impl Delete<'_> {
-    /// Only if the key was last changed at `revision`.
+    /// Only if the key exists, and was last changed at `revision`.
     pub fn if_revision(self, revision: u64) -> Self {
         Self { call: self.call.header(IF_MATCH, revision.into()), ..self }
     }

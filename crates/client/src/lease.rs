@@ -54,7 +54,7 @@ impl Client {
         let sent = uptime();
         let Response { content: Granted { id, ttl }, json } = self.call(call).await?;
         let term = Term { ttl: Duration::from_secs(seconds), ends: sent };
-        let lease = Lease { client: self.clone(), id, term: Arc::new(Mutex::new(term)) };
+        let lease = Lease { client: self.with_own_choice(), id, term: Arc::new(Mutex::new(term)) };
         lease.term().extend(sent, ttl);
         Ok(Response { content: lease, json })
     }
@@ -110,7 +110,8 @@ impl Lease {
         Ok(granted)
     }
 
-    /// Renews it after each third of its time, and returns when a node says that it has ended.
+    /// Renews it after each third of its time. Returns when a node says that it has ended, or has
+    /// refused to renew it until its time was up.
     /// While no node answers, it keeps trying: [`Lease::time_left`] tells what you can rely on.
     pub async fn keep_alive(&self) -> Error {
         loop {

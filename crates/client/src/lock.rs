@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::client::{FOREVER, PAUSE};
@@ -41,9 +42,10 @@ pub struct LockRequest {
 }
 
 impl LockRequest {
-    /// How long the lock stays taken if this program dies. The default is 15 s.
+    /// How long the lock stays taken if this program dies. The default is 15 s. Less than 5 s
+    /// counts as 5 s, because the lock must outlast an election.
     pub fn ttl(self, ttl: Duration) -> Self {
-        Self { ttl, ..self }
+        Self { ttl: ttl.max(Duration::from_secs(5)), ..self }
     }
 
     /// Fails with [`ErrorKind::LockTaken`] after this time. By default, it waits without end.
@@ -63,17 +65,20 @@ impl LockRequest {
     /// can still arrive, so guard writes with [`Lock::is_held`] or [`Lock::fencing_token`].
     ///
     /// This future also renews the lease, so `work` must not block its thread. If you drop the
-    /// future, or no node answers in the end, the lock is free when its lease expires.
+    /// future, a task gives the lock back. If no node answers, it is free when its lease expires.
     pub async fn run<F: Future>(self, work: impl FnOnce(Lock) -> F) -> Result<F::Output> {
         let lease = self.grant().await?;
+        // It is dropped after the work.
+        let mut unless_ended = EndOnDrop(Some(lease.clone()));
         let output = match Box::pin(self.acquire(&lease)).await {
             Ok(lock) => {
                 let held = Box::pin(lock.hold(async { work(lock.clone()).await })).await;
-                held.map_err(|error| error.with_outcome(Outcome::Unknown))
+                held.map_err(|why| self.lost(why.kind(), &why).with_outcome(Outcome::Unknown))
             }
             Err(error) => Err(error),
         };
         lease.end().await.ok();
+        unless_ended.0.take();
         output
     }
 
@@ -85,9 +90,7 @@ impl LockRequest {
     /// Waits for the lock, and keeps `lease` alive meanwhile.
     #[doc(hidden)]
     pub async fn acquire(&self, lease: &Lease) -> Result<Lock> {
-        let lost = |why: Error| {
-            Error::new(ErrorKind::LockLost, format!("the lock {} may be lost: {why}", self.name))
-        };
+        let lost = |why| self.lost(ErrorKind::LockLost, &why);
         let lock = tokio::select! {
             biased;
             lock = self.take_turn(lease) => lock?,
@@ -98,6 +101,10 @@ impl LockRequest {
             Err(error) if error.kind() == ErrorKind::NotFound => Err(lost(error)),
             renewed => renewed.map(|_| lock),
         }
+    }
+
+    fn lost(&self, kind: ErrorKind, why: &Error) -> Error {
+        Error::new(kind, format!("the lock {} may be lost: {why}", self.name))
     }
 
     async fn take_turn(&self, lease: &Lease) -> Result<Lock> {
@@ -141,6 +148,17 @@ impl LockRequest {
             None => return Err(Error::not_understood("it names no key")),
         };
         Ok(Lock { client: self.client.clone(), key, created, lease: lease.clone() })
+    }
+}
+
+/// Leaves the queue when a caller gives up.
+struct EndOnDrop(Option<Lease>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        if let (Some(lease), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+            runtime.spawn(async move { lease.end().await.ok() });
+        }
     }
 }
 

@@ -49,7 +49,7 @@ impl Keys {
         Self { revision: revision.into(), ..self }
     }
 
-    /// Reads at most so many keys in all, and at least 1.
+    /// Reads at most so many keys in all. Nodes refuse a limit of 0.
     pub fn limit(self, keys_max: u64) -> Self {
         Self { left: keys_max, ..self }
     }
@@ -57,12 +57,16 @@ impl Keys {
     /// The next page. The first one may be empty. After an error, the next call asks for the same
     /// page again.
     pub async fn next_page(&mut self) -> Result<Option<KeysPage>> {
-        let Some(after) = &self.after else { return Ok(None) };
-        let call = self.call(after, self.left.min(PAGE_ITEMS_MAX));
-        let mut page: KeysPage = if after.is_empty() || call.path.len() <= AFTER_BYTES_MAX {
-            self.client.call::<KeysPage>(call).await?.into_inner()
-        } else {
-            Box::pin(self.range_after(after)).await?
+        let Some(after) = self.after.clone() else { return Ok(None) };
+        let mut page = match self.page_after(&after).await {
+            // That learner may not have the revision of the first page yet.
+            Err(it)
+                if it.kind() == ErrorKind::Refused && self.client.is_stale && !after.is_empty() =>
+            {
+                self.client.is_stale = false;
+                self.page_after(&after).await?
+            }
+            page => page?,
         };
         page.revision = *self.revision.get_or_insert(page.revision);
         self.left = self.left.saturating_sub(u64::try_from(page.keys.len()).unwrap_or(u64::MAX));
@@ -85,6 +89,14 @@ impl Keys {
     #[doc(hidden)]
     pub async fn first_page(&self) -> Result<Response<KeysPage>> {
         self.client.call(self.call(b"", self.left)).await
+    }
+
+    async fn page_after(&self, after: &[u8]) -> Result<KeysPage> {
+        let call = self.call(after, self.left.min(PAGE_ITEMS_MAX));
+        if after.is_empty() || call.path.len() <= AFTER_BYTES_MAX {
+            return Ok(self.client.call::<KeysPage>(call).await?.into_inner());
+        }
+        Box::pin(self.range_after(after)).await
     }
 
     fn call(&self, after: &[u8], limit: u64) -> Call {

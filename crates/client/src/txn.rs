@@ -110,7 +110,7 @@ impl Op {
     }
 
     /// Reads all keys that begin with `prefix`.
-    pub fn get_prefix(prefix: impl Into<String>) -> Self {
+    pub fn get_prefix(prefix: &str) -> Self {
         Self(Action::Get(Selection { prefix: Some(prefix.into()), ..Selection::default() }))
     }
 
@@ -130,7 +130,7 @@ impl Op {
     }
 
     /// Deletes all keys that begin with `prefix`. An empty prefix deletes all keys.
-    pub fn delete_prefix(prefix: impl Into<String>) -> Self {
+    pub fn delete_prefix(prefix: &str) -> Self {
         Self(Action::Delete(Selection { prefix: Some(prefix.into()), ..Selection::default() }))
     }
 

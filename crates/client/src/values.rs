@@ -60,12 +60,13 @@ impl Client {
         from: Option<u64>,
         limit: Option<u64>,
     ) -> Result<Response<ValuesPage>> {
-        self.call(self.read_call(from, limit)).await
+        let call = self.read_call(from).option("limit", limit);
+        self.call(call.stale(self.is_stale)).await
     }
 
-    fn read_call(&self, from: Option<u64>, limit: Option<u64>) -> Call {
+    fn read_call(&self, from: Option<u64>) -> Call {
         let path = if self.skips_gateways { "/get-values" } else { "/read" };
-        self.look_up(path).option("from", from).option("limit", limit)
+        Call::get(path).option("from", from)
     }
 }
 
@@ -95,6 +96,7 @@ impl Values {
     }
 
     /// Does not end with the newest value, but waits for more, also while no node answers.
+    /// It fails with [`ErrorKind::ListReplaced`] if the list lacks the value before the next one.
     pub fn follow(self) -> Self {
         let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
         Self { client, follows: true, ..self }
@@ -190,8 +192,9 @@ impl Values {
     fn call(&self, count: u64) -> Call {
         // The value is delivered, or will be, so any learner may return it as soon as it has it.
         let after = (self.follows || self.newest.is_some()).then_some(self.next);
-        let client = self.client.with_stale_reads(self.client.is_stale || after.is_some());
-        let mut call = client.read_call(Some(self.next), Some(count)).option("after", after);
+        let call = self.client.read_call(Some(self.next)).option("after", after);
+        let mut call =
+            call.stale(self.client.is_stale || after.is_some()).option("limit", Some(count));
         if count > 1 {
             call.response_bytes_max = PAGE_BYTES_MAX;
         }
@@ -200,7 +203,7 @@ impl Values {
 
     /// Succeeds if the page that failed with `error` should be asked for again.
     async fn outlast(&mut self, error: Error) -> Result<()> {
-        if !error.is_temporary() {
+        if !self.client.outwaits(&error) {
             return Err(error);
         }
         if !self.follows {

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use crate::client::{Outage, PAUSE};
 use crate::failover::{Answer, Call};
 use crate::wire::encoded;
-use crate::{Changes, Client, Error, Response, Result};
+use crate::{Changes, Client, Error, ErrorKind, Response, Result};
 
 /// After how many milliseconds without an event a node is asked to say how far the stream is. It
 /// does so when its learner confirms that, which is about once a second.
@@ -31,8 +31,18 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 impl Client {
     /// Watches the keys that begin with `prefix`. It sees each write that begins after this call.
     pub async fn watch(&self, prefix: impl AsRef<[u8]>) -> Result<Watch> {
-        let now = self.with_stale_reads(false).keys(&prefix).with_values(false).limit(1);
-        Ok(self.watch_from(prefix, now.all().await?.revision + 1))
+        let seen = self.revision(prefix.as_ref()).await?;
+        let mut cursor = Cursor { seen, ..Cursor::new(self, "prefix", prefix.as_ref(), seen + 1) };
+        // An open stream survives a compaction before the first `next`, which also retries.
+        cursor.events = Box::pin(cursor.connect()).await.ok();
+        Ok(Watch::reading(cursor))
+    }
+
+    /// The revision of the store, for a caller that may read `prefix`.
+    #[doc(hidden)]
+    pub async fn revision(&self, prefix: &[u8]) -> Result<u64> {
+        let first = self.with_stale_reads(false).keys(prefix).with_values(false).limit(1);
+        Ok(Box::pin(first.all()).await?.revision)
     }
 
     /// Watches the keys that begin with `prefix`, from `revision` on.
@@ -47,15 +57,13 @@ pub struct Watch(BoxFuture<'static, (Cursor, Result<Response<Changes>>)>);
 
 impl Watch {
     pub(crate) fn new(client: &Client, option: &str, keys: &[u8], from: u64) -> Self {
-        let path = format!("/watch/keys?{option}={}&progress_ms={PROGRESS_MS}", encoded(keys));
-        let (client, outage) = (client.clone(), Outage::default());
-        Self::reading(Cursor { client, path, next: from, events: None, outage })
+        Self::reading(Cursor::new(client, option, keys, from))
     }
 
     /// Waits for the next revision that changes a watched key, also while no node answers. You may
     /// drop this future, as `select!` does: the next call continues.
     ///
-    /// After [`crate::ErrorKind::Gone`], changes are missing. Read the keys, and watch again.
+    /// After [`ErrorKind::Gone`], changes are missing. Read the keys, and watch again.
     pub async fn next(&mut self) -> Result<Response<Changes>> {
         let (cursor, changes) = self.0.as_mut().await;
         *self = Self::reading(cursor);
@@ -82,11 +90,20 @@ struct Cursor {
     path: String,
     /// The first revision that the caller has not seen.
     next: u64,
+    /// A revision that the cluster has had, or 0.
+    seen: u64,
+    keys: Vec<u8>,
     events: Option<Events>,
     outage: Outage,
 }
 
 impl Cursor {
+    fn new(client: &Client, option: &str, keys: &[u8], from: u64) -> Self {
+        let path = format!("/watch/keys?{option}={}&progress_ms={PROGRESS_MS}", encoded(keys));
+        let (client, keys, outage) = (client.clone(), keys.to_vec(), Outage::default());
+        Self { client, path, next: from, seen: 0, keys, events: None, outage }
+    }
+
     async fn next(&mut self) -> Result<Response<Changes>> {
         loop {
             let mut events = match self.events.take() {
@@ -99,7 +116,7 @@ impl Cursor {
                 continue;
             };
             let changes = Response::<Changes>::decode(event)?;
-            self.events = Some(events);
+            (self.events, self.seen) = (Some(events), changes.revision);
             self.next = self.next.max(changes.revision.saturating_add(1));
             // Otherwise the event only says how far the watch is.
             if !changes.changes.is_empty() {
@@ -109,19 +126,34 @@ impl Cursor {
     }
 
     async fn open(&mut self) -> Result<Events> {
-        let call = Call::get(&self.path).option("from", Some(self.next));
         loop {
-            match self.client.ask(&call).await {
-                Ok(answer) if answer.is_stream() => {
-                    self.outage.end(&self.client);
-                    return Ok(Events { answer, unread: BytesMut::new(), has_begun: false });
+            match self.reconnect().await {
+                Err(error) if self.client.outwaits(&error) => {
+                    self.outage.note(&self.client, &error)
                 }
-                Ok(_) => return Err(Error::not_understood("it is not a stream of events")),
-                Err(error) if error.is_temporary() => self.outage.note(&self.client, &error),
-                Err(error) => return Err(error),
+                opened => return opened.inspect(|_| self.outage.end(&self.client)),
             };
             sleep(PAUSE).await;
         }
+    }
+
+    /// A cluster that was wiped would send nothing until it has the old revision again.
+    async fn reconnect(&self) -> Result<Events> {
+        let seen = self.seen;
+        if seen > 0 && self.client.revision(&self.keys).await? < seen {
+            let message = format!("the cluster has lost revision {seen}; it was wiped or restored");
+            return Err(Error::new(ErrorKind::Gone, message));
+        }
+        self.connect().await
+    }
+
+    async fn connect(&self) -> Result<Events> {
+        let answer =
+            self.client.ask(&Call::get(&self.path).option("from", Some(self.next))).await?;
+        if !answer.is_stream() {
+            return Err(Error::not_understood("it is not a stream of events"));
+        }
+        Ok(Events { answer, unread: BytesMut::new(), has_begun: false })
     }
 }
 

@@ -4,9 +4,11 @@
 pub(super) fn advice(line: &str) -> Option<&'static str> {
     let (verb, order) = line.split_once(' ').unwrap_or((line, ""));
     Some(match (verb, order) {
-        ("send", _) => "Safe with the same --key. Without it, the value is written again.",
+        ("send", _) => "Safe with the same input and the same --key. Otherwise it writes again.",
         ("keys", "put" | "delete") => "Not safe: it may undo a newer write. Read the key first.",
-        ("keys", "import") => "Safe: it continues. With --overwrite, it undoes newer writes.",
+        ("keys", "import") => {
+            "It continues, but undoes newer deletions; with --overwrite, writes too."
+        }
         ("leases", "grant") => "Safe: it makes another lease, and an unused one expires.",
         ("users", "add") => "Revoke the user first, if `paxosd users list` shows it.",
         ("keys", "compact") | ("leases" | "users", "revoke") => {
@@ -17,7 +19,7 @@ pub(super) fn advice(line: &str) -> Option<&'static str> {
         ("bench", _) => "Each run writes its load again.",
         ("init", _) => "Safe: it continues, or refuses what is done.",
         ("restore" | "recover", _) => "Safe: it refuses a directory that has data.",
-        ("token", _) => "Each run makes another token.",
+        ("token", _) => "Each run can make another token.",
         ("certs", _) => "Each run can make new certificates.",
         ("dev" | "run" | "etcd", "") | ("archive", "run") => "Safe once the first run has ended.",
         ("keys" | "leases" | "users" | "archive" | "", "") => return None,

@@ -150,6 +150,7 @@ fn translated(line: &str) -> Result<(Config, String), Failure> {
     let members = Members::of(&mut flags, &dir)?;
     let text = translate(&mut flags, &members, &dir)?;
     if flags.text("data-dir").is_some() {
+        let _lock = dir.lock()?;
         dir.store(&members, &mut flags, (&text, &Env::new()))?;
     }
     Ok((Config::parse(String::new(), text, &Env::new())?, flags.warnings.join("\n")))

@@ -25,8 +25,8 @@ pub(super) async fn watch(
         }
     });
     // Also with `from`, so that a cluster that does not run is an error.
-    let from_now = client.watch(prefix).await?;
-    let mut watch = from.map_or(from_now, |from| client.watch_from(prefix, from));
+    let now = client.revision(prefix.as_bytes()).await?;
+    let mut watch = client.watch_from(prefix, from.unwrap_or(now + 1));
     loop {
         let event = match watch.next().await.map_err(Failure::from) {
             Err(failure) if failure.is(ErrorKind::Gone) => {

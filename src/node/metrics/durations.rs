@@ -14,13 +14,13 @@ pub(super) struct Durations(Arc<Mutex<Counts>>);
 #[derive(Debug)]
 struct Counts {
     sum: f64,
-    /// The upper bound of each bucket in seconds, and its own count. The last bound is `f64::MAX`.
+    /// The upper bound of each bucket in seconds, and its own count. The last bound is infinite.
     buckets: Vec<(f64, u64)>,
 }
 
 impl Durations {
     pub(super) fn new() -> Self {
-        let bounds = exponential_buckets(0.000_05, 2.0, 18).chain([f64::MAX]);
+        let bounds = exponential_buckets(0.000_05, 2.0, 18).chain([f64::INFINITY]);
         let buckets = bounds.map(|bound| (bound, 0)).collect();
         Self(Arc::new(Mutex::new(Counts { sum: 0.0, buckets })))
     }
@@ -38,7 +38,7 @@ impl Durations {
         let mut total = 0;
         let up_to = |&(bound, count): &(f64, u64)| {
             total += count;
-            ((bound < f64::MAX).then_some(bound), total)
+            (bound.is_finite().then_some(bound), total)
         };
         self.counts().buckets.iter().map(up_to).collect()
     }

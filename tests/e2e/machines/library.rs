@@ -52,6 +52,8 @@ async fn keys_and_values_of_any_bytes_come_back_from_each_call_after_a_kill() {
     let refusal =
         async |builder: Builder| builder.build().unwrap().get("a").await.unwrap_err().kind();
     assert_eq!(refusal(builder(&site).token("wrong")).await, ErrorKind::Denied);
+    let astray = Client::builder(urls(&site).map(|url| url + "/v1"));
+    assert_eq!(refusal(astray.ca(fs::read(site.path(CA)).unwrap())).await, ErrorKind::Refused);
     let other = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
     assert_eq!(refusal(builder(&site).ca(other.cert.pem())).await, ErrorKind::Certificate);
 }

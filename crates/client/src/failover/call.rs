@@ -87,6 +87,10 @@ impl Call {
         self
     }
 
+    pub(crate) fn stale(self, is_stale: bool) -> Self {
+        self.option("consistency", is_stale.then_some("stale"))
+    }
+
     pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self

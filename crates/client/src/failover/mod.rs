@@ -20,7 +20,7 @@ pub use self::answer::Answer;
 pub use self::call::{Call, Effect};
 use self::setbacks::Setbacks;
 pub use self::turns::Turns;
-use crate::{Client, Error, Outcome, Response, Result};
+use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
 /// Finds out whether a node reaches a quorum. A caller with prefixes may ask for a lease too.
 const PROBE: &str = "/leases/1";
@@ -36,6 +36,8 @@ pub(crate) struct Preferred(Mutex<Choice>);
 struct Choice {
     node: usize,
     wrote_at: Option<Instant>,
+    /// Whether any node has ever answered.
+    has_answered: bool,
 }
 
 impl Preferred {
@@ -45,13 +47,15 @@ impl Preferred {
 
     fn on_answer(&self, node: usize, effect: Effect) {
         let mut choice = self.choice();
+        choice.has_answered = true;
         if choice.node != node || effect == Effect::Write {
-            *choice = Choice { node, wrote_at: (effect == Effect::Write).then(Instant::now) };
+            *choice =
+                Choice { node, wrote_at: (effect == Effect::Write).then(Instant::now), ..*choice };
         }
     }
 
     fn proven(&self) -> Option<usize> {
-        let Choice { node, wrote_at } = *self.choice();
+        let Choice { node, wrote_at, .. } = *self.choice();
         wrote_at.filter(|at| at.elapsed() < PROVEN_FOR).map(|_| node)
     }
 }
@@ -85,11 +89,24 @@ impl Client {
         self.preferred.choice().node
     }
 
+    /// A clone whose choice of a node other calls do not change.
+    pub(crate) fn with_own_choice(&self) -> Self {
+        let preferred = Preferred(Mutex::new(*self.preferred.choice()));
+        Self { preferred: preferred.into(), ..self.clone() }
+    }
+
+    /// Whether a reader should wait until `error` passes. A CA that has never worked is wrong, and
+    /// without a listener nobody would hear of it.
+    pub(crate) fn outwaits(&self, error: &Error) -> bool {
+        let is_unnoticed = self.listener.is_none() && !self.preferred.choice().has_answered;
+        error.is_temporary() && !(is_unnoticed && error.kind() == ErrorKind::Certificate)
+    }
+
     /// From now on, does not ask `node` first.
     pub(crate) fn avoid(&self, node: usize) {
         let mut choice = self.preferred.choice();
         if choice.node == node {
-            *choice = Choice { node: (node + 1) % self.nodes.len(), wrote_at: None };
+            *choice = Choice { node: (node + 1) % self.nodes.len(), wrote_at: None, ..*choice };
         }
     }
 

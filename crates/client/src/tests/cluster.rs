@@ -29,6 +29,10 @@ pub(super) enum Act {
     Follows,
     /// It cannot read yet, but it writes.
     Starts,
+    /// Its stale reads lack the newest revision.
+    Lags,
+    /// Its certificate is from another CA.
+    Foreign,
     // These apply it first.
     Hangs,
     Breaks,
@@ -217,11 +221,19 @@ impl Transport for Node {
             let answer = match act {
                 Act::Closed => return Err(Error::not_sent(ErrorKind::Unreachable, "closed")),
                 Act::Busy => return Ok(reply(503, &json!({ "outcome": "not_applied" }))),
-                Act::Follows => return Ok(reply(503, &json!({ "leader": null }))),
-                Act::Refuses => return Ok(reply(400, &json!({}))),
-                Act::Works | Act::Starts | Act::Hangs | Act::Breaks | Act::Late | Act::Slow => {
-                    cluster.state().apply(&request)
+                Act::Follows => return Ok(reply(503, &json!({ "status": 503, "leader": null }))),
+                Act::Foreign => return Err(Error::not_sent(ErrorKind::Certificate, "foreign")),
+                Act::Lags if option(&request, "consistency") == "stale" => {
+                    return Ok(reply(400, &json!({})));
                 }
+                Act::Refuses => return Ok(reply(400, &json!({}))),
+                Act::Works
+                | Act::Starts
+                | Act::Lags
+                | Act::Hangs
+                | Act::Breaks
+                | Act::Late
+                | Act::Slow => cluster.state().apply(&request),
             };
             cluster.pause(if act == Act::Slow { 6000 } else { 20 }).await;
             Ok(match (act, answer) {

@@ -1,4 +1,9 @@
-//! Which nodes get a request, when each behaves as a script says.
+//! What the client does when each node behaves as a script says.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::cluster::Act::{
     self, Breaks, Busy, Closed, Follows, Hangs, Late, Refuses, Starts, Works,
@@ -52,6 +57,57 @@ fn the_reason_of_the_leader_counts_wherever_it_is_asked() {
     let kind = |nodes: &[Act]| ask(Effect::Write, nodes).0.unwrap_err().kind();
     assert_eq!([kind(&[Busy, Follows]), kind(&[Follows, Busy])], [ErrorKind::Unavailable; 2]);
     assert_eq!(kind(&[Follows, Closed]), ErrorKind::NotLeader);
+}
+
+#[test]
+fn stale_pages_go_on_at_a_learner_that_lags() {
+    in_virtual_time(async {
+        let cluster = Cluster::new(0);
+        for key in ["a", "b", "c", "d"] {
+            cluster.state().put(key, "", None);
+        }
+        cluster.state().script = vec![Works];
+        let mut keys = cluster.client(1).with_stale_reads(true).keys("");
+        keys.next_page().await.unwrap();
+        cluster.state().script = vec![Act::Lags];
+        assert_eq!(keys.all().await.unwrap().keys[0].key, "d");
+    });
+}
+
+#[test]
+fn a_reader_with_the_wrong_ca_fails_at_once() {
+    in_virtual_time(async {
+        let cluster = Cluster::new(0);
+        cluster.state().script = vec![Act::Foreign];
+        let watched = cluster.client(1).watch_from("", 1).next().await;
+        assert_eq!(watched.unwrap_err().kind(), ErrorKind::Certificate);
+        let followed = cluster.client(1).values(1).follow().next_page().await;
+        assert_eq!(followed.unwrap_err().kind(), ErrorKind::Certificate);
+    });
+}
+
+#[test]
+fn a_watch_opens_at_once_and_notices_a_wiped_cluster() {
+    in_virtual_time(async {
+        let cluster = Cluster::new(0);
+        cluster.state().script = vec![Works];
+        cluster.state().put("a", "", None);
+        let mut watch = cluster.client(1).watch("").await.unwrap();
+        assert_eq!(cluster.state().asked.len(), 2);
+        cluster.state().history.clear();
+        assert_eq!(watch.next().await.unwrap_err().kind(), ErrorKind::Gone);
+    });
+}
+
+#[test]
+fn a_caller_that_gives_up_frees_its_lock() {
+    in_virtual_time(async {
+        let (cluster, second) = (Cluster::new(0), Duration::from_secs(1));
+        cluster.state().script = vec![Works];
+        let request = cluster.client(1).lock("a").wait(second);
+        timeout(second, request.clone().run(|_| pending::<()>())).await.unwrap_err();
+        request.run(async |_| ()).await.unwrap();
+    });
 }
 
 /// Returns the node that has served a put, and all that got it.

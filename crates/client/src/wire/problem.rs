@@ -36,6 +36,8 @@ pub struct Problem {
     error: Option<String>,
     outcome: Option<String>,
     quorum: Quorum,
+    /// The node has no such route. Released nodes do not say that.
+    no_route: bool,
     /// A follower names the leader, or null.
     #[serde(rename = "leader", deserialize_with = "is_present")]
     names_leader: bool,
@@ -85,7 +87,7 @@ impl Problem {
         match self.http_status.as_u16() {
             _ if self.outcome.as_deref() == Some("unknown") => ErrorKind::Unavailable,
             401 | 403 => ErrorKind::Denied,
-            404 if is_from_node => ErrorKind::NotFound,
+            404 if is_from_node && !self.no_route => ErrorKind::NotFound,
             410 if is_from_node => ErrorKind::Gone,
             412 if is_from_node => ErrorKind::ConditionFailed,
             413 if is_from_node => ErrorKind::RequestTooLarge,
@@ -100,8 +102,9 @@ impl Problem {
     fn outcome(&self) -> Outcome {
         match (self.outcome.as_deref(), self.http_status.as_u16()) {
             (Some("applied"), 400..500) => Outcome::Applied,
-            (Some("not_applied"), _) | (None, 400..500 | 503) => Outcome::NotApplied,
-            // After a 502 of a proxy, as after a 504, nobody knows what happened behind it.
+            (Some("not_applied"), _) | (None, 400..500) => Outcome::NotApplied,
+            (None, 503) if self.status.is_some() || self.reason().is_some() => Outcome::NotApplied,
+            // After a 503 of a proxy, as after a 504, nobody knows what happened behind it.
             _ => Outcome::Unknown,
         }
     }
@@ -133,5 +136,7 @@ mod tests {
         }
         let of_proxy = Problem::read(StatusCode::NOT_FOUND, "<html>".into());
         assert_eq!(of_proxy.kind(false), ErrorKind::Refused);
+        let of_proxy = Problem::read(StatusCode::SERVICE_UNAVAILABLE, "upstream reset".into());
+        assert_eq!(of_proxy.outcome(), Outcome::Unknown);
     }
 }
