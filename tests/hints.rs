@@ -30,7 +30,7 @@ fn every_option_is_one_of_the_command_that_names_it() {
     // A unit test compares this page with the table of the flags.
     let etcd_flags = fs::read_to_string(root().join("docs/operate/etcd-flags.md")).unwrap();
     check(20, options, |file, option| {
-        let is_of_etcd = ["print-config", "initial-cluster", "peer-cert-"]
+        let is_of_etcd = ["print-config", "initial-cluster", "peer-cert-", "peer-auto-tls"]
             .iter()
             .any(|it| option.starts_with(it));
         if file.contains("/etcd/") || is_of_etcd {

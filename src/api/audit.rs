@@ -34,8 +34,8 @@ impl Audited {
         audits_writes: impl FnOnce() -> bool,
     ) -> Self {
         // A change of the users has a line of its own.
-        let is_about_users = matches!(endpoint, Endpoint::Etcd(rpc) if rpc.path().starts_with("/v3/auth/"))
-            || endpoint.label() == "/users";
+        let is_auth = matches!(endpoint, Endpoint::Etcd(it) if it.path().starts_with("/v3/auth/"));
+        let is_about_users = is_auth || endpoint.label() == "/users";
         let action = if needs == ADMINISTER && !is_about_users {
             Some("administer")
         } else if matches!(

@@ -359,6 +359,8 @@ impl Callback {
             new.file.write_all(keys.as_bytes())?;
             new.finish()
         });
-        written.map_err(|error| Problem::unavailable(error.to_string(), PAUSE))
+        written.map_err(|error| {
+            Problem::unavailable("The key cannot be stored", PAUSE).detail(error.to_string())
+        })
     }
 }

@@ -74,7 +74,7 @@ pub enum ErrorKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// It has changed nothing, and never will. Only a lease may have been renewed, or made for a lock.
+    /// It has changed nothing, and never will. Only a lease may have been renewed or made.
     NotApplied,
     /// It may have been applied, or may still be.
     Unknown,

@@ -131,9 +131,8 @@ impl AdminService {
 
 fn check_name(name: Option<&str>) -> Result<(), Problem> {
     if name.is_some_and(|it| it.len() > NAME_BYTES_MAX || it.contains(char::is_control)) {
-        return Err(Problem::unprocessable(format!(
-            "A name has at most {NAME_BYTES_MAX} printable bytes"
-        )));
+        return Err(Problem::unprocessable("No machine can have this name")
+            .detail(format!("A name has at most {NAME_BYTES_MAX} printable bytes")));
     }
     Ok(())
 }

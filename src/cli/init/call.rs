@@ -34,7 +34,7 @@ pub(super) fn add(
     let Some(wanted) = wanted else { return Ok(None) };
     let marker = admin.join(UNFINISHED);
     let (is_repeated, mut added) = (marker.exists(), Vec::new());
-    certs::write(admin, UNFINISHED, "The last `paxosd init` has not finished. Run it again.\n")?;
+    certs::write(admin, UNFINISHED, "The last `init` has not finished. Run it again.\n")?;
     let mut replaces = leaving.and_then(|name| old.machine(name)).map(MachineConfig::number);
     for line in wanted {
         // The same command has the same id, so its repetition finds the entry.

@@ -87,8 +87,11 @@ impl Picture<'_> {
                 command("remove"),
             )
         } else {
-            let command = |verb| format!("paxosd members {verb} {name}");
-            ("with its folder from `paxosd init`", command("add"), command("remove"))
+            (
+                "with the folder that `init` has written",
+                format!("paxosd members add {name}"),
+                format!("paxosd members remove {name}"),
+            )
         };
         Some(match stage {
             MachineStage::Unstarted => {

@@ -137,11 +137,11 @@ fn the_state_existing_forms_no_cluster() {
     for member in &members {
         member.start(&mut site, "--initial-cluster-state existing");
     }
-    site.wait("all run", || members.iter().all(|it| it.status_of("/livez") == Some(200)));
+    let waits = |it: &Member| site.log(&it.name).contains("waiting to join the cluster");
+    site.wait("all wait", || members.iter().all(waits));
     // A new cluster forms within a second or two.
     sleep(Duration::from_secs(4));
-    site.wait_for(&format!("why --url http://127.0.0.1:{}", members[0].port), "from-flags.yaml");
-    assert_eq!(members.map(|it| it.status_of("/health")), [Some(503); 3]);
+    assert_eq!(members.map(|it| it.status_of("/health")), [None; 3]);
 }
 
 #[test]
