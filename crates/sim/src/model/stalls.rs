@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_millis(300);
 pub(super) fn proposers_that_start_together_do_not_compete() {
     let mut site = Site::start();
     site.run(2_000, &[]);
-    assert_eq!(site.elections, 1, "proposers that start together compete");
+    assert_eq!(site.ballots.len(), 1, "proposers that start together compete");
 }
 
 pub(super) fn a_stall_of_all_machines_causes_no_election() {
@@ -28,17 +28,17 @@ pub(super) fn a_stall_of_all_machines_causes_no_election() {
     // The leader wakes last.
     site.run(30, &[site.leader()]);
     site.run(2_000, &[]);
-    assert_eq!(site.elections, 1, "a proposer blames others for its own stall");
+    assert_eq!(site.ballots.len(), 1, "a proposer blames others for its own stall");
 }
 
 pub(super) fn a_needless_election_is_not_repeated() {
     let mut site = Site::start();
     site.run(1_000, &[]);
     let stall = |site: &mut Site, ms| {
-        let before = site.elections;
+        let before = site.ballots.len();
         site.run(ms, &[site.leader()]);
         site.run(2_000, &[]);
-        site.elections > before
+        site.ballots.len() > before
     };
     assert!(stall(&mut site, 600), "the configured timeout holds at first");
     assert!(!stall(&mut site, 600), "a needless election is repeated");
@@ -50,22 +50,25 @@ pub(super) fn a_needless_election_is_not_repeated() {
 pub(super) fn a_new_leader_yields_to_a_rival() {
     let mut site = Site::start();
     site.run(10, &[]);
-    let (now, place) = (site.now, site.leader());
-    let leader = site.machines.get_mut(place).expect("the leader has a machine");
-    let ballot = leader.proposer.status(now).leader.expect("a leader has a ballot");
-    let refusal = Refusal::Promised(Ballot { proposer: ground::proposer(2), ..ballot });
-    let acceptor = ground::acceptor(2);
-    let nack = ToProposer::Nack { acceptor, ballot, slot: Some(Slot::FIRST), refusal };
-    leader.inbox.push_back((acceptor.node(), Message::Proposer(nack)));
+    site.refuse_leader();
     site.run(100, &[]);
-    assert_eq!(site.elections, 1, "a new leader fights the rival of its election");
+    assert_eq!(site.ballots.len(), 1, "a new leader fights the rival of its election");
+}
+
+pub(super) fn a_refused_leader_takes_a_new_ballot() {
+    let mut site = Site::start();
+    site.run(5_000, &[]);
+    site.refuse_leader();
+    site.run(1_000, &[]);
+    assert!(site.ballots.len() > 1, "a refused leader starts an election");
+    assert!(site.ballots.is_sorted_by(|old, new| old < new), "a ballot is used again");
 }
 
 struct Site {
     now: Instant,
     machines: Vec<Machine>,
-    /// How often a phase 1 has begun.
-    elections: usize,
+    /// The ballot of each phase 1 that has begun.
+    ballots: Vec<Ballot>,
 }
 
 /// A proposer, and an acceptor that only promises.
@@ -81,12 +84,23 @@ impl Site {
     fn start() -> Self {
         let now = NOW + TIMEOUT;
         let machines = (0..ACCEPTORS).map(|place| Machine::start(place, now)).collect();
-        Self { now, machines, elections: 0 }
+        Self { now, machines, ballots: Vec::new() }
     }
 
     fn leader(&self) -> usize {
         let leads = |it: &Machine| it.proposer.status(self.now).is_leader;
         self.machines.iter().position(leads).expect("there is a leader")
+    }
+
+    /// An acceptor tells the leader of a higher ballot.
+    fn refuse_leader(&mut self) {
+        let (now, place) = (self.now, self.leader());
+        let leader = self.machines.get_mut(place).expect("the leader has a machine");
+        let ballot = leader.proposer.status(now).leader.expect("a leader has a ballot");
+        let refusal = Refusal::Promised(Ballot { proposer: ground::proposer(2), ..ballot });
+        let acceptor = ground::acceptor(2);
+        let nack = ToProposer::Nack { acceptor, ballot, slot: Some(Slot::FIRST), refusal };
+        leader.inbox.push_back((acceptor.node(), Message::Proposer(nack)));
     }
 
     /// Lets `ms` milliseconds pass, while some machines stand still. A message takes one.
@@ -95,8 +109,9 @@ impl Site {
             self.now = self.now + Duration::from_millis(1);
             let awake = self.machines.iter_mut().filter(|it| !stalled.contains(&it.place));
             for (from, effect) in awake.flat_map(|it| it.turn(self.now)).collect::<Vec<_>>() {
-                self.elections +=
-                    usize::from(matches!(effect, Effect::Event(Event::Prepares { .. })));
+                if let Effect::Event(Event::Prepares { ballot, .. }) = effect {
+                    self.ballots.push(ballot);
+                }
                 let Effect::Send(outbound) = effect else { continue };
                 let (to, message) = outbound.into_parts();
                 if let Some(machine) = self.machines.iter_mut().find(|it| it.has(to)) {
