@@ -52,10 +52,18 @@ fn refilled(release: Option<&str>) -> (Cluster, u64) {
     });
     cluster.wait_for_format();
     let (client, value, count) = (cluster.client(1), "v".repeat(30_000), 1200);
-    for number in 0..count {
-        let put = client.call(Method::PUT, &format!("/keys/{number}"), &[], value.as_str());
-        assert_eq!(put.unwrap().status, 200);
-    }
+    let fill = &|first| {
+        for number in (first..count).step_by(8) {
+            let put = client.call(Method::PUT, &format!("/keys/{number}"), &[], value.as_str());
+            assert_eq!(put.unwrap().status, 200);
+        }
+    };
+    // One caller would wait for each sync, which can take all the time of the test.
+    std::thread::scope(|scope| {
+        for first in 0..8 {
+            scope.spawn(move || fill(first));
+        }
+    });
     assert_eq!(client.send("last").unwrap().status, 200);
     cluster.wait_for_one_hash(&LEARNERS);
     let slot = cluster.number("learner1", "delivered_slot").unwrap();

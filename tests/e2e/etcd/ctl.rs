@@ -171,7 +171,8 @@ fn etcdctl_shows_the_cluster() {
     assert!(etcdctl.run(&["endpoint", "hashkv"]).contains(&etcdctl.endpoint));
     etcdctl.run(&["defrag"]);
     let refused = etcdctl.output(&["member", "remove", "1"], "");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("paxosd does not offer"));
+    let why = if has_machines { "api.admin_calls" } else { "paxosd does not offer" };
+    assert!(String::from_utf8_lossy(&refused.stderr).contains(why), "{refused:?}");
 }
 
 #[test]
