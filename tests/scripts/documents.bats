@@ -25,6 +25,8 @@ ELSEWHERE=(
     'journalctl *' 'the same'
     'paxosd init *' 'the same'
     '* paxosd-cluster/*' 'the same'
+    'etcdctl member remove *' 'tests/e2e/machines/calls.rs makes these calls'
+    'etcdctl member add *' 'the same'
     'paxosd certs paxosd-cluster*' 'tests/e2e/machines/certificates.rs'
     '*"$PAXOSD_TOKEN_FILE"*' 'the same'
     '* --cacert "$PAXOSD_CA_FILE" *' 'the same'
