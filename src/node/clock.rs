@@ -50,8 +50,7 @@ impl Clock {
     /// believe is measured with it. It runs as steadily as the clock for ticks.
     #[must_use]
     pub fn uptime(self) -> Duration {
-        let slept = micros(ClockId::Boottime).saturating_sub(micros(ClockId::Monotonic));
-        Duration::from_micros(self.steady_us() + slept)
+        paxosd_client::internal::uptime()
     }
 
     /// Time since 1970, by the clock of this machine.

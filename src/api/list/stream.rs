@@ -72,7 +72,10 @@ impl ValuesService {
         let from = match wanted {
             Some(from) if from < next => from.max(Index::FIRST),
             // It has nothing to send. If it is cut off, another learner should take the watch.
-            _ => wanted.unwrap_or(self.confirmed_end(OPENED_WITHIN).await?),
+            _ => {
+                let end = self.confirmed_end(OPENED_WITHIN).await?;
+                wanted.unwrap_or(end)
+            }
         };
         self.learner.check_kept(from).await?;
         // Without data it is no event, but a browser continues after it.

@@ -43,8 +43,8 @@ impl Picture<'_> {
     /// Says how to replace a machine, in the way in which the cluster was started.
     fn replace(&self, machine: &Machine) -> String {
         let Machine { name, nodes: [.., client] } = machine;
-        let listed = self.table().and_then(|it| it.machines.iter().find(|it| it.name == *name));
-        let id = listed
+        let id = self
+            .in_table(machine)
             .map(|it| it.id.clone())
             .or_else(|| Some(format!("{:x}", self.named(client)?.target.id.get())));
         if let Some(id) = id.filter(|_| self.has_etcd_flags()) {
@@ -54,6 +54,10 @@ impl Picture<'_> {
             );
         }
         format!("`paxosd init HOST --replace {name}` prepares another machine.")
+    }
+
+    fn in_table(&self, machine: &Machine) -> Option<&TableMachine> {
+        self.table()?.machines.iter().find(|it| it.name == machine.name)
     }
 
     pub(super) fn has_etcd_flags(&self) -> bool {
@@ -80,9 +84,7 @@ impl Picture<'_> {
 
         let names = list(&down.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), "and");
         let label = |machine: &&Machine| {
-            let listed =
-                self.table().and_then(|all| all.machines.iter().find(|it| it.name == machine.name));
-            listed.map_or_else(|| machine.name.clone(), TableMachine::label)
+            self.in_table(machine).map_or_else(|| machine.name.clone(), TableMachine::label)
         };
         let labels = list(&down.iter().map(label).collect::<Vec<_>>(), "and");
         let mut text = format!("{labels} {} down.", if down.len() == 1 { "is" } else { "are" });
